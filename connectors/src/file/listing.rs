@@ -98,6 +98,11 @@ impl SourceFile {
         let tags_agree = self.etag.as_ref().zip(other.etag.as_ref()).is_none_or(|(a, b)| a == b);
         self.size == other.size && self.modified_us == other.modified_us && (self.store.local || tags_agree)
     }
+
+    /// The number that the file system has for a local file.
+    pub(crate) fn inode(&self) -> Option<&str> {
+        self.etag.as_deref().filter(|_| self.store.local).and_then(|tag| tag.split('-').next())
+    }
 }
 
 /// A tag as HTTP has it: some stores' lists leave out the quotes.

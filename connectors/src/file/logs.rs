@@ -59,7 +59,7 @@ struct Log {
     at: Progress,
     /// The URL at which it lies; `None` where no name leads to it that we know.
     place: Option<Arc<str>>,
-    /// As it was listed last, under the name that its rows are known by. `None` before the first look.
+    /// As it was listed last, under the name that its rows are known by. `None` until a look finds it.
     file: Option<Arc<SourceFile>>,
     reader: Option<Box<dyn SplitReader>>,
     /// Where that was opened.
@@ -209,10 +209,16 @@ impl LogSource {
         let split = Split { id: id.clone(), ..Split::whole(&file) };
         let from = (log.at.next > 0).then_some(log.at.next);
         let mut reader = reader::open(&split, &self.config, &self.wanted, from).await?;
-        let known = from.is_none() || reader.recalls(&log.at.marks).await?;
+        let known = match from {
+            Some(_) => reader.recalls(&log.at.marks).await?,
+            // Logs may be rotated between a look and their turn.
+            None => !file.store.local || file.now().await?.inode() == file.inode(),
+        };
         if known {
             log.reader = Some(reader);
             log.from = from.map(|_| log.at);
+        } else {
+            log.file = None;
         }
         Ok(known)
     }

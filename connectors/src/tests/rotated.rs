@@ -173,22 +173,32 @@ proptest! {
     #[test]
     fn each_line_is_read_once_however_its_log_is_rotated(steps in prop::collection::vec(step(), 1..14)) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        runtime.block_on(async {
-            let mut log = Rotated::new(1).await;
-            for step in &steps {
-                match *step {
-                    Step::Write(lines) => log.write(lines),
-                    Step::Rename => log.rename(),
-                    Step::CopyAndCut => log.copy_and_cut(),
-                    Step::Pack(age) if log.path(age).exists() => pack(&log.path(age)),
-                    Step::Pack(_) => {}
-                    Step::Read => log.read(2).await,
-                    Step::Restart => log.restart().await,
-                }
-            }
-            log.finish(&format!("{steps:?}")).await;
-        });
+        runtime.block_on(live_through(&steps));
     }
+}
+
+async fn live_through(steps: &[Step]) {
+    let mut log = Rotated::new(1).await;
+    for step in steps {
+        match *step {
+            Step::Write(lines) => log.write(lines),
+            Step::Rename => log.rename(),
+            Step::CopyAndCut => log.copy_and_cut(),
+            Step::Pack(age) if log.path(age).exists() => pack(&log.path(age)),
+            Step::Pack(_) => {}
+            Step::Read => log.read(2).await,
+            Step::Restart => log.restart().await,
+        }
+    }
+    log.finish(&format!("{steps:?}")).await;
+}
+
+#[tokio::test]
+async fn a_log_that_gets_the_name_of_an_unread_one_is_not_read_again() {
+    use Step::{Read, Rename, Restart, Write};
+    live_through(&[Rename, Rename, Write(1), Read, Rename, Restart]).await;
+    live_through(&[Rename, Rename, Write(1), Read, Rename, Restart, Step::Pack(2)]).await;
+    live_through(&[Read, Rename, Write(1), Restart, Rename, Write(1)]).await;
 }
 
 #[tokio::test]

@@ -70,8 +70,7 @@ impl LogSource {
         let places: BTreeSet<&str> = self.logs.values().filter_map(|log| log.place.as_deref()).collect();
         let mut numbers: BTreeMap<String, Vec<Arc<str>>> = BTreeMap::new();
         for (url, file) in files.iter().filter(|(_, file)| file.store.local) {
-            let number = file.etag.as_deref().and_then(|tag| tag.split('-').next()).unwrap_or_default();
-            numbers.entry(number.to_owned()).or_default().push(url.clone());
+            numbers.entry(file.inode().unwrap_or_default().to_owned()).or_default().push(url.clone());
         }
         for mut names in numbers.into_values().filter(|names| names.len() > 1) {
             names.sort_by_key(|url| !places.contains(&**url));
@@ -95,20 +94,19 @@ impl LogSource {
 
     /// Takes a log's file out of `free` if it lies where it lay. False if it does not.
     async fn stays(&mut self, id: &Arc<str>, free: &mut Files) -> Result<bool> {
-        let Some(log) = self.logs.get(id) else { return Ok(true) };
+        let Some(log) = self.logs.get_mut(id) else { return Ok(true) };
         let Some(now) = log.place.as_ref().and_then(|place| free.get(place)).cloned() else {
             return Ok(false);
         };
-        if let Some(before) = &log.file {
-            if before.same(&now) {
-                free.remove(&now.url);
-                return Ok(true);
-            }
-            if before.size == 0 {
-                // Nothing was there yet. It may become a copy of another log.
-                self.logs.remove(id);
-                return Ok(true);
-            }
+        if log.file.as_ref().is_some_and(|before| before.same(&now) && before.inode() == now.inode()) {
+            free.remove(&now.url);
+            return Ok(true);
+        }
+        if log.at.next == 0 {
+            // Nothing was read by which it could be known. The file may be another log by now, or a copy of one: it is begun
+            // again if none of them takes it.
+            (log.place, log.file, log.reader) = (None, None, None);
+            return Ok(true);
         }
         let (likeness, file) = self.compare(id, &now).await?;
         let known = matches!(likeness, Likeness::Same | Likeness::Read);
@@ -281,8 +279,14 @@ impl LogSource {
 
     /// Begins a new log.
     async fn begins(&mut self, file: &Arc<SourceFile>) -> Result<()> {
+        let newest = self.newest(&file.url);
+        // A log of which nothing was read hands on its id, so that no earlier one is given twice.
+        let unread = newest
+            .map(|newest| follow::id(&file.url, newest))
+            .filter(|id| self.logs.get(id).is_some_and(|log| log.at.next == 0 && log.reader.is_none()));
+        let id = unread.unwrap_or_else(|| follow::id(&file.url, newest.map_or(0, |newest| newest + 1)));
+        self.logs.remove(&id);
         let at = self.start_of(file).await?;
-        let id = follow::id(&file.url, self.newest(&file.url).map_or(0, |newest| newest + 1));
         let state: SplitState = at.state(false);
         let (place, file) = (Some(file.url.clone()), Some(file.clone()));
         let pauses = Pauses::default();

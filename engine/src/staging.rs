@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::ipc::reader::StreamReader;
+use arrow::buffer::Buffer;
+use arrow::error::ArrowError;
+use arrow::ipc::reader::StreamDecoder;
 use arrow::ipc::writer::StreamWriter;
 use async_trait::async_trait;
 use conveyor_model::manifest::StagedRef;
@@ -61,17 +63,27 @@ impl Staging for Rows {
         let damaged = || Error::new(Kind::Corrupt, "staged-rows", "staged rows cannot be read");
         let object = object(staged).ok_or_else(|| damaged().in_split(&staged.staged))?;
         let bytes = self.store.get(&object).await?;
-        let rows =
-            StreamReader::try_new(&bytes[..], None).and_then(|reader| reader.collect::<Result<Vec<_>, _>>());
-        rows.map_err(|e| damaged().in_split(&object.key).because(e))
+        read(Buffer::from(bytes)).map_err(|e| damaged().in_split(&object.key).because(e))
     }
 }
 
-fn written(rows: &[RecordBatch]) -> Result<Vec<u8>, arrow::error::ArrowError> {
+/// The columns stay where they are in `bytes`.
+fn read(mut bytes: Buffer) -> Result<Vec<RecordBatch>, ArrowError> {
+    let (mut decoder, mut rows) = (StreamDecoder::new(), Vec::new());
+    while let Some(batch) = decoder.decode(&mut bytes)? {
+        rows.push(batch);
+    }
+    decoder.finish().map(|()| rows)
+}
+
+fn written(rows: &[RecordBatch]) -> Result<Vec<u8>, ArrowError> {
     let Some(first) = rows.first() else {
-        return Err(arrow::error::ArrowError::InvalidArgumentError("there are no rows".to_owned()));
+        return Err(ArrowError::InvalidArgumentError("there are no rows".to_owned()));
     };
-    let mut writer = StreamWriter::try_new(Vec::new(), first.schema_ref())?;
+    let columns = rows.iter().flat_map(RecordBatch::columns);
+    let room: usize =
+        columns.map(|c| c.to_data().get_slice_memory_size().unwrap_or(0) + c.len() / 8 + 1024).sum();
+    let mut writer = StreamWriter::try_new(Vec::with_capacity(room), first.schema_ref())?;
     rows.iter().try_for_each(|batch| writer.write(batch))?;
     writer.into_inner()
 }

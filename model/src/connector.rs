@@ -19,7 +19,7 @@ pub struct ConnectorSpec {
     pub name: &'static str,
     /// One sentence for `schema` and the docs.
     pub doc: &'static str,
-    /// Its settings.
+    /// Its settings. One that is either a single value or a mapping is listed twice, once for each form.
     pub fields: &'static [FieldSpec],
 }
 

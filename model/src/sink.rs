@@ -229,6 +229,12 @@ pub trait SinkConnector: Send + Sync {
         Vec::new()
     }
 
+    /// Whether one subtask has to see all rows, in the order in which each subtask of the source has read them: what the target makes
+    /// of a row depends on rows of other keys.
+    fn is_serial(&self, _config: &serde_json::Value) -> bool {
+        false
+    }
+
     /// What it makes where other sinks and sources may meet it. Asked for settings that [`SinkConnector::check`] has passed.
     fn product(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Option<Product> {
         None

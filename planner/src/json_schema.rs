@@ -155,6 +155,9 @@ fn settings(fields: &[FieldSpec]) -> Json {
             let text = format!("{} Default: {default}.", field.doc);
             schema["description"] = text.into();
         }
+        if let Some(other_form) = properties.get(field.name) {
+            schema = json!({ "anyOf": [other_form, schema] });
+        }
         properties.insert(field.name.into(), schema);
     }
     let required: Vec<_> = fields.iter().filter(|f| f.required).map(|f| f.name).collect();

@@ -13,12 +13,23 @@ pub(crate) fn keys(graph: &Graph, catalog: &Catalog, sink: usize) -> Vec<String>
     connector.map(|connector| connector.keeps_together(&def.config)).unwrap_or_default()
 }
 
+fn is_serial(graph: &Graph, catalog: &Catalog, sink: usize) -> bool {
+    let Some(def) = &graph.sinks[sink].def.connector else { return false };
+    catalog.registry.sinks.get(def.name.as_str()).is_some_and(|connector| connector.is_serial(&def.config))
+}
+
 /// Gives the steps on the way to such sinks as many subtasks as what is before them has: each subtask then hands its rows on to one of the
 /// next, and none overtakes another.
 pub(crate) fn keep(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
     let mut ordered = vec![false; flow.len()];
     for v in (0..flow.len()).rev() {
-        ordered[v] |= matches!(flow[v].kind, Kind::Sink(sink) if !keys(graph, catalog, sink).is_empty());
+        if let Kind::Sink(sink) = flow[v].kind {
+            let serial = is_serial(graph, catalog, sink);
+            ordered[v] = serial || !keys(graph, catalog, sink).is_empty();
+            if serial {
+                flow[v].parallelism = 1;
+            }
+        }
         if ordered[v] {
             flow[v].inputs.iter().for_each(|port| ordered[port.from] = true);
         }

@@ -383,7 +383,9 @@ impl Checker<'_> {
         };
         let mut out = Map::new();
         for entry in entries {
-            let Some(field) = fields.iter().find(|f| f.name == entry.key) else {
+            let is_map = matches!(entry.node.value, Value::Map(_));
+            let forms = fields.iter().filter(|f| f.name == entry.key);
+            let Some(field) = forms.min_by_key(|f| takes_mapping(&f.kind) != is_map) else {
                 let help = did_you_mean(&entry.key, fields.iter().map(|f| f.name));
                 let message = format!("there is no setting `{}` here", shown(&entry.key));
                 self.diags.error_help("unknown-key", &entry.at, message, help);
@@ -460,4 +462,8 @@ pub(crate) fn is_name(text: &str) -> bool {
         && edge(text.chars().next())
         && edge(text.chars().last())
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
+}
+
+fn takes_mapping(kind: &FieldKind) -> bool {
+    matches!(kind, FieldKind::Map(_) | FieldKind::Object(_) | FieldKind::Secret)
 }

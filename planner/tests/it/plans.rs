@@ -68,6 +68,7 @@ fn no_row_overtakes_another_of_its_key_on_the_way_to_a_sink_that_updates_by_it()
         [("far".into(), 2, Partition::RoundRobin), ("out".into(), 2, Partition::Forward)]
     );
     assert_eq!(ways(filter, ", options: {key: flight}"), [("out".into(), 2, by("flight"))]);
+    assert_eq!(ways(filter, ", options: {order: all}"), [("out".into(), 1, Partition::RoundRobin)]);
     let once = "    - {name: once, dedupe: {key: tailnum, within: 1h, eventTime: time_hour}}";
     assert_eq!(
         ways(once, ", options: {key: flight}"),

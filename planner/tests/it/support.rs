@@ -123,6 +123,9 @@ impl SinkConnector for Fake {
     fn keeps_together(&self, config: &serde_json::Value) -> Vec<String> {
         config["options"]["key"].as_str().map(str::to_owned).into_iter().collect()
     }
+    fn is_serial(&self, config: &serde_json::Value) -> bool {
+        config["options"]["order"] == "all"
+    }
     fn unfinished(
         &self,
         config: &serde_json::Value,

@@ -2,11 +2,11 @@
 
 mod again;
 mod aside;
-mod avro;
+pub(crate) mod avro;
 mod blame;
 mod blocking;
 mod chunks;
-mod columnar;
+pub(crate) mod columnar;
 mod commit;
 mod config;
 mod connector;
@@ -19,7 +19,7 @@ mod encode;
 mod fields;
 mod folders;
 mod follow;
-mod guard;
+pub(crate) mod guard;
 mod ipc;
 mod join;
 mod layout;
@@ -31,11 +31,11 @@ mod parquet;
 mod partition;
 mod past;
 mod place;
-mod portable;
+pub(crate) mod portable;
 mod probe;
 mod prune;
 mod ranges;
-mod reader;
+pub(crate) mod reader;
 mod recode;
 mod record;
 mod resume;
@@ -62,6 +62,8 @@ pub use connector::FileSourceConnector;
 #[cfg(any(test, feature = "simulation"))]
 pub use conveyor_objects::simulation;
 pub use guard::decoder_running;
+#[cfg(any(feature = "http", feature = "kafka"))]
+pub(crate) use guard::guarded;
 pub use lookup::FileLookup;
 pub use record::record_decoder;
 pub use sink_connector::{FAILPOINTS, FileSinkConnector, LEDGER_FAILPOINTS, REMOTE_FAILPOINTS};

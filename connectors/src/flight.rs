@@ -23,6 +23,8 @@ use conveyor_model::source::{
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
 
+#[cfg(feature = "http")]
+pub(crate) use columns::{fit, pick};
 pub use intake::{Accepted, Intake, Offered};
 pub use ledger::subtask_of;
 

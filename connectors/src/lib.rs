@@ -18,8 +18,14 @@ pub mod format;
 pub mod generator;
 #[cfg(any(feature = "file", feature = "flight"))]
 mod hash;
+#[cfg(feature = "kafka")]
+pub mod kafka;
+#[cfg(feature = "http")]
+pub mod http;
 #[cfg(any(feature = "blackhole", feature = "console", feature = "file", feature = "stdio"))]
 mod plain;
+#[cfg(feature = "postgres")]
+pub mod postgres;
 pub mod predicate;
 #[cfg(any(feature = "file", feature = "stdio"))]
 mod reread;
@@ -32,6 +38,8 @@ mod reread;
     feature = "stdio"
 ))]
 mod settings;
+#[cfg(any(feature = "kafka", feature = "postgres"))]
+mod staged;
 #[cfg(feature = "stdio")]
 pub mod stdio;
 #[cfg(test)]
@@ -43,6 +51,8 @@ pub mod stdio;
     feature = "stdio"
 ))]
 mod tests;
+#[cfg(any(feature = "http", feature = "kafka", feature = "postgres"))]
+mod tls;
 
 use std::sync::Arc;
 
@@ -91,5 +101,22 @@ pub fn registry() -> Registry {
     registry.sources.insert("flight", Arc::new(flight::FlightSource::default()));
     #[cfg(feature = "blackhole")]
     registry.sinks.insert("blackhole", Arc::new(blackhole::Blackhole));
+    #[cfg(feature = "postgres")]
+    {
+        registry.sources.insert("postgres", Arc::new(postgres::PostgresSource));
+        registry.sinks.insert("postgres", Arc::new(postgres::PostgresSink));
+        registry.lookups.insert("postgres", Arc::new(postgres::PostgresLookup));
+    }
+    #[cfg(feature = "http")]
+    {
+        registry.sources.insert("http", Arc::new(http::HttpSource));
+        registry.sinks.insert("http", Arc::new(http::HttpSink));
+        registry.lookups.insert("http", Arc::new(http::HttpLookup));
+    }
+    #[cfg(feature = "kafka")]
+    {
+        registry.sources.insert("kafka", Arc::new(kafka::KafkaSource::default()));
+        registry.sinks.insert("kafka", Arc::new(kafka::KafkaSink));
+    }
     registry
 }

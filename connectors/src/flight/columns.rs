@@ -20,7 +20,7 @@ const MOST_GROWTH: u64 = 8;
 ///
 /// # Errors
 /// `BadInput` if a column is missing, not declared, twice there, or of a type whose values cannot be kept.
-pub(super) fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
+pub(crate) fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
     if rows.schema_ref() == declared {
         return Ok(rows.clone());
     }
@@ -134,7 +134,7 @@ fn wider(from: &DataType, to: &DataType) -> bool {
 ///
 /// # Errors
 /// If one of them is not there: the plan is not that of this source.
-pub(super) fn pick(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
+pub(crate) fn pick(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
     let column = |name: &String| {
         rows.column_by_name(name)
             .cloned()

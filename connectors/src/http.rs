@@ -1,0 +1,36 @@
+//! HTTP: a server that takes rows, and a client that polls for them, sends them and looks them up.
+//!
+//! `client` makes and repeats requests, `body` turns bodies into rows; `server`, `poll`, `sink` and `lookup` are built on those two.
+
+mod body;
+mod client;
+mod endpoint;
+mod fields;
+mod ipc;
+mod json;
+mod lookup;
+mod paging;
+mod poll;
+mod server;
+mod sink;
+mod source;
+
+use conveyor_model::Error;
+
+pub use lookup::HttpLookup;
+pub use sink::HttpSink;
+pub use source::HttpSource;
+
+/// Its name in manifests.
+const NAME: &str = "http";
+
+/// Settings that have the right types and still cannot be used.
+fn invalid(why: impl std::fmt::Display) -> Error {
+    Error::bad_input("settings-invalid", format!("the settings of connector `http` are not valid: {why}"))
+}
+
+/// The first `N` bytes of the SHA-256 of some bytes.
+fn digest<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    use sha2::Digest as _;
+    *sha2::Sha256::digest(bytes).first_chunk().expect("no caller asks for more than 32 bytes")
+}

@@ -1,0 +1,230 @@
+//! The `http` lookup: a request for each key, or all pages of a table.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch, Scalar, UInt32Array};
+use arrow::compute::kernels::cmp::not_distinct;
+use arrow::compute::{and, filter_record_batch, is_null, or, take};
+use arrow::datatypes::SchemaRef;
+use arrow::error::ArrowError;
+use arrow::util::display::array_value_to_string;
+use async_trait::async_trait;
+use conveyor_model::connector::{ConnectorSpec, Probe};
+use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
+use conveyor_model::{Error, Result};
+use futures::{StreamExt as _, TryStreamExt as _};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::Url;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use super::body::{Bodies, Columns, Records, apart, declared_schema};
+use super::client::{Client, Request, for_good};
+use super::endpoint::{Endpoint, shown};
+use super::paging::{Page, Paging};
+use super::{NAME, fields, invalid};
+use crate::settings;
+
+/// All but the characters that mean nothing in any part of a URL.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// Longest URL that is asked for, in bytes; RFC 9110 asks no more of servers.
+const LONGEST_URL: usize = 8000;
+
+/// Looks rows up behind a URL.
+#[derive(Debug, Default)]
+pub struct HttpLookup;
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Config {
+    #[serde(flatten)]
+    endpoint: Endpoint,
+    #[serde(flatten)]
+    bodies: Bodies,
+    concurrency: Option<usize>,
+    miss_on: Option<Vec<u16>>,
+    paging: Option<Paging>,
+}
+
+impl Config {
+    fn parse(request: &LookupRequest) -> Result<Self> {
+        let mut config: Self = settings::parse(NAME, &request.config)?;
+        config.endpoint.retry_on.retain(|status| !config.miss_on.iter().flatten().any(|miss| miss == status));
+        config.paging.iter().try_for_each(Paging::check)?;
+        if config.endpoint.check()?.host_str().is_some_and(|host| host.contains('{')) {
+            return Err(invalid("a key would choose the server")
+                .help("write `{column}` in the path or the query of `url`"));
+        }
+        if config.paging.is_some() && !config.keys().is_empty() {
+            return Err(invalid("`paging` has no meaning for a `url` with keys").help("leave it out"));
+        }
+        Ok(config)
+    }
+
+    /// The columns that the URL names.
+    fn keys(&self) -> BTreeSet<&str> {
+        self.endpoint.url.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).collect()
+    }
+}
+
+#[async_trait]
+impl LookupConnector for HttpLookup {
+    fn spec(&self) -> &'static ConnectorSpec {
+        &fields::LOOKUP
+    }
+
+    fn newer(&self, config: &Value) -> Vec<String> {
+        settings::newer("lookup http", config)
+    }
+
+    async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef> {
+        let config = Config::parse(request)?;
+        if config.keys().is_empty() {
+            let client = Client::new(config.endpoint.impatient(), config.bodies)?;
+            let url = Page::first(client.url.clone(), config.paging.as_ref()).url(&client.url)?;
+            return client
+                .send(&Request::get(url), &[])
+                .await?
+                .records(&client.bodies)?
+                .schema(&request.declared);
+        }
+        let schema = declared_schema(&request.declared)?;
+        match config.keys().into_iter().find(|key| schema.index_of(key).is_err()) {
+            Some(key) => Err(invalid(format!("`url` names `{key}`, which is no column of the table"))
+                .help("declare it under `schema`")),
+            None => Ok(schema),
+        }
+    }
+
+    async fn probe(&self, request: &LookupRequest) -> Result<Probe> {
+        let mut probe = Probe::of([format!("{} columns", self.discover(request).await?.fields().len())]);
+        let config = Config::parse(request)?;
+        let any_key: Vec<_> = config.keys().into_iter().map(|name| (name, "0".to_owned())).collect();
+        if let Some(url) = filled(&config.endpoint.url, &any_key).filter(|_| !any_key.is_empty()) {
+            probe.seen.extend(Client::new(config.endpoint, config.bodies)?.probe(url).await?.seen);
+        }
+        Ok(probe)
+    }
+
+    async fn load(&self, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
+        let Config { endpoint, bodies, paging, .. } = Config::parse(request)?;
+        let client = Client::new(endpoint, bodies)?;
+        let mut next = Some(Page::first(client.url.clone(), paging.as_ref()));
+        let (mut table, mut known) = (Vec::new(), None);
+        while let Some(page) = next {
+            let answer = client.send(&Request::get(page.url(&client.url)?), &[]).await.map_err(for_good)?;
+            let (bodies, request, paging) = (client.bodies.clone(), request.clone(), paging.clone());
+            let rows;
+            (rows, known, next) = apart(move || {
+                let records = answer.records(&bodies)?;
+                let columns =
+                    known.map_or_else(|| columns(&records.schema(&request.declared)?, &request), Ok)?;
+                let rows = all_rows(&records, &columns, &answer.url)?;
+                let next = paging.map(|paging| paging.after(&page, &answer, &records, rows.num_rows()));
+                Ok((rows, Some(columns), next.transpose()?.flatten()))
+            })
+            .await?;
+            table.push(rows);
+        }
+        Ok(table)
+    }
+
+    async fn keyed(&self, request: &LookupRequest, keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
+        let config = Config::parse(request)?;
+        if config.keys().is_empty() {
+            return Ok(None);
+        }
+        if config.keys() != keys.iter().map(String::as_str).collect() {
+            let wanted: Vec<_> = keys.iter().map(|key| format!("`{{{key}}}`")).collect();
+            return Err(invalid("`url` names other columns than the step's `on`")
+                .help(format!("write {} in it", wanted.join(" and "))));
+        }
+        let concurrency = config.concurrency.unwrap_or(8).max(1);
+        Ok(Some(Arc::new(Table {
+            columns: columns(&declared_schema(&request.declared)?, request)?,
+            client: Client::new(config.endpoint, config.bodies)?,
+            miss_on: config.miss_on.unwrap_or_else(|| vec![404, 410]),
+            concurrency,
+            turns: Semaphore::new(concurrency),
+        })))
+    }
+}
+
+struct Table {
+    client: Client,
+    columns: Columns,
+    miss_on: Vec<u16>,
+    concurrency: usize,
+    /// Keeps to `concurrency` when several subtasks ask.
+    turns: Semaphore,
+}
+
+#[async_trait]
+impl KeyedTable for Table {
+    async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
+        let asked = futures::stream::iter(0..keys.num_rows()).map(|row| self.ask(keys.slice(row, 1)));
+        let found: Vec<_> = asked.buffer_unordered(self.concurrency).try_collect().await.map_err(for_good)?;
+        Ok(found.into_iter().flatten().collect())
+    }
+}
+
+impl Table {
+    async fn ask(&self, key: RecordBatch) -> Result<Option<RecordBatch>> {
+        let unusable = |e| invalid("a key column has a type that cannot stand in a URL").because(e);
+        let names = key.schema_ref().fields().iter().map(|field| field.name().as_str());
+        let values =
+            names.zip(key.columns()).map(|(name, column)| Ok((name, array_value_to_string(column, 0)?)));
+        let values = values.collect::<Result<Vec<_>, ArrowError>>().map_err(unusable)?;
+        let Some(url) = filled(&self.client.endpoint.url, &values) else { return Ok(None) };
+        let _turn = self.turns.acquire().await;
+        let answer = self.client.send(&Request::get(url), &self.miss_on).await?;
+        if !answer.status.is_success() {
+            return Ok(None);
+        }
+        let (bodies, columns) = (self.client.bodies.clone(), self.columns.clone());
+        let rows = apart(move || all_rows(&answer.records(&bodies)?, &columns, &answer.url)).await?;
+        of_key(&rows, &key).map(Some).map_err(unusable)
+    }
+}
+
+/// The URL of a key; `None` if the key would name another resource, or cannot be sent.
+fn filled(template: &str, values: &[(&str, String)]) -> Option<Url> {
+    let mut url = template.to_owned();
+    for (name, value) in values {
+        if matches!(value.as_str(), "" | "." | "..") {
+            return None;
+        }
+        url = url.replace(&format!("{{{name}}}"), &utf8_percent_encode(value, ESCAPED).to_string());
+    }
+    Url::parse(&url).ok().filter(|_| url.len() <= LONGEST_URL)
+}
+
+/// The rows of an answer that belong to a key. An answer need not repeat the key; a search may find rows of others.
+fn of_key(rows: &RecordBatch, key: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+    let (mut columns, mut keep) = (rows.columns().to_vec(), BooleanArray::from(vec![true; rows.num_rows()]));
+    for (field, value) in key.schema_ref().fields().iter().zip(key.columns()) {
+        let column = &mut columns[rows.schema_ref().index_of(field.name())?];
+        keep = and(&keep, &or(&is_null(column)?, &not_distinct(column, &Scalar::new(value))?)?)?;
+        *column = take(value, &UInt32Array::from(vec![0; rows.num_rows()]), None)?;
+    }
+    filter_record_batch(&RecordBatch::try_new(rows.schema(), columns)?, &keep)
+}
+
+fn columns(schema: &SchemaRef, request: &LookupRequest) -> Result<Columns> {
+    let all: Vec<_> = schema.fields().iter().map(|field| field.name().clone()).collect();
+    Columns::new(schema, if request.projection.is_empty() { &all } else { &request.projection })
+}
+
+/// A table with holes would enrich wrongly, so a record that is no row is an error.
+fn all_rows(records: &Records, columns: &Columns, url: &Url) -> Result<RecordBatch> {
+    let rows = records.decode(columns).map_err(|e| e.in_split(shown(url)))?;
+    let Some(bad) = rows.rejected.first() else { return Ok(rows.rows) };
+    Err(Error::bad_input(
+        "http-lookup-record",
+        format!("a record of {} does not fit the table's columns", shown(url)),
+    )
+    .because(bad.error.message.clone())
+    .help("declare a type that takes it under `schema`; `string` takes every value"))
+}

@@ -1,0 +1,8 @@
+//! The connectors of other systems against real servers, in `run` and in a cluster.
+//!
+//! `SYSTEMS_ROWS`, `SYSTEMS_KILLS`, `SYSTEMS_RESTARTS` and `SYSTEMS_SEED` make the kill tests larger.
+
+mod http;
+mod kafka;
+mod postgres;
+mod rig;

@@ -4,8 +4,8 @@
 //! [`shape`] walks over its records, and only whole records of known number and length go on.
 
 mod container;
-mod names;
-mod shape;
+pub(crate) mod names;
+pub(crate) mod shape;
 
 use std::io::{BufReader, Read};
 use std::sync::Arc;
@@ -188,14 +188,14 @@ impl Rows<'_> {
 }
 
 /// Decodes checked records, as if they were the only block of a file.
-struct Decoder {
+pub(crate) struct Decoder {
     header: Vec<u8>,
     /// Of the rows.
-    schema: SchemaRef,
+    pub(crate) schema: SchemaRef,
 }
 
 impl Decoder {
-    fn new(schema: &[u8]) -> Result<Self, ArrowError> {
+    pub(crate) fn new(schema: &[u8]) -> Result<Self, ArrowError> {
         let mut header = b"Obj\x01\x02".to_vec();
         for part in [b"avro.schema", schema] {
             long(&mut header, part.len());
@@ -207,7 +207,7 @@ impl Decoder {
         Ok(Self { header, schema: Arc::new(columnar::marked(&schema)) })
     }
 
-    fn decode(&self, count: usize, records: &[u8]) -> Result<RecordBatch, ArrowError> {
+    pub(crate) fn decode(&self, count: usize, records: &[u8]) -> Result<RecordBatch, ArrowError> {
         let mut frame = Vec::new();
         long(&mut frame, count);
         long(&mut frame, records.len());

@@ -7,13 +7,13 @@ const PLAIN: [&str; 11] =
     ["null", "boolean", "int", "long", "float", "double", "bytes", "string", "array", "map", "error_union"];
 
 /// A schema whose types have no namespaces: `a.b.c` is called `a_b_c`.
-pub(super) fn simple(mut schema: Value) -> Value {
+pub(crate) fn simple(mut schema: Value) -> Value {
     rename(&mut schema, "");
     schema
 }
 
 /// The name of a type that holds itself, in a schema with [`simple`] names.
-pub(super) fn recursive(schema: &Value) -> Option<String> {
+pub(crate) fn recursive(schema: &Value) -> Option<String> {
     holds_open(schema, &mut Vec::new())
 }
 

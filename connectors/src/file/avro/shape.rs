@@ -18,7 +18,7 @@ const MAX_DEPTH: u32 = 64;
 const EMPTY_ITEM: u64 = 16;
 
 /// Why bytes are not records of a shape.
-pub(super) type Wrong = &'static str;
+pub(crate) type Wrong = &'static str;
 
 enum Kind {
     Null,
@@ -35,7 +35,7 @@ enum Kind {
 }
 
 /// A type.
-pub(super) struct Shape {
+pub(crate) struct Shape {
     kind: Kind,
     /// Types in it, itself included.
     types: u64,
@@ -76,7 +76,7 @@ impl Shape {
     ///
     /// # Errors
     /// What is wrong with it, to follow on "the file's schema cannot be used: ".
-    pub(super) fn parse(schema: &[u8]) -> Result<Arc<Self>, String> {
+    pub(crate) fn parse(schema: &[u8]) -> Result<Arc<Self>, String> {
         let value: Value =
             conveyor_model::nested::from_json(schema).map_err(|e| format!("it is not JSON: {e}"))?;
         let shape = Names::default().parse(&value, "", 0)?;
@@ -90,7 +90,7 @@ impl Shape {
     ///
     /// # Errors
     /// What is wrong with the bytes.
-    pub(super) fn walk(&self, bytes: &mut Bytes<'_>, most: u64) -> Result<u64, Wrong> {
+    pub(crate) fn walk(&self, bytes: &mut Bytes<'_>, most: u64) -> Result<u64, Wrong> {
         let cost = match &self.kind {
             Kind::Null => 1,
             Kind::Boolean => match bytes.take(1)? {
@@ -185,16 +185,16 @@ fn items<'a>(
 }
 
 /// Bytes that were not walked over yet.
-pub(super) struct Bytes<'a>(&'a [u8]);
+pub(crate) struct Bytes<'a>(&'a [u8]);
 
 impl<'a> Bytes<'a> {
     /// All of them.
-    pub(super) fn new(bytes: &'a [u8]) -> Self {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
     /// How many are left.
-    pub(super) fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         self.0.len() as u64
     }
 

@@ -1,0 +1,91 @@
+//! Waiting for brokers and the registry: told while it lasts, and never for ever.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Error, Kind, Result};
+use tokio::time::Instant;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// Shorter trouble, such as a change of leader, is not logged.
+const LOGGED_AFTER: Duration = Duration::from_secs(2);
+/// How long [`briefly`] tries.
+const BRIEF: Duration = Duration::from_secs(30);
+
+/// The tries of one piece of work.
+#[derive(Clone)]
+pub(super) struct Patience {
+    limit: Duration,
+    waiting: Arc<Waiting>,
+    since: Option<Instant>,
+    /// The code that was last logged.
+    logged: &'static str,
+    told: bool,
+}
+
+impl Patience {
+    pub(super) fn new(limit_ms: u64) -> Self {
+        let waiting = Arc::new(Waiting::unseen());
+        Self { limit: Duration::from_millis(limit_ms), waiting, since: None, logged: "", told: false }
+    }
+
+    pub(super) fn tell(&mut self, waiting: Waiting) {
+        self.waiting = Arc::new(waiting);
+    }
+
+    /// How long to wait before the next try.
+    ///
+    /// # Errors
+    /// The same, if waiting cannot help or has lasted too long.
+    pub(super) fn after(&mut self, error: Error) -> Result<Duration> {
+        let waited = self.since.get_or_insert_with(Instant::now).elapsed();
+        if error.kind() != Kind::Unavailable || waited >= self.limit {
+            return Err(error);
+        }
+        if waited >= LOGGED_AFTER && std::mem::replace(&mut self.logged, error.code()) != error.code() {
+            tracing::warn!(%error, "will try again");
+        }
+        self.waiting.begin(&error);
+        self.told = true;
+        Ok(pause_after(waited))
+    }
+
+    /// Waits as [`Patience::after`] says.
+    pub(super) async fn pause(&mut self, error: Error) -> Result<()> {
+        tokio::time::sleep(self.after(error)?).await;
+        Ok(())
+    }
+
+    /// A step has worked. The time goes on counting, because a later step may fail each time.
+    pub(super) fn gets_on(&mut self) {
+        if std::mem::take(&mut self.told) {
+            self.waiting.end();
+        }
+    }
+
+    /// The work is done.
+    pub(super) fn done(&mut self) {
+        self.gets_on();
+        (self.since, self.logged) = (None, "");
+    }
+}
+
+/// Repeats work while brokers answer "not yet", as they do for a new topic. Any other error is returned at once.
+pub(super) async fn briefly<T, F: Future<Output = Result<T>>>(work: impl Fn() -> F) -> Result<T> {
+    let began = Instant::now();
+    loop {
+        match work().await {
+            Err(error)
+                if matches!(error.code(), "kafka-not-ready" | "kafka-topic-away")
+                    && began.elapsed() < BRIEF => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(pause_after(began.elapsed())).await;
+    }
+}
+
+fn pause_after(waited: Duration) -> Duration {
+    (waited / 2).clamp(FIRST_PAUSE, LONGEST_PAUSE)
+}

@@ -1,0 +1,86 @@
+//! The values of records as columns, and columns as values.
+
+mod avro;
+mod json;
+mod protobuf_read;
+mod protobuf_schema;
+mod protobuf_write;
+mod registered;
+mod write;
+
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::compute::interleave;
+use arrow::datatypes::SchemaRef;
+use arrow::error::ArrowError;
+use conveyor_model::sink::Refused;
+use conveyor_model::{Error, Result};
+
+pub(super) use json::{JsonReader, json_line};
+pub(super) use registered::{SchemaReader, WriterSchema};
+pub(super) use write::{Encoded, ValueWriter};
+
+/// What the values of some records have become. Records are named by their index.
+#[derive(Default)]
+pub(super) struct Decoded {
+    /// Rows of one schema, with the record of each in ascending order.
+    parts: Vec<(RecordBatch, Vec<usize>)>,
+    bad: Refused,
+}
+
+impl Decoded {
+    pub(super) fn add(&mut self, rows: RecordBatch, from: Vec<usize>) {
+        if !from.is_empty() {
+            self.parts.push((rows, from));
+        }
+    }
+
+    /// All rows in the order of their records, those records, and the ones that are no rows.
+    pub(super) fn merged(mut self, schema: &SchemaRef) -> Result<(RecordBatch, Vec<usize>, Refused)> {
+        if self.parts.len() <= 1 {
+            let (rows, from) =
+                self.parts.pop().unwrap_or_else(|| (RecordBatch::new_empty(schema.clone()), Vec::new()));
+            return Ok((rows, from, self.bad));
+        }
+        let mut order = Vec::new();
+        for (part, (_, from)) in self.parts.iter().enumerate() {
+            order.extend(from.iter().enumerate().map(|(row, record)| (*record, (part, row))));
+        }
+        order.sort();
+        let (from, picks): (Vec<_>, Vec<_>) = order.into_iter().unzip();
+        let column = |at| {
+            interleave(
+                &self.parts.iter().map(|(rows, _)| rows.column(at).as_ref()).collect::<Vec<_>>(),
+                &picks,
+            )
+        };
+        let columns = (0..schema.fields().len()).map(column).collect::<Result<_, _>>().map_err(internal)?;
+        Ok((batch(schema, columns, from.len()).map_err(internal)?, from, self.bad))
+    }
+}
+
+/// Rows that may have no columns.
+pub(super) fn batch(
+    schema: &SchemaRef,
+    columns: Vec<ArrayRef>,
+    rows: usize,
+) -> Result<RecordBatch, ArrowError> {
+    RecordBatch::try_new_with_options(
+        schema.clone(),
+        columns,
+        &RecordBatchOptions::new().with_row_count(Some(rows)),
+    )
+}
+
+/// A failure that no single row is to blame for.
+pub(super) fn internal(cause: ArrowError) -> Error {
+    Error::runtime("kafka-columns", "columns and records do not fit together").because(cause)
+}
+
+/// The schema id of a value in Confluent's wire format, and what follows it.
+fn framed(value: &[u8]) -> Option<(u32, &[u8])> {
+    let (id, rest) = value.strip_prefix(&[0])?.split_first_chunk()?;
+    Some((u32::from_be_bytes(*id), rest))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! Protobuf schemas of a registry, and the columns of their messages.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef, TimeUnit};
+use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+use protox::file::{File, FileResolver, GoogleFileResolver};
+
+use crate::kafka::registry::Registered;
+use crate::kafka::varint::signed;
+
+const ROOT: &str = "registered-schema.proto";
+/// Messages that nest deeper stay bytes, as do those that hold themselves.
+const MAX_DEPTH: usize = 12;
+/// Most fields of a message, with those of all messages in it.
+const MAX_FIELDS: usize = 16_384;
+
+pub(in crate::kafka) struct ProtoSchema(FileDescriptor);
+
+/// A field of a message, with the column that it becomes.
+pub(super) struct Member {
+    pub(super) descriptor: FieldDescriptor,
+    pub(super) field: Field,
+    /// Of one of its values.
+    pub(super) kind: DataType,
+    /// Those of the message that it holds.
+    pub(super) members: Vec<Member>,
+}
+
+/// Imports come from the registry or are Google's well-known types, never from files.
+struct Imports(BTreeMap<String, String>);
+
+impl FileResolver for Imports {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        match self.0.get(name) {
+            Some(text) => File::from_source(name, text),
+            None => GoogleFileResolver::new().open_file(name),
+        }
+    }
+}
+
+impl ProtoSchema {
+    pub(super) fn parse(found: &Registered) -> Result<Self, String> {
+        let mut files = found.imports.clone();
+        files.insert(ROOT.to_owned(), found.schema.clone());
+        let mut compiler = protox::Compiler::with_file_resolver(Imports(files));
+        compiler.open_file(ROOT).map_err(|e| format!("it is not Protobuf: {e}"))?;
+        Ok(Self(compiler.descriptor_pool().get_file_by_name(ROOT).expect("it was just compiled")))
+    }
+
+    /// The message of this name, with or without its package; or else the first.
+    pub(super) fn named(&self, name: Option<&str>) -> Result<Vec<Member>, String> {
+        let Some(name) = name else { return self.at(&[]) };
+        let names = [name.to_owned(), format!("{}.{name}", self.0.package_name())];
+        let message = names.iter().find_map(|name| self.0.parent_pool().get_message_by_name(name));
+        members(&message.ok_or_else(|| format!("it has no message `{name}`"))?, &mut Vec::new(), &mut 0)
+    }
+
+    /// The message that the path of [`split_path`] leads to.
+    pub(super) fn at(&self, mut path: &[u8]) -> Result<Vec<Member>, String> {
+        let mut message = self.0.messages().nth(signed(&mut path).unwrap_or(0) as usize);
+        while let Some(index) = signed(&mut path) {
+            message = message.and_then(|outer| outer.child_messages().nth(index as usize));
+        }
+        members(&message.ok_or("it does not have the message of the value")?, &mut Vec::new(), &mut 0)
+    }
+}
+
+/// Takes apart what follows a schema id: the indices of the message within its schema, and the message.
+pub(super) fn split_path(mut value: &[u8]) -> Option<(&[u8], &[u8])> {
+    let count = usize::try_from(signed(&mut value)?).ok()?;
+    let mut rest = value;
+    for _ in 0..count {
+        signed(&mut rest)?;
+    }
+    Some(value.split_at(value.len() - rest.len()))
+}
+
+pub(super) fn columns(members: &[Member]) -> SchemaRef {
+    Arc::new(Schema::new(fields(members)))
+}
+
+fn fields(members: &[Member]) -> Fields {
+    members.iter().map(|member| member.field.clone()).collect()
+}
+
+/// `open` are the messages that it stands in.
+fn members(
+    message: &MessageDescriptor,
+    open: &mut Vec<MessageDescriptor>,
+    count: &mut usize,
+) -> Result<Vec<Member>, String> {
+    *count += message.fields().len();
+    if *count > MAX_FIELDS {
+        return Err(format!("it has more than {MAX_FIELDS} fields"));
+    }
+    open.push(message.clone());
+    let mut all = Vec::new();
+    for descriptor in message.fields() {
+        let members = match descriptor.kind() {
+            Kind::Message(inner)
+                if inner.is_map_entry() || (open.len() < MAX_DEPTH && !open.contains(&inner)) =>
+            {
+                members(&inner, open, count)?
+            }
+            _ => Vec::new(),
+        };
+        let kind = data_type(&descriptor.kind(), &members);
+        let whole = match () {
+            () if descriptor.is_map() => {
+                DataType::Map(Arc::new(Field::new("entries", kind.clone(), false)), false)
+            }
+            () if descriptor.is_list() => DataType::new_list(kind.clone(), true),
+            () => kind.clone(),
+        };
+        let field =
+            Field::new(descriptor.name(), whole, !(message.is_map_entry() && descriptor.number() == 1));
+        all.push(Member { descriptor, field, kind, members });
+    }
+    open.pop();
+    Ok(all)
+}
+
+fn data_type(kind: &Kind, members: &[Member]) -> DataType {
+    match kind {
+        Kind::Double => DataType::Float64,
+        Kind::Float => DataType::Float32,
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => DataType::Int32,
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => DataType::Int64,
+        Kind::Uint32 | Kind::Fixed32 => DataType::UInt32,
+        Kind::Uint64 | Kind::Fixed64 => DataType::UInt64,
+        Kind::Bool => DataType::Boolean,
+        Kind::String | Kind::Enum(_) => DataType::Utf8View,
+        Kind::Bytes => DataType::Binary,
+        Kind::Message(_) if members.is_empty() => DataType::Binary,
+        Kind::Message(message) if message.full_name() == "google.protobuf.Timestamp" => {
+            DataType::Timestamp(TimeUnit::Nanosecond, Some("UTC".into()))
+        }
+        Kind::Message(_) => DataType::Struct(fields(members)),
+    }
+}

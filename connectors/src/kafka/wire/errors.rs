@@ -1,0 +1,77 @@
+//! What brokers answer, as errors that say what to do.
+
+use std::fmt::Display;
+
+use conveyor_model::{Error, Kind, Result};
+use krafka::KrafkaError;
+use krafka::error::ErrorCode;
+
+/// Whether no broker has answered at all.
+pub(super) fn is_unreachable(error: &Error) -> bool {
+    error.code() == "kafka-unreachable"
+}
+
+/// A topic that was there is gone.
+pub(crate) fn topic_away(topic: &str) -> Error {
+    Error::new(Kind::Unavailable, "kafka-topic-away", format!("the topic `{topic}` is not there now"))
+        .help("if it was deleted, create it again")
+}
+
+/// A connection has failed. Credentials that `worked` before may have expired, and may be renewed.
+pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
+    let cause = error.to_string();
+    match error {
+        KrafkaError::Auth { .. } | KrafkaError::Config { .. } if worked => {
+            Error::new(Kind::Unavailable, "kafka-login-expired", format!("the login at the broker {address} no longer works"))
+                .because(cause)
+                .help("renew the secret or the certificate; their files are read again at each try")
+        }
+        KrafkaError::Auth { .. } | KrafkaError::Config { .. } => {
+            Error::bad_input("kafka-login", format!("the login at the broker {address} has failed"))
+                .because(cause)
+                .help("check mechanism, user and password under `sasl`, and the certificates under `tls`")
+        }
+        _ => Error::new(Kind::Unavailable, "kafka-unreachable", format!("the broker {address} does not answer"))
+            .because(cause)
+            .help("check that it runs, that `brokers` and its `advertised.listeners` can be reached from here, and whether it needs `tls` or `sasl`"),
+    }
+}
+
+/// An answer lacks what was asked for.
+pub(super) fn unanswered(action: impl Display) -> Error {
+    Error::new(Kind::Unavailable, "kafka-not-ready", format!("Kafka cannot {action} now"))
+        .help("if this lasts, look at the brokers: leaders, replicas in sync, room on their disks")
+}
+
+/// The error of an answer, if it is one. `action` goes on behind "Kafka cannot".
+pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
+    use ErrorCode as E;
+    let error = match answer {
+        E::None => return Ok(()),
+        E::TopicAuthorizationFailed
+        | E::GroupAuthorizationFailed
+        | E::ClusterAuthorizationFailed
+        | E::TransactionalIdAuthorizationFailed => Error::bad_input("kafka-denied", format!("this user may not {action}"))
+            .help("grant the rights that docs/systems/kafka.md lists"),
+        E::ProducerFenced
+        | E::InvalidProducerEpoch
+        | E::InvalidProducerIdMapping
+        | E::InvalidTxnState
+        | E::TransactionAbortable
+        | E::TransactionCoordinatorFenced
+        | E::UnknownProducerId
+        | E::OutOfOrderSequenceNumber => {
+            Error::new(Kind::Unavailable, "kafka-producer-ended", format!("Kafka has ended the producer that was to {action}"))
+                .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties` or shorten the checkpoint interval")
+        }
+        E::MessageTooLarge | E::RecordListTooLarge | E::InvalidRecord | E::InvalidTimestamp => {
+            Error::new(Kind::Unavailable, "kafka-records-refused", format!("the topic's settings do not allow to {action}"))
+                .help("the rows are kept: check the topic's `max.message.bytes`, `cleanup.policy` and limits on timestamps")
+        }
+        E::InvalidTransactionTimeout => Error::bad_input("kafka-refused", "the brokers allow no transactions that long")
+            .help("set `transaction.timeout.ms` under `properties` to their `transaction.max.timeout.ms` or less"),
+        _ if answer.is_retriable() || answer == E::UnknownServerError => unanswered(action),
+        _ => Error::bad_input("kafka-refused", format!("Kafka refuses to {action}")).help("the broker's log has the details"),
+    };
+    Err(error.because(format!("{answer:?}")))
+}

@@ -1,0 +1,138 @@
+//! Fetches: the record batches of partitions, without those of aborted transactions.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use conveyor_model::Result;
+use krafka::__private::protocol::{
+    ApiKey, FetchPartitionRequest, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicRequest,
+};
+use krafka::error::ErrorCode;
+
+use super::batch::RawBatch;
+use super::errors::{check, unanswered};
+use super::{Client, Topic, TopicId};
+
+/// From where a partition is wanted.
+#[derive(Debug, Clone)]
+pub(crate) struct Wanted {
+    pub(crate) topic: Arc<str>,
+    pub(crate) id: TopicId,
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+}
+
+/// How much is wanted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// Of all partitions together; a first batch that is larger comes all the same.
+    pub(crate) bytes: usize,
+    /// How long the broker waits for records.
+    pub(crate) wait_ms: u64,
+    /// Only records of committed transactions, and those outside of any.
+    pub(crate) committed: bool,
+}
+
+/// What a partition has given.
+#[derive(Debug)]
+pub(crate) enum Fetched {
+    /// Batches, of which the first may begin before the wanted offset, and the offset to go on from. Markers are among them.
+    Batches(Vec<RawBatch>, i64),
+    /// It does not have the offset.
+    OutOfRange,
+}
+
+impl Client {
+    /// Fetches from one leader, which serves the partitions in their order. There is one answer for each.
+    pub(crate) async fn fetch(
+        &self,
+        leader: i32,
+        wanted: &[Wanted],
+        limits: Limits,
+    ) -> Result<Vec<Result<Fetched>>> {
+        let Some(first) = wanted.first() else { return Ok(Vec::new()) };
+        let properties = &self.settings.properties;
+        let each = properties.partition_bytes.unwrap_or((limits.bytes / wanted.len()).max(1 << 20));
+        let mut request = FetchRequest::default();
+        request.max_wait_ms = limits.wait_ms.min(properties.request_ms / 2) as i32;
+        request.min_bytes = properties.fetch_min_bytes;
+        request.max_bytes = limits.bytes as i32;
+        request.isolation_level = i8::from(limits.committed);
+        for run in wanted.chunk_by(|a, b| a.topic == b.topic) {
+            let mut topic = FetchTopicRequest::default();
+            (topic.topic, topic.topic_id) = (run[0].topic.to_string(), run[0].id);
+            for one in run {
+                let mut partition = FetchPartitionRequest::default();
+                (partition.partition, partition.fetch_offset) = (one.partition, one.offset);
+                partition.partition_max_bytes = each as i32;
+                topic.partitions.push(partition);
+            }
+            request.topics.push(topic);
+        }
+        // Version 13 names topics by id, so that an offset is never applied to a new topic of the same name.
+        let newest = if wanted.iter().all(|one| one.id.is_some()) { 13 } else { 12 };
+        let answer: FetchResponse =
+            self.ask(&self.leader(leader, &first.topic)?, (ApiKey::Fetch, 10, newest), &request).await?;
+        check(answer.error_code, format_args!("read the topic `{}`", first.topic))?;
+        // A client that is over its quota gets an empty answer.
+        let throttled = answer.throttle_time_ms > 0;
+        let mut found = HashMap::new();
+        for topic in answer.responses {
+            let named = wanted
+                .iter()
+                .find(|one| *one.topic == topic.topic || (one.id.is_some() && one.id == topic.topic_id));
+            let Some(named) = named else { continue };
+            found.extend(topic.partitions.into_iter().map(|one| ((&named.topic, one.partition), one)));
+        }
+        let each = wanted.iter().map(|one| match found.remove(&(&one.topic, one.partition)) {
+            Some(answer) => {
+                batches(one, answer).map_err(|e| e.in_split(format_args!("{}/{}", one.topic, one.partition)))
+            }
+            None if throttled => Ok(Fetched::Batches(Vec::new(), one.offset)),
+            None => Err(unanswered(format_args!("read the topic `{}`", one.topic))),
+        });
+        Ok(each.collect())
+    }
+
+    /// What one partition has at an offset that was just listed, without waiting.
+    pub(crate) async fn fetch_at(
+        &self,
+        topic: &Topic,
+        partition: i32,
+        offset: i64,
+        committed: bool,
+    ) -> Result<(Vec<RawBatch>, i64)> {
+        let wanted = [Wanted { topic: topic.name.clone(), id: topic.id, partition, offset }];
+        let limits = Limits { bytes: 1 << 20, wait_ms: 0, committed };
+        match self.fetch(topic.leaders[partition as usize], &wanted, limits).await?.pop().transpose()? {
+            Some(Fetched::Batches(batches, next)) => Ok((batches, next)),
+            _ => Err(unanswered(format_args!("read the topic `{}`", topic.name))),
+        }
+    }
+}
+
+fn batches(wanted: &Wanted, mut answer: FetchPartitionResponse) -> Result<Fetched> {
+    if answer.error_code == ErrorCode::OffsetOutOfRange {
+        return Ok(Fetched::OutOfRange);
+    }
+    check(answer.error_code, format_args!("read the topic `{}`", wanted.topic))?;
+    answer.aborted_transactions.sort_unstable_by_key(|aborted| aborted.first_offset);
+    let mut aborted = answer.aborted_transactions.iter().peekable();
+    // Producers whose transaction is open at this place, and ends with an abort.
+    let mut aborting = HashSet::new();
+    let (mut bytes, mut kept, mut next) = (answer.records.unwrap_or_default(), Vec::new(), wanted.offset);
+    while let Some(batch) = RawBatch::split(&mut bytes)? {
+        batch.verify()?;
+        next = next.max(batch.next_offset());
+        while let Some(begun) = aborted.next_if(|aborted| aborted.first_offset < batch.next_offset()) {
+            aborting.insert(begun.producer_id);
+        }
+        if batch.outcome()? == Some(false) {
+            aborting.remove(&batch.producer());
+        }
+        if !(batch.is_transactional() && aborting.contains(&batch.producer())) {
+            kept.push(batch);
+        }
+    }
+    Ok(Fetched::Batches(kept, next))
+}

@@ -1,0 +1,93 @@
+//! Offsets: where partitions begin and end, and those of a consumer group.
+
+use std::collections::BTreeMap;
+
+use conveyor_model::Result;
+use krafka::__private::protocol::{
+    ApiKey, ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic, ListOffsetsResponse,
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
+};
+
+use super::client::Coordinator;
+use super::errors::{check, unanswered};
+use super::{Client, Topic};
+
+/// A place in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// The oldest record that is kept.
+    First,
+    /// Before the oldest open transaction, or else the end.
+    Stable,
+    /// Behind the newest replicated record.
+    End,
+    /// The first record at or after this time in milliseconds; -1 if there is none.
+    Time(i64),
+}
+
+impl Client {
+    /// The offset of a mark in each of these partitions of the topic, in their order.
+    pub(crate) async fn offsets(&self, topic: &Topic, partitions: &[i32], mark: Mark) -> Result<Vec<i64>> {
+        let timestamp = match mark {
+            Mark::First => -2,
+            Mark::Stable | Mark::End => -1,
+            Mark::Time(ms) => ms.max(0),
+        };
+        let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
+        for &partition_index in partitions {
+            let asked = ListOffsetsRequestPartition { partition_index, current_leader_epoch: -1, timestamp };
+            by_leader.entry(topic.leaders[partition_index as usize]).or_default().push(asked);
+        }
+        let action = format!("list the offsets of `{}`", topic.name);
+        let mut found = BTreeMap::new();
+        for (leader, partitions) in by_leader {
+            let topics = vec![ListOffsetsRequestTopic { name: topic.name.to_string(), partitions }];
+            let isolation_level = i8::from(mark == Mark::Stable);
+            let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics, timeout_ms: None };
+            // From version 5 on a new leader says "later" rather than name an end that is before its predecessor's.
+            let answer: ListOffsetsResponse =
+                self.ask(&self.leader(leader, &topic.name)?, (ApiKey::ListOffsets, 5, 7), &request).await?;
+            for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+                check(partition.error_code, &action)?;
+                found.insert(partition.partition_index, partition.offset);
+            }
+        }
+        partitions
+            .iter()
+            .map(|partition| found.get(partition).copied().ok_or_else(|| unanswered(&action)))
+            .collect()
+    }
+
+    /// Sets offsets of a group without members: by topic, partitions with their offsets.
+    pub(crate) async fn commit_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<String, Vec<(i32, i64)>>,
+    ) -> Result<()> {
+        let partition = |&(partition_index, committed_offset): &(i32, i64)| OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset,
+            committed_leader_epoch: -1,
+            commit_timestamp: -1,
+            committed_metadata: None,
+        };
+        let topics = offsets.iter().map(|(name, all)| OffsetCommitRequestTopic {
+            name: name.clone(),
+            topic_id: None,
+            partitions: all.iter().map(partition).collect(),
+        });
+        let request = OffsetCommitRequest {
+            group_id: group.to_owned(),
+            generation_id: -1,
+            member_id: String::new(),
+            group_instance_id: None,
+            retention_time_ms: -1,
+            topics: topics.collect(),
+        };
+        let coordinator = self.coordinator(Coordinator::Group, group).await?;
+        let answer: OffsetCommitResponse =
+            self.ask(&coordinator, (ApiKey::OffsetCommit, 5, 8), &request).await?;
+        let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        all.try_for_each(|one| check(one.error_code, format_args!("set the offsets of the group `{group}`")))
+    }
+}

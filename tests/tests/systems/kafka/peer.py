@@ -1,0 +1,217 @@
+"""An independent Kafka client for tests. Each line of input is `[function, arguments...]`, each line of output its result.
+
+Bytes travel as text with one character for each (Latin-1).
+"""
+
+import importlib
+import io
+import json
+import pathlib
+import sys
+import tempfile
+import time
+import traceback
+import urllib.request
+
+import fastavro
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition, admin
+
+BASE = {"bootstrap.servers": sys.argv[1], "log_level": 0, "reconnect.backoff.max.ms": 300, "retry.backoff.ms": 20}
+READER = {**BASE, "group.id": "peer", "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True,
+          "fetch.wait.max.ms": 10, "fetch.queue.backoff.ms": 10, "fetch.error.backoff.ms": 20}
+SECONDS = 200
+ADMIN = admin.AdminClient(BASE)
+OPEN = {}
+
+
+def raw(text):
+    return None if text is None else text.encode("latin-1")
+
+
+def shown(data):
+    return None if data is None else data.decode("latin-1")
+
+
+def done(futures):
+    return [future.result(SECONDS) for future in futures.values()]
+
+
+def until(holds):
+    began, failure = time.monotonic(), None
+    while (waited := time.monotonic() - began) < SECONDS:
+        try:
+            if found := holds():
+                return found
+        except KafkaException as error:
+            failure = error
+        time.sleep(min(0.03 + waited / 4, 1))
+    raise TimeoutError(failure)
+
+
+def partitions(topic):
+    return until(lambda: ADMIN.list_topics(topic, timeout=10).topics[topic]).partitions
+
+
+def await_brokers(count):
+    until(lambda: len(ADMIN.list_topics(timeout=10).brokers) == count)
+
+
+def await_partitions(topic, count):
+    until(lambda: len(partitions(topic)) == count)
+    ends = {TopicPartition(topic, number): admin.OffsetSpec.latest() for number in range(count)}
+    until(lambda: not ends or done(ADMIN.list_offsets(ends)))
+
+
+def create(topic, count, config=None):
+    done(ADMIN.create_topics([admin.NewTopic(topic, count, config=config or {})]))
+    await_partitions(topic, count)
+
+
+def delete(topic):
+    done(ADMIN.delete_topics([topic]))
+    await_partitions(topic, 0)
+
+
+def grow(topic, count):
+    done(ADMIN.create_partitions([admin.NewPartitions(topic, count)]))
+    await_partitions(topic, count)
+
+
+def trim(topic, offset):
+    done(ADMIN.delete_records([TopicPartition(topic, 0, offset)]))
+
+
+def configure(topic, name, value):
+    entry = admin.ConfigEntry(name, value, incremental_operation=admin.AlterConfigOpType.SET)
+    done(ADMIN.incremental_alter_configs([admin.ConfigResource("topic", topic, incremental_configs=[entry])]))
+    until(lambda: done(ADMIN.describe_configs([admin.ConfigResource("topic", topic)]))[0][name].value == value)
+
+
+def set_password(user, password, bits):
+    info = admin.ScramCredentialInfo(admin.ScramMechanism[f"SCRAM_SHA_{bits}"], 4096)
+    done(ADMIN.alter_user_scram_credentials([admin.UserScramCredentialUpsertion(user, info, password.encode())]))
+
+
+def allow(user, kind, prefix, operations):
+    done(ADMIN.create_acls([admin.AclBinding(kind, prefix, "PREFIXED", f"User:{user}", "*", one, "ALLOW") for one in operations]))
+
+
+def produce(topic, records, config=None):
+    """With a `transactional.id` the transaction stays open until `end`."""
+    name = (config or {}).get("transactional.id")
+    producer = OPEN.get(name)
+    if producer is None:
+        ordered = {"max.in.flight": 1, "queue.buffering.max.messages": 0, "enable.idempotence": True}
+        producer = Producer({**BASE, **ordered, "partitioner": "murmur2_random", **(config or {})})
+        producer.list_topics(topic, timeout=SECONDS)
+        if name:
+            OPEN[name] = producer
+            producer.init_transactions(SECONDS)
+    if name:
+        producer.begin_transaction()
+    errors = []
+    for record in records:
+        record = {**record, "key": raw(record.get("key")), "value": raw(record.get("value"))}
+        producer.produce(topic, **record, on_delivery=lambda error, _: error and errors.append(error))
+    assert producer.flush(SECONDS) == 0 and not errors, errors[:3]
+
+
+def end(name, commit):
+    (OPEN[name].commit_transaction if commit else OPEN[name].abort_transaction)(SECONDS)
+
+
+def feed(topic, first, behind, config=None, keys=97, padding=0):
+    rows = ({"n": n, "k": f"key-{n % keys}", **({"pad": "x" * padding} if padding else {})} for n in range(first, behind))
+    produce(topic, ({"key": row["k"], "value": json.dumps(row)} for row in rows), config)
+
+
+def messages(topic):
+    """All that is committed, each partition in its order."""
+    unread = set(partitions(topic))
+    consumer = Consumer(READER)
+    consumer.list_topics(topic, timeout=SECONDS)
+    consumer.assign([TopicPartition(topic, number, OFFSET_BEGINNING) for number in unread])
+    while unread:
+        message = consumer.poll(SECONDS)
+        if message.error() is None:
+            yield message
+        elif message.error().code() == KafkaError._PARTITION_EOF:
+            unread.discard(message.partition())
+        else:
+            raise KafkaException(message.error())
+    consumer.close()
+
+
+def consume(topic):
+    return [{"partition": m.partition(), "key": shown(m.key()), "value": shown(m.value()),
+             "headers": {name: shown(value) for name, value in m.headers() or []}} for m in messages(topic)]
+
+
+def numbers(topic):
+    return [json.loads(message.value())["n"] for message in messages(topic)]
+
+
+def group_offsets(group, topic):
+    consumer = Consumer({**READER, "group.id": group})
+    found = until(lambda: consumer.committed([TopicPartition(topic, number) for number in partitions(topic)], SECONDS))
+    consumer.close()
+    return sum(max(one.offset, 0) for one in found)
+
+
+def rest(url, body=None, method=None):
+    request = urllib.request.Request(url, body and json.dumps(body).encode(), {"content-type": "application/json"}, method=method)
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=SECONDS) as answer:
+        return json.load(answer)
+
+
+def framed(schema_id, data):
+    return {"value": shown(b"\0" + schema_id.to_bytes(4, "big") + data)}
+
+
+def avro(schema_id, schema, row):
+    out = io.BytesIO()
+    fastavro.schemaless_writer(out, schema, row)
+    return framed(schema_id, out.getvalue())
+
+
+def compiled(text):
+    """The module that protoc makes of a schema."""
+    from grpc_tools import protoc
+
+    name = f"schema{abs(hash(text))}"
+    with tempfile.TemporaryDirectory() as folder:
+        pathlib.Path(folder, f"{name}.proto").write_text(text)
+        known = pathlib.Path(protoc.__file__).with_name("_proto")
+        assert protoc.main(["protoc", f"-I{folder}", f"-I{known}", f"--python_out={folder}", f"{name}.proto"]) == 0
+        sys.path.append(folder)
+        return importlib.import_module(f"{name}_pb2")
+
+
+def protobuf(schema_id, text, path, message, row):
+    from google.protobuf import json_format
+
+    return framed(schema_id, bytes(path) + json_format.ParseDict(row, getattr(compiled(text), message)()).SerializeToString())
+
+
+def decoded(registry, topic):
+    """Avro or Protobuf values, each by the schema that it names."""
+    from google.protobuf import json_format
+
+    rows = []
+    for value in (message.value() for message in messages(topic)):
+        assert value[0] == 0
+        text = rest(f"{registry}/schemas/ids/{int.from_bytes(value[1:5], 'big')}")["schema"]
+        if text.startswith("{"):
+            rows.append(fastavro.schemaless_reader(io.BytesIO(value[5:]), json.loads(text)))
+        else:
+            assert value[5] == 0
+            rows.append(json_format.MessageToDict(compiled(text).Row.FromString(value[6:])))
+    return rows
+
+
+for line in sys.stdin:
+    function, *arguments = json.loads(line)
+    try:
+        print(json.dumps({"result": globals()[function](*arguments)}, default=str), flush=True)
+    except Exception:
+        print(json.dumps({"error": traceback.format_exc()}), flush=True)

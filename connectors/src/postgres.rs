@@ -1,0 +1,21 @@
+//! PostgreSQL: a source of changes or of a query's rows, a sink, and a lookup.
+//!
+//! `docs/systems/postgres.md` has the guarantees, `docs/adr/0021-postgresql.md` the reasons for the design.
+
+mod catalog;
+mod changes;
+mod connection;
+mod fault;
+mod lookup;
+mod query;
+mod rows;
+mod server;
+mod sink;
+mod source;
+mod sql;
+mod types;
+mod values;
+
+pub use lookup::PostgresLookup;
+pub use sink::PostgresSink;
+pub use source::PostgresSource;

@@ -1,0 +1,244 @@
+//! The rows of tables, followed by their changes.
+//!
+//! At every position, what was delivered adds up to the *copied part* of each table as it was at the position's place in the log. A
+//! snapshot widens that part; the stream moves the place, and passes over changes outside the part. So a snapshot that was interrupted
+//! goes on in a new one, once the stream has brought the copied part up to it.
+
+mod batch;
+mod pgoutput;
+mod relation;
+mod replication;
+mod setup;
+mod snapshot;
+mod stream;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, Int64Array};
+use arrow::datatypes::FieldRef;
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::plan::Mode;
+use conveyor_model::{Error, Result};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+pub(super) use self::setup::{advance, probe};
+use self::snapshot::Snapshot;
+use super::catalog::Table;
+use super::connection::Connection;
+use super::rows::Untyped;
+use super::source::Feed;
+use super::sql::TableName;
+use super::types::{Builtin, Type};
+
+/// Names of the [`Settings`], the required one first.
+pub(super) const SETTINGS: &[&str] =
+    &["tables", "snapshot", "slot", "publication", "schemaChanges", "toast", "heartbeat"];
+
+/// `insert`, `update`, `delete` or `truncate`.
+pub(super) const CHANGE: &str = "_change";
+const TABLE: &str = "_table";
+const SEQ: &str = "_seq";
+const LSN: &str = "_lsn";
+const TIME: &str = "_time";
+/// Names of the columns whose value is not known.
+pub(super) const MISSING: &str = "_missing";
+/// Columns that the plan does not have, as a JSON object.
+pub(super) const EXTRA: &str = "_extra";
+
+/// The columns that the source adds to those of the tables.
+pub(super) const ADDED: [(&str, Builtin); 7] = [
+    (CHANGE, Builtin::TEXT),
+    (TABLE, Builtin::TEXT),
+    (SEQ, Builtin::INT8),
+    (LSN, Builtin::INT8),
+    (TIME, Builtin::TIMESTAMPTZ),
+    (MISSING, Builtin::TEXT),
+    (EXTRA, Builtin::JSONB),
+];
+
+/// Whether a column is one of the [`ADDED`].
+pub(super) fn is_added(column: &str) -> bool {
+    ADDED.iter().any(|(name, _)| *name == column)
+}
+
+/// Settings of `mode: changes`.
+#[derive(Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Settings {
+    tables: Vec<String>,
+    snapshot: Option<bool>,
+    slot: Option<String>,
+    publication: Option<String>,
+    schema_changes: SchemaChanges,
+    toast: Toast,
+    heartbeat: Option<u64>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum SchemaChanges {
+    #[default]
+    Halt,
+    Evolve,
+    Dlq,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Toast {
+    #[default]
+    Fetch,
+    Halt,
+    Dlq,
+}
+
+impl Settings {
+    /// The columns of all tables.
+    pub(super) async fn columns(&self, connection: &Connection) -> Result<Vec<(String, Type)>> {
+        let tables = self.tables(connection).await?;
+        let columns: Vec<_> =
+            tables.iter().flat_map(Table::replicated).map(|c| (c.name.clone(), c.base)).collect();
+        match columns.iter().find(|(name, _)| is_added(name)) {
+            Some((name, _)) => Err(Error::bad_input(
+                "postgres-settings",
+                format!("a table has a column `{name}`, which the source adds itself"),
+            )
+            .help("rename the column, or read the table with `mode: query`")),
+            None => Ok(columns),
+        }
+    }
+
+    /// The fields that follow them.
+    pub(super) fn added_fields(&self) -> Vec<FieldRef> {
+        let wanted = ADDED
+            .into_iter()
+            .filter(|(name, _)| *name != EXTRA || self.schema_changes == SchemaChanges::Evolve);
+        wanted.map(|(name, kind)| Arc::new(Type::of(&kind, -1).field(name))).collect()
+    }
+
+    async fn tables(&self, connection: &Connection) -> Result<Vec<Table>> {
+        let (mut tables, mut seen) = (Vec::new(), BTreeSet::new());
+        for name in &self.tables {
+            let table = Table::get(connection, &TableName::parse(name)?).await?;
+            if seen.insert(table.oid) {
+                tables.push(table);
+            }
+        }
+        Ok(tables)
+    }
+}
+
+/// What a user may not expect.
+pub(super) fn warnings(mode: Mode) -> Vec<String> {
+    let warning = "the replication slot stays after the job and makes the server keep its log: drop it when it is no longer needed \
+                   (docs/systems/postgres.md), or copy tables once with `mode: query`";
+    Vec::from_iter((mode == Mode::Job).then(|| warning.to_owned()))
+}
+
+/// The dead letter of an update that lacks values.
+pub(super) fn missing(columns: &str) -> RowError {
+    RowError::new(
+        "postgres-value-missing",
+        format!(
+            "the server has not sent the large unchanged value of {columns}: to replay the record, add the value and remove `_missing`"
+        ),
+    )
+}
+
+/// How far the tables are read.
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// The server's system identifier; empty before the first start.
+    system: String,
+    slot: String,
+    /// Transactions whose commit record begins before this place in the log are read.
+    pub(super) lsn: u64,
+    /// So are this many changes of the one whose commit record begins here.
+    skip: u64,
+    /// Where a job ends.
+    until: Option<u64>,
+    tables: BTreeMap<String, Followed>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Followed {
+    oid: u32,
+    copied: Copied,
+    /// The columns as they were last accepted.
+    columns: BTreeMap<String, Type>,
+}
+
+/// The part of a table that snapshots have delivered.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Copied {
+    Nothing,
+    /// Rows for which the expressions `order` are at most `values`.
+    UpTo {
+        order: Vec<String>,
+        values: Vec<String>,
+    },
+    All,
+}
+
+impl Progress {
+    fn of(&mut self, table: &Table) -> &mut Followed {
+        let new = || Followed { oid: table.oid, copied: Copied::Nothing, columns: BTreeMap::new() };
+        self.tables.entry(table.name.to_string()).or_insert_with(new)
+    }
+
+    /// Nothing before `lsn` is left to read.
+    fn reach(&mut self, lsn: u64) {
+        if lsn > self.lsn {
+            (self.lsn, self.skip) = (lsn, 0);
+        }
+    }
+}
+
+/// What stays the same from one start of reading to the next.
+struct Session<'a> {
+    settings: &'a Settings,
+    connection: Connection,
+    tables: Vec<Table>,
+    slot: String,
+    publication: String,
+    /// The tables' columns that the plan has.
+    columns: Vec<String>,
+    confirmed: watch::Receiver<u64>,
+}
+
+/// Reads from a position on. `confirmed` is the place in the log up to which the pipeline has committed.
+pub(super) async fn read(
+    settings: &Settings,
+    feed: &mut Feed,
+    mut at: Progress,
+    confirmed: watch::Receiver<u64>,
+) -> Result<()> {
+    let saved = at.clone();
+    let session = Session::open(settings, feed, &mut at, confirmed).await?;
+    if at != saved {
+        feed.send(Untyped::default(), &at).await?;
+    }
+    if at.tables.values().any(|table| table.copied != Copied::All) {
+        let snapshot = Snapshot::take(&session).await?;
+        if at.tables.values().any(|table| table.copied != Copied::Nothing) {
+            stream::follow(&session, feed, &mut at, snapshot.lsn).await?;
+        }
+        at.reach(snapshot.lsn);
+        for table in &session.tables {
+            snapshot.copy(table, &session.columns, feed, &mut at).await?;
+        }
+    }
+    let until = at.until.unwrap_or(u64::MAX);
+    stream::follow(&session, feed, &mut at, until).await?;
+    feed.send(Untyped::default(), &at).await
+}
+
+/// Numbers rows and hands them over.
+async fn send(feed: &mut Feed, mut rows: Untyped, at: &Progress) -> Result<()> {
+    let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values((feed.rows as i64..).take(rows.rows)));
+    rows.columns.push((SEQ.to_owned(), numbers));
+    feed.send(rows, at).await
+}

@@ -1,0 +1,168 @@
+//! A connection for SQL. Values travel as text, and every call has a time limit.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use conveyor_model::{Error, Result};
+use futures::{FutureExt, SinkExt, StreamExt};
+use serde::de::DeserializeOwned;
+use tokio::task::JoinHandle;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Client, CopyInSink, NoTls, SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream};
+
+use super::fault::{Fault, malformed};
+use super::server::{SESSION, Server};
+use super::types::Type;
+
+/// Oldest major version: it publishes the changes of partitions under their table's name.
+const OLDEST: u32 = 13;
+
+/// A task that ends with its owner.
+pub(super) struct Owned(pub(super) JoinHandle<()>);
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// A session. Dropping it rolls its transaction back.
+pub(super) struct Connection {
+    pub(super) server: Arc<Server>,
+    /// Such as `16.2`.
+    pub(super) version: String,
+    client: Client,
+    _driver: Owned,
+}
+
+impl Connection {
+    /// Connects and logs in.
+    pub(super) async fn open(server: &Arc<Server>) -> Result<Self> {
+        let mut config = server.config.clone();
+        // The stream is encrypted already where it has to be.
+        config.ssl_mode(SslMode::Disable).password(server.password()?);
+        let stream = server.stream().await?;
+        let login = server.connecting(config.connect_raw(stream, NoTls)).await?;
+        let (client, driver) = login.map_err(|e| server.login_failed(Fault::of(e, &server.place)))?;
+        server.logged_in();
+        let version = driver.parameter("server_version").and_then(|v| v.split(' ').next());
+        let version = version.unwrap_or_default().to_owned();
+        if version.split('.').next().and_then(|major| major.parse::<u32>().ok()).is_some_and(|v| v < OLDEST) {
+            return Err(Error::bad_input("postgres-version", format!("the server is PostgreSQL {version}"))
+                .in_split(&server.place)
+                .help("use version 13 or newer"));
+        }
+        let driver = Owned(tokio::spawn(async move {
+            if let Err(error) = driver.await {
+                tracing::debug!(%error, "a connection to PostgreSQL has ended");
+            }
+        }));
+        let connection = Self { server: server.clone(), version, client, _driver: driver };
+        connection.run(SESSION).await?;
+        Ok(connection)
+    }
+
+    /// Whether the server has ended the session.
+    pub(super) fn is_closed(&self) -> bool {
+        self.client.is_closed()
+    }
+
+    /// Runs statements.
+    pub(super) async fn run(&self, sql: &str) -> Result<(), Fault> {
+        self.call(self.client.batch_execute(sql)).await
+    }
+
+    /// All rows of statements.
+    pub(super) async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, Fault> {
+        let messages = self.call(self.client.simple_query(sql)).await?;
+        let row = |message| if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None };
+        Ok(messages.into_iter().filter_map(row).collect())
+    }
+
+    /// The first value of the last row, unless it is null.
+    pub(super) async fn value(&self, sql: &str) -> Result<Option<String>, Fault> {
+        Ok(self.rows(sql).await?.last().and_then(|row| row.get(0)).map(str::to_owned))
+    }
+
+    /// Whether a condition is true.
+    pub(super) async fn is(&self, condition: &str) -> Result<bool, Fault> {
+        Ok(self.value(&format!("SELECT {condition}")).await?.as_deref() == Some("t"))
+    }
+
+    /// The rows of a query as structures whose fields are named as its columns.
+    pub(super) async fn records<T: DeserializeOwned>(&self, query: &str) -> Result<Vec<T>> {
+        let rows = self.rows(&format!("SELECT to_json(record) FROM ({query}) record")).await?;
+        rows.iter()
+            .map(|row| serde_json::from_str(row.get(0).unwrap_or_default()).map_err(malformed))
+            .collect()
+    }
+
+    /// Names and types of a query's columns, without running it.
+    pub(super) async fn describe(&self, query: &str) -> Result<Vec<(String, Type)>> {
+        let statement = self.call(self.client.prepare(query)).await?;
+        let columns = statement.columns().iter();
+        Ok(columns.map(|c| (c.name().to_owned(), Type::of(c.type_(), c.type_modifier()))).collect())
+    }
+
+    /// The rows of a query, read as they are asked for.
+    pub(super) async fn stream(&self, query: &str) -> Result<RowStream<'_>> {
+        let rows = Box::pin(self.call(self.client.simple_query_raw(query)).await?);
+        Ok(RowStream { connection: self, rows })
+    }
+
+    /// Begins a `COPY … FROM STDIN`.
+    pub(super) async fn copy(&self, statement: &str) -> Result<CopyIn<'_>, Fault> {
+        Ok(CopyIn { connection: self, sink: Box::pin(self.call(self.client.copy_in(statement)).await?) })
+    }
+
+    async fn call<T>(
+        &self,
+        call: impl Future<Output = Result<T, tokio_postgres::Error>>,
+    ) -> Result<T, Fault> {
+        self.server.answer(call).await?.map_err(|error| Fault::of(error, &self.server.place))
+    }
+}
+
+/// Rows on their way from the server.
+pub(super) struct RowStream<'a> {
+    connection: &'a Connection,
+    rows: Pin<Box<SimpleQueryStream>>,
+}
+
+impl RowStream<'_> {
+    /// The next row.
+    pub(super) async fn next(&mut self) -> Result<Option<SimpleQueryRow>> {
+        let server = &self.connection.server;
+        loop {
+            // Most rows are there already, and need no timer.
+            let message = match self.rows.next().now_or_never() {
+                Some(message) => message,
+                None => server.answer(self.rows.next()).await?,
+            };
+            match message.transpose().map_err(|error| Fault::of(error, &server.place))? {
+                Some(SimpleQueryMessage::Row(row)) => return Ok(Some(row)),
+                Some(_) => {}
+                None => return Ok(None),
+            }
+        }
+    }
+}
+
+/// Rows on their way to the server. Dropping it fails the statement.
+pub(super) struct CopyIn<'a> {
+    connection: &'a Connection,
+    sink: Pin<Box<CopyInSink<Bytes>>>,
+}
+
+impl CopyIn<'_> {
+    /// Sends data, without waiting for the server to read it.
+    pub(super) async fn send(&mut self, data: Bytes) -> Result<(), Fault> {
+        self.connection.call(self.sink.send(data)).await
+    }
+
+    /// Waits for the server's verdict.
+    pub(super) async fn finish(mut self) -> Result<(), Fault> {
+        self.connection.call(self.sink.as_mut().finish()).await.map(drop)
+    }
+}

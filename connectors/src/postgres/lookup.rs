@@ -1,0 +1,194 @@
+//! A table or a query as a lookup: loaded whole, or asked for the keys of each batch.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, RecordBatch};
+use arrow::datatypes::{Schema, SchemaRef};
+use async_trait::async_trait;
+use conveyor_model::batch::BATCH_ROWS;
+use conveyor_model::connector::{ConnectorSpec, FieldKind, Probe};
+use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
+use conveyor_model::{Error, Result};
+use parking_lot::Mutex;
+
+use super::connection::Connection;
+use super::rows::{Texts, project};
+use super::server::{self, Outage, READER, Server, optional};
+use super::sql::{TableName, list, literal, names, subquery};
+use super::types::{self, Type};
+use super::{query, values};
+
+/// Most keys in one statement.
+const KEYS: usize = 500;
+
+static SPEC: ConnectorSpec = ConnectorSpec {
+    name: "postgres",
+    doc: "A table, view or query of PostgreSQL, loaded whole or asked by key.",
+    fields: &[
+        server::URL,
+        server::PASSWORD,
+        optional("table", FieldKind::Text, None, "The table or view, as `schema.table`."),
+        optional("query", FieldKind::Text, None, "A `SELECT`, in place of `table`."),
+        optional(
+            "mode",
+            FieldKind::OneOf(&["bulk", "key"]),
+            Some("bulk"),
+            "`bulk` loads all rows, again after each `refresh`; `key` asks for the keys that come, and keeps the answers for that time.",
+        ),
+        server::TLS,
+        server::TIMEOUT,
+        server::RETRY_TIMEOUT,
+    ],
+};
+
+/// The lookup `postgres`.
+#[derive(Debug, Default)]
+pub struct PostgresLookup;
+
+struct Relation {
+    server: Arc<Server>,
+    /// What stands after `FROM`.
+    from: String,
+    columns: Vec<(String, Type)>,
+    schema: SchemaRef,
+    /// At most one for each task that asks.
+    idle: Mutex<Vec<Connection>>,
+}
+
+impl Relation {
+    async fn open(request: &LookupRequest, projection: &[String]) -> Result<(Self, Connection)> {
+        let from = match (request.config["table"].as_str(), request.config["query"].as_str()) {
+            (Some(table), None) => TableName::parse(table)?.sql(),
+            (None, Some(query)) => subquery(query),
+            _ => {
+                return Err(Error::bad_input(
+                    "postgres-settings",
+                    "a lookup needs either `table` or `query`",
+                )
+                .help("give one of them"));
+            }
+        };
+        let server = Server::new(&request.config, READER)?;
+        let connection = Connection::open(&server).await?;
+        let columns = query::columns(&connection, &from).await?;
+        let schema = Schema::new(types::fields(&columns, &request.declared)?);
+        let schema = if projection.is_empty() { Arc::new(schema) } else { project(&schema, projection)? };
+        Ok((Self { server, from, columns, schema, idle: Mutex::default() }, connection))
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.schema.fields().iter().map(|field| field.name().clone()).collect()
+    }
+
+    fn select(&self) -> String {
+        format!("SELECT {} FROM {}", names(self.names()), self.from)
+    }
+
+    fn batch(&self, texts: &mut Texts) -> Result<RecordBatch> {
+        let typed = texts.take(&self.names()).typed(&self.schema)?;
+        match typed.rejected.into_iter().next() {
+            None => Ok(typed.rows),
+            Some((_, error, _)) => {
+                Err(Error::bad_input("postgres-lookup-value", "a row of the lookup cannot be read")
+                    .in_split(&self.server.place)
+                    .because(error.message)
+                    .help("correct the row, or leave it out with `query`"))
+            }
+        }
+    }
+
+    /// Keys in SQL. One that the column would round matches no row, and is left out.
+    fn tuples(&self, keys: &RecordBatch) -> Result<Vec<String>> {
+        let mut texts = Vec::new();
+        for (field, array) in keys.schema_ref().fields().iter().zip(keys.columns()) {
+            let column = self.columns.iter().find(|(name, _)| name == field.name());
+            let unknown = || types::no_column(field.name(), self.columns.iter().map(|(name, _)| name));
+            texts.push(values::texts(array, column.ok_or_else(unknown)?.1)?);
+        }
+        let possible =
+            |row: &usize| texts.iter().all(|of| of.is_valid(*row) && !of.value(*row).contains('\0'));
+        let tuple = |row| format!("({})", list(texts.iter().map(|of| literal(of.value(row)))));
+        Ok((0..keys.num_rows()).filter(possible).map(tuple).collect())
+    }
+
+    async fn ask(&self, key: &str, tuples: &[String]) -> Result<RecordBatch> {
+        let idle = self.idle.lock().pop().filter(|connection| !connection.is_closed());
+        let connection = match idle {
+            Some(connection) => connection,
+            None => Connection::open(&self.server).await?,
+        };
+        let mut texts = Texts::new(self.schema.fields().len());
+        let mut parts: Vec<&[String]> = tuples.chunks(KEYS).collect();
+        while let Some(part) = parts.pop() {
+            let query = format!("{} WHERE ({key}) IN ({})", self.select(), list(part));
+            match connection.rows(&query).await {
+                Ok(rows) => rows.iter().for_each(|row| texts.push(|at| row.get(at))),
+                Err(fault) if !fault.state().starts_with("22") => return Err(fault.into()),
+                Err(_) if part.len() > 1 => parts.extend(part.chunks(part.len().div_ceil(2))),
+                // A key that is no value of its type, such as a broken UUID, fails before the query runs. It has no row.
+                Err(fault) => match connection.run(&format!("{query} LIMIT 0")).await {
+                    Ok(()) => return Err(fault.into()),
+                    Err(early) => drop(early.of_rows()?),
+                },
+            }
+        }
+        self.idle.lock().push(connection);
+        self.batch(&mut texts)
+    }
+}
+
+#[async_trait]
+impl KeyedTable for Relation {
+    async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
+        let key = names(keys.schema_ref().fields().iter().map(|field| field.name()));
+        let (tuples, mut outage) = (self.tuples(keys)?, Outage::default());
+        loop {
+            match self.ask(&key, &tuples).await {
+                Ok(rows) => return Ok(vec![rows]),
+                Err(error) => tokio::time::sleep(outage.pause(&self.server, error)?).await,
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl LookupConnector for PostgresLookup {
+    fn spec(&self) -> &'static ConnectorSpec {
+        &SPEC
+    }
+
+    async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef> {
+        Ok(Relation::open(request, &[]).await?.0.schema)
+    }
+
+    async fn load(&self, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
+        let (relation, connection) = Relation::open(request, &request.projection).await?;
+        let mut rows = connection.stream(&relation.select()).await?;
+        let (mut texts, mut batches) = (Texts::new(relation.schema.fields().len()), Vec::new());
+        while let Some(row) = rows.next().await? {
+            if texts.is_full(BATCH_ROWS) {
+                batches.push(relation.batch(&mut texts)?);
+            }
+            texts.push(|at| row.get(at));
+        }
+        batches.push(relation.batch(&mut texts)?);
+        Ok(batches)
+    }
+
+    async fn keyed(&self, request: &LookupRequest, _keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
+        if request.config["mode"] != "key" {
+            return Ok(None);
+        }
+        Ok(Some(Arc::new(Relation::open(request, &request.projection).await?.0)))
+    }
+
+    async fn probe(&self, request: &LookupRequest) -> Result<Probe> {
+        let (relation, connection) = Relation::open(request, &[]).await?;
+        query::probe(&connection, &relation.from).await?;
+        Ok(Probe::of([
+            format!("server {}", connection.version),
+            format!("{} columns", relation.columns.len()),
+            "may read".to_owned(),
+        ]))
+    }
+}

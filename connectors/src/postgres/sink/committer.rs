@@ -1,0 +1,267 @@
+//! Writes the rows of a committed epoch and its ledger entry in one transaction. After any failure the ledger says whether it took place.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use async_trait::async_trait;
+use bytes::Bytes;
+use conveyor_model::batch::BATCH_ROWS;
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::life::Holder;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::sink::{Committer, Refused, SinkContext, Staging};
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Epoch, Error, Kind, Result};
+
+use super::ledger::Ledger;
+use super::lines::Lines;
+use super::merge::{BATCH, apply, load};
+use super::target::Target;
+use super::{Settings, WriteMode, binary};
+use crate::postgres::connection::{Connection, CopyIn};
+use crate::postgres::fault::Fault;
+use crate::postgres::rows::broken;
+use crate::postgres::server::Outage;
+
+/// The committer of the sink.
+pub(super) struct Publisher {
+    settings: Settings,
+    context: SinkContext,
+    staging: Arc<dyn Staging>,
+    ledger: Ledger,
+    /// Dropped after any failure, together with what it had begun.
+    connection: Option<Connection>,
+    /// The statement that has made the connection's temporary table.
+    temporary: String,
+    holder: Option<Holder>,
+    /// The newest epoch that was seen in the ledger.
+    newest: Option<Epoch>,
+    outage: Outage,
+}
+
+impl Publisher {
+    /// Connects, and changes nothing.
+    pub(super) async fn open(context: SinkContext, staging: Arc<dyn Staging>) -> Result<Self> {
+        let settings = Settings::parse(&context.config)?;
+        Ok(Self {
+            ledger: Ledger::new(&settings, &context.pipeline, &context.name),
+            connection: Some(settings.connect().await?),
+            temporary: String::new(),
+            holder: None,
+            newest: None,
+            outage: Outage::default(),
+            settings,
+            context,
+            staging,
+        })
+    }
+
+    async fn take_connection(&mut self) -> Result<Connection> {
+        if let Some(connection) = self.connection.take().filter(|connection| !connection.is_closed()) {
+            return Ok(connection);
+        }
+        self.temporary.clear();
+        self.settings.connect().await
+    }
+
+    async fn publish(&mut self, epoch: Epoch, staged: &[StagedRef]) -> Result<()> {
+        let connection = self.take_connection().await?;
+        let entry = self.ledger.begin(&connection).await?;
+        let next = entry.committed(epoch, self.context.incarnation, self.holder.as_ref())?;
+        if entry.epoch < self.newest {
+            return Err(Error::new(Kind::Corrupt, "postgres-ledger-behind", "the database has lost epochs that were written to it: it was restored, or a standby has taken over")
+                .in_split(&self.settings.server.place)
+                .help("write all rows again with `--reset`; a plain restart goes on without the lost ones"));
+        }
+        if let Some(next) = next {
+            self.ledger.create(&connection).await?;
+            let refused = if staged.is_empty() { 0 } else { self.write(&connection, epoch, staged).await? };
+            if refused > 0 {
+                let (table, aside) = (&self.settings.table, &self.ledger.refused);
+                tracing::error!(%epoch, "{table} has changed since rows were checked, and refuses {refused} of them: they are kept in {aside} with the reason");
+            }
+            self.ledger.commit(&connection, &next).await?;
+        } else {
+            connection.run("ROLLBACK").await?;
+        }
+        (self.connection, self.newest) = (Some(connection), entry.epoch.max(Some(epoch)));
+        Ok(())
+    }
+
+    /// Returns how many rows were set aside.
+    async fn write(&mut self, connection: &Connection, epoch: Epoch, staged: &[StagedRef]) -> Result<usize> {
+        let target = match Target::open(connection, &self.settings, &self.context.schema).await {
+            Err(error) if error.code() == "postgres-table-misfit" => {
+                Err(RowError::new(error.code(), error.message()))
+            }
+            target => Ok(target?),
+        };
+        if let Ok(target) = &target {
+            if target.mode == WriteMode::Append
+                && !target.rules.rewrites
+                && self.append(connection, target, staged).await?
+            {
+                return Ok(0);
+            }
+            if self.temporary != target.temporary(BATCH) {
+                self.temporary = target.temporary(BATCH);
+                connection.run(&self.temporary).await?;
+            }
+        }
+        let (mut count, mut used) = (0, false);
+        for part in staged {
+            let batches = self.staging.get(part).await?;
+            // Rows that can be in each other's way are written as they were tried.
+            for rows in
+                if target.as_ref().is_ok_and(Target::rows_interact) { batches } else { regrouped(batches)? }
+            {
+                let refused = match &target {
+                    Ok(target) => {
+                        merge(connection, target, &rows, std::mem::replace(&mut used, true)).await?
+                    }
+                    Err(misfit) => (0..rows.num_rows()).map(|row| (row, misfit.clone())).collect(),
+                };
+                if !refused.is_empty() {
+                    self.ledger.set_aside(connection, epoch, &rows, &refused).await?;
+                }
+                count += refused.len();
+            }
+        }
+        Ok(count)
+    }
+
+    /// Copies straight into the table: all rows, or none if one is refused.
+    async fn append(&self, connection: &Connection, target: &Target, staged: &[StagedRef]) -> Result<bool> {
+        connection.run("SAVEPOINT append").await?;
+        let copied =
+            self.copy(connection, target, staged).await.or_else(|fault| fault.of_rows().map(|_| false))?;
+        if !copied {
+            connection.run("ROLLBACK TO append; RELEASE append").await?;
+        }
+        Ok(copied)
+    }
+
+    async fn copy(
+        &self,
+        connection: &Connection,
+        target: &Target,
+        staged: &[StagedRef],
+    ) -> Result<bool, Fault> {
+        let mut direct = Direct { connection, target, open: None };
+        for part in staged {
+            for rows in self.staging.get(part).await? {
+                if !direct.send(&rows).await? {
+                    return direct.finish().await.map(|()| false);
+                }
+            }
+        }
+        direct.finish().await.map(|()| true)
+    }
+}
+
+/// `COPY` into the table itself: binary as far as the batches allow it.
+struct Direct<'a> {
+    connection: &'a Connection,
+    target: &'a Target,
+    /// The running statement, and whether it is binary.
+    open: Option<(CopyIn<'a>, bool)>,
+}
+
+impl Direct<'_> {
+    /// Returns whether all rows could be sent.
+    async fn send(&mut self, rows: &RecordBatch) -> Result<bool, Fault> {
+        let (data, is_binary) = match binary::encode(self.target, rows) {
+            Some(data) => (data, true),
+            None => match Lines::new(self.target, rows, false)? {
+                lines if lines.refused.is_empty() => (lines.text, false),
+                _ => return Ok(false),
+            },
+        };
+        if let Some((copy, _)) = self.open.as_mut().filter(|(_, format)| *format == is_binary) {
+            return copy.send(data).await.map(|()| true);
+        }
+        self.finish().await?;
+        let (format, header) = if is_binary { ("binary", binary::HEADER) } else { ("text", &[][..]) };
+        let statement = format!(
+            "COPY {} ({}) FROM STDIN (FORMAT {format})",
+            self.target.table.name.sql(),
+            self.target.names()
+        );
+        let (copy, _) = self.open.insert((self.connection.copy(&statement).await?, is_binary));
+        copy.send(Bytes::from_static(header)).await?;
+        copy.send(data).await.map(|()| true)
+    }
+
+    async fn finish(&mut self) -> Result<(), Fault> {
+        let Some((mut copy, is_binary)) = self.open.take() else { return Ok(()) };
+        if is_binary {
+            copy.send(Bytes::from_static(binary::TRAILER)).await?;
+        }
+        copy.finish().await
+    }
+}
+
+/// Writes rows through the temporary table, which this transaction may have `used` before.
+async fn merge(connection: &Connection, target: &Target, rows: &RecordBatch, used: bool) -> Result<Refused> {
+    if used {
+        connection.run(&format!("TRUNCATE {BATCH}")).await?;
+    }
+    let mut refused = load(connection, target, rows).await?;
+    let by_table = apply(connection, 0..rows.num_rows(), |part| target.merge(BATCH, part)).await?;
+    refused.extend(by_table.into_iter().map(|(row, refusal)| (row, refusal.row_error())));
+    refused.sort_by_key(|(row, _)| *row);
+    Ok(refused)
+}
+
+/// Joins small batches.
+fn regrouped(batches: Vec<RecordBatch>) -> Result<Vec<RecordBatch>> {
+    let mut rows = 0;
+    let is_last = |batch: &RecordBatch| {
+        rows = if rows < BATCH_ROWS { rows } else { 0 } + batch.num_rows();
+        rows >= BATCH_ROWS
+    };
+    batches
+        .split_inclusive(is_last)
+        .map(|group| concat_batches(group[0].schema_ref(), group).map_err(broken))
+        .collect()
+}
+
+#[async_trait]
+impl Committer for Publisher {
+    async fn ledger(&mut self) -> Result<Option<Epoch>> {
+        let connection = self.take_connection().await?;
+        self.newest = self.ledger.read(&connection).await?.epoch;
+        self.connection = Some(connection);
+        Ok(self.newest)
+    }
+
+    fn place(&self) -> Option<String> {
+        Some(format!("{}, table {}", self.settings.server.place, self.ledger.table))
+    }
+
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        let connection = self.take_connection().await?;
+        let claimed = self.ledger.begin(&connection).await?.claimed(by, &self.ledger.release());
+        let entry = claimed.map_err(|error| error.in_split(&self.settings.server.place))?;
+        self.ledger.create(&connection).await?;
+        self.ledger.commit(&connection, &entry).await?;
+        if let Some(refused) = self.ledger.refused_so_far(&connection).await? {
+            tracing::warn!(sink = %self.context.name, "{refused}");
+        }
+        (self.connection, self.holder) = (Some(connection), Some(by.clone()));
+        Ok(())
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.settings.server.set_waiting(waiting);
+    }
+
+    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _last: bool) -> Result<()> {
+        while let Err(error) = self.publish(epoch, staged).await {
+            tokio::time::sleep(self.outage.pause(&self.settings.server, error)?).await;
+        }
+        self.outage.end(&self.settings.server);
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Names and values as they stand in SQL.
+
+use std::fmt;
+
+use conveyor_model::{Error, Result};
+pub(super) use postgres_protocol::escape::{escape_identifier as quoted, escape_literal as literal};
+
+/// Longest name in bytes. The server would cut longer ones.
+pub(super) const NAME_BYTES: usize = 63;
+
+/// A table with its schema.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TableName {
+    pub(super) schema: String,
+    pub(super) name: String,
+}
+
+impl TableName {
+    /// Reads `orders`, `shop.orders` or `"Shop"."Orders"` by the rules of SQL. The default schema is `public`.
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        let (mut parts, mut part, mut in_quotes) = (Vec::new(), String::new(), false);
+        let mut letters = text.chars().peekable();
+        while let Some(letter) = letters.next() {
+            match letter {
+                '"' if in_quotes && letters.next_if_eq(&'"').is_some() => part.push('"'),
+                '"' => in_quotes = !in_quotes,
+                _ if in_quotes => part.push(letter),
+                '.' => parts.push(std::mem::take(&mut part)),
+                _ => part.push(letter.to_ascii_lowercase()),
+            }
+        }
+        let schema = parts.pop().unwrap_or_else(|| "public".to_owned());
+        let fits = |name: &str| (1..=NAME_BYTES).contains(&name.len()) && !name.contains('\0');
+        if in_quotes || !parts.is_empty() || !fits(&schema) || !fits(&part) {
+            return Err(Error::bad_input(
+                "postgres-settings",
+                format!("`{text}` is not the name of a table"),
+            )
+            .help(
+                "write `table` or `schema.table`, 63 bytes each at most, with double quotes around capitals",
+            ));
+        }
+        Ok(Self { schema, name: part })
+    }
+
+    /// Another table of the same schema.
+    pub(super) fn sibling(&self, name: &str) -> Self {
+        Self { schema: self.schema.clone(), name: name.to_owned() }
+    }
+
+    /// Selects its row of `pg_class`. Unlike `to_regclass`, this sees a table that was created while the transaction waited for a lock.
+    pub(super) fn in_catalog(&self) -> String {
+        let (schema, name) = (literal(&self.schema), literal(&self.name));
+        format!(
+            "FROM pg_class WHERE relname = {name} AND relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = {schema})"
+        )
+    }
+
+    /// The condition that it is there.
+    pub(super) fn exists(&self) -> String {
+        format!("EXISTS (SELECT {})", self.in_catalog())
+    }
+
+    /// For a statement.
+    pub(super) fn sql(&self) -> String {
+        format!("{}.{}", quoted(&self.schema), quoted(&self.name))
+    }
+}
+
+impl fmt::Display for TableName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.schema, self.name)
+    }
+}
+
+/// A value or `NULL`.
+pub(super) fn nullable(value: Option<&str>) -> String {
+    value.map_or_else(|| "NULL".to_owned(), literal)
+}
+
+/// Items with commas between them.
+pub(super) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    joined(items, ", ")
+}
+
+/// Items with `between` between them.
+pub(super) fn joined(items: impl IntoIterator<Item = impl ToString>, between: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(between)
+}
+
+/// Quoted names with commas between them.
+pub(super) fn names(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    list(names.into_iter().map(|name| quoted(name.as_ref())))
+}
+
+/// A user's query in a form that can stand after `FROM`, also if it ends with a semicolon or a comment.
+pub(super) fn subquery(query: &str) -> String {
+    format!("({}\n) AS q", query.trim_end_matches(|c: char| c == ';' || c.is_whitespace()))
+}
+
+/// An expression that orders rows by a digest of these columns, whatever their types.
+pub(super) fn digest(columns: &[String]) -> String {
+    format!("md5(ROW({})::text) COLLATE \"C\"", names(columns))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_are_named_as_in_sql() {
+        let sql = |text| TableName::parse(text).map(|name| name.sql()).ok();
+        assert_eq!(sql("Orders").unwrap(), r#""public"."orders""#);
+        assert_eq!(sql(r#"shop."A.""b""""#).unwrap(), r#""shop"."A.""b""""#);
+        for bad in ["", "a.", "a.b.c", "\"open", &"x".repeat(64)] {
+            assert_eq!(sql(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! The connector `postgres` against a real server.
+
+mod access;
+mod changes;
+pub(crate) mod database;
+mod kills;
+mod queries;
+mod reading;
+mod sinks;
+mod types;

@@ -1,0 +1,256 @@
+//! The sink: its contract, the rows that a table refuses, and its ledger.
+
+use std::fmt::Write as _;
+use std::sync::{Arc, Mutex};
+
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringViewArray};
+use async_trait::async_trait;
+use conveyor_connectors::conformance::{SinkCase, TestClock, check_sink};
+use conveyor_connectors::postgres::PostgresSink;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::origin::RowIds;
+use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext, Staging};
+use conveyor_model::{Batch, Epoch, Incarnation, Origin, PipelineId, Result};
+use serde_json::{Value, json};
+
+use super::database::{Database, QUICK};
+use super::reading::runtime;
+use crate::rig::{Form, MANIFEST, Rig, Sizes, assert_each_once};
+
+/// Rows written as `insert 1 a, delete 2`.
+fn rows(text: &str) -> RecordBatch {
+    let words = |at| text.split(", ").map(move |row| row.split(' ').nth(at));
+    let columns: [(&str, ArrayRef, bool); 3] = [
+        ("_change", Arc::new(words(0).collect::<StringViewArray>()), true),
+        ("id", Arc::new(words(1).map(|id| id?.parse().ok()).collect::<Int64Array>()), true),
+        ("v", Arc::new(words(2).collect::<StringViewArray>()), true),
+    ];
+    RecordBatch::try_from_iter_with_nullable(columns).expect("columns of one length")
+}
+
+#[derive(Default)]
+struct Kept(Mutex<Vec<Vec<RecordBatch>>>);
+
+#[async_trait]
+impl Staging for Kept {
+    async fn put(&self, rows: &[RecordBatch]) -> Result<StagedRef> {
+        let mut all = self.0.lock().expect("no panic");
+        all.push(rows.to_vec());
+        let rows = rows.iter().map(|batch| batch.num_rows() as u64).sum();
+        Ok(StagedRef { staged: (all.len() - 1).to_string(), publish: String::new(), rows, bytes: 0 })
+    }
+
+    async fn get(&self, staged: &StagedRef) -> Result<Vec<RecordBatch>> {
+        Ok(self.0.lock().expect("no panic")[staged.staged.parse::<usize>().expect("a number")].clone())
+    }
+}
+
+/// The sink without an engine, so that a test decides what happens between a write and its commit.
+struct Writing {
+    sink: Box<dyn Sink>,
+    committer: Box<dyn Committer>,
+    epoch: Epoch,
+    staged: Vec<StagedRef>,
+    runtime: tokio::runtime::Runtime,
+}
+
+impl Writing {
+    fn new(config: Value) -> Self {
+        let context = SinkContext {
+            pipeline: PipelineId::new("default", "test"),
+            name: "out".into(),
+            config,
+            schema: rows("").schema(),
+            incarnation: Incarnation(1),
+            mode: Mode::Streaming,
+            delivery: Delivery::ExactlyOnce,
+            subtask: 0,
+            parallelism: 1,
+            forgotten: None,
+            clock: Arc::new(TestClock::default()),
+        };
+        let (runtime, staging) = (runtime(), Arc::new(Kept::default()));
+        let sink =
+            runtime.block_on(PostgresSink.open_staged(context.clone(), staging.clone())).expect("a sink");
+        let committer =
+            runtime.block_on(PostgresSink.committer_staged(context, staging)).expect("a committer");
+        Self { sink, committer, epoch: Epoch(0), staged: Vec::new(), runtime }
+    }
+
+    /// Writes rows, and expects that exactly these are refused, with reasons that have these words.
+    #[track_caller]
+    fn write(&mut self, text: &str, expected: &[(usize, &str)]) {
+        let rows = rows(text);
+        let origin = Origin::new("in".into(), "all".into(), RowIds::Range { start: 0, len: rows.num_rows() });
+        let refused = self.runtime.block_on(self.sink.write(Batch::new(rows, origin))).expect("a write");
+        let agree = refused
+            .iter()
+            .zip(expected)
+            .all(|((row, why), (at, words))| row == at && why.message.contains(words));
+        assert!(agree && refused.len() == expected.len(), "{refused:#?}");
+    }
+
+    fn prepare(&mut self) {
+        self.epoch.0 += 1;
+        self.staged.extend(self.runtime.block_on(self.sink.prepare(self.epoch)).expect("rows are staged"));
+    }
+
+    fn commit(&mut self) -> Result<()> {
+        self.prepare();
+        self.runtime.block_on(self.committer.commit(self.epoch, &std::mem::take(&mut self.staged), false))
+    }
+}
+
+#[test]
+fn the_sink_keeps_the_contract() {
+    let db = Database::with("");
+    for (mode, key) in
+        [("append", None), ("append", Some("id")), ("upsert", Some("id")), ("changes", Some("id"))]
+    {
+        let table = format!("{mode}_{}", key.unwrap_or("plain"));
+        let settings = db.settings(json!({"table": table, "mode": mode, "key": Vec::from_iter(key)}));
+        let (session, query) =
+            (db.session(), format!("SELECT '_change=insert', 'id=' || id, 'v=' || v FROM {table}"));
+        let read_back =
+            move || Box::pin(std::future::ready(tokio::task::block_in_place(|| session.sql(&query)))) as _;
+        let batches = (1..=6).map(|n| rows(&format!("insert {n}0 a, insert {n}1 b"))).collect();
+        let case =
+            SinkCase::new(Arc::new(PostgresSink), settings, Mode::Streaming, batches, Arc::new(read_back));
+        runtime().block_on(check_sink(&case));
+    }
+}
+
+#[test]
+fn staged_rows_count_as_if_they_were_in_the_table() {
+    let db = Database::with(
+        "CREATE TABLE log (_change text, id int PRIMARY KEY, v text); CREATE UNIQUE INDEX ON log (lower(v)) WHERE v <> 'any';
+        CREATE TABLE t (id int PRIMARY KEY, v text UNIQUE CHECK (v <> 'bad')); INSERT INTO t VALUES (1, 'a'), (2, 'b');
+        CREATE TABLE tree (_change text, id int PRIMARY KEY, v int REFERENCES tree INITIALLY DEFERRED)",
+    );
+    let mut log = Writing::new(db.settings(json!({"table": "log"})));
+    log.write("insert 1 a, insert 2 any, insert 1 b", &[(2, "Key (id)=(1) already exists")]);
+    log.prepare();
+    log.write("insert 3 A, insert 3 b, insert 4 any", &[(0, "Key (lower(v))=(a) already exists")]);
+    db.sql(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'conveyor-writer'",
+    );
+    log.write("insert 2 c, insert 4 d, insert 5 e", &[(0, "log_pkey"), (1, "log_pkey")]);
+    log.commit().unwrap();
+    db.sql("DELETE FROM log WHERE id = 5");
+    log.write("insert 5 f, insert 1 g", &[(1, "log_pkey")]);
+    log.commit().unwrap();
+    assert_eq!(db.sql("SELECT id, v FROM log ORDER BY id"), ["1|a", "2|any", "3|b", "4|any", "5|f"]);
+
+    let mut changes = Writing::new(db.settings(json!({"table": "t", "mode": "changes"})));
+    changes.write(
+        "update 1 bad, update 1 spare, merge 1 x, delete",
+        &[(0, "t_v_check"), (2, "change column"), (3, "null")],
+    );
+    changes.write("update 2 a", &[]);
+    changes.write("insert 3 spare, update 1 b", &[(0, "t_v_key")]);
+    changes.commit().unwrap();
+    assert_eq!(db.sql("TABLE t ORDER BY id"), ["1|b", "2|a"]);
+    changes.write("insert 3 c, truncate, insert 4 d, insert 5 e", &[]);
+    changes.write("insert 6 a, delete 5", &[]);
+    changes.commit().unwrap();
+    assert_eq!(db.sql("TABLE t ORDER BY id"), ["4|d", "6|a"]);
+
+    let mut tree = Writing::new(db.settings(json!({"table": "tree"})));
+    tree.write("insert 1", &[]);
+    tree.write("insert 2 1, insert 3 9", &[(1, "tree_v_fkey")]);
+    tree.commit().unwrap();
+    assert_eq!(
+        db.sql("SELECT count(*) FROM tree UNION ALL SELECT count(*) FROM conveyor_ledger_refused"),
+        ["2", "0"]
+    );
+}
+
+#[test]
+fn rows_that_are_refused_only_at_their_commit_are_kept() {
+    let db =
+        Database::with("CREATE TABLE t (n serial PRIMARY KEY, _change text, id int NOT NULL, v varchar(9))");
+    let mut writing = Writing::new(db.settings(json!({"table": "t"})));
+    writing.write("insert 1 a, insert 2 b, insert 3 long", &[]);
+    assert_eq!(db.sql("SELECT is_called FROM t_n_seq"), ["f"], "rows that surely fit are not tried");
+    db.sql("ALTER TABLE t ADD CHECK (id <> 2), ALTER v TYPE varchar(2)");
+    writing.commit().unwrap();
+    writing.write("insert 2 b, insert 4 d", &[(0, "t_id_check")]);
+    db.sql("ALTER TABLE t DROP _change");
+    writing.commit().unwrap();
+    assert_eq!(db.sql("SELECT id FROM t"), ["1"]);
+    let kept = db.sql("SELECT data->>'v', substring(reason, 't_id_check|too long|no column') FROM conveyor_ledger_refused ORDER BY id");
+    assert_eq!(kept, ["b|t_id_check", "long|too long", "d|no column"]);
+    db.sql("UPDATE conveyor_ledger SET epoch = 1");
+    assert_eq!(writing.commit().unwrap_err().code(), "postgres-ledger-behind");
+}
+
+/// Values for `kind`, `name`, `amount` and `shop`, and the reason that each row is refused with.
+const POISON: [(&str, &str); 7] = [
+    ("one,a,1,1", "invalid input syntax for type integer"),
+    ("1,much too long,1,1", "value too long for type character varying(5)"),
+    ("1,a,-1,1", "violates check constraint"),
+    ("1,a,1,2", "violates foreign key constraint"),
+    ("1,a,1,", "violates not-null constraint"),
+    ("1,a,1.005,1", "cannot hold `1.005` exactly"),
+    ("1,a,1e9,1", "numeric field overflow"),
+];
+
+#[test]
+fn poison_rows_are_dead_letters_and_come_in_after_a_repair() {
+    let db = Database::with("CREATE TABLE shops AS SELECT 1 AS id; ALTER TABLE shops ADD PRIMARY KEY (id)");
+    for (mode, every) in [("append", 100), ("upsert", 10_000)] {
+        db.sql(&format!(
+            "CREATE TABLE {mode} (id bigint PRIMARY KEY, kind int, name varchar(5), amount numeric(6, 2) CONSTRAINT paid CHECK (amount > 0),
+                shop int NOT NULL CONSTRAINT known REFERENCES shops)"
+        ));
+        let (rig, count) = (Rig::new(Form::Run, &[]), Sizes::from_env().rows.max(2 * every + 1));
+        let (mut csv, mut reasons) = ("id,kind,name,amount,shop\n".to_owned(), Vec::new());
+        for id in 0..count {
+            let poison = (id % every == 0).then(|| POISON[reasons.len() % POISON.len()]);
+            reasons.extend(poison.map(|(_, reason)| reason));
+            writeln!(csv, "{id},{}", poison.map_or("1,a,2.5,1", |(values, _)| values)).unwrap();
+        }
+        std::fs::write(rig.path("in.csv"), csv).unwrap();
+        let sink = db.settings(json!({"table": mode, "mode": mode}));
+        let source = "{name: in, file: {path: in.csv}, schema: {kind: string, amount: float64}}";
+        rig.manifest(&format!("mode: job\n{QUICK}\nsource: {source}\nsink: {{name: out, postgres: {sink}}}"));
+        rig.ok(&["run", MANIFEST]);
+        assert_eq!(db.sql(&format!("SELECT count(*) + {} FROM {mode}", reasons.len())), [count.to_string()]);
+        let letters = rig.letters();
+        for (_, reason) in POISON {
+            let found = letters.iter().filter(|letter| letter["message"].as_str().unwrap().contains(reason));
+            assert_eq!(found.count(), reasons.iter().filter(|of| **of == reason).count(), "{reason}");
+        }
+        db.sql(&format!(
+            "ALTER TABLE {mode} ALTER kind TYPE text, ALTER name TYPE text, ALTER amount TYPE numeric, DROP CONSTRAINT paid,
+                DROP CONSTRAINT known, ALTER shop DROP NOT NULL"
+        ));
+        rig.replay();
+        assert_each_once(
+            db.sql(&format!("SELECT id FROM {mode}")).iter().map(|id| id.parse().unwrap()),
+            count,
+        );
+    }
+}
+
+#[test]
+fn a_table_is_written_once_by_the_data_directory_that_owns_it() {
+    let db = Database::with("CREATE TABLE narrow (id int)");
+    let rig = Rig::new(Form::Run, &[]);
+    std::fs::write(rig.path("in.ndjson"), "{\"id\": 1, \"doc\": {\"a\": [1, 2]}}\n").unwrap();
+    let write = |table: &str| {
+        let sink = db.settings(json!({"table": table}));
+        rig.manifest(&format!("mode: job\nsource: {{name: in, file: {{path: in.ndjson}}}}\nsink: {{name: out, postgres: {sink}}}"));
+    };
+    write("narrow");
+    assert!(rig.refused(&["plan", "--check", MANIFEST]).contains("has no column `doc`"));
+    write("t");
+    rig.ok(&["run", MANIFEST]);
+    rig.ok(&["run", MANIFEST]);
+    assert!(rig.refused(&["run", MANIFEST, "--data-dir", "other"]).contains("ledger"));
+    assert_eq!(db.sql("TABLE t"), [r#"1|{"a": [1, 2]}"#]);
+    db.sql("DROP TABLE t");
+    rig.ok(&["run", MANIFEST, "--reset"]);
+    assert_eq!(db.sql("SELECT id FROM t"), ["1"]);
+}

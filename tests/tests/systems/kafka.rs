@@ -2,9 +2,11 @@
 //!
 //! A broker takes seconds to start, so cases share one. `SYSTEMS_CASE` runs only those whose name has that text.
 
+#![allow(clippy::unwrap_used, reason = "the cases are tests, though they have no attribute that says so")]
+
 mod formats;
 mod kills;
-mod peer;
+pub(crate) mod peer;
 mod security;
 mod sink;
 mod source;
@@ -48,7 +50,7 @@ const SETTINGS: [&str; 6] = [
     "log.cleaner.backoff.ms=200",
 ];
 
-fn broker() -> (Service, Peer) {
+pub(crate) fn broker() -> (Service, Peer) {
     let broker = Service::with(Kind::Kafka, |_, _| SETTINGS.map(String::from).to_vec()).unwrap();
     let peer = Peer::new(&broker.url());
     (broker, peer)

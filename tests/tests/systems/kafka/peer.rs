@@ -12,8 +12,8 @@ const PACKAGES: &str = "confluent-kafka==2.16.2 fastavro==1.14.0 grpcio-tools==1
 
 /// Clones are the same client.
 #[derive(Clone)]
-pub(super) struct Peer {
-    pub(super) brokers: String,
+pub(crate) struct Peer {
+    pub(crate) brokers: String,
     process: Arc<Mutex<Process>>,
 }
 
@@ -27,7 +27,7 @@ impl Drop for Process {
 }
 
 impl Peer {
-    pub(super) fn new(brokers: &str) -> Self {
+    pub(crate) fn new(brokers: &str) -> Self {
         let mut command = Command::new(python::with(PACKAGES).unwrap());
         command.args(["-c", include_str!("peer.py"), brokers]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let peer = Self {
@@ -39,7 +39,7 @@ impl Peer {
     }
 
     /// Calls a function of the script: its name, then its arguments.
-    pub(super) fn call(&self, call: Value) -> Value {
+    pub(crate) fn call(&self, call: Value) -> Value {
         let mut line = String::new();
         {
             let child = &mut self.process.lock().unwrap().0;
@@ -51,26 +51,26 @@ impl Peer {
         answer["result"].take()
     }
 
-    pub(super) fn create(&self, topic: &str, partitions: u32) {
+    pub(crate) fn create(&self, topic: &str, partitions: u32) {
         self.call(json!(["create", topic, partitions]));
     }
 
     /// Writes rows `{n, k}` with `k` as their key, which repeats after 97 rows.
-    pub(super) fn feed(&self, topic: &str, numbers: Range<u64>) {
+    pub(crate) fn feed(&self, topic: &str, numbers: Range<u64>) {
         self.call(json!(["feed", topic, numbers.start, numbers.end]));
     }
 
-    pub(super) fn produce(&self, topic: &str, records: Value) {
+    pub(crate) fn produce(&self, topic: &str, records: Value) {
         self.call(json!(["produce", topic, records]));
     }
 
     /// The committed records: `partition`, `key`, `value`, `headers`.
-    pub(super) fn records(&self, topic: &str) -> Vec<Value> {
+    pub(crate) fn records(&self, topic: &str) -> Vec<Value> {
         serde_json::from_value(self.call(json!(["consume", topic]))).unwrap()
     }
 
     /// Their values as JSON.
-    pub(super) fn rows(&self, topic: &str) -> Vec<Value> {
+    pub(crate) fn rows(&self, topic: &str) -> Vec<Value> {
         self.records(topic)
             .iter()
             .map(|record| serde_json::from_str(record["value"].as_str().unwrap()).unwrap())
@@ -78,12 +78,12 @@ impl Peer {
     }
 
     /// Their `n`, in the order of each partition.
-    pub(super) fn sequence(&self, topic: &str) -> Vec<u64> {
+    pub(crate) fn sequence(&self, topic: &str) -> Vec<u64> {
         serde_json::from_value(self.call(json!(["numbers", topic]))).unwrap()
     }
 
     /// The same, sorted.
-    pub(super) fn numbers(&self, topic: &str) -> Vec<u64> {
+    pub(crate) fn numbers(&self, topic: &str) -> Vec<u64> {
         let mut numbers = self.sequence(topic);
         numbers.sort_unstable();
         numbers

@@ -11,7 +11,9 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext, Staging};
+use conveyor_model::waits::Waits;
 use conveyor_model::{Batch, Epoch, Incarnation, Kind, Origin, PipelineId, Result};
+use conveyor_tests::servers::service::Service;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
@@ -20,7 +22,7 @@ use crate::rig::{MANIFEST, assert_each_once};
 
 #[test]
 fn topics_are_written() {
-    let (_broker, peer) = broker();
+    let (mut broker, peer) = broker();
     run_cases(
         &peer,
         cases![
@@ -34,6 +36,7 @@ fn topics_are_written() {
             the_ledger_outlasts_compaction_and_the_transactions_of_others,
         ],
     );
+    a_transaction_outlasts_a_killed_broker(&peer, &mut broker);
 }
 
 fn connector() -> Arc<dyn SinkConnector> {
@@ -207,7 +210,7 @@ impl Staging for Driven {
 
 impl Driven {
     fn new(peer: &Peer, topic: &str) -> Arc<Self> {
-        let config = json!({"brokers": [peer.brokers], "topic": topic, "key": "n", "partitions": 4, "ledgerTopic": format!("{topic}-ledger"), "retryTimeout": 120_000});
+        let config = json!({"brokers": [peer.brokers], "topic": topic, "key": "n", "partitions": 4, "ledgerTopic": format!("{topic}-ledger"), "retryTimeout": 600_000});
         Arc::new(Self { config, ..Self::default() })
     }
 
@@ -305,4 +308,26 @@ fn the_ledger_outlasts_compaction_and_the_transactions_of_others(peer: &Peer) {
         }
     });
     assert_each_once(peer.numbers("kept"), 200);
+}
+
+fn a_transaction_outlasts_a_killed_broker(peer: &Peer, broker: &mut Service) {
+    let (sink, waits) = (Driven::new(peer, "outage"), Waits::default());
+    runtime().block_on(async {
+        let (staged, mut committer) = (sink.stage(4).await, sink.committer(1).await);
+        committer.set_waiting(waits.place());
+        *sink.stop_at.lock().unwrap() = Some(2);
+        let outage = async {
+            sink.stopped.notified().await;
+            broker.kill().unwrap();
+            sink.resumed.notify_one();
+            while !waits.longest().is_some_and(|wait| wait.why.contains("does not answer")) {
+                tokio::task::yield_now().await;
+            }
+            broker.resume().unwrap();
+            Ok(())
+        };
+        tokio::try_join!(committer.commit(Epoch(1), &staged, false), outage).unwrap();
+        assert_eq!(waits.longest(), None);
+    });
+    assert_each_once(peer.numbers("outage"), 400);
 }

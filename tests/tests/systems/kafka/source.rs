@@ -198,7 +198,7 @@ fn a_partition_that_is_behind_is_not_late(peer: &Peer) {
     assert_eq!(codes(&rig), [""; 0]);
 }
 
-/// The records are larger than the memory that is allowed for them.
+/// The records are larger than the memory that is allowed for them. The job writes the topic that it reads, and still ends.
 fn a_thousand_partitions_take_bounded_memory(peer: &Peer) {
     const ROWS: u64 = 4000;
     peer.create("wide", 1000);
@@ -207,12 +207,12 @@ fn a_thousand_partitions_take_bounded_memory(peer: &Peer) {
         peer,
         "job",
         "wide",
-        ["format: raw, keyColumn: k", "format: raw, key: k, compression: zstd, partitions: 8", ""],
+        ["format: raw, keyColumn: k", "format: raw, key: k, compression: zstd", ""],
     );
-    let mut rig = rig(&(spec + "parallelism: 2"));
+    let mut rig = rig(&(spec.replace("wide-out", "wide") + "parallelism: 2"));
     rig.start();
     rig.finish();
-    assert_each_once(peer.numbers("wide-out"), ROWS);
+    assert!(peer.numbers("wide").into_iter().eq((0..ROWS).flat_map(|n| [n, n])), "each row is copied once");
     eprintln!("peak: {} MiB", rig.peak_mib());
     assert!((1..256).contains(&rig.peak_mib()));
 }

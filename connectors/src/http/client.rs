@@ -91,7 +91,7 @@ impl Answer {
                 .help("check `token`, `password` or `secretHeaders`, and their rights");
         }
         Error::bad_input("http-status", format!("{url} answers {reason}"))
-            .help("check `url`; a status that is to be expected belongs in `retryOn`, a sink's `rejectOn` or a lookup's `missOn`")
+            .help("check `url`; name an expected status in `retryOn`, `rejectOn` or `missOn`")
     }
 
     fn is_denial(&self) -> bool {
@@ -144,17 +144,21 @@ impl Client {
     /// `Unavailable` after `retryTimeout`; `BadInput` for what a repetition cannot change.
     pub(super) async fn send(&self, request: &Request, expected: &[u16]) -> Result<Answer> {
         let mut tries = Tries::new(self);
+        // Until then a try without an answer may still be in progress, which servers with idempotency keys say with 409.
+        let mut in_doubt_until = Instant::now();
         loop {
             let answer = match tries.watch(self.follow(request)).await {
                 Ok(answer) => answer,
                 Err(error) if error.kind() == Kind::Unavailable => {
                     tries.pause(error, &HeaderMap::new()).await?;
+                    in_doubt_until = Instant::now() + Duration::from_millis(self.endpoint.timeout);
                     continue;
                 }
                 Err(error) => return Err(error),
             };
             let (url, status) = (shown(&self.url), answer.status.as_u16());
-            let error = if self.endpoint.retry_on.contains(&status) {
+            let in_progress = answer.status == StatusCode::CONFLICT && Instant::now() < in_doubt_until;
+            let error = if in_progress || self.endpoint.retry_on.contains(&status) {
                 self.busy(&answer.reason())
             } else if answer.status.is_success() || expected.contains(&status) {
                 self.known.store(true, Relaxed);
@@ -230,8 +234,9 @@ impl Client {
         let (url, why) = (shown(&self.url), cause::shown(error));
         if ["certificate", "fatal alert", "corrupt message"].iter().any(|word| why.contains(word)) {
             if !self.known.load(Relaxed) {
-                return Error::bad_input("http-tls", format!("there is no TLS connection to {url}")).because(why)
-                    .help("name the server's authority as `tls.caCert`, and give `tls.cert` and `tls.key` if it asks for them");
+                return Error::bad_input("http-tls", format!("there is no TLS connection to {url}"))
+                    .because(why)
+                    .help("name the server's authority as `tls.caCert`; it may also need `tls.cert`");
             }
             // The files may have been renewed.
             if let Ok(http) = build(&self.endpoint, &self.url) {

@@ -93,8 +93,7 @@ impl Paging {
         let number = page.number + if self.by == By::Offset { count as u64 } else { 1 };
         let next = match self.by {
             By::Link => {
-                let mut headers = answer.headers.get_all(LINK).iter();
-                let link = named().or_else(|| headers.find_map(|links| next_link(links.to_str().ok()?)));
+                let link = named().or_else(|| linked(answer));
                 let join =
                     |link: String| answer.url.join(&link).ok().filter(|to| to.origin() == url.origin());
                 link.map(|link| join(link).ok_or_else(|| elsewhere(&url))).transpose()?
@@ -124,6 +123,23 @@ pub(super) fn with_param(mut url: Url, name: &str, value: &str) -> Url {
     url.set_query(Some(&others));
     url.query_pairs_mut().append_pair(name, value);
     url
+}
+
+/// A warning if the first page suggests that the others would be missed.
+pub(super) fn doubt(paging: Option<&Paging>, first: &Answer) -> Option<String> {
+    let Some(paging) = paging else {
+        return linked(first).map(|_| {
+            "the answer links to a next page, which is not read; set `paging: {by: link}`".to_owned()
+        });
+    };
+    let next = paging.next.as_ref().filter(|next| json::find(&first.body, next).is_none())?;
+    Some(format!(
+        "the first page has no `{next}` and counts as the last; if there are more, check `paging.next`"
+    ))
+}
+
+fn linked(answer: &Answer) -> Option<String> {
+    answer.headers.get_all(LINK).iter().find_map(|links| next_link(links.to_str().ok()?))
 }
 
 /// The target with the relation `next` in a `Link` header.

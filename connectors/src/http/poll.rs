@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::body::{Bodies, Columns, Format, Records, Rows, apart};
 use super::client::{Answer, Client, Request, for_good};
 use super::endpoint::{Endpoint, shown};
-use super::paging::{Page, Paging, with_param};
+use super::paging::{Page, Paging, doubt, with_param};
 use super::source::{IDLE, restored, stored};
 use super::{invalid, json};
 use crate::hash::hash;
@@ -59,32 +59,24 @@ struct State {
 }
 
 impl Config {
-    /// The columns by the first page, and a note for the plan.
+    /// The columns by the first page, and a note for the plan. Doubts about paging are added to `warnings`.
     ///
     /// # Errors
     /// If the settings are wrong or do not fit that page, or it cannot be had.
-    pub(super) async fn discover(&self, declared: &[FieldRef]) -> Result<(SchemaRef, String)> {
+    pub(super) async fn discover(
+        &self,
+        declared: &[FieldRef],
+        warnings: &mut Vec<String>,
+    ) -> Result<(SchemaRef, String)> {
         self.paging.iter().try_for_each(Paging::check)?;
-        if self
-            .incremental
-            .as_ref()
-            .is_some_and(|by| by.start.as_ref().is_some_and(|start| by.rank(start).is_none()))
-        {
-            return Err(
-                invalid("`incremental.start` is no number, date or time").help("write it as the server does")
-            );
-        }
         let client = Client::new(self.endpoint.impatient(), self.bodies.clone())?;
         let page = self.first_page(&client.url, &self.first_cursor());
-        let records = client.send(&Request::get(page.url(&client.url)?), &[]).await?.records(&self.bodies)?;
+        let answer = client.send(&Request::get(page.url(&client.url)?), &[]).await?;
+        warnings.extend(doubt(self.paging.as_ref(), &answer).filter(|_| !self.pages_by_cursor()));
+        let records = answer.records(&self.bodies)?;
         let mut reads = "all records".to_owned();
         if let Some(by) = &self.incremental {
-            let mut all = json::records(json_lines(&records)?).peekable();
-            if all.peek().is_some() && !all.any(|record| by.value_of(record).is_some()) {
-                let what =
-                    format!("no record of the first page has a number, date or time in `{}`", by.column);
-                return Err(Error::bad_input("http-cursor", what).help("check `incremental.column` and `records`; for text that sorts, set `incremental.text: true`"));
-            }
+            by.check(json_lines(&records)?)?;
             reads = format!("what is new by `{}`", by.column);
         }
         Ok((records.schema(declared)?, format!("columns by the first page; each poll delivers {reads}")))
@@ -118,6 +110,11 @@ impl Config {
             state,
             context,
         }))
+    }
+
+    /// Without `paging`, a server that limits its answers is read by asking from the new cursor.
+    fn pages_by_cursor(&self) -> bool {
+        self.paging.is_none() && self.incremental.as_ref().is_some_and(|by| by.param.is_some())
     }
 
     fn interval(&self) -> Duration {
@@ -240,10 +237,8 @@ struct Poller {
 impl Poller {
     fn deliver(&mut self, rows: Rows, mut state: State) -> Read {
         let config = &self.api.config;
-        // Without paging, a server that limits its answers is read by asking from the new cursor.
-        let by_cursor =
-            config.paging.is_none() && config.incremental.as_ref().is_some_and(|by| by.param.is_some());
-        let goes_on = state.next.is_some() || by_cursor && state.cursor.value != self.state.cursor.value;
+        let goes_on =
+            state.next.is_some() || config.pages_by_cursor() && state.cursor.value != self.state.cursor.value;
         state.ended_us = (!goes_on && config.incremental.is_none()).then(|| self.context.clock.wall_us());
         if !goes_on {
             self.due = Instant::now() + config.interval();
@@ -309,7 +304,9 @@ mod tests {
     fn the_stored_form_stays() {
         let cursor = json!({"value": "7", "at": [18_446_744_073_709_551_615_u64], "without": []});
         let page = json!({"url": "http://localhost/?page=2", "number": 2, "before": 5});
-        let golden = json!({"version": 1, "offset": 9, "cursor": cursor, "next": [page, cursor], "settings": 3, "endedUs": null});
+        let golden = json!({
+            "version": 1, "offset": 9, "cursor": cursor, "next": [page, cursor], "settings": 3, "endedUs": null
+        });
         let mut positions = stored(SPLIT, &golden, false);
         let state: State = restored(&positions, SPLIT).unwrap().unwrap();
         assert_eq!(stored(SPLIT, &state, false)[SPLIT].position.0, golden);

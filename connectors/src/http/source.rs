@@ -7,7 +7,8 @@ use async_trait::async_trait;
 use conveyor_model::connector::{ConnectorSpec, Probe};
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Rereader, Source, SourceConnector, SourceContext, Survival,
+    DiscoverRequest, Discovered, Examined, Pushdown, Read, Rereader, Source, SourceConnector, SourceContext,
+    Survival,
 };
 use conveyor_model::{Error, Kind, Position, Positions, Result, SplitState};
 use serde::Serialize;
@@ -81,11 +82,17 @@ impl SourceConnector for HttpSource {
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
+        Ok(self.examine(request).await?.discovered)
+    }
+
+    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+        let mut warnings = Vec::new();
         let (schema, note) = match Config::parse(&request.config)? {
             Config::Server(config) => config.discover(request)?,
-            Config::Poll(config) => config.discover(&request.declared).await?,
+            Config::Poll(config) => config.discover(&request.declared, &mut warnings).await?,
         };
-        Ok(Discovered { schema, projection: true, predicate: Pushdown::No, notes: vec![note] })
+        let discovered = Discovered { schema, projection: true, predicate: Pushdown::No, notes: vec![note] };
+        Ok(Examined { discovered, config: request.config.clone(), warnings })
     }
 
     async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {

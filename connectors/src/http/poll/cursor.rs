@@ -5,13 +5,14 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::mem::discriminant;
 
 use arrow::compute::kernels::cast_utils::{parse_decimal, string_to_timestamp_nanos};
 use arrow::datatypes::Decimal128Type;
 use conveyor_model::{Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::http::{digest, json};
+use crate::http::{digest, invalid, json};
 
 /// Most hashes in one set. All are part of each checkpoint.
 const MOST_HASHES: usize = 20_000;
@@ -21,7 +22,7 @@ const MOST_HASHES: usize = 20_000;
 pub(super) struct Incremental {
     pub(super) column: String,
     pub(super) param: Option<String>,
-    pub(super) start: Option<String>,
+    start: Option<String>,
     id: Option<String>,
     #[serde(default)]
     text: bool,
@@ -29,15 +30,34 @@ pub(super) struct Incremental {
 
 /// A value in a form that compares: numbers in billionths, times in nanoseconds.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+enum Rank {
     Number(i128),
     Time(i64),
     Text(String),
 }
 
 impl Incremental {
+    /// # Errors
+    /// `BadInput` if the settings do not fit the lines of the first page.
+    pub(super) fn check(&self, lines: &[u8]) -> Result<()> {
+        let first = json::records(lines).find_map(|record| self.value_of(record));
+        if first.is_none() && json::records(lines).next().is_some() {
+            let what = format!("no record of the first page has a number, date or time in `{}`", self.column);
+            return Err(Error::bad_input("http-cursor", what)
+                .help("check `incremental.column`; for text that sorts, set `incremental.text: true`"));
+        }
+        let Some(start) = &self.start else { return Ok(()) };
+        match self.rank(start) {
+            Some(start) if first.is_none_or(|(_, rank)| discriminant(&rank) == discriminant(&start)) => {
+                Ok(())
+            }
+            _ => Err(invalid("`incremental.start` cannot be compared with the records")
+                .help("write it as the server does")),
+        }
+    }
+
     /// `None` for a value that has no order.
-    pub(super) fn rank(&self, value: &str) -> Option<Rank> {
+    fn rank(&self, value: &str) -> Option<Rank> {
         if self.text {
             return Some(Rank::Text(value.to_owned()));
         }
@@ -55,7 +75,7 @@ impl Incremental {
     }
 
     /// The value of a record, as the server writes it and as it compares.
-    pub(super) fn value_of(&self, record: &[u8]) -> Option<(String, Rank)> {
+    fn value_of(&self, record: &[u8]) -> Option<(String, Rank)> {
         let value = json::scalar(record, &self.column)?;
         self.rank(&value).map(|rank| (value, rank))
     }
@@ -98,11 +118,8 @@ impl Cursor {
         let (mut new, mut at_greatest) = (Vec::new(), Vec::new());
         for record in json::records(lines) {
             // A time among numbers, or the reverse, must not move the cursor beyond all that is to come.
-            let is_alike = |rank: &Rank| {
-                greatest
-                    .as_ref()
-                    .is_none_or(|other| std::mem::discriminant(other) == std::mem::discriminant(rank))
-            };
+            let is_alike =
+                |rank: &Rank| greatest.as_ref().is_none_or(|other| discriminant(other) == discriminant(rank));
             let (value, rank) = settings.value_of(record).filter(|(_, rank)| is_alike(rank)).unzip();
             let is_new = match rank.cmp(&since) {
                 _ if rank.is_none() => {
@@ -142,6 +159,8 @@ impl Cursor {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+
     use super::*;
 
     fn settings() -> Incremental {
@@ -165,7 +184,7 @@ mod tests {
     proptest::proptest! {
         /// The server gives all that it has, newest first and in pages of three; `None` is a record without a value.
         #[test]
-        fn each_record_is_new_once(polls in proptest::collection::vec(proptest::collection::vec(proptest::option::of(0..2_u32), 0..6), 1..6)) {
+        fn each_record_is_new_once(polls in vec(vec(proptest::option::of(0..2_u32), 0..6), 1..6)) {
             let (mut cursor, mut table, mut value) = (Cursor::default(), Vec::new(), 8);
             for steps in polls {
                 for step in &steps {

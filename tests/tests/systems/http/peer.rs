@@ -209,7 +209,7 @@ impl Feeder {
     }
 
     /// Waits until all rows are acknowledged.
-    pub(crate) fn finish(self, rig: &Rig) {
+    pub(crate) fn settle(&self, rig: &Rig) {
         rig.wait("answers to all requests", || (self.open.load(SeqCst) == 0).then_some(()));
     }
 }

@@ -107,6 +107,7 @@ fn settings_that_do_not_fit_the_server_are_named() {
     for (source, words) in [
         (source(&api, "paging: {by: page, param: p}"), "gives the same records"),
         (source(&api, "incremental: {column: updated}"), "http-cursor"),
+        (source(&api, "incremental: {column: at, start: '2026-01-01'}"), "cannot be compared"),
         (source(&api, "maxBodyBytes: 20"), "maxBodyBytes"),
         (source(&api, "bufferBytes: 20"), "has no meaning with `url`"),
         (source(&api, "").replace("/data/items", "items"), "nothing at `items`"),
@@ -119,6 +120,13 @@ fn settings_that_do_not_fit_the_server_are_named() {
         assert!(said.contains(words), "{said}");
     }
     assert_eq!(*other.state(), 0);
+    for (settings, warning) in
+        [("", "links to a next page"), ("paging: {by: token, next: nxt}", "has no `nxt`")]
+    {
+        let rig = Rig::new(Form::Run, &[]);
+        rig.manifest(&format!("mode: job\n{}\n{TO_FILES}", source(&api, settings)));
+        assert!(rig.ok(&["run", MANIFEST]).stderr.contains(warning), "{warning}");
+    }
 }
 
 /// Polled rows go to files, where each is once, and to a server, which can tell those that come again.

@@ -78,7 +78,8 @@ fn rows_of_every_format_are_published_when_they_are_answered_and_bad_ones_are_re
 fn what_is_refused_has_its_status_and_leaves_no_row() {
     let (mut rig, address) = rig();
     put(&rig, "token", "first-secret\n");
-    let settings = "path: /, token: {secret: {file: token}}, maxBodyBytes: 64KiB, maxDecompressedBytes: 1MiB, badRecords: refuse";
+    let settings = "path: /, token: {secret: {file: token}}, \
+        maxBodyBytes: 64KiB, maxDecompressedBytes: 1MiB, badRecords: refuse";
     serve(&mut rig, address, &spec(address, settings));
     ask(&Message::rows([1]), address, 401);
     for (request, status) in [
@@ -191,7 +192,8 @@ fn one_pipeline_sends_to_another_with_tls_on_both_sides() {
             "url: 'https://localhost:{}/', format: ndjson, compression: gzip, tls: {{{tls}}}, {token}",
             address.port()
         );
-        sender.manifest(&format!("mode: job\nsource: {{name: in, file: {{path: in.ndjson}}}}\nsink: {{name: out, http: {{{sink}}}}}"));
+        let source = "source: {name: in, file: {path: in.ndjson}}";
+        sender.manifest(&format!("mode: job\n{source}\nsink: {{name: out, http: {{{sink}}}}}"));
     };
     // A client without a certificate sees the alert or only a closed connection, whichever comes first.
     for (tls, token, code) in
@@ -227,7 +229,7 @@ fn posted_rows_arrive_once_under_kills() {
             feeder.feed(ids);
         }
     });
-    feeder.finish(&rig);
+    feeder.settle(&rig);
     rig.drain();
     assert_each_once(written(&rig).iter().map(id), sizes.rows);
 }

@@ -53,8 +53,11 @@ impl Target {
         if let Some(bad) = rows.iter().map(id).find(|id| self.poison.is_some_and(|every| id % every == 0)) {
             return Some(Message::answer(422, format!("order {bad} is unknown")));
         }
-        if self.keys.insert(request.header("idempotency-key").to_owned()) {
+        let key = request.header("idempotency-key");
+        if self.keys.insert(key.to_owned()) {
             self.rows.extend(rows);
+        } else if self.flaky && self.keys.insert(format!("{key} again")) {
+            return Some(Message::answer(409, "in progress"));
         }
         (luck != 7).then(|| Message::answer(200, ""))
     }

@@ -2,7 +2,12 @@
 //!
 //! A page's `sh` blocks are one session of a shell, and `python` blocks without one between them are one program. A `yaml` block begins
 //! with `# NAME.yaml` and is saved under that name; a manifest is checked as well. What cannot be run here is a line of
-//! `tests/docs-not-run.txt`, with its reason.
+//! `tests/docs-not-run.txt`, with its reason. An `output` block has lines that the commands must print, in any order.
+//!
+//! A page that names Kafka, a schema registry, PostgreSQL or the examples' bucket gets servers of its own; its calls of `tests/services`
+//! are left out.
+
+mod servers;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,11 +17,16 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::workspace::{files, root, short};
 use crate::{binary, python};
+use servers::Servers;
 
 /// What Python examples import.
 const PYARROW: &str = "pyarrow==26.0.1";
 /// Folders of the repository that a clone does not have.
-const NOT_CLONED: [&str; 3] = ["out", "target", ".git"];
+const NOT_CLONED: [&str; 4] = ["out", "target", ".git", ".conveyor"];
+/// Begins each script: it stops at the first failure, and ends what it has left in the background.
+const STRICT: &str = "set -eu -o pipefail\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n";
+/// Longest time for a script, as `timeout` takes it.
+const PATIENCE: &str = "15m";
 
 /// A fenced block.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,6 +108,7 @@ pub struct Checkout {
     python: PathBuf,
     /// Stands before the ports of the documentation, so that they are free: 7100 is 17100.
     ports: u16,
+    servers: Servers,
 }
 
 impl Checkout {
@@ -121,30 +132,47 @@ impl Checkout {
         std::fs::write(&cargo, CARGO)?;
         std::fs::set_permissions(&cargo, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
         let free = |ports: &u16| {
-            let all = (1..=9).map(|of| ports * 10_000 + 7_100 + of).chain([ports * 10_000 + 7_070]);
+            let all = (7_101..=7_109).chain([7_070, 7_080]).map(|port| ports * 10_000 + port);
             all.map(|port| std::net::TcpListener::bind(("127.0.0.1", port))).all(|bound| bound.is_ok())
         };
         let ports = (1..=5).find(free).context("all ports that the examples could have are taken")?;
-        Ok(Self { folder, python: python::with(PYARROW)?, ports })
+        Ok(Self { folder, python: python::with(PYARROW)?, ports, servers: Servers::default() })
     }
 
     /// Runs the examples of a page in order.
     ///
     /// # Errors
     /// The page and line of the first one that fails, and what it said.
-    pub fn run(&self, page: &str, exceptions: &[NotRun]) -> Result<()> {
+    pub fn run(mut self, page: &str, exceptions: &[NotRun]) -> Result<()> {
         let text = std::fs::read_to_string(root().join(page)).with_context(|| page.to_owned())?;
-        let session = self.session(page, &text, exceptions)?;
-        self.shell(&self.moved(&session)).map(drop).with_context(|| format!("an example of {page} fails"))
+        let all = blocks(&text);
+        self.servers = Servers::start(&all, &self.path("installed")).with_context(|| page.to_owned())?;
+        let session = self.moved(&self.session(page, &all, exceptions)?);
+        let printed = self.output(&session).with_context(|| format!("an example of {page} fails"))?;
+        let mut lines: Vec<_> = printed.lines().collect();
+        for block in all.iter().filter(|block| block.language == "output") {
+            for line in block.text.lines() {
+                let at = lines.iter().position(|printed| *printed == line);
+                lines.swap_remove(
+                    at.with_context(|| format!("{page}:{}: `{line}` is not in\n{printed}", block.line))?,
+                );
+            }
+        }
+        Ok(())
     }
 
     /// All examples of a page as one script.
-    fn session(&self, page: &str, text: &str, exceptions: &[NotRun]) -> Result<String> {
-        let mut session = String::from("set -eu -o pipefail\n");
+    fn session(&self, page: &str, all: &[Block], exceptions: &[NotRun]) -> Result<String> {
+        let mut session = String::new();
+        // The variable makes every `run` listen, and a page may have two at a time.
+        if !all.iter().any(|block| block.text.contains("flight:") || block.text.contains(":7070")) {
+            session.push_str("unset FLIGHT_ADDRESS\n");
+        }
         let mut program = String::new();
-        let left_out =
-            |command: &str| exceptions.iter().any(|e| e.page == page && command.starts_with(&e.begins));
-        let all = blocks(text);
+        let left_out = |command: &str| {
+            command.starts_with("tests/services ")
+                || exceptions.iter().any(|e| e.page == page && command.starts_with(&e.begins))
+        };
         for (place, block) in all.iter().enumerate() {
             let head = block.text.lines().next().unwrap_or_default();
             writeln!(session, "echo '=== {page}:{}' >&2", block.line)?;
@@ -162,7 +190,7 @@ impl Checkout {
                     }
                 }
                 // What is printed, and drawings.
-                "" | "text" | "mermaid" => {}
+                "" | "text" | "output" | "mermaid" => {}
                 _ if left_out(head) => {}
                 "yaml" => {
                     let name = head.strip_prefix("# ").and_then(|head| head.split_whitespace().next());
@@ -181,8 +209,8 @@ impl Checkout {
     }
 
     /// A text with the ports of the documentation moved to free ones.
-    fn moved(&self, text: &str) -> String {
-        text.replace("127.0.0.1:7", &format!("127.0.0.1:{}7", self.ports))
+    pub fn moved(&self, text: &str) -> String {
+        self.servers.moved(text).replace("127.0.0.1:7", &format!("127.0.0.1:{}7", self.ports))
     }
 
     /// A path in the folder.
@@ -195,14 +223,15 @@ impl Checkout {
     /// # Errors
     /// When one fails; what it said is in the message.
     pub fn output(&self, commands: &str) -> Result<String> {
-        self.shell(&format!("set -eu -o pipefail\n{commands}"))
+        self.shell(&format!("{STRICT}{commands}"))
     }
 
     fn shell(&self, session: &str) -> Result<String> {
         let path = std::env::var("PATH").unwrap_or_default();
         let bin = self.folder.path().join("installed");
-        let mut shell = Command::new("bash");
-        shell.args(["-c", session]).current_dir(self.folder.path()).stdin(Stdio::null());
+        let mut shell = Command::new("timeout");
+        self.servers.reach(&mut shell);
+        shell.args([PATIENCE, "bash", "-c", session]).current_dir(self.folder.path()).stdin(Stdio::null());
         shell.env("PATH", format!("{}:{path}", bin.display())).env("HOME", self.folder.path());
         shell.env("CONVEYORCTL", bin.join("conveyorctl")).env("NO_COLOR", "1");
         shell.env("CONVEYOR_PORT", format!("{}7100", self.ports));

@@ -1,0 +1,65 @@
+//! Real servers for one page of the documentation, in place of those that its examples name.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::Block;
+use crate::servers::s3::S3;
+use crate::servers::service::{Kind, PASSWORD, Service};
+
+/// Servers that examples name by their usual ports.
+const USUAL: [(Kind, &str); 3] =
+    [(Kind::Kafka, "127.0.0.1:9092"), (Kind::Registry, "127.0.0.1:8081"), (Kind::Postgres, "127.0.0.1:5432")];
+/// The bucket of the examples.
+const BUCKET: &str = "my-lake";
+
+/// Empty servers on free ports. They end with this.
+#[derive(Default)]
+pub(super) struct Servers {
+    services: Vec<(&'static str, Service)>,
+    s3: Option<S3>,
+}
+
+impl Servers {
+    /// Starts those that the blocks name, unless none of the blocks is a command. Their client programs are linked into `bin`.
+    pub(super) fn start(blocks: &[Block], bin: &Path) -> Result<Self> {
+        let runs = blocks.iter().any(|block| matches!(block.language.as_str(), "sh" | "python"));
+        let needs = |name: &str| runs && blocks.iter().any(|block| block.text.contains(name));
+        let mut servers = Self::default();
+        for (kind, usual) in USUAL.into_iter().filter(|(_, usual)| needs(usual)) {
+            let service = Service::start(kind)?;
+            if kind == Kind::Postgres {
+                // The server notes its own command line there, with the arguments in quotes.
+                let line = std::fs::read_to_string(service.path("data/postmaster.opts"))?;
+                let (program, _) = line.split_once(" \"").context("PostgreSQL names its program")?;
+                std::os::unix::fs::symlink(Path::new(program).with_file_name("psql"), bin.join("psql"))?;
+            }
+            servers.services.push((usual, service));
+        }
+        if needs(&format!("s3://{BUCKET}/")) {
+            servers.s3.insert(S3::start()?).bucket(BUCKET)?;
+        }
+        Ok(servers)
+    }
+
+    /// A text with their addresses in place of the usual ones.
+    pub(super) fn moved(&self, text: &str) -> String {
+        // By way of marks: a free port such as 54321 begins like a usual one.
+        let mark = |service: &Service| format!("\0{}", service.address.port());
+        let marked = self
+            .services
+            .iter()
+            .fold(text.to_owned(), |text, (usual, service)| text.replace(usual, &mark(service)));
+        marked.replace('\0', "127.0.0.1:")
+    }
+
+    /// Gives a command their credentials.
+    pub(super) fn reach(&self, command: &mut Command) {
+        command.env("PGPASSWORD", PASSWORD);
+        if let Some(s3) = &self.s3 {
+            s3.reach(command);
+        }
+    }
+}

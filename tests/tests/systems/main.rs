@@ -2,6 +2,7 @@
 //!
 //! `SYSTEMS_ROWS`, `SYSTEMS_KILLS`, `SYSTEMS_RESTARTS` and `SYSTEMS_SEED` make the kill tests larger.
 
+mod across;
 mod http;
 mod kafka;
 mod postgres;

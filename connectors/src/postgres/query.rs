@@ -54,7 +54,8 @@ impl Settings {
         let query = self.query.to_lowercase();
         let volatile =
             ["now(", "current_time", "_timestamp()", "random"].iter().any(|call| query.contains(call));
-        let warning = "if a column of the query differs from poll to poll, its newest rows are read again each time: name the columns that identify a row in `key`";
+        let warning = "if a column of the query differs from poll to poll, its newest rows are read again each time: name \
+            the columns that identify a row in `key`";
         Vec::from_iter(
             (volatile && self.incremental.is_some() && self.key.is_empty()).then(|| warning.to_owned()),
         )

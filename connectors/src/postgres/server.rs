@@ -55,7 +55,8 @@ pub(super) const URL: FieldSpec = FieldSpec {
     kind: FieldKind::Text,
     required: true,
     default: None,
-    doc: "`postgres://USER@HOST:PORT/DATABASE`. Other machines are reached by TLS with a checked certificate, unless it ends with `?sslmode=disable`.",
+    doc: "`postgres://USER@HOST:PORT/DATABASE`. Other machines are reached by TLS with a checked certificate, unless it ends \
+        with `?sslmode=disable`.",
 };
 pub(super) const PASSWORD: FieldSpec =
     optional("password", FieldKind::Secret, None, "The user's password, read again for each connection.");
@@ -153,7 +154,7 @@ impl Server {
         }))
     }
 
-    /// The database that settings name, whoever logs in.
+    /// The database that settings name, whichever user logs in.
     pub(super) fn place_of(settings: &Value) -> Option<String> {
         Self::new(settings, READER).ok().map(|server| server.place.clone())
     }

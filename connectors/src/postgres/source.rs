@@ -180,7 +180,8 @@ impl SourceConnector for PostgresSource {
         let numbers =
             columns.iter().filter(|(name, kind)| kind.builtin() == Builtin::NUMERIC && is_text(name));
         let notes = numbers.map(|(name, _)| {
-            format!("`{name}` may have over 38 digits and is read as a string; to compute with it, declare it in `schema`, as `decimal(18, 2)` for example")
+            format!("`{name}` may have over 38 digits and is read as a string; to compute with it, declare it in `schema`, \
+                as `decimal(18, 2)` for example")
         });
         let notes = notes.collect();
         let discovered = Discovered { schema, projection: true, predicate: Pushdown::No, notes };

@@ -98,8 +98,14 @@ impl<'a> Pending<'a> {
             let missing = change.missing().filter(|_| toast != Toast::Fetch);
             if let (Some(columns), Toast::Halt) = (&missing, toast) {
                 let table = &change.relation.name;
-                return Err(Error::bad_input("postgres-value-missing", format!("an update of `{table}` lacks the large unchanged value of {columns}"))
-                    .help(format!("go on with `toast: fetch` or `toast: dlq`; after `ALTER TABLE {table} REPLICA IDENTITY FULL` updates have all values")));
+                return Err(Error::bad_input(
+                    "postgres-value-missing",
+                    format!("an update of `{table}` lacks the large unchanged value of {columns}"),
+                )
+                .help(format!(
+                    "go on with `toast: fetch` or `toast: dlq`; after `ALTER TABLE {table} REPLICA IDENTITY \
+                        FULL` updates have all values"
+                )));
             }
             let error = change.relation.error.clone().or(missing.as_deref().map(super::missing));
             rows.errors.extend(error.map(|error| (row, error)));

@@ -44,7 +44,8 @@ impl<'a> Relation<'a> {
         let message = format!("the columns of `{name}` have changed: {differences}");
         let error = match (!differences.is_empty()).then_some(session.settings.schema_changes) {
             Some(SchemaChanges::Halt) => return Err(Error::bad_input("postgres-schema-changed", message).help(
-                "run or apply the manifest again, which adds new columns to the plan; declare a new type in `schema`; `schemaChanges: evolve` accepts all changes",
+                "run or apply the manifest again, which adds new columns to the plan; declare a new type in `schema`; \
+                 `schemaChanges: evolve` accepts all changes",
             )),
             Some(SchemaChanges::Dlq) => Some(RowError::new("postgres-schema-changed", message)),
             Some(SchemaChanges::Evolve) => {

@@ -47,9 +47,13 @@ impl<'a> Session<'a> {
         if first {
             at.slot = settings.slot.clone().unwrap_or_else(|| slot_name(&feed.context, &feed.server));
         } else if at.system != system || at.lsn > flushed {
-            return Err(Error::bad_input("postgres-other-server", "the saved position is not in this server's log: it is another server, or was restored from a backup")
-                .in_split(&feed.server.place)
-                .help("check `url`, or empty the targets and begin with a new snapshot by `--reset`"));
+            return Err(Error::bad_input(
+                "postgres-other-server",
+                "the saved position is not in this server's log: it is \
+                another server, or was restored from a backup",
+            )
+            .in_split(&feed.server.place)
+            .help("check `url`, or empty the targets and begin with a new snapshot by `--reset`"));
         }
         let publication = settings.publication.clone().unwrap_or_else(|| at.slot.clone());
         let columns = feed
@@ -145,7 +149,8 @@ impl<'a> Session<'a> {
                     lsn_text(lsn)
                 );
                 Error::new(Kind::Fenced, "postgres-slot-ahead", message).help(
-                    "another reader has used it, or this data directory is an old copy: use the newest one, or empty the targets and begin with a new snapshot by `--reset`",
+                    "another reader has used it, or this data directory is an old copy: use the newest one, or empty the \
+                     targets and begin with a new snapshot by `--reset`",
                 )
             }
             None => Error::bad_input(
@@ -309,7 +314,7 @@ pub(in crate::postgres) async fn advance(server: &Arc<Server>, to: &Progress) ->
 pub(super) async fn when_released<T, F: Future<Output = Result<T, Fault>>>(
     take: impl Fn() -> F,
 ) -> Result<T> {
-    for pause_ms in [10, 40, 150, 500, 1500] {
+    for pause_ms in [10, 40, 150, 500, 1500, 5000] {
         match take().await {
             Err(fault) if fault.state() == IN_USE => {}
             taken => return Ok(taken?),

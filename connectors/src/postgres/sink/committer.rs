@@ -70,16 +70,22 @@ impl Publisher {
         let entry = self.ledger.begin(&connection).await?;
         let next = entry.committed(epoch, self.context.incarnation, self.holder.as_ref())?;
         if entry.epoch < self.newest {
-            return Err(Error::new(Kind::Corrupt, "postgres-ledger-behind", "the database has lost epochs that were written to it: it was restored, or a standby has taken over")
-                .in_split(&self.settings.server.place)
-                .help("write all rows again with `--reset`; a plain restart goes on without the lost ones"));
+            return Err(Error::new(
+                Kind::Corrupt,
+                "postgres-ledger-behind",
+                "the database has lost epochs that were written \
+                to it: it was restored, or a standby has taken over",
+            )
+            .in_split(&self.settings.server.place)
+            .help("write all rows again with `--reset`; a plain restart goes on without the lost ones"));
         }
         if let Some(next) = next {
             self.ledger.create(&connection).await?;
             let refused = if staged.is_empty() { 0 } else { self.write(&connection, epoch, staged).await? };
             if refused > 0 {
                 let (table, aside) = (&self.settings.table, &self.ledger.refused);
-                tracing::error!(%epoch, "{table} has changed since rows were checked, and refuses {refused} of them: they are kept in {aside} with the reason");
+                tracing::error!(%epoch, "{table} has changed since rows were checked, and refuses {refused} of them: they \
+                    are kept in {aside} with the reason");
             }
             self.ledger.commit(&connection, &next).await?;
         } else {

@@ -23,7 +23,8 @@ impl Target {
             list(self.columns.iter().map(|(_, column)| format!("{} {}", quoted(&column.name), column.sql)));
         let rows = if name == BATCH { "DELETE" } else { "PRESERVE" };
         format!(
-            "DROP TABLE IF EXISTS {name}; CREATE TEMPORARY TABLE {name} (conveyor_row int8, conveyor_action \"char\", {columns}) ON COMMIT {rows} ROWS"
+            "DROP TABLE IF EXISTS {name}; CREATE TEMPORARY TABLE {name} (conveyor_row int8, conveyor_action \"char\", \
+             {columns}) ON COMMIT {rows} ROWS"
         )
     }
 

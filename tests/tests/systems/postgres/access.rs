@@ -39,7 +39,8 @@ fn a_check_names_what_is_missing_and_leaves_nothing_behind() {
         db.sql(grant);
     }
     rig.ok(&["plan", "--check", MANIFEST]);
-    let all = "SELECT tablename FROM pg_tables WHERE schemaname = 'public' UNION SELECT pubname FROM pg_publication UNION SELECT slot_name FROM pg_replication_slots";
+    let all = "SELECT tablename FROM pg_tables WHERE schemaname = 'public' UNION SELECT pubname FROM pg_publication UNION \
+        SELECT slot_name FROM pg_replication_slots";
     assert_eq!(db.sql(all), ["t"]);
     db.sql("ALTER USER app PASSWORD 'other'");
     assert_check_says(&rig, "password authentication failed");

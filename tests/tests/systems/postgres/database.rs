@@ -97,7 +97,10 @@ impl Database {
     /// Asserts that two tables have the same rows, as text and equally often.
     pub(crate) fn assert_same(&self, one: &str, other: &str) {
         for (one, other) in [(one, other), (other, one)] {
-            let more = self.sql(&format!("SELECT left(r, 2000) FROM (SELECT a::text r FROM {one} a EXCEPT ALL SELECT b::text FROM {other} b) rest LIMIT 5"));
+            let more = self.sql(&format!(
+                "SELECT left(r, 2000) FROM (SELECT a::text r FROM {one} a EXCEPT ALL SELECT b::text \
+                FROM {other} b) rest LIMIT 5"
+            ));
             assert!(more.is_empty(), "in {one} and not in {other}: {more:#?}");
         }
     }

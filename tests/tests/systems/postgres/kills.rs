@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use arrow::array::AsArray;
 use arrow::datatypes::Int64Type;
+use conveyor_tests::kill::now;
 use conveyor_tests::servers::s3::{KEY, S3, SECRET};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use rand::{Rng as _, SeedableRng as _};
@@ -14,7 +15,7 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::json;
 
 use super::database::{Database, QUICK, Session};
-use crate::rig::{Form, Rig, Sizes, Turn, assert_each_once};
+use crate::rig::{Form, PATIENCE, Rig, Sizes, Turn, assert_each_once};
 
 fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
@@ -42,6 +43,17 @@ fn published(folder: &Path, column: &str) -> Vec<u64> {
         }
     }
     all
+}
+
+/// Waits for a sign of life from the source. Only a pipeline that has started waits for a server that is away.
+fn await_stream(db: &Database) {
+    let (since, began) = (db.sql("SELECT now()").remove(0), now());
+    while db
+        .sql(&format!("SELECT pid FROM pg_sleep(0.05), pg_stat_replication WHERE reply_time > '{since}'"))
+        .is_empty()
+    {
+        assert!(began.elapsed() < PATIENCE, "the source does not stream");
+    }
 }
 
 fn changes_reach_s3_and_tables_once(form: Form) {
@@ -72,6 +84,7 @@ sinks: [{{name: lake, file: {{path: 's3://lake/t/', format: parquet}}}}, {{name:
     rig.storm(Sizes { rows: sizes.rows - before, ..sizes }, |turn| match turn {
         Turn::Feed(rows) => drop(db.sql(&insert(rows.start + before..rows.end + before))),
         Turn::Restart => {
+            await_stream(&db);
             if gently { db.service.stop() } else { db.service.kill() }.expect("the server ends");
             gently = !gently;
             db.resume();

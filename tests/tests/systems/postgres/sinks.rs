@@ -160,6 +160,8 @@ fn staged_rows_count_as_if_they_were_in_the_table() {
     tree.write("insert 1", &[]);
     tree.write("insert 2 1, insert 3 9", &[(1, "tree_v_fkey")]);
     tree.commit().unwrap();
+    let url = format!("{}?options=-csession_replication_role%3Dreplica", db.service.url());
+    Writing::new(db.settings(json!({"table": "tree", "url": url}))).write("insert 3 9", &[]);
     assert_eq!(
         db.sql("SELECT count(*) FROM tree UNION ALL SELECT count(*) FROM conveyor_ledger_refused"),
         ["2", "0"]

@@ -78,7 +78,7 @@ impl Gathered {
     }
 }
 
-/// What a target keeps of one sink of one pipeline. The default is that of a target that nobody has written.
+/// What a target keeps of one sink of one pipeline. The default is that of a target that was never written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     /// [`FORMAT`] of who wrote it.

@@ -101,8 +101,8 @@ def produce(topic, records, config=None):
     name = (config or {}).get("transactional.id")
     producer = OPEN.get(name)
     if producer is None:
-        ordered = {"max.in.flight": 1, "queue.buffering.max.messages": 0, "enable.idempotence": True}
-        producer = Producer({**BASE, **ordered, "partitioner": "murmur2_random", **(config or {})})
+        usual = {"max.in.flight": 1, "queue.buffering.max.messages": 0, "enable.idempotence": True, "transaction.timeout.ms": 600_000}
+        producer = Producer({**BASE, **usual, "partitioner": "murmur2_random", **(config or {})})
         producer.list_topics(topic, timeout=SECONDS)
         if name:
             OPEN[name] = producer

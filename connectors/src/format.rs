@@ -42,6 +42,7 @@ mod text_time;
 mod text_write;
 #[cfg(feature = "file")]
 mod typed;
+pub(crate) mod unplanned;
 
 use arrow::array::RecordBatch;
 use arrow::buffer::ScalarBuffer;

@@ -350,3 +350,34 @@ fn a_run_takes_what_its_control_group_gives() {
         assert!(said.contains("allows 256 MiB") && said.contains("parallelism"), "{verb}: {said}");
     }
 }
+
+#[test]
+fn a_name_that_first_appears_behind_the_sample_is_told_once() {
+    let case = Case::new();
+    let usual = |rows| format!("{{\"id\":1,\"at\":{{\"city\":\"{}\"}}}}\n", "x".repeat(1000)).repeat(rows);
+    let late = "{\"id\":2,\"at\":{\"city\":\"x\",\"zip\":7},\"refund\":true}\n";
+    case.write("in.ndjson", &[&usual(2300), late, late, &usual(4000)].concat());
+    case.pipeline("json", "file: {path: $/in.ndjson}", "sink: {file: {path: $/out/}}");
+    // Of 600 files the third is not looked at.
+    for (name, text) in [("usual", usual(1).as_str()), ("late", late)] {
+        case.write("one.ndjson", text);
+        case.pipeline(
+            name,
+            "file: {path: $/one.ndjson}",
+            &format!("sink: {{file: {{path: $/{name}.parquet}}}}"),
+        );
+        case.succeeds(&["run"], Some(name));
+    }
+    std::fs::create_dir(case.path("in")).expect("a folder");
+    for number in 0..600 {
+        let from = case.path(if number == 2 { "late.parquet" } else { "usual.parquet" });
+        std::fs::copy(from, case.path(&format!("in/{number:03}.parquet"))).expect("a copy");
+    }
+    case.pipeline("parquet", "file: {path: $/in}", "sink: {file: {path: $/other/}}");
+    for pipeline in ["json", "parquet"] {
+        let said = case.succeeds(&["run"], Some(pipeline)).stderr;
+        for name in ["`refund` is in the data", "`at.zip` is in the data"] {
+            assert_eq!(said.matches(name).count(), 1, "{pipeline}: {said}");
+        }
+    }
+}

@@ -5,7 +5,8 @@ mod choice;
 mod inside;
 mod values;
 
-use std::sync::Arc;
+use std::collections::HashSet;
+use std::sync::{Arc, Once};
 
 use arrow::array::{
     Array, ArrayRef, AsArray, BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions,
@@ -25,7 +26,8 @@ pub(crate) use self::choice::marked;
 pub(crate) use self::values::{Meaning, canonical, canonical_field};
 use super::reader::{BadRecord, Piece, Wanted};
 use super::unite::common;
-use crate::format::{ndjson, typed};
+use crate::format::unplanned::{self, Warner};
+use crate::format::{ndjson, places, typed};
 use crate::predicate::evaluate;
 
 /// The canonical schema of a file.
@@ -34,8 +36,9 @@ use crate::predicate::evaluate;
 /// `BadInput` for a column name that comes twice.
 pub(crate) fn canonical_schema(found: &Schema) -> Result<Schema> {
     let mut fields: Vec<Field> = Vec::with_capacity(found.fields().len());
+    let mut names = HashSet::new();
     for f in found.fields() {
-        if fields.iter().any(|g| g.name() == f.name()) {
+        if !names.insert(f.name()) {
             let message = format!("the file has two columns named `{}`", f.name());
             return Err(Error::bad_input("column-twice", message).help("write it with different names"));
         }
@@ -56,6 +59,10 @@ pub(crate) struct Columns {
     predicate: Predicate,
     /// Whether the predicate looks at the column.
     tested: Vec<bool>,
+    /// All columns of the source.
+    planned: SchemaRef,
+    /// The file's columns are compared with them.
+    compared: Once,
 }
 
 impl Columns {
@@ -72,12 +79,39 @@ impl Columns {
             }
         }
         let tested = needed.iter().map(|f| predicate.all.iter().any(|c| c.column() == f.name())).collect();
-        Self { needed, projected, schema: wanted.schema.clone(), predicate, tested }
+        Self {
+            needed,
+            projected,
+            schema: wanted.schema.clone(),
+            predicate,
+            tested,
+            planned: wanted.full_schema.clone(),
+            compared: Once::new(),
+        }
+    }
+
+    /// Warns of what the file has and the plan has not.
+    fn compare(&self, file: &Schema) {
+        self.compared.call_once(|| {
+            let (warner, found) = (Warner::of(&self.planned), places(file));
+            let planned: HashSet<&str> = unplanned::names(&self.planned).collect();
+            unplanned::names(file)
+                .filter(|name| !planned.contains(name))
+                .for_each(|name| warner.column(name));
+            for field in &self.needed {
+                if let Some(at) = found.get(field.name().as_str()) {
+                    inside::unplanned(file.field(*at).data_type(), field.data_type(), field.name(), warner);
+                }
+            }
+        });
     }
 
     /// Indices of the file's top-level columns to decode, ascending.
     pub(crate) fn indices(&self, file: &Schema) -> Vec<usize> {
-        let mut all: Vec<usize> = self.needed.iter().filter_map(|f| file.index_of(f.name()).ok()).collect();
+        self.compare(file);
+        let found = places(file);
+        let mut all: Vec<usize> =
+            self.needed.iter().filter_map(|f| found.get(f.name().as_str()).copied()).collect();
         all.sort_unstable();
         all
     }
@@ -92,6 +126,7 @@ impl Columns {
     /// # Errors
     /// If a column of the file has a type that can never become the wanted one.
     pub(crate) fn piece(&self, decoded: &RecordBatch, ids: &RowIds, bytes: u64) -> Result<Piece> {
+        self.compare(decoded.schema_ref());
         let rows = decoded.num_rows();
         let mut columns = Vec::with_capacity(self.needed.len());
         let mut bad: Vec<(usize, usize)> = Vec::new();

@@ -95,8 +95,10 @@ pub(crate) fn part(wanted: &Arc<Wanted>, held: &Held, file: &SourceFile) -> Resu
             RecordBatch::try_from_iter(values.iter().map(|(f, v)| (f.name(), v.clone()))).map_err(unbuilt)?;
         evaluate(&Predicate { all: on_folders }, &row)?.true_count() == 0
     };
+    let names: Vec<&str> = values.iter().map(|(field, _)| field.name().as_str()).collect();
+    let elsewhere = [(crate::format::unplanned::ELSEWHERE.to_owned(), names.join("\n"))];
     let inner = Wanted {
-        full_schema: rest(&wanted.full_schema),
+        full_schema: Arc::new(Schema::clone(&rest(&wanted.full_schema)).with_metadata(elsewhere.into())),
         projection: wanted.projection.iter().filter(|name| !is_held(name)).cloned().collect(),
         schema: rest(&wanted.schema),
         predicate: Predicate { all: on_file },

@@ -4,7 +4,7 @@
 //! A record is a line (`\n` or `\r\n`); blank lines are skipped. The schema leads: only wanted columns are read, straight
 //! from the bytes into Arrow's form.
 //!
-//! - A missing key and `null` are null. Unknown keys are ignored. A wanted key that stands there twice rejects the record
+//! - A missing key and `null` are null. Unknown keys are left out, with a warning. A wanted key that stands there twice rejects the record
 //!   (`json-key-twice`): nobody can tell which value is meant.
 //! - A record whose predicate is not true is left out whatever else is wrong in it, as long as the columns of the
 //!   predicate can be found.

@@ -11,6 +11,7 @@ use conveyor_model::{Error, Result};
 
 use super::text_column::{Cell, Column, Kind, Span};
 use super::text_predicate::Tests;
+use super::unplanned::Warner;
 use super::{DecodeOptions, Decoded, OVERLONG_KEPT, RejectedRecord};
 
 /// Bytes of rejected records after which a call returns, so that a file of nothing else stays within bounds.
@@ -32,6 +33,8 @@ pub(super) struct Slot {
     pub(super) kind: Kind,
     /// The conditions on it.
     pub(super) tests: Tests,
+    /// For members that its type lacks.
+    pub(super) warner: Warner,
 }
 
 /// Wanted columns, and what one call of `decode` has gathered.
@@ -73,7 +76,7 @@ impl Records {
     /// `BadInput` if one is not there, or a condition does not fit its type.
     pub(super) fn new(options: &DecodeOptions) -> Result<Self> {
         let full = &options.full_schema;
-        let places = places(full);
+        let (places, warner) = (places(full), Warner::of(full));
         let mut slots: Vec<Slot> = Vec::new();
         let mut known: HashMap<usize, usize> = HashMap::new();
         let mut slot = |name: &str| -> Result<usize> {
@@ -84,7 +87,7 @@ impl Records {
             known.insert(index, slots.len());
             let data_type = full.field(index).data_type().clone();
             let kind = Kind::of(&data_type);
-            slots.push(Slot { name: name.into(), index, data_type, kind, tests: Tests::default() });
+            slots.push(Slot { name: name.into(), index, data_type, kind, tests: Tests::default(), warner });
             Ok(slots.len() - 1)
         };
         let delivered: Vec<usize> = options.projection.iter().map(|p| slot(p)).collect::<Result<_>>()?;

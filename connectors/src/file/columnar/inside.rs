@@ -6,6 +6,8 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::NullBuffer;
 use arrow::datatypes::DataType;
 
+use crate::format::unplanned::Warner;
+
 /// Whether a conversion between two nested types can lose a value.
 pub(super) fn may_lose(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
@@ -23,6 +25,21 @@ pub(super) fn may_lose(from: &DataType, to: &DataType) -> bool {
             }
             _ => true,
         },
+    }
+}
+
+/// Warns of members of a file's type for which the planned one has no place.
+pub(super) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: Warner) {
+    if let (DataType::Struct(found), DataType::Struct(planned)) = (found, planned) {
+        for member in found {
+            let path = format!("{path}.{}", member.name());
+            match planned.find(member.name()) {
+                Some((_, same)) => unplanned(member.data_type(), same.data_type(), &path, warner),
+                None => warner.member(&path),
+            }
+        }
+    } else if let (Some(found), Some(planned)) = (item(found), item(planned)) {
+        unplanned(found, planned, path, warner);
     }
 }
 

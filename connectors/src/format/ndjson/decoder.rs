@@ -28,6 +28,8 @@ pub struct Decoder {
 struct Line {
     keys: Keys,
     cells: Vec<Cell>,
+    /// Rows are probably meant to pass whole: keys behind the last wanted one are looked at, to find those that are not planned.
+    wants_most: bool,
 }
 
 /// What became of a line.
@@ -86,9 +88,10 @@ impl Decoder {
     pub fn new(options: DecodeOptions) -> Result<Self> {
         let records = Records::new(&options)?;
         super::super::check_types("NDJSON", &records.schema(), nested::readable)?;
-        let keys = Keys::new(records.slots.iter().map(|s| &*s.name));
+        let keys = Keys::new(records.slots.iter().map(|s| &*s.name), &options.full_schema);
+        let wants_most = 2 * records.slots.len() >= options.full_schema.fields().len();
         let cells = vec![Cell::Missing; records.slots.len()];
-        Ok(Self { records, line: Line { keys, cells } })
+        Ok(Self { records, line: Line { keys, cells, wants_most } })
     }
 }
 
@@ -229,7 +232,10 @@ impl Line {
             }
             found += 1;
             if found == wanted {
-                self.again(text, (at, end), place);
+                match self.wants_most && at + 1 < end {
+                    true => self.find_again(text, at, place),
+                    false => self.again(text, (at, end), place),
+                }
                 return ends(text, at).map(|()| true);
             }
         }

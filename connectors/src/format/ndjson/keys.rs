@@ -2,9 +2,11 @@
 
 use std::collections::HashMap;
 
+use arrow::datatypes::Schema;
 use memchr::memmem::Finder;
 
 use super::super::text_scan::sixteen;
+use super::super::unplanned::{self, Warner};
 
 /// The slot of a key that is not wanted.
 pub(super) const UNWANTED: usize = usize::MAX;
@@ -59,16 +61,22 @@ pub(super) struct Keys {
     steps: Vec<Step>,
     /// Finds each key in its quotes; none if there are too many.
     finders: Option<Vec<Finder<'static>>>,
+    warner: Warner,
+    /// Keys that were met and are not planned.
+    unplanned: usize,
 }
 
 impl Keys {
-    /// Keys by their slot.
-    pub(super) fn new<'a>(names: impl Iterator<Item = &'a str>) -> Self {
-        let slots: HashMap<Box<[u8]>, usize> =
+    /// Wanted keys by their slot, out of all that are planned.
+    pub(super) fn new<'a>(names: impl Iterator<Item = &'a str>, planned: &Schema) -> Self {
+        let mut slots: HashMap<Box<[u8]>, usize> =
             names.enumerate().map(|(slot, name)| (name.as_bytes().into(), slot)).collect();
         let finder = |name: &[u8]| Finder::new(&[&b"\""[..], name, &b"\""[..]].concat()).into_owned();
         let finders = (slots.len() <= SEARCHED).then(|| slots.keys().map(|name| finder(name)).collect());
-        Self { slots, steps: Vec::new(), finders }
+        for name in unplanned::names(planned) {
+            slots.entry(name.as_bytes().into()).or_insert(UNWANTED);
+        }
+        Self { slots, steps: Vec::new(), finders, warner: Warner::of(planned), unplanned: 0 }
     }
 
     /// Whether a wanted key may stand in a text. One that is written with escapes could be any.
@@ -78,8 +86,18 @@ impl Keys {
     }
 
     /// The slot of a key, [`UNWANTED`] if it is none.
-    pub(super) fn slot(&self, key: &[u8]) -> usize {
-        self.slots.get(key).copied().unwrap_or(UNWANTED)
+    pub(super) fn slot(&mut self, key: &[u8]) -> usize {
+        if let Some(slot) = self.slots.get(key) {
+            return *slot;
+        }
+        if self.unplanned < unplanned::MOST {
+            self.unplanned += 1;
+            self.warner.column(&String::from_utf8_lossy(key));
+            if key.len() <= MAX_TEXT {
+                self.slots.insert(key.into(), UNWANTED);
+            }
+        }
+        UNWANTED
     }
 
     /// If the text at `at` is one that stood at place `place` of an earlier record or soon behind it: the place behind

@@ -47,12 +47,35 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
     let value = Json::parse(token)
         .map_err(|wrong| RowError::new(wrong.code, format!("column `{name}`: {}", wrong.why)).column(name))?;
     match fits(&slot.data_type, &value) {
-        Ok(()) => Ok(value),
+        Ok(()) => {
+            unplanned(&slot.data_type, &value, &|path| slot.warner.member(&format!("{name}.{path}")));
+            Ok(value)
+        }
         Err((wanted, found)) => {
             let (wanted, found) = (type_name(&wanted), shown(found.as_bytes()));
             let message = format!("column `{name}`: expected {wanted}, found {found}");
             Err(RowError::new("json-type", message).column(name))
         }
+    }
+}
+
+/// Tells the path of each member for which the type has no place.
+fn unplanned(data_type: &DataType, value: &Json, tell: &dyn Fn(&str)) {
+    match (data_type, value) {
+        (DataType::List(item) | DataType::LargeList(item), Json::List(items)) => {
+            items.iter().for_each(|value| unplanned(item.data_type(), value, tell));
+        }
+        (DataType::Struct(fields), Json::Object(members)) => {
+            for (name, value) in members {
+                match fields.find(name) {
+                    Some((_, field)) => {
+                        unplanned(field.data_type(), value, &|path| tell(&format!("{name}.{path}")))
+                    }
+                    None => tell(name),
+                }
+            }
+        }
+        _ => {}
     }
 }
 

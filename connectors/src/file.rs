@@ -30,6 +30,7 @@ mod lookup;
 mod parquet;
 mod partition;
 mod past;
+mod pieces;
 mod place;
 pub(crate) mod portable;
 mod probe;

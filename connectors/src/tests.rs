@@ -7,6 +7,7 @@ mod files;
 mod known;
 mod lookups;
 mod many;
+mod pieces;
 mod positions;
 mod remembered;
 mod rotated;

@@ -189,7 +189,7 @@ fn known(url: &str, progress: &Progress) -> Known {
 }
 
 /// Notes in the position of a file that was read whether it is away: then what comes under its name may be another one.
-fn mark(id: &str, state: &mut SplitState, gone: bool) {
+pub(crate) fn mark(id: &str, state: &mut SplitState, gone: bool) {
     if let Ok(progress) = Progress::read(id, state)
         && state.done
         && progress.gone != gone

@@ -20,6 +20,7 @@ use super::config::SourceConfig;
 use super::content::{self, Content, Whole};
 use super::done::{self, Done};
 use super::listing::{SourceFile, vanished};
+use super::pieces::Joiner;
 use super::reader::{self, Next, SplitReader, Wanted};
 use super::resume;
 use super::split::{Progress, Split, fold, url_of};
@@ -64,6 +65,8 @@ pub(crate) struct FileSource {
     /// Splits that are begun, and the newest that are read.
     positions: Positions,
     done: Done,
+    /// Where all who read the positions know a whole file beside its pieces.
+    joiner: Option<Joiner>,
     aside: Aside,
     /// What was set aside before this start stays so, also in a job.
     was_aside: aside::Known,
@@ -92,6 +95,7 @@ impl FileSource {
             current: None,
             positions: Positions::new(),
             done: Done::default(),
+            joiner: None,
             aside: Aside::default(),
             was_aside: aside::Known::of(&restored),
             draining: false,
@@ -129,7 +133,7 @@ impl FileSource {
             if !finished && !resume::is_there(url, &self.config.store, secrets).await? {
                 return Err(vanished(url));
             }
-            if self.owns(&id) {
+            if owns(&self.context, &id) {
                 self.positions.extend([resume::left_out(id, state)]);
             }
         }
@@ -138,12 +142,6 @@ impl FileSource {
         self.done.expect(self.queue.iter().map(|split| &*split.file), begin.until_us);
         self.total_bytes = self.queue.iter().map(Split::bytes).sum();
         Ok(())
-    }
-
-    /// Whether this subtask is the one for a whole file.
-    fn owns(&self, id: &str) -> bool {
-        crate::hash::hash(url_of(id)) % u64::from(self.context.parallelism.max(1))
-            == u64::from(self.context.subtask)
     }
 
     /// Takes in what has happened to the files since the last time. False if nothing has.
@@ -165,7 +163,8 @@ impl FileSource {
         }
         for file in &news.changed {
             let before = done::take(&mut self.positions, &file.url);
-            let is_read = !before.is_empty() || self.owns(&file.url) && !self.done.misses(&file.url);
+            let is_read =
+                !before.is_empty() || owns(&self.context, &file.url) && !self.done.misses(&file.url);
             match again::adopt(&before, file, &self.config).await? {
                 Some(now) if !now.is_empty() || !is_read => self.positions.extend(now),
                 _ => {
@@ -310,11 +309,7 @@ impl FileSource {
                 if split.piece.is_some() {
                     fold(&mut self.positions, &url);
                 }
-                if let Some(state) = self.positions.get(&*url) {
-                    self.done.note(&url);
-                    let whole = Whole::read(&Progress::read(&url, state)?, &url, &self.config);
-                    whole.into_iter().for_each(|whole| self.watch.has_read(&url, whole));
-                }
+                self.note_if_whole(&url)?;
                 self.current = None;
                 Ok(None)
             }
@@ -344,6 +339,16 @@ impl FileSource {
                 Err(e)
             }
         }
+    }
+
+    /// Remembers a file as read if the positions name it as a whole.
+    fn note_if_whole(&mut self, url: &str) -> Result<()> {
+        if let Some(state) = self.positions.get(url) {
+            self.done.note(url);
+            let whole = Whole::read(&Progress::read(url, state)?, url, &self.config);
+            whole.into_iter().for_each(|whole| self.watch.has_read(url, whole));
+        }
+        Ok(())
     }
 
     async fn read_any(&mut self) -> Result<Read> {
@@ -399,13 +404,23 @@ impl Source for FileSource {
 
     fn set_level(&mut self, newest: u32) {
         self.done.set_folds(newest >= level::NEWEST);
+        self.joiner = (newest >= level::NEWEST && self.context.mode == Mode::Streaming).then(Joiner::default);
         // What was restored is committed. A job may have no epoch but its last one.
         let committed = self.positions.clone();
         self.done.fold(&mut self.positions, &committed, self.context.parallelism);
     }
 
-    async fn committed(&mut self, _epoch: Epoch, positions: &Positions) -> Result<()> {
-        self.done.fold(&mut self.positions, positions, self.context.parallelism);
+    async fn committed(&mut self, epoch: Epoch, positions: &Positions) -> Result<()> {
+        let mut committed = positions.clone();
+        if let Some(joiner) = &mut self.joiner {
+            let share = (self.context.subtask, self.context.parallelism);
+            let owns = |url: &str| owns(&self.context, url);
+            let joined =
+                joiner.committed(&self.watch.commits, share, (epoch, positions), &mut self.positions, owns);
+            committed.retain(|id, state| !joiner.keeps(id, state));
+            joined.iter().try_for_each(|url| self.note_if_whole(url))?;
+        }
+        self.done.fold(&mut self.positions, &committed, self.context.parallelism);
         Ok(())
     }
 
@@ -424,6 +439,11 @@ impl Source for FileSource {
     fn drain(&mut self) {
         self.draining = true;
     }
+}
+
+/// Whether a subtask is the one for a whole file.
+fn owns(context: &SourceContext, id: &str) -> bool {
+    crate::hash::hash(url_of(id)) % u64::from(context.parallelism.max(1)) == u64::from(context.subtask)
 }
 
 /// Whether an error says that a file is not there.

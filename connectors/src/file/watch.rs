@@ -35,6 +35,7 @@ use super::config::SourceConfig;
 use super::content::Whole;
 use super::listing::SourceFile;
 use super::past::Past;
+use super::pieces::Commits;
 use super::sketch::Known;
 use super::split::{Progress, Split};
 use super::store::Store;
@@ -179,6 +180,8 @@ pub(crate) struct Watch {
     first: tokio::sync::Mutex<Option<Arc<First>>>,
     desk: Arc<Desk>,
     looking: Mutex<Option<AbortHandle>>,
+    /// Pieces of files that its subtasks have committed.
+    pub(crate) commits: Commits,
 }
 
 /// What a subtask begins with.
@@ -214,6 +217,7 @@ impl Watch {
             first: tokio::sync::Mutex::default(),
             desk: Arc::default(),
             looking: Mutex::default(),
+            commits: Commits::default(),
         });
         all.push(Arc::downgrade(&watch));
         watch

@@ -1,6 +1,6 @@
 //! The embedded node: a single-voter log, an object store and the connectors, for commands that need no cluster.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::{Clock as _, Error, Kind, PipelineId, Result, RowRef};
 use conveyor_raft::{LogView, SingleVoterLog};
-use conveyor_store::dlq::{LetterId, LetterKey};
+use conveyor_store::dlq::{LetterId, LetterNumbers};
 use conveyor_store::{DeadLetterStore, Place, Store};
 
 use crate::args::DataDir;
@@ -152,12 +152,12 @@ impl Node {
         &self,
         plan: &Plan,
         registry: Registry,
-        tried: HashMap<LetterKey, u32>,
+        tried: LetterNumbers,
         life: &str,
     ) -> Result<Components> {
         let dlq = DeadLetterStore::new(Self::dlq_place(&self.data, plan)?, Arc::new(SystemClock::new()))?;
         let dlq = dlq.of_life(life).with_attempts(Arc::new(move |operator, row| {
-            1 + tried.get(&letter_id(operator, row).key()).unwrap_or(&0)
+            Ok(1 + tried.get(&letter_id(operator, row).key())?)
         }));
         Ok(self.components_with(dlq, registry))
     }

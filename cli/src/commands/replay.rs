@@ -274,27 +274,24 @@ impl Replay<'_> {
                         .in_split(&file.key));
                 };
                 let ids = LetterKey::of(&batch)?;
-                let mut open = |row: usize| {
+                let mut open = |row: usize| -> Result<bool> {
                     let tried = attempts.value(row);
-                    if !wanted.names(&ids[row]) || !replayed.is_open(&ids[row], tried) {
-                        return false;
+                    if !wanted.names(&ids[row]) || !replayed.is_open(&ids[row], tried)? {
+                        return Ok(false);
                     }
                     // Whoever has corrected a letter wants it to be tried again.
                     if tried > limit && wanted.corrections.is_none() {
                         spent += 1;
-                        return false;
+                        return Ok(false);
                     }
-                    let by = claimed.get(&ids[row]);
-                    taken.extend(by.cloned());
-                    by.is_none()
+                    let by = claimed.by(&ids[row])?;
+                    taken.extend(by);
+                    Ok(by.is_none())
                 };
-                let mask: BooleanArray = condition
-                    .mask(&batch)
-                    .values()
-                    .iter()
-                    .enumerate()
-                    .map(|(row, picked)| Some(picked && open(row)))
-                    .collect();
+                let picks = condition.mask(&batch);
+                let mask =
+                    picks.values().iter().enumerate().map(|(row, picked)| Ok(Some(picked && open(row)?)));
+                let mask = mask.collect::<Result<BooleanArray>>()?;
                 let picked = filtered(&batch, &mask)?;
                 if picked.num_rows() > 0 {
                     let raw = picked.column_by_name(schema::ROW_JSON).is_none_or(|c| c.is_null(0));

@@ -89,11 +89,11 @@ impl Group {
         failed_at_us: i64,
         attempts: Option<&Attempts>,
     ) -> Result<()> {
-        let tries = |row: &RowRef| attempts.map_or(1, |a| i64::from(a(operator, row)));
+        let tries = |row: &RowRef| attempts.map_or(Ok(1), |a| a(operator, row).map(i64::from));
         match rows {
             DeadRows::Raw(rows) => {
                 for rejected in rows {
-                    self.push_place(&rejected.row, &rejected.error, tries(&rejected.row));
+                    self.push_place(&rejected.row, &rejected.error, tries(&rejected.row)?);
                     self.raw.append_value(&rejected.bytes);
                     self.row_json.append_null();
                     self.bytes += rejected.bytes.len();
@@ -108,12 +108,13 @@ impl Group {
                 }
                 self.bytes += json::append_rows(rows.rows(), &mut self.row_json)?;
                 self.raw.append_nulls(rows.num_rows());
-                let mut errors = errors.iter();
+                let (mut errors, mut pushed) = (errors.iter(), Ok(()));
                 for_each_row(rows.origin(), |row| {
-                    if let Some(error) = errors.next() {
-                        self.push_place(row, error, tries(row));
+                    if let Some(error) = errors.next().filter(|_| pushed.is_ok()) {
+                        pushed = tries(row).map(|tries| self.push_place(row, error, tries));
                     }
                 });
+                pushed?;
             }
         }
         let added = rows.len();

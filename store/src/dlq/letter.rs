@@ -25,9 +25,9 @@ pub struct LetterId {
     pub row_index: i64,
 }
 
-/// The same in 16 bytes: a replay knows those of all letters at once.
+/// The same in 16 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct LetterKey(u128);
+pub struct LetterKey(pub(super) u128);
 
 /// The columns of a batch that tell its letters apart.
 struct Columns<'a> {

@@ -1,7 +1,6 @@
 //! Which dead letters were replayed, how often, and which ones a replay is at.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use arrow::array::RecordBatch;
 use conveyor_model::{PipelineId, Result};
@@ -9,22 +8,26 @@ use conveyor_model::{PipelineId, Result};
 use super::era::Era;
 use super::file;
 use super::letter::{self, LetterKey};
+use super::numbers::LetterNumbers;
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use crate::paths;
 
 /// What has been replayed of a pipeline's dead letters of one era.
 #[derive(Debug, Default)]
 pub struct Replayed {
-    /// How often each letter was replayed; those that never were are not in it.
-    pub times: HashMap<LetterKey, u32>,
+    /// How often each letter was replayed.
+    pub times: LetterNumbers,
     /// Names of the replays. What has failed in them may be replayed again.
     pub replays: BTreeSet<String>,
 }
 
 impl Replayed {
     /// Whether a letter that was tried so often has failed since its last replay, so that it may be replayed.
-    pub fn is_open(&self, id: &LetterKey, tried: i64) -> bool {
-        tried > i64::from(self.times.get(id).copied().unwrap_or(0))
+    ///
+    /// # Errors
+    /// As [`LetterNumbers::get`].
+    pub fn is_open(&self, id: &LetterKey, tried: i64) -> Result<bool> {
+        Ok(tried > i64::from(self.times.get(id)?))
     }
 
     /// Whether this is about letters of a file: those of the pipeline in this era, and those of its replays.
@@ -34,7 +37,27 @@ impl Replayed {
 }
 
 /// Letters that replays have taken, and by which one.
-pub type Claimed = HashMap<LetterKey, Arc<str>>;
+#[derive(Debug, Default)]
+pub struct Claimed {
+    /// Places in `replays`, from 1.
+    letters: LetterNumbers,
+    replays: Vec<String>,
+}
+
+impl Claimed {
+    /// The replay that has taken a letter.
+    ///
+    /// # Errors
+    /// As [`LetterNumbers::get`].
+    pub fn by(&self, id: &LetterKey) -> Result<Option<&str>> {
+        Ok(self.letters.get(id)?.checked_sub(1).map(|at| self.replays[at as usize].as_str()))
+    }
+
+    /// Whether no letter is taken.
+    pub fn is_empty(&self) -> bool {
+        self.letters.is_empty()
+    }
+}
 
 /// Two replays never take the same letter, wherever they run: each first says which ones it takes, and then looks whether another one has
 /// said so before. What the pipeline has read again in another era are other letters.
@@ -58,11 +81,12 @@ impl DeadLetterReader {
     /// # Errors
     /// `Corrupt` if a record is damaged.
     pub async fn claimed(&self, pipeline: &PipelineId, except: &str, era: &Era) -> Result<Claimed> {
-        let mut claimed = Claimed::new();
+        let mut claimed = Claimed::default();
         for (key, replay) in self.records(&paths::replaying(pipeline, &era.life), era).await? {
-            let by: Arc<str> = replay.as_str().into();
             if replay != except {
-                self.each(&key, |id| drop(claimed.insert(id, by.clone()))).await?;
+                claimed.replays.push(replay);
+                let place = claimed.replays.len() as u32;
+                self.each(&key, |id| claimed.letters.raise(id, |_| place)).await?;
             }
         }
         Ok(claimed)
@@ -105,7 +129,7 @@ impl DeadLetterReader {
         let mut found = Replayed::default();
         for (key, replay) in self.records(&paths::replayed(pipeline, &era.life), era).await? {
             found.replays.insert(replay);
-            self.each(&key, |id| *found.times.entry(id).or_insert(0) += 1).await?;
+            self.each(&key, |id| found.times.raise(id, |times| times + 1)).await?;
         }
         Ok(found)
     }
@@ -135,12 +159,12 @@ impl DeadLetterReader {
     }
 
     /// Hands over the letters of a record, one batch in memory at a time.
-    async fn each(&self, key: &str, mut take: impl FnMut(LetterKey)) -> Result<()> {
+    async fn each(&self, key: &str, mut take: impl FnMut(LetterKey) -> Result<()>) -> Result<()> {
         // One that is gone since it was listed has been withdrawn.
         let Some(bytes) = self.objects.get(key).await? else { return Ok(()) };
         let name = format!("{}/{key}", self.objects.location());
         for batch in file::batches(&name, bytes, letter::schema(), None)? {
-            LetterKey::of(&batch?)?.into_iter().for_each(&mut take);
+            LetterKey::of(&batch?)?.into_iter().try_for_each(&mut take)?;
         }
         Ok(())
     }

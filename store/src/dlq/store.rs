@@ -17,7 +17,7 @@ use crate::objects::{self, Created, Objects};
 use crate::paths;
 
 /// Says how often a row has been tried with this attempt, given the step's id and the row; 1 where it is not asked.
-pub type Attempts = Arc<dyn Fn(&str, &RowRef) -> u32 + Send + Sync>;
+pub type Attempts = Arc<dyn Fn(&str, &RowRef) -> Result<u32> + Send + Sync>;
 
 /// Where a plan's dead letters lie, given the location of the store: the plan's own place, or `dlq` in the store.
 pub fn location(store: &str, plan: &Plan) -> String {

@@ -1,6 +1,6 @@
 //! How the dead letters of a pipeline stand: each row counts once, by the letter that it left last.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
@@ -9,6 +9,7 @@ use conveyor_model::{PipelineId, Result};
 
 use super::era::Era;
 use super::letter::LetterKey;
+use super::numbers::LetterNumbers;
 use super::reader::{Counted, DeadLetterFile, DeadLetterReader, Summary};
 use super::replayed::Replayed;
 use super::schema::{
@@ -29,15 +30,13 @@ pub struct Tally {
 const ONLY: &[&str] =
     &[OPERATOR_ID, OPERATOR_NAME, SOURCE, SPLIT, POSITION, ROW_INDEX, CODE, FAILED_AT, ATTEMPTS];
 
-/// What has failed again in a replay, and how often it was tried by then.
-type Again = HashMap<LetterKey, i64>;
-
 /// Which letters of a pipeline and of its replays wait for a replay: each row by the letter that it left last.
 #[derive(Debug)]
 pub struct Standing {
     pipeline: PipelineId,
     replayed: Vec<(Era, Replayed)>,
-    again: Again,
+    /// What has failed again in a replay, and how often it was tried by then.
+    again: LetterNumbers,
 }
 
 /// How one letter stands.
@@ -52,14 +51,16 @@ enum Stand {
 }
 
 impl Standing {
-    fn of(&self, file: &DeadLetterFile) -> impl Fn(&LetterKey, i64) -> Stand {
+    fn of(&self, file: &DeadLetterFile) -> impl Fn(&LetterKey, i64) -> Result<Stand> {
         let era = self.replayed.iter().find(|(era, replayed)| replayed.is_about(file, &self.pipeline, era));
-        move |id, tried| match era {
-            // Letters of before a reset are of other rows.
-            None => Stand::Past,
-            Some(_) if self.again.get(id).is_some_and(|last| *last > tried) => Stand::Older,
-            Some((_, replayed)) if replayed.is_open(id, tried) => Stand::Open,
-            Some(_) => Stand::Replayed,
+        move |id, tried| {
+            Ok(match era {
+                // Letters of before a reset are of other rows.
+                None => Stand::Past,
+                Some(_) if i64::from(self.again.get(id)?) > tried => Stand::Older,
+                Some((_, replayed)) if replayed.is_open(id, tried)? => Stand::Open,
+                Some(_) => Stand::Replayed,
+            })
         }
     }
 
@@ -70,7 +71,10 @@ impl Standing {
     pub fn open(&self, file: &DeadLetterFile, letters: &RecordBatch) -> Result<BooleanArray> {
         let (stand, tried) = (self.of(file), letters[ATTEMPTS].as_primitive::<Int64Type>());
         let ids = LetterKey::of(letters)?;
-        Ok(ids.iter().zip(tried.values()).map(|(id, tried)| Some(stand(id, *tried) == Stand::Open)).collect())
+        ids.iter()
+            .zip(tried.values())
+            .map(|(id, tried)| Ok(Some(stand(id, *tried)? == Stand::Open)))
+            .collect()
     }
 }
 
@@ -89,13 +93,12 @@ impl DeadLetterReader {
         for era in eras {
             known.push((era.clone(), self.replayed(pipeline, era).await?));
         }
-        let mut again = Again::new();
+        let mut again = LetterNumbers::default();
         for file in files.iter().filter(|file| file.pipeline.name.contains(REPLAY)) {
             for batch in self.columns(file, Some(ONLY)).await? {
                 let tried = batch[ATTEMPTS].as_primitive::<Int64Type>();
                 for (row, id) in LetterKey::of(&batch)?.into_iter().enumerate() {
-                    let most = again.entry(id).or_default();
-                    *most = tried.value(row).max(*most);
+                    again.raise(id, |_| u32::try_from(tried.value(row)).unwrap_or(0))?;
                 }
             }
         }
@@ -134,7 +137,7 @@ fn count(
     let times = batch[FAILED_AT].as_primitive::<TimestampMicrosecondType>();
     let (stand, tried) = (standing.of(file), batch[ATTEMPTS].as_primitive::<Int64Type>());
     for (row, id) in LetterKey::of(batch)?.into_iter().enumerate() {
-        let (stand, at) = (stand(&id, tried.value(row)), times.value(row));
+        let (stand, at) = (stand(&id, tried.value(row))?, times.value(row));
         if stand == Stand::Older {
             continue;
         }

@@ -278,14 +278,15 @@ async fn replays_are_recorded_once_and_count_until_a_pipeline_begins_anew() {
     reader.record_replayed(&p, "replay-2", never, [LetterId::rows(&all[2..4])]).await.expect("recorded");
     reader.record_replayed(&p, "replay-3", anew, [LetterId::rows(&all[..1])]).await.expect("recorded");
     let replayed = reader.replayed(&p, never).await.expect("read");
-    let times: Vec<u32> = all.iter().map(|id| replayed.times.get(&id.key()).copied().unwrap_or(0)).collect();
+    let times: Vec<u32> = all.iter().map(|id| replayed.times.get(&id.key()).expect("read")).collect();
     assert_eq!(times, [1, 1, 2, 1, 0, 0, 0]);
     assert_eq!(Vec::from_iter(&replayed.replays), ["replay-2", "replay/1"]);
     let replayed = reader.replayed(&p, anew).await.expect("read");
-    assert_eq!(replayed.times.len(), 1);
+    let times: Vec<u32> = all.iter().map(|id| replayed.times.get(&id.key()).expect("read")).collect();
+    assert_eq!(times, [1, 0, 0, 0, 0, 0, 0]);
     assert_eq!(Vec::from_iter(&replayed.replays), ["replay-3"]);
     let other = reader.replayed(&PipelineId::new("default", "late"), never).await.expect("read");
-    assert_eq!(other.times.len(), 0);
+    assert!(other.times.is_empty());
 }
 
 #[tokio::test]
@@ -299,7 +300,8 @@ async fn letters_that_a_replay_has_taken_are_seen_by_others_until_it_ends() {
     reader.claim(&p, "one", since, [LetterId::rows(&all[..2])]).await.expect("the same again");
     assert!(reader.claimed(&p, "one", since).await.expect("read").is_empty());
     let others = reader.claimed(&p, "two", since).await.expect("read");
-    assert_eq!((others.len(), others.get(&all[0].key()).map(|by| &**by)), (2, Some("one")));
+    let by: Vec<_> = all.iter().map(|id| others.by(&id.key()).expect("read")).collect();
+    assert_eq!(by, [Some("one"), Some("one"), None, None, None, None, None]);
     assert!(reader.claimed(&p, "two", &Era::new("", Epoch(7))).await.expect("read").is_empty());
     reader.record_replayed(&p, "one", since, [LetterId::rows(&all[..2])]).await.expect("recorded");
     assert!(reader.claimed(&p, "two", since).await.expect("read").is_empty());
@@ -311,7 +313,7 @@ async fn letters_that_a_replay_has_taken_are_seen_by_others_until_it_ends() {
 #[tokio::test]
 async fn a_replay_says_how_often_a_row_was_tried() {
     let tries: crate::dlq::Attempts =
-        Arc::new(|operator, row| if operator == "flights" { row.position as u32 + 2 } else { 9 });
+        Arc::new(|operator, row| Ok(if operator == "flights" { row.position as u32 + 2 } else { 9 }));
     let store = DeadLetterStore::with_objects(memory(), clock()).with_attempts(tries);
     publish_some(&store, 1).await;
     let reader = store.reader();

@@ -116,7 +116,7 @@ impl Replay<'_> {
         }
         let mut tried = reader.replayed(&self.plan.pipeline, era).await?.times;
         for batch in self.letters(id)? {
-            LetterKey::of(&batch?)?.into_iter().for_each(|id| *tried.entry(id).or_insert(0) += 1);
+            LetterKey::of(&batch?)?.into_iter().try_for_each(|id| tried.raise(id, |times| times + 1))?;
         }
         let mut components =
             self.node.components_of_replay(&plan, self.registry.clone(), tried, &era.life)?;
@@ -185,8 +185,9 @@ impl Replay<'_> {
         for batch in self.letters(id)? {
             let batch = batch?;
             let tried = batch[schema::ATTEMPTS].as_primitive::<Int64Type>().values().iter();
-            let mut letters = LetterKey::of(&batch)?.into_iter().zip(tried);
-            free &= letters.all(|(id, tried)| !others.contains_key(&id) && replayed.is_open(&id, *tried));
+            for (id, tried) in LetterKey::of(&batch)?.iter().zip(tried) {
+                free &= others.by(id)?.is_none() && replayed.is_open(id, *tried)?;
+            }
         }
         if free {
             return Ok(());

@@ -9,7 +9,6 @@ use conveyor_model::dead_letter::DeadLetterContext;
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Outlet};
 use conveyor_model::plan::{Node, NodeInput, NodeOutput, Partition, Plan, SourcePlan};
 use conveyor_model::source::{Source, SourceContext};
-use conveyor_model::step::Op;
 use conveyor_model::{Error, Result, TaskId};
 
 use crate::chain::Chain;
@@ -27,7 +26,6 @@ use crate::pace::Pace;
 use crate::publish;
 use crate::restore::{Restored, Run};
 use crate::staging::Rows;
-use crate::state::Room;
 use crate::task::Shared;
 use crate::task::dead::DeadBox;
 use crate::task::sink::{Output, SinkOutput, named};
@@ -252,28 +250,18 @@ impl Builder<'_> {
 
     /// The steps of a task with what they remember, and the parts that they go on from.
     async fn chain(&self, node: &Node, id: TaskId) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
-        let Room { memory_bytes, folder } = self.shared.config.room.clone();
         let context = BuildContext {
             subtask: id.subtask,
             parallelism: node.parallelism,
             lookups: self.lookups,
             secrets: self.components.secrets.as_ref(),
             clock: self.shared.clock.clone(),
-            room: Room { memory_bytes: memory_bytes / self.keyed_steps(), folder },
+            room: self.shared.config.room.clone(),
         };
         let mut chain = Chain::new(operators::build_chain(&node.steps, &context)?);
         let state = self.components.state.as_ref();
         let runs = self.restored.give(&mut chain, (id.subtask, node.parallelism), state).await?;
         Ok((chain, runs))
-    }
-
-    /// Steps of all tasks here that remember keys, and one at least.
-    fn keyed_steps(&self) -> u64 {
-        let keyed = |task: &TaskId| {
-            let steps = &self.plan().node(task.node).steps;
-            steps.iter().filter(|s| matches!(s.op, Op::Dedupe(_))).count() as u64
-        };
-        self.part.tasks.iter().map(keyed).sum::<u64>().max(1)
     }
 
     fn fan_out(

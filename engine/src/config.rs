@@ -65,7 +65,7 @@ pub struct Config {
     pub coalesce_rows: usize,
     /// Bytes read since the last commit above which sources wait for the next one.
     pub max_uncommitted_bytes: u64,
-    /// Room for what all steps of a member remember by key.
+    /// Room for what steps remember by key; the same for all members of a process.
     pub room: Room,
 }
 

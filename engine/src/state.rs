@@ -18,6 +18,7 @@
 
 mod disk;
 mod merge;
+mod room;
 mod stored;
 mod table;
 #[cfg(test)]
@@ -27,13 +28,14 @@ mod varint;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use conveyor_model::Result;
 
 use disk::{Folder, Run};
 use merge::{Merge, Pieces, Sorted};
+pub use room::Room;
+use room::Share;
 pub use stored::Changes;
 pub(crate) use stored::{Join, Joiner, Keep, Layout, Next, is_part};
 use table::Table;
@@ -45,26 +47,11 @@ pub const SHARDS: usize = 64;
 /// Files of one shard that are looked through for a key before some are joined.
 const RUNS: usize = 6;
 
-/// Room for keys.
-#[derive(Debug, Clone)]
-pub struct Room {
-    /// Bytes of memory; what is beyond goes to disk.
-    pub memory_bytes: u64,
-    /// Where it goes.
-    pub folder: PathBuf,
-}
-
-impl Default for Room {
-    fn default() -> Self {
-        Self { memory_bytes: 1 << 30, folder: std::env::temp_dir() }
-    }
-}
-
 /// Values by key, both bytes.
 pub struct KeyedState {
     shards: Vec<Shard>,
     memory: usize,
-    room: Room,
+    room: Share,
 }
 
 #[derive(Default)]
@@ -84,7 +71,7 @@ struct OnDisk {
 impl KeyedState {
     /// No keys yet.
     pub fn new(room: Room) -> Self {
-        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), memory: 0, room }
+        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), memory: 0, room: room.share() }
     }
 
     /// The value of a key.
@@ -130,7 +117,7 @@ impl KeyedState {
         let before = table.size();
         table.put(hash, key, value);
         self.memory = self.memory + table.size() - before;
-        if self.memory as u64 > self.room.memory_bytes { self.spill() } else { Ok(()) }
+        if self.room.is_exceeded(self.memory as u64) { self.spill() } else { Ok(()) }
     }
 
     /// Bytes of memory that the keys take.
@@ -143,11 +130,12 @@ impl KeyedState {
     /// # Errors
     /// If the disk cannot be read or written.
     pub fn retain(&mut self, shards: Range<usize>, keep: &mut dyn FnMut(&[u8]) -> bool) -> Result<()> {
-        let folder = Folder(self.room.folder.clone());
+        let folder = Folder(self.room.folder());
         for shard in &mut self.shards[shards] {
             let before = shard.table.size();
             shard.table.retain(!shard.runs.is_empty(), keep);
             self.memory = self.memory + shard.table.size() - before;
+            self.room.note(self.memory as u64);
             let Shard { table, runs } = shard;
             if runs.is_empty() {
                 continue;
@@ -214,7 +202,7 @@ impl KeyedState {
 
     /// Brings the largest table to disk.
     fn spill(&mut self) -> Result<()> {
-        let folder = Folder(self.room.folder.clone());
+        let folder = Folder(self.room.folder());
         let Some(shard) = self.shards.iter_mut().max_by_key(|shard| shard.table.size()) else {
             return Ok(());
         };

@@ -69,7 +69,8 @@ pub async fn run(
     ready(address);
     tracing::info!(%address, id = %config.id, compression = ?config.edges.compression, "listens");
     let compute = Compute::start(config.worker_threads)?;
-    let world = Arc::new(World { config, components, store, exchange, board, routers });
+    let room = conveyor_engine::state::Room::new(config.memory_bytes / 4, std::env::temp_dir());
+    let world = Arc::new(World { config, components, store, exchange, board, routers, room });
     let (found, services) = watch::channel(Vec::new());
     if let Some(ports) = world.config.discovery_ports.clone() {
         tokio::spawn(keep_looking(ports, address, found));

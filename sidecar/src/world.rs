@@ -25,6 +25,7 @@ pub(crate) struct World {
     pub(crate) exchange: Arc<FlightExchange>,
     pub(crate) board: Arc<Board>,
     pub(crate) routers: Arc<Routers>,
+    pub(crate) room: Room,
 }
 
 impl World {
@@ -44,7 +45,7 @@ impl World {
             Some(Ok((part, components))) => {
                 let counters = Arc::new(Metrics::new(&part.plan));
                 metrics.send_replace(Some(counters.clone()));
-                let room = Room { memory_bytes: self.config.memory_bytes / 4, ..Room::default() };
+                let room = self.room.clone();
                 let worker_threads = self.config.worker_threads;
                 let config = EngineConfig { worker_threads, room, ..EngineConfig::default() };
                 conveyor_engine::work(part, components, config, counters, place).await;

@@ -59,11 +59,12 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
         }
         accepted.push(Accepted::check(&node, registry, compiled.plan.clone(), args).await?);
     }
+    let room = Room::new(Machine::here().memory().bytes / 4, node.scratch());
     // From here on something changes: nothing is refused any more.
     for one in accepted {
         let (plan, version, outputs) = one.register(&node, global.quiet).await?;
         let metrics = Arc::new(Metrics::new(&plan));
-        running.push(Running { plan: Arc::new(plan), version, metrics, outputs });
+        running.push(Running { plan: Arc::new(plan), version, metrics, room: room.clone(), outputs });
     }
     let all: Vec<_> = running.iter().map(|r| (r.plan.pipeline.clone(), r.metrics.clone())).collect();
     if let Some(address) = args.metrics {
@@ -88,6 +89,7 @@ struct Running {
     plan: Arc<Plan>,
     version: u64,
     metrics: Arc<Metrics>,
+    room: Room,
     /// Outputs of the last run of which something is gone.
     outputs: Vec<Output>,
 }
@@ -105,9 +107,8 @@ impl Running {
         if let Some(clients) = clients {
             clients.connect(&mut components);
         }
-        let machine = Machine::here();
-        let room = Room { memory_bytes: machine.memory().bytes / 4, folder: node.scratch() };
-        let config = Config { worker_threads: machine.cores(), room, ..Config::default() };
+        let config =
+            Config { worker_threads: Machine::here().cores(), room: self.room.clone(), ..Config::default() };
         conveyor_engine::run(
             self.plan.clone(),
             self.version,

@@ -46,7 +46,7 @@ impl Kept {
     fn new(memory_bytes: u64) -> Self {
         let keys = vec![Field::new("k", DataType::Int64, true)];
         let encoder = Arc::new(KeyEncoder::new(&Schema::new(keys.clone()), &["k".to_owned()]).unwrap());
-        let room = Room { memory_bytes, ..Room::default() };
+        let room = Room::new(memory_bytes, std::env::temp_dir());
         Self {
             state: KeyedState::new(room.clone()),
             layout: Arc::new(Layout::new("test/1", encoder.clone(), keys)),

@@ -19,6 +19,7 @@ mod bounded;
 mod cast;
 mod checked;
 mod compile;
+mod digits;
 mod elsewhere;
 mod error;
 mod exact;

@@ -49,7 +49,9 @@ pub(crate) fn mend(node: Logical, type_of: impl Fn(&Logical) -> DataType) -> Log
             }
             called(func, args)
         }
-        Logical::ScalarFunction(ScalarFunction { func, args }) if func.name() == "date_trunc" => {
+        Logical::ScalarFunction(ScalarFunction { func, args })
+            if matches!(func.name(), "date_trunc" | "date_bin") =>
+        {
             let cyclic = !func.inner().is::<Cyclic>();
             let func = if cyclic { Arc::new(ScalarUDF::new_from_impl(Cyclic { inner: func })) } else { func };
             called(func, args)
@@ -176,15 +178,30 @@ struct Cyclic {
 static REACH: LazyLock<i64> = LazyLock::new(|| i64::MAX / 1_000_000_000 - 10 * 366 * 86_400);
 
 impl Cyclic {
-    /// How many cycles to go back for each time, if any has to.
-    fn cycles(times: &ArrayRef, second: i64) -> Result<Option<Int64Array>> {
+    /// After how many units of time the function repeats itself, by its first argument: bins of a fixed width after each of them, all else
+    /// with the calendar. `None` where that is no whole number of units, or too long.
+    fn period(first: &ColumnarValue, second: i64) -> Option<i64> {
+        let calendar = CYCLE_DAYS * 86_400 * second;
+        let ColumnarValue::Scalar(ScalarValue::IntervalMonthDayNano(Some(width))) = first else {
+            return first.data_type().is_string().then_some(calendar);
+        };
+        if width.months != 0 {
+            return (400 * 12 % width.months == 0).then_some(calendar);
+        }
+        let nanos = i64::from(width.days).checked_mul(86_400_000_000_000)?.checked_add(width.nanoseconds)?;
+        let unit = 1_000_000_000 / second;
+        (nanos > 0 && nanos % unit == 0).then_some(nanos / unit)
+    }
+
+    /// How far to go back for each time, in whole cycles, if any has to.
+    fn cycles(times: &ArrayRef, second: i64, cycle: Option<i64>) -> Result<Option<Int64Array>> {
         let times = cast(times, &DataType::Int64)?;
         let times = times.as_primitive::<Int64Type>();
         let reach = REACH.saturating_mul(second);
         if times.iter().flatten().all(|time| time.abs() < reach) {
             return Ok(None);
         }
-        let cycle = CYCLE_DAYS * 86_400 * second;
+        let Some(cycle) = cycle else { return Ok(None) };
         let away = |time: i64| time.saturating_add(cycle / 2).div_euclid(cycle) * cycle;
         Ok(Some(times.unary(|time| if time.abs() < reach { 0 } else { away(time) })))
     }
@@ -221,7 +238,8 @@ impl ScalarUDFImpl for Cyclic {
             ColumnarValue::Array(times) => (Arc::clone(times), call.number_rows),
             ColumnarValue::Scalar(time) => (time.to_array()?, 1),
         };
-        let Some(away) = Self::cycles(&times, per_second(unit))? else {
+        let second = per_second(unit);
+        let Some(away) = Self::cycles(&times, second, Self::period(&call.args[0], second))? else {
             return self.inner.invoke_with_args(call);
         };
         let constant = matches!(call.args[1], ColumnarValue::Scalar(_));

@@ -247,6 +247,14 @@ fn times_reach_as_far_as_their_type() {
         ("local = '1500-06-15'", "false true false null"),
         ("coalesce(ts, DATE '9999-12-31') = ts", "true true true null"),
         ("date_trunc('month', ts)", "9999-12-01T00:00:00Z 1500-06-01T00:00:00Z 2024-10-01T00:00:00Z null"),
+        (
+            "date_bin(INTERVAL '7 days', ts)",
+            "9999-12-30T00:00:00Z 1500-06-14T00:00:00Z 2024-10-24T00:00:00Z null",
+        ),
+        (
+            "date_bin(INTERVAL '3 months', local)",
+            "9999-10-01T00:00:00 1500-04-01T00:00:00 2024-10-01T00:00:00 null",
+        ),
         ("date_trunc('week', ts)", "9999-12-27T00:00:00Z 1500-06-11T00:00:00Z 2024-10-21T00:00:00Z null"),
         ("date_trunc('year', local)", "9999-01-01T00:00:00 1500-01-01T00:00:00 2024-01-01T00:00:00 null"),
         ("to_char(ts, '%Y/%m')", "9999/12 1500/06 2024/10 null"),
@@ -342,4 +350,9 @@ fn the_columns_of_a_text_are_enough_for_it() {
     assert_eq!(select.columns().iter().collect::<Vec<_>>(), ["i", "k"]);
     let passed = select.evaluate(&rows).expect("it runs").expect("it is little");
     assert_eq!((passed.rows.num_rows(), passed.filtered), (0, rows.column(0).len()));
+}
+
+#[test]
+fn a_decimal_never_has_more_digits_than_its_type() {
+    check(&[("wide * 9 > 0", "true false false null"), ("wide * 9 + wide > 0", "! false false null")]);
 }

@@ -121,7 +121,7 @@ impl FlightService for Calls {
 
     async fn get_schema(&self, request: Request<FlightDescriptor>) -> Answer<SchemaResult> {
         let flight = self.describe(request.get_ref()).await?;
-        let schema = SchemaAsIpc::new(&flight.schema, &IpcWriteOptions::default()).try_into();
+        let schema = SchemaAsIpc::new(&flight.public_schema(), &IpcWriteOptions::default()).try_into();
         schema.map(Response::new).map_err(|e: arrow_schema::ArrowError| Status::internal(e.to_string()))
     }
 

@@ -1,9 +1,27 @@
 //! Types by the names that manifests have for them.
 
-use arrow_schema::{DataType, Field, TimeUnit};
+use std::sync::Arc;
+
+use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
 /// Key of a text column's metadata that says what the text is: `uuid` or `json`. Formats that have such a type write it as that.
 pub const MEANING: &str = "conveyor.meaning";
+
+/// The type in which other programs get a column. Most can only load the views in which the engine holds text: pyarrow can neither filter
+/// nor sort by them.
+pub fn without_views(kind: &DataType) -> DataType {
+    let field = |f: &FieldRef| Arc::new(f.as_ref().clone().with_data_type(without_views(f.data_type())));
+    match kind {
+        DataType::Utf8View => DataType::Utf8,
+        DataType::BinaryView => DataType::Binary,
+        DataType::List(f) => DataType::List(field(f)),
+        DataType::LargeList(f) => DataType::LargeList(field(f)),
+        DataType::FixedSizeList(f, n) => DataType::FixedSizeList(field(f), *n),
+        DataType::Map(entries, sorted) => DataType::Map(field(entries), *sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(field).collect()),
+        other => other.clone(),
+    }
+}
 
 /// A column of the same values under a name: it may be null, and of all metadata only [`MEANING`] goes with it.
 pub fn like(name: &str, field: &Field) -> Field {

@@ -9,6 +9,7 @@ import pathlib
 import sys
 
 import pyarrow
+import pyarrow.compute
 from pyarrow import flight
 
 WHAT, CERTS, SIDECARS = sys.argv[1], pathlib.Path(sys.argv[2]), sys.argv[3].split(",")
@@ -71,6 +72,9 @@ def watch():
     client = there(info)
     everything = client.do_get(info.endpoints[0].ticket, viewer).read_chunk().data
     expect(everything.schema.equals(info.schema), f"{everything.schema} is {info.schema}")
+    table = pyarrow.table(everything).sort_by("country")
+    one = table.filter(pyarrow.compute.equal(table["country"], table["country"][0]))
+    expect(table.join(one.select(["country"]).slice(0, 1), "country", join_type="inner").num_rows == one.num_rows > 0, one)
     asked = {"pipeline": "tapped", "edge": "events->once"}
     picked = client.do_get(ticket(**asked, columns=["cents", "id"], where="id % 10 = 3 AND cents > 0", limit=50), viewer).read_all()
     expect(picked.schema.names == ["cents", "id"] and picked.num_rows == 50, picked)

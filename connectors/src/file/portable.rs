@@ -10,7 +10,7 @@ use arrow::array::{
 };
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
 use arrow::datatypes::{
-    DataType, Field, FieldRef, Fields, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, Schema,
+    DataType, Field, FieldRef, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, Schema,
     SchemaRef, Time64NanosecondType, TimeUnit,
 };
 use arrow::error::ArrowError;
@@ -21,7 +21,7 @@ use base64::engine::general_purpose::STANDARD;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::nested::levels;
 use conveyor_model::sink::Refused;
-use conveyor_model::types::MEANING;
+use conveyor_model::types::{MEANING, without_views};
 use conveyor_model::{Error, Result};
 
 use super::columnar::Meaning;
@@ -107,23 +107,8 @@ impl Form {
             (_, DataType::Time64(_), Form::Avro) => plain(DataType::Time64(TimeUnit::Microsecond)),
             // Its library writes views, and what is said of a file names other types.
             (_, kind, Form::Parquet) => plain(kind.clone()),
-            (_, kind, _) => plain(readable(kind)),
+            (_, kind, _) => plain(without_views(kind)),
         }
-    }
-}
-
-/// The type that stands in a file for one of the engine.
-fn readable(kind: &DataType) -> DataType {
-    let field = |f: &FieldRef| Arc::new(f.as_ref().clone().with_data_type(readable(f.data_type())));
-    match kind {
-        DataType::Utf8View => DataType::Utf8,
-        DataType::BinaryView => DataType::Binary,
-        DataType::List(f) => DataType::List(field(f)),
-        DataType::LargeList(f) => DataType::LargeList(field(f)),
-        DataType::FixedSizeList(f, n) => DataType::FixedSizeList(field(f), *n),
-        DataType::Map(entries, sorted) => DataType::Map(field(entries), *sorted),
-        DataType::Struct(fields) => DataType::Struct(fields.iter().map(field).collect::<Fields>()),
-        other => other.clone(),
     }
 }
 
@@ -263,7 +248,7 @@ fn interval(value: IntervalMonthDayNano) -> Option<[u8; 12]> {
 /// file has the types of Parquet alone.
 pub(crate) fn arrow_schema(schema: &Schema) -> Option<(String, String)> {
     let fields = schema.fields().iter().map(|field| {
-        let mut field = field.as_ref().clone().with_data_type(readable(field.data_type()));
+        let mut field = field.as_ref().clone().with_data_type(without_views(field.data_type()));
         if Meaning::of(&field) != Some(Meaning::Uuid) {
             field.metadata_mut().clear();
         }

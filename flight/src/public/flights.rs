@@ -89,6 +89,11 @@ pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> 
 }
 
 impl Flight {
+    /// The schema that clients are told.
+    pub(crate) fn public_schema(&self) -> SchemaRef {
+        if self.source { self.schema.clone() } else { super::view::shown(&self.schema) }
+    }
+
     /// What a client needs to watch an edge, or to feed a source.
     ///
     /// # Errors
@@ -101,7 +106,7 @@ impl Flight {
 fn info_of(flight: &Flight) -> Result<FlightInfo> {
     let pipeline = flight.pipeline.to_string();
     let mut info = FlightInfo::new()
-        .try_with_schema(&flight.schema)
+        .try_with_schema(&flight.public_schema())
         .map_err(|e| Error::runtime("schema-unsent", "the schema of a flight cannot be written").because(e))?
         .with_descriptor(FlightDescriptor::new_path(vec![pipeline.clone(), flight.name.clone()]))
         .with_app_metadata(json!({"kind": if flight.source { "source" } else { "edge" }}).to_string())

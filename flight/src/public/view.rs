@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use arrow_array::RecordBatch;
+use arrow_array::{RecordBatch, RecordBatchOptions};
 use arrow_flight::{FlightData, FlightDescriptor};
-use arrow_schema::SchemaRef;
+use arrow_schema::{Schema, SchemaRef};
 use bytes::Bytes;
+use conveyor_model::types::without_views;
 use conveyor_model::{Error, Kind, Result};
 use futures::stream::{self, BoxStream, StreamExt};
 use serde::Deserialize;
@@ -84,6 +85,13 @@ async fn elsewhere(public: &Public, ticket: &[u8], error: Error) -> Error {
     }
 }
 
+/// The schema in which viewers get the rows of an edge.
+pub(super) fn shown(edge: &Schema) -> SchemaRef {
+    let fields =
+        edge.fields().iter().map(|f| f.as_ref().clone().with_data_type(without_views(f.data_type())));
+    Arc::new(Schema::new_with_metadata(fields.collect::<Vec<_>>(), edge.metadata().clone()))
+}
+
 /// One viewer and what is done with the rows for it.
 struct Watch {
     viewer: Viewer,
@@ -96,6 +104,7 @@ struct Watch {
 struct Sight {
     filter: Option<Filter>,
     columns: Option<Vec<usize>>,
+    schema: SchemaRef,
     encoder: Encoder,
 }
 
@@ -124,12 +133,12 @@ impl Watch {
         let columns: Option<Vec<usize>> =
             ask.columns.map(|names| names.iter().map(index).collect()).transpose()?;
         let schema = match &columns {
-            Some(columns) => Arc::new(full.project(columns).map_err(|e| bad(e.to_string()))?),
-            None => full,
+            Some(columns) => shown(&full.project(columns).map_err(|e| bad(e.to_string()))?),
+            None => shown(&full),
         };
         let encoder = Encoder::new(&schema, Compression::None).map_err(|e| bad(e.to_string()))?;
         let left = ask.limit.unwrap_or(u64::MAX);
-        let sight = Some(Sight { filter, columns, encoder });
+        let sight = Some(Sight { filter, columns, schema: schema.clone(), encoder });
         Ok((Self { viewer: tap.watch()?, sight, left }, schema))
     }
 
@@ -188,6 +197,11 @@ impl Sight {
         if rows.num_rows() == 0 {
             return Ok((0, Vec::new()));
         }
+        let columns = rows.columns().iter().zip(self.schema.fields());
+        let columns = columns.map(|(column, field)| arrow_cast::cast(column, field.data_type()));
+        let columns = columns.collect::<Result<_, _>>().map_err(unsent)?;
+        let count = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+        let rows = RecordBatch::try_new_with_options(self.schema.clone(), columns, &count).map_err(unsent)?;
         let encoded = self.encoder.encode(&rows).map_err(unsent)?;
         let messages = encoded.dictionaries.into_iter().chain([encoded.rows]);
         let message = |message: Message| {

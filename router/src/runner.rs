@@ -1,13 +1,14 @@
 //! Drives one incarnation: fences or takes over, tells members how far things are, notes how it ends.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_epoch::{Driver, End, EpochMetrics, FINISHED, Start};
 use conveyor_model::log::Phase;
 use conveyor_model::manifest::ManifestRef;
-use conveyor_model::plan::Plan;
-use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result};
+use conveyor_model::plan::{NodeInput, Plan};
+use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result, RowCounters};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -156,10 +157,31 @@ impl Job {
         }
         tracing::info!(%pipeline, %incarnation, ?end, "the pipeline has ended");
         match end {
-            End::Finished => driver.set_phase(Phase::Finished, FINISHED).await,
+            End::Finished => match too_many_failed(&self.plan, driver.counters()) {
+                Some(error) => driver.set_failed_at_end(&error).await,
+                None => driver.set_phase(Phase::Finished, FINISHED).await,
+            },
             _ => driver.set_phase(Phase::Paused, &self.asked().await).await,
         }
     }
+}
+
+/// Why a job that has ended has failed nevertheless; members judge only where they have seen many rows. One row may leave letters on
+/// several branches, so this goes by the fewest rows that can have left them.
+fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Option<Error> {
+    let of = |sources: bool| {
+        let nodes = plan.nodes.iter().filter(move |n| matches!(n.input, NodeInput::Source(_)) == sources);
+        nodes.filter_map(|node| counters.get(&node.name))
+    };
+    let read: u64 = of(true).map(|c| c.rows_in).sum();
+    let letters =
+        of(true).map(|c| c.dead_letters).sum::<u64>() + of(false).map(|c| c.dead_letters).max().unwrap_or(0);
+    let failed = letters.saturating_sub(counters.values().map(|c| c.expanded).sum()).min(read);
+    (failed as f64 > plan.dlq.max_ratio * read as f64).then(|| {
+        let allowed = 100.0 * plan.dlq.max_ratio;
+        Error::runtime("dlq-ratio", format!("at least {failed} of {read} rows failed, and dlq.maxRatio allows {allowed:.1} %"))
+            .help("the other rows are written. Look at the dead letters (`conveyorctl dlq show`), fix the manifest and replay them, or raise dlq.maxRatio")
+    })
 }
 
 /// The error for a start that comes to no end: a member stands still, and says neither that it has recovered nor that it cannot.

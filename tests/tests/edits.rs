@@ -102,3 +102,21 @@ fn a_job_is_finished_and_deleted_only_when_its_targets_have_all_rows() {
         assert_eq!(ids(&out).len(), FILES, "{verb}: what was committed is in the target");
     }
 }
+
+#[test]
+fn a_small_job_of_a_cluster_fails_by_its_dead_letters_and_ends_once_they_are_allowed() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let options = Options { routers: 1, sidecars: 1, ..Options::default() };
+    let cluster = Cluster::start(&options, folder.path()).expect("a cluster");
+    let spec = "  source: {generator: {rows: 10}}\n  steps: [{validate: {rules: {few: id < 3}}}]\n";
+    let sink = format!("{{file: {{path: {}/out, format: ndjson}}}}", folder.path().display());
+    cluster.apply(&manifest(folder.path(), spec, &sink)).expect("it is applied");
+    let status = cluster.wait_phase("edited", "failed").expect("it fails");
+    assert!(status["reason"].to_string().contains("7 of 10 rows failed"), "{status}");
+    let allowed = format!("{spec}  dlq: {{maxRatio: 1.0}}\n");
+    cluster.apply(&manifest(folder.path(), &allowed, &sink)).expect("it is applied");
+    cluster
+        .wait("its end", |c| c.status("edited").ok().filter(|s| s["phase"] == "finished"))
+        .expect("it ends");
+    assert_eq!(ids(&folder.path().join("out")), [0, 1, 2]);
+}

@@ -20,6 +20,11 @@ impl Driver {
         self.note_phase(Phase::Paused, &error.to_string(), true).await;
     }
 
+    /// Notes that a job has failed although all its rows are committed and published.
+    pub async fn set_failed_at_end(&self, error: &Error) {
+        self.note_phase(Phase::Failed, &error.to_string(), true).await;
+    }
+
     async fn note_phase(&self, phase: Phase, reason: &str, by_engine: bool) {
         for _ in 0..TRIES {
             match self.try_note(phase, reason, by_engine).await {
@@ -47,7 +52,7 @@ impl Driver {
             phase,
             reason: reason.to_owned(),
             // It ends so only once all is published.
-            published: phase == Phase::Paused,
+            published: phase == Phase::Paused || by_engine,
             by_engine,
             expect: Expected { version: Some(self.plan_version), phase: Some(state.phase) },
             at_us: self.components.clock.wall_us(),

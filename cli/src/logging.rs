@@ -15,10 +15,11 @@ use keep::Keep;
 
 /// Sets up log lines once for the process. `CONVEYOR_LOG` wins over the flags.
 pub fn init(global: &Global) {
+    // The client of Kafka calls each closed connection an error; its connector says what matters.
     let default = match (global.quiet, global.verbose) {
-        (true, _) => "error",
-        (false, 0) => "warn,conveyor=info,conveyor_cli=info",
-        (false, 1) => "info",
+        (true, _) => "error,krafka=off",
+        (false, 0) => "warn,conveyor=info,conveyor_cli=info,krafka=off",
+        (false, 1) => "info,krafka=off",
         (false, _) => "debug",
     };
     let filter = EnvFilter::try_from_env("CONVEYOR_LOG").unwrap_or_else(|_| EnvFilter::new(default));

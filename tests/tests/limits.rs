@@ -381,3 +381,17 @@ fn a_name_that_first_appears_behind_the_sample_is_told_once() {
         }
     }
 }
+
+#[test]
+fn names_that_cannot_be_written_or_read_are_told() {
+    let case = Case::new();
+    case.pipeline("sheet", "generator: {rows: 1}", "sink: {file: {path: $/rows.XLSX}}");
+    let refused = case.conveyorctl(&["run"], Some("sheet"));
+    assert!(refused.code == Some(2) && refused.stderr.contains("`.xlsx` files"), "{}", refused.stderr);
+    std::fs::create_dir(case.path("in")).expect("a folder");
+    case.write("in/rows", "id\n1\n");
+    case.write("in/rows#2", "id\n2\n");
+    case.pipeline("marked", "file: {path: $/in, format: csv}", "sink: {blackhole: {}}");
+    let said = case.succeeds(&["run"], Some("marked")).stderr;
+    assert!(said.contains("rows#2"), "{said}");
+}

@@ -120,6 +120,22 @@ pub(crate) struct SinkPlan {
 }
 
 impl SinkPlan {
+    /// Refuses a path that asks for a format that is not written: it would become a folder of NDJSON.
+    ///
+    /// # Errors
+    /// `BadInput` with the formats that there are.
+    pub(crate) fn check_name(&self) -> Result<()> {
+        let end =
+            self.config.path.rsplit_once('.').map_or(String::new(), |(_, end)| end.to_ascii_lowercase());
+        if self.config.format.is_some()
+            || !["xlsx", "xls", "ods", "xml", "orc", "sqlite", "zip"].contains(&&*end)
+        {
+            return Ok(());
+        }
+        Err(Error::bad_input("file-format", format!("`.{end}` files cannot be written"))
+            .help("end `path` with .csv, which spreadsheets open, .ndjson, .parquet, .arrow or .avro; or with `/` for a folder of this name"))
+    }
+
     /// Checks the settings against the rows' schema and the mode.
     ///
     /// # Errors

@@ -116,7 +116,7 @@ impl SinkConnector for FileSinkConnector {
     }
 
     fn check(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
-        SinkPlan::new(config, schema, mode).map(drop)
+        SinkPlan::new(config, schema, mode)?.check_name()
     }
 
     fn product(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Option<Product> {

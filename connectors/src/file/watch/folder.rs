@@ -193,6 +193,13 @@ pub(super) fn read(folder: &str) -> Result<Option<Content>> {
                 let file = Entry::of(&name, &data);
                 content.files.push(Entry { linked: link || file.linked, ..file });
             }
+            Some(data) if data.is_file() => {
+                static TOLD: std::sync::Once = std::sync::Once::new();
+                TOLD.call_once(|| {
+                    tracing::warn!(file = %entry.path().display(),
+                        "a name that ends in `#` and digits marks an unfinished upload, and such files are not read; rename it if it is data");
+                });
+            }
             _ => {}
         }
     }

@@ -12,6 +12,10 @@ pub(super) enum Event {
     Write(u32),
     /// The followed file gets another name, and a new one has its place.
     Rotate,
+    /// An input file, counted round, gets another name, read or not.
+    RenameInput(usize),
+    /// It is deleted once it is read.
+    DeleteInput(usize),
     /// The pipeline runs.
     Run(Run),
     /// The manifest is changed.
@@ -141,7 +145,9 @@ impl Event {
         match random.random_range(0..100) {
             0..18 => Self::Write(random.random_range(1..120)),
             18..24 if follows => Self::Rotate,
-            18..55 => {
+            18..22 => Self::RenameInput(random.random_range(0..100)),
+            22..24 => Self::DeleteInput(random.random_range(0..100)),
+            24..55 => {
                 let meanwhile = random.random_bool(if follows { 0.4 } else { 0.1 }).then(|| {
                     let rotates = follows && random.random_bool(0.6);
                     let event = if rotates { Self::Rotate } else { Self::Write(random.random_range(1..60)) };

@@ -67,6 +67,7 @@ impl Person {
     /// When folders cannot be made.
     pub(super) fn new(root: &Path, manifest: Manifest, store: bool) -> Result<Self> {
         fs::create_dir_all(root.join("in"))?;
+        fs::create_dir_all(root.join("deleted"))?;
         Ok(Self {
             root: root.to_owned(),
             data: root.join("data"),
@@ -92,6 +93,13 @@ impl Person {
         match event {
             Event::Write(n) => self.write(*n),
             Event::Rotate => self.rotate(),
+            Event::RenameInput(which) => self.move_input(*which, "in/renamed"),
+            Event::DeleteInput(which) => {
+                self.settle()?;
+                // An older data directory would miss it.
+                self.backup = None;
+                self.move_input(*which, "deleted/rows")
+            }
             Event::Run(run) => self.run(run),
             Event::Edit(edit) => self.edit(*edit),
             Event::TakeOutput { ledger } => self.take_output(*ledger),
@@ -191,6 +199,16 @@ impl Person {
         if path.exists() {
             fs::rename(&path, name)?;
             fs::write(path, "")?;
+        }
+        Ok(())
+    }
+
+    /// Moves one of several input files.
+    fn move_input(&mut self, which: usize, to: &str) -> Result<()> {
+        let mut files = outputs::files(&self.root.join("in"), false)?;
+        files.sort();
+        if files.len() > 1 {
+            fs::rename(&files[which % files.len()], self.name(to).with_extension("ndjson"))?;
         }
         Ok(())
     }
@@ -341,6 +359,10 @@ impl Person {
         fs::remove_dir_all(&self.data)?;
         if self.store {
             fs::remove_dir_all(self.root.join("store"))?;
+        }
+        // All is read again, so all has to be there.
+        for file in outputs::files(&self.root.join("deleted"), false)? {
+            fs::rename(file, self.name("in/rows").with_extension("ndjson"))?;
         }
         let out = self.out();
         for place in self.places()?.into_iter().filter(|place| *place != out) {

@@ -177,3 +177,28 @@ fn a_pipeline_keeps_the_types_that_it_began_with() {
     ];
     assert_eq!(rows, wanted);
 }
+
+#[test]
+fn readers_of_today_and_of_2023_filter_sort_and_join_what_is_written() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let row = |(id, city)| {
+        format!(
+            r#"{{"id":{id},"city":"{city}","at":"2025-01-0{id}T10:00:00Z","tags":["a"],"in":{{"b":"c"}}}}"#
+        ) + "\n"
+    };
+    let rows = [(1, "Zürich, a name of some length"), (2, "Oslo"), (3, "Bern")].map(row).concat();
+    let manifest = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: readers}\nspec:\n  mode: job\n  \
+        source: {file: {path: in.ndjson}}\n  sinks: [{name: p, file: {path: rows.parquet}}, {name: a, file: {path: rows.arrow}}]\n";
+    std::fs::write(folder.path().join("in.ndjson"), rows).expect("a file");
+    std::fs::write(folder.path().join("readers.yaml"), manifest).expect("a manifest");
+    let mut run = binary::command().expect("conveyorctl builds");
+    succeed(run.current_dir(folder.path()).args(["run", "readers.yaml"])).expect("it runs");
+    for tools in [
+        "pyarrow==26.0.1 duckdb==2.0.0 pandas==3.1.1 polars==2.1.0",
+        "pyarrow==14.0.2 duckdb==0.9.2 pandas==2.1.4 polars==0.20.2 numpy==1.26.4",
+    ] {
+        let mut read = Command::new(python::with(tools).expect("Python"));
+        read.arg(workspace::root().join("tests/oracle/types/readers.py")).arg(folder.path());
+        succeed(&mut read).unwrap_or_else(|e| panic!("{tools}: {e:#}"));
+    }
+}

@@ -28,7 +28,7 @@ const FILE: &str = "config";
 const MAX_BYTES: u64 = 1 << 20;
 
 /// Why there is nothing to run.
-enum Refused {
+enum EarlyExit {
     Usage(clap::Error),
     Settings(Failure),
 }
@@ -40,33 +40,33 @@ enum Refused {
 pub fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, u8> {
     let line: Vec<OsString> = line.into_iter().collect();
     resolve(&line).map_err(|refused| match refused {
-        Refused::Usage(mut error) => {
+        EarlyExit::Usage(mut error) => {
             help::suggest(&mut error, &line);
             output::help(&error.render(), error.use_stderr(), &line);
             u8::try_from(error.exit_code()).unwrap_or(crate::exit::BAD_INPUT)
         }
-        Refused::Settings(Failure::Error(error)) => crate::exit::report(&error),
-        Refused::Settings(Failure::Diagnostics(all) | Failure::Unreachable(all)) => {
+        EarlyExit::Settings(Failure::Error(error)) => crate::exit::report(&error),
+        EarlyExit::Settings(Failure::Diagnostics(all) | Failure::Unreachable(all)) => {
             all.iter().for_each(|d| talk(format_args!("{d}\n")));
             crate::exit::BAD_INPUT
         }
     })
 }
 
-fn resolve(line: &[OsString]) -> Result<Args, Refused> {
+fn resolve(line: &[OsString]) -> Result<Args, EarlyExit> {
     let mut command = help::command();
     if let Some((verb, path)) = named(line) {
-        command = with_file(command, verb, &path).map_err(Refused::Settings)?;
+        command = with_file(command, verb, &path).map_err(EarlyExit::Settings)?;
     }
     let matches = match command.clone().try_get_matches_from(line) {
         // `describe pipeline NAME`, as `get` has it and other tools do.
         Err(error) => match without_kind(line).map(|line| command.try_get_matches_from(line)) {
             Some(Ok(matches)) => matches,
-            _ => return Err(Refused::Usage(error)),
+            _ => return Err(EarlyExit::Usage(error)),
         },
         Ok(matches) => matches,
     };
-    Args::from_arg_matches(&matches).map_err(Refused::Usage)
+    Args::from_arg_matches(&matches).map_err(EarlyExit::Usage)
 }
 
 /// The verbs that are about one pipeline.

@@ -10,7 +10,7 @@ use arrow_schema::{ArrowError, DataType};
 use datafusion::common::DataFusionError;
 use datafusion::physical_expr::PhysicalExpr;
 
-use crate::bounded::{Refused, TooMuch, attempt, refused};
+use crate::bounded::{Oversize, TooMuch, attempt, refused};
 
 /// Evaluations spent on halving; beyond them what is left is looked at row by row.
 const HALVINGS: usize = 64;
@@ -79,7 +79,7 @@ impl Search<'_> {
         }
         match run(self.kernel, &self.rows.slice(start, length), self.data_type) {
             Ok(values) => self.parts.push(values),
-            Err(error) if refused(&error) == Some(Refused::Together) => return Err(TooMuch),
+            Err(error) if refused(&error) == Some(Oversize::Together) => return Err(TooMuch),
             Err(error) if length == 1 => {
                 self.parts.push(new_null_array(self.data_type, 1));
                 self.failures.push((u32::try_from(start).expect("batches have fewer than 2^32 rows"), error));

@@ -41,23 +41,23 @@ pub struct TooMuch;
 
 /// Why a function did not make its values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum Oversize {
     /// One value is too large, or a row that is alone needs too much.
     Value(String),
     /// All rows together need too much.
     Together,
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for Oversize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refused::Value(text) => f.write_str(text),
-            Refused::Together => f.write_str("the values of all rows together are too large"),
+            Oversize::Value(text) => f.write_str(text),
+            Oversize::Together => f.write_str("the values of all rows together are too large"),
         }
     }
 }
 
-impl std::error::Error for Refused {}
+impl std::error::Error for Oversize {}
 
 /// What the evaluation under way on this thread may still take.
 #[derive(Clone, Copy)]
@@ -99,10 +99,10 @@ pub(crate) fn attempt<T, E>(
 }
 
 /// Whether an error says so, and what.
-pub(crate) fn refused(error: &DataFusionError) -> Option<Refused> {
+pub(crate) fn refused(error: &DataFusionError) -> Option<Oversize> {
     let mut cause: &dyn std::error::Error = error;
     loop {
-        if let Some(refused) = cause.downcast_ref::<Refused>() {
+        if let Some(refused) = cause.downcast_ref::<Oversize>() {
             return Some(refused.clone());
         }
         cause = cause.source()?;
@@ -120,14 +120,14 @@ fn spend(name: &str, call: &ScalarFunctionArgs) -> Result<()> {
             u64::MAX => format!("its value would have more than {one} bytes"),
             _ => format!("its value would have about {largest} bytes, more than {one}"),
         };
-        return refuse(Refused::Value(text));
+        return refuse(Oversize::Value(text));
     }
     budget.spent = bytes.iter().fold(budget.spent, |sum, bytes| sum.saturating_add(*bytes));
     if budget.spent > MAX_TOGETHER {
         return refuse(if budget.alone {
-            Refused::Value(format!("the values made for the row come to more than {MAX_TOGETHER} bytes"))
+            Oversize::Value(format!("the values made for the row come to more than {MAX_TOGETHER} bytes"))
         } else {
-            Refused::Together
+            Oversize::Together
         });
     }
     BUDGET.set(budget);

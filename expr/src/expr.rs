@@ -11,7 +11,7 @@ use conveyor_model::predicate::Predicate;
 use datafusion::logical_expr::Expr as Logical;
 
 use crate::bisect::run;
-use crate::bounded::{self, MAX_TOGETHER, Refused, TooMuch};
+use crate::bounded::{self, MAX_TOGETHER, Oversize, TooMuch};
 use crate::checked::Node;
 use crate::compile::{Compiled, finish, logical};
 use crate::error::ExprError;
@@ -199,7 +199,7 @@ impl Expr {
         bounded::begin(rows.num_rows());
         match run(&compiled.physical, &used, &compiled.data_type) {
             Ok(values) => Ok(Evaluated { values, failures: Vec::new() }),
-            Err(error) if bounded::refused(&error) == Some(Refused::Together) => Err(TooMuch),
+            Err(error) if bounded::refused(&error) == Some(Oversize::Together) => Err(TooMuch),
             Err(_) => {
                 let node = self
                     .inner

@@ -34,7 +34,7 @@ pub struct Faults {
 }
 
 /// What was done: the operation and the key.
-pub type Seen = Box<dyn Fn(&str, &str)>;
+pub type Observer = Box<dyn Fn(&str, &str)>;
 
 #[derive(Default)]
 struct World {
@@ -42,7 +42,7 @@ struct World {
     /// Stores that refuse everything.
     away: BTreeSet<String>,
     faults: Faults,
-    seen: Option<Seen>,
+    seen: Option<Observer>,
 }
 
 /// Finds the store of a name.
@@ -76,7 +76,7 @@ pub fn set_away(name: &str, away: bool) {
 }
 
 /// Tells of everything that is done to objects of this thread.
-pub fn watch(seen: Seen) {
+pub fn watch(seen: Observer) {
     WORLD.with_borrow_mut(|world| world.seen = Some(seen));
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// A process that takes part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Crewman {
+pub(crate) struct Assignee {
     /// The sidecar.
     pub(crate) sidecar: String,
     /// Which start of it: another one has lost all that this one did.
@@ -27,14 +27,14 @@ pub(crate) struct Assignment {
     /// Version of the plan that runs.
     pub(crate) version: u64,
     /// The members.
-    pub(crate) members: Vec<Crewman>,
+    pub(crate) members: Vec<Assignee>,
     /// For each node of the plan, the member of each subtask.
     pub(crate) tasks: Vec<Vec<Member>>,
 }
 
 impl Assignment {
     /// The assignment of a placement; `crewman` knows the sidecars.
-    pub(crate) fn new(version: u64, placement: &Placement, crewman: impl Fn(&str) -> Crewman) -> Self {
+    pub(crate) fn new(version: u64, placement: &Placement, crewman: impl Fn(&str) -> Assignee) -> Self {
         let names: BTreeSet<&str> = placement.values().map(String::as_str).collect();
         let number: BTreeMap<&str, Member> = names.iter().copied().zip(0..).collect();
         let mut tasks: Vec<Vec<Member>> = Vec::new();
@@ -107,7 +107,7 @@ mod tests {
             (task(0, 1), "a".to_owned()),
             (task(1, 0), "b".to_owned()),
         ]);
-        let crewman = |name: &str| Crewman {
+        let crewman = |name: &str| Assignee {
             sidecar: name.to_owned(),
             boot: "1".into(),
             endpoint: format!("{name}:1"),

@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::control::restore::under_way::Restores;
 use crate::input::Input;
-use crate::logs::{LogLine, Logs, Wanted};
+use crate::logs::{LineFilter, LogLine, Logs};
 
 /// A term in which this router leads.
 pub(crate) struct Leading {
@@ -54,7 +54,7 @@ impl Hub {
     }
 
     /// The newest lines that are wanted of this process and of the sidecars that it has heard, oldest first.
-    pub(crate) fn lines(&self, wanted: &Wanted) -> Vec<LogLine> {
+    pub(crate) fn lines(&self, wanted: &LineFilter) -> Vec<LogLine> {
         let me = format!("router {}", self.log.identity().node);
         let own = |line: conveyor_net::journal::Line| LogLine {
             at_us: line.at_us,

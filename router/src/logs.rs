@@ -30,7 +30,7 @@ pub struct LogLine {
 
 /// Which lines are wanted.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct LineFilter {
     /// Those about this pipeline, `namespace/name`.
     pub pipeline: Option<String>,
     /// Those about this node of it.
@@ -43,7 +43,7 @@ pub struct Wanted {
     pub limit: usize,
 }
 
-impl Wanted {
+impl LineFilter {
     /// Whether a line is wanted.
     pub(crate) fn picks(&self, line: &LogLine) -> bool {
         let same = |wanted: &Option<String>, is: Option<&String>| wanted.is_none() || wanted.as_ref() == is;
@@ -98,7 +98,7 @@ impl Logs {
     }
 
     /// Lines that are wanted, oldest first.
-    pub(crate) fn find(&self, wanted: &Wanted) -> Vec<LogLine> {
+    pub(crate) fn find(&self, wanted: &LineFilter) -> Vec<LogLine> {
         self.0.lock().lines.iter().filter(|l| wanted.picks(l)).cloned().collect()
     }
 }
@@ -117,10 +117,10 @@ mod tests {
         logs.heard("a", "x", vec![line(1), line(2)]);
         logs.heard("a", "x", vec![line(1), line(2), line(3)]);
         logs.heard("a", "y", vec![line(1)]);
-        let texts: Vec<String> = logs.find(&Wanted::default()).into_iter().map(|l| l.text).collect();
+        let texts: Vec<String> = logs.find(&LineFilter::default()).into_iter().map(|l| l.text).collect();
         assert_eq!(texts, ["line 1", "line 2", "line 3", "line 1"]);
-        let after = Wanted { after_us: Some(2), process: Some("a".into()), ..Wanted::default() };
+        let after = LineFilter { after_us: Some(2), process: Some("a".into()), ..LineFilter::default() };
         assert_eq!(logs.find(&after).len(), 1);
-        assert!(logs.find(&Wanted { process: Some("b".into()), ..Wanted::default() }).is_empty());
+        assert!(logs.find(&LineFilter { process: Some("b".into()), ..LineFilter::default() }).is_empty());
     }
 }

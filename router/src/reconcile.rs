@@ -3,7 +3,7 @@
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::{Incarnation, PipelineId};
 
-use crate::assignment::{Assignment, Crewman};
+use crate::assignment::{Assignee, Assignment};
 use crate::sidecars::Fleet;
 
 /// What this leader runs of a pipeline.
@@ -14,7 +14,7 @@ pub(crate) struct Runner<'a> {
     /// The incarnation, once the log has given it.
     pub(crate) incarnation: Option<Incarnation>,
     /// Who takes part.
-    pub(crate) crew: &'a [Crewman],
+    pub(crate) crew: &'a [Assignee],
     /// It was told to drain.
     pub(crate) draining: bool,
 }

@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
+use crate::host::Host;
 use crate::members::{Members, News};
-use crate::world::World;
 use search::Search;
 use session::Session;
 
@@ -43,7 +43,7 @@ pub(crate) enum Over {
 
 /// The agent of this process.
 pub(crate) struct Agent {
-    world: Arc<World>,
+    host: Arc<Host>,
     dialer: Dialer,
     /// `host:port` at which others reach this process.
     endpoint: String,
@@ -57,14 +57,14 @@ pub(crate) struct Agent {
 
 impl Agent {
     pub(crate) fn new(
-        world: Arc<World>,
+        host: Arc<Host>,
         dialer: Dialer,
         endpoint: String,
         compute: Compute,
         services: watch::Receiver<Vec<v1::FoundService>>,
     ) -> Self {
-        let (members, news) = Members::new(world.clone(), compute);
-        Self { world, dialer, endpoint, members, news, term: 0, services }
+        let (members, news) = Members::new(host.clone(), compute);
+        Self { host, dialer, endpoint, members, news, term: 0, services }
     }
 
     /// Serves the routers until the process may go, or `stop`.
@@ -72,7 +72,7 @@ impl Agent {
     /// # Errors
     /// `drain-timeout` if the routers did not let the process go in time.
     pub(crate) async fn run(&mut self, drain: CancellationToken, stop: CancellationToken) -> Result<()> {
-        let within = self.world.config.drain_within;
+        let within = self.host.config.drain_within;
         let late = async {
             drain.cancelled().await;
             tokio::time::sleep(within).await;
@@ -94,9 +94,9 @@ impl Agent {
         while let Some(session) = self.seek(lost.take(), drain).await {
             let router = session.router.clone();
             tracing::info!(%router, "attached");
-            self.world.board.attach(true);
+            self.host.board.attach(true);
             let over = self.hold(session, drain).await;
-            self.world.board.attach(false);
+            self.host.board.attach(false);
             match over {
                 Over::Drained => return,
                 Over::Lost(error) => {
@@ -110,7 +110,7 @@ impl Agent {
     /// Asks all routers until one takes this sidecar, last the one that was `lost`. `None` if the process is to go and nothing runs here:
     /// then there is nothing to drain.
     async fn seek(&mut self, lost: Option<String>, drain: &CancellationToken) -> Option<Session> {
-        let mut search = Search::new(Instant::now(), self.world.routers.all(), lost.as_deref());
+        let mut search = Search::new(Instant::now(), self.host.routers.all(), lost.as_deref());
         let mut asked = FuturesUnordered::new();
         let mut warn_at = Instant::now() + WARN_AFTER;
         loop {
@@ -148,11 +148,11 @@ impl Agent {
 
     /// Asks a router to take this sidecar, as it is now.
     fn ask(&self, router: String) -> impl Future<Output = (String, Result<Session, Refused>)> + use<> {
-        let (world, dialer, mut hello) = (self.world.clone(), self.dialer.clone(), self.hello());
+        let (host, dialer, mut hello) = (self.host.clone(), self.dialer.clone(), self.hello());
         async move {
             let asking = async {
                 let channel = dialer.connect(&router, Expect::Role(Role::Router), Traffic::Control).await?;
-                hello.store = store_id(&world).await;
+                hello.store = store_id(&host).await;
                 Session::open(client(channel), &router, hello).await
             };
             let answer = asking.await;
@@ -161,7 +161,7 @@ impl Agent {
     }
 
     fn hello(&self) -> v1::SidecarHello {
-        let World { config, components, .. } = self.world.as_ref();
+        let Host { config, components, .. } = self.host.as_ref();
         let names = |all: Vec<&&'static str>| all.into_iter().map(|name| (*name).to_owned()).collect();
         v1::SidecarHello {
             sidecar: config.id.clone(),
@@ -196,8 +196,8 @@ impl Agent {
 }
 
 /// The id in the store that this process uses, empty if it has none; `None` where it does not answer now.
-async fn store_id(world: &World) -> Option<String> {
-    let found = tokio::time::timeout(STORE_WITHIN, world.store.id()).await;
+async fn store_id(host: &Host) -> Option<String> {
+    let found = tokio::time::timeout(STORE_WITHIN, host.store.id()).await;
     found.ok()?.ok().map(Option::unwrap_or_default)
 }
 

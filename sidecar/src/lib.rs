@@ -13,6 +13,7 @@ mod feed;
 mod filters;
 mod guard;
 mod heartbeat;
+mod host;
 mod http;
 mod members;
 pub mod prometheus;
@@ -20,7 +21,6 @@ mod routers;
 mod run;
 mod service;
 mod sticky;
-mod world;
 
 pub use clients::{Clients, is_fed};
 pub use config::{Components, Config};

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
+use crate::host::Host;
 use crate::sticky::{Sticky, note};
-use crate::world::World;
 
 /// What members tell the agent.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct Member {
 
 /// All members of this process.
 pub(crate) struct Members {
-    world: Arc<World>,
+    host: Arc<Host>,
     compute: Compute,
     running: BTreeMap<PipelineId, Member>,
     news: mpsc::UnboundedSender<News>,
@@ -48,9 +48,9 @@ pub(crate) struct Members {
 
 impl Members {
     /// None yet; what they tell comes out at the other end.
-    pub(crate) fn new(world: Arc<World>, compute: Compute) -> (Self, mpsc::UnboundedReceiver<News>) {
+    pub(crate) fn new(host: Arc<Host>, compute: Compute) -> (Self, mpsc::UnboundedReceiver<News>) {
         let (news, told) = mpsc::unbounded_channel();
-        (Self { world, compute, running: BTreeMap::new(), news, tasks: TaskTracker::new() }, told)
+        (Self { host, compute, running: BTreeMap::new(), news, tasks: TaskTracker::new() }, told)
     }
 
     /// What runs, for a hello.
@@ -71,7 +71,7 @@ impl Members {
 
     /// Counters of all members.
     pub(crate) fn metrics(&self) -> Vec<v1::MemberMetrics> {
-        let now_us = self.world.components.clock.monotonic_us();
+        let now_us = self.host.components.clock.monotonic_us();
         self.running
             .iter()
             .filter_map(|(id, member)| {
@@ -97,7 +97,7 @@ impl Members {
             None => None,
         };
         tracing::info!(pipeline = %id, %incarnation, "runs a part of a pipeline");
-        self.world.exchange.fence(id, incarnation);
+        self.host.exchange.fence(id, incarnation);
         let (progress, watched) = watch::channel(told);
         let (metrics, metrics_seen) = watch::channel(None);
         let stop = CancellationToken::new();
@@ -109,7 +109,7 @@ impl Members {
             reports,
             stop: stop.clone(),
         };
-        let (world, news, of) = (self.world.clone(), self.news.clone(), id.clone());
+        let (host, news, of) = (self.host.clone(), self.news.clone(), id.clone());
         let span = tracing::error_span!("member", pipeline = %id);
         let work = async move {
             if let Some(old) = old {
@@ -118,12 +118,12 @@ impl Members {
                     tracing::error!(pipeline = %of, %error, "a member ended in a panic");
                 }
             }
-            world.work(deploy, place, metrics).await;
+            host.work(deploy, place, metrics).await;
             // When the agent is gone there is nobody to tell.
             drop(news.send(News::Ended(of, incarnation)));
         };
         let work = self.tasks.spawn(work.instrument(span));
-        self.world.board.enter(id, incarnation, metrics_seen.clone());
+        self.host.board.enter(id, incarnation, metrics_seen.clone());
         let member = Member {
             incarnation,
             progress,
@@ -151,7 +151,7 @@ impl Members {
                 false
             }
             Some(member) => {
-                self.world.board.leave(id, member.incarnation);
+                self.host.board.leave(id, member.incarnation);
                 self.running.remove(id);
                 true
             }
@@ -188,7 +188,7 @@ impl Members {
         member.over = true;
         let stopped = member.stop.is_cancelled();
         if stopped {
-            self.world.board.leave(id, incarnation);
+            self.host.board.leave(id, incarnation);
             self.running.remove(id);
         }
         stopped

@@ -125,7 +125,7 @@ fn nodes(family: &mut Family<'_>) -> fmt::Result {
     let bytes = |s: &Snapshot| each_node(s, |n| Some(n.counters.bytes as f64));
     family(
         "external",
-        "Bytes read from or written to the world outside",
+        "Bytes read from or written to the host outside",
         Some(&Unit::Bytes),
         Counter,
         &bytes,

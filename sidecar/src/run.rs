@@ -17,10 +17,10 @@ use crate::board::Board;
 use crate::config::{Components, Config};
 use crate::directory::Running;
 use crate::discover::keep_looking;
+use crate::host::Host;
 use crate::http::{Pages, Parts};
 use crate::routers::Routers;
 use crate::service::{Listen, Service};
-use crate::world::World;
 
 /// How a sidecar is told to end.
 #[derive(Debug, Clone, Default)]
@@ -70,12 +70,12 @@ pub async fn run(
     tracing::info!(%address, id = %config.id, compression = ?config.edges.compression, "listens");
     let compute = Compute::start(config.worker_threads)?;
     let room = conveyor_engine::state::Room::new(config.memory_bytes / 4, std::env::temp_dir());
-    let world = Arc::new(World { config, components, store, exchange, board, routers, room });
+    let host = Arc::new(Host { config, components, store, exchange, board, routers, room });
     let (found, services) = watch::channel(Vec::new());
-    if let Some(ports) = world.config.discovery_ports.clone() {
+    if let Some(ports) = host.config.discovery_ports.clone() {
         tokio::spawn(keep_looking(ports, address, found));
     }
-    let mut agent = Agent::new(world, dialer, endpoint, compute, services);
+    let mut agent = Agent::new(host, dialer, endpoint, compute, services);
     // Cancel-safe: the process ends after either.
     let ended = tokio::select! {
         ended = agent.run(shutdown.drain, shutdown.stop) => ended,

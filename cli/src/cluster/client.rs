@@ -186,7 +186,7 @@ impl Client {
         if_match: Option<u64>,
         manifest: &Bundle,
     ) -> Result<Reply, Failure> {
-        self.try_all(method, path, Some(body), if_match).await.map_err(|Refused { error, findings }| {
+        self.try_all(method, path, Some(body), if_match).await.map_err(|Denial { error, findings }| {
             if findings.is_empty() {
                 return Failure::Error(error);
             }
@@ -205,7 +205,7 @@ impl Client {
         path: &str,
         body: Option<&Value>,
         if_match: Option<u64>,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, Denial> {
         let (mut last, mut refused) = (None, None);
         let asks = method == Method::GET;
         for (nth, endpoint) in self.endpoints.iter().enumerate() {
@@ -265,7 +265,7 @@ impl Client {
     }
 
     /// Why no router could do it: asks each how it stands.
-    async fn why_not(&self, refused: Option<Refused>, last: Option<Error>) -> Refused {
+    async fn why_not(&self, refused: Option<Denial>, last: Option<Error>) -> Denial {
         let stand = join_all(self.endpoints.iter().map(|endpoint| self.is_ready(endpoint))).await;
         let of = |answers: bool| {
             let some = self.endpoints.iter().zip(&stand).filter(|(_, ready)| ready.is_some() == answers);
@@ -286,7 +286,7 @@ impl Client {
                 let why = format!("the cluster has not answered, although {here} can serve now");
                 Error::new(Kind::Unavailable, "cluster-unanswered", why).help("try again")
             };
-            return refused.or(last.map(Refused::from)).unwrap_or_else(|| passing().into());
+            return refused.or(last.map(Denial::from)).unwrap_or_else(|| passing().into());
         }
         // It has heard so from the leader, which none of these routers is or knows.
         if let Some(removed) = refused.filter(|refused| refused.error.code() == "router-removed") {
@@ -376,20 +376,20 @@ async fn ask(
 }
 
 /// Why a request was refused.
-struct Refused {
+struct Denial {
     error: Error,
     /// What is wrong with the manifest that was sent.
     findings: Vec<Finding>,
 }
 
-impl From<Error> for Refused {
+impl From<Error> for Denial {
     fn from(error: Error) -> Self {
         Self { error, findings: Vec::new() }
     }
 }
 
 /// A problem document as an error.
-fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Refused {
+fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Denial {
     let kind = match status {
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => {
             Kind::Unavailable
@@ -412,7 +412,7 @@ fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Refused {
         }
         None => error,
     };
-    Refused { error, findings: Vec::deserialize(&body["findings"]).unwrap_or_default() }
+    Denial { error, findings: Vec::deserialize(&body["findings"]).unwrap_or_default() }
 }
 
 fn silent(endpoint: &str, within: Duration) -> Error {

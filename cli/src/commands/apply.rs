@@ -6,7 +6,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::saved::{Saved, Wanted};
+use super::saved::{Candidate, Saved};
 use super::wait::Until;
 use crate::args::{ApplyArgs, Format, Global};
 use crate::cluster::Client;
@@ -67,8 +67,8 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
     first.map_or(Ok(()), Err)
 }
 
-async fn one(client: &Client, args: &ApplyArgs, wanted: &Wanted) -> Result<Value, Failure> {
-    let Wanted { id, manifest, seen } = wanted;
+async fn one(client: &Client, args: &ApplyArgs, wanted: &Candidate) -> Result<Value, Failure> {
+    let Candidate { id, manifest, seen } = wanted;
     let mut body =
         json!({"manifest": manifest.text, "acceptStateLoss": args.accept_state_loss, "reset": args.reset});
     if let Some(seen) = seen {

@@ -33,7 +33,7 @@ pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registr
         DlqCommand::Purge { dlq, filter, yes } => Ok(purge(&dlq, filter.as_deref(), yes).await?),
         DlqCommand::Replay { files, data, cluster, life, filter, from, dry_run } => {
             let corrections = from.as_deref().map(Corrections::read).transpose()?;
-            let wanted = super::replay::Wanted {
+            let wanted = super::replay::LetterChoice {
                 filter: filter.as_deref(),
                 life: life.as_ref(),
                 corrections,

@@ -62,7 +62,7 @@ impl Group {
 }
 
 /// Which dead letters are to be replayed.
-pub(super) struct Wanted<'a> {
+pub(super) struct LetterChoice<'a> {
     /// A condition in SQL.
     pub(super) filter: Option<&'a str>,
     /// Those of other lives than the pipeline's own.
@@ -73,7 +73,7 @@ pub(super) struct Wanted<'a> {
     pub(super) dry_run: bool,
 }
 
-impl Wanted<'_> {
+impl LetterChoice<'_> {
     /// Whether a letter is meant, as far as that hangs on which one it is.
     fn names(&self, letter: &LetterKey) -> bool {
         self.corrections.as_ref().is_none_or(|all| all.has(letter))
@@ -90,7 +90,7 @@ pub(super) async fn run(
     global: &Global,
     files: &Files,
     (data, cluster): (&DataDir, &ClusterArgs),
-    wanted: &Wanted<'_>,
+    wanted: &LetterChoice<'_>,
     registry: &Registry,
 ) -> Result<(), Failure> {
     let loaded = manifests::load_on(files, registry, true, Node::continued(data, registry).await).await?;
@@ -129,7 +129,7 @@ async fn beside_a_cluster(
     client: &Client,
     data: &DataDir,
     (plan, registry): (&Plan, &Registry),
-    (condition, wanted): (&Condition, &Wanted<'_>),
+    (condition, wanted): (&Condition, &LetterChoice<'_>),
 ) -> Result<()> {
     let lies = Lies::of(client, &plan.pipeline).await?;
     let cluster = client.get("/v1/cluster").await?;
@@ -179,7 +179,7 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    async fn run(&self, condition: &Condition, wanted: &Wanted<'_>) -> Result<()> {
+    async fn run(&self, condition: &Condition, wanted: &LetterChoice<'_>) -> Result<()> {
         let reader = DeadLetterReader::open_existing(Node::dlq_place(self.data, self.plan)?)?;
         // One that cannot be ended is told at last, and holds up no other.
         let stuck = if wanted.dry_run { None } else { self.end_earlier(&reader).await? };
@@ -249,7 +249,7 @@ impl Replay<'_> {
         reader: &DeadLetterReader,
         era: &Era,
         condition: &Condition,
-        wanted: &Wanted<'_>,
+        wanted: &LetterChoice<'_>,
     ) -> Result<Groups> {
         let of = &self.plan.pipeline;
         // In this order: a replay that ends meanwhile is in one of the two.

@@ -15,23 +15,23 @@ const FORMAT: u64 = 2;
 /// What is to be applied.
 pub(super) struct Saved {
     /// Each pipeline.
-    pub(super) pipelines: Vec<Wanted>,
+    pub(super) pipelines: Vec<Candidate>,
     /// Warnings about the manifests as a whole.
     pub(super) warnings: Vec<Diagnostic>,
 }
 
 /// A pipeline that is to be applied.
-pub(super) struct Wanted {
+pub(super) struct Candidate {
     /// Which.
     pub(super) id: PipelineId,
     /// Its manifests.
     pub(super) manifest: Bundle,
     /// What was seen of it, where a plan was made before.
-    pub(super) seen: Option<Seen>,
+    pub(super) seen: Option<Baseline>,
 }
 
 /// What a plan has shown of a pipeline.
-pub(super) struct Seen {
+pub(super) struct Baseline {
     /// The version that it had then, 0 for none.
     pub(super) version: u64,
     /// SHA-256 of the plan.
@@ -41,7 +41,8 @@ pub(super) struct Seen {
 impl Saved {
     /// Manifests as they are now, whatever the cluster has.
     pub(super) fn of(checked: Checked) -> Self {
-        let one = |(id, parts): (PipelineId, Vec<_>)| Wanted { id, manifest: Bundle::of(&parts), seen: None };
+        let one =
+            |(id, parts): (PipelineId, Vec<_>)| Candidate { id, manifest: Bundle::of(&parts), seen: None };
         Self { pipelines: checked.pipelines.into_iter().map(one).collect(), warnings: checked.unused }
     }
 
@@ -90,7 +91,11 @@ impl Saved {
             };
             let id = PipelineId { namespace, name };
             let parts = checked.pipelines.remove(&id).ok_or_else(no_plan)?;
-            pipelines.push(Wanted { id, manifest: Bundle::of(&parts), seen: Some(Seen { version, sha256 }) });
+            pipelines.push(Candidate {
+                id,
+                manifest: Bundle::of(&parts),
+                seen: Some(Baseline { version, sha256 }),
+            });
         }
         Ok(Self { pipelines, warnings: Vec::new() })
     }

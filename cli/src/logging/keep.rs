@@ -18,14 +18,14 @@ pub(super) struct Keep(pub(super) Arc<Journal>);
 
 /// What an event or a span says.
 #[derive(Debug, Default, Clone)]
-struct Said {
+struct EventFields {
     pipeline: Option<String>,
     step: Option<String>,
     message: String,
     rest: String,
 }
 
-impl Visit for Said {
+impl Visit for EventFields {
     fn record_str(&mut self, field: &Field, value: &str) {
         self.record_debug(field, &format_args!("{value}"));
     }
@@ -43,7 +43,7 @@ impl Visit for Said {
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Keep {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let Some(span) = context.span(id) else { return };
-        let mut said = Said::default();
+        let mut said = EventFields::default();
         attributes.record(&mut said);
         span.extensions_mut().insert(said);
     }
@@ -52,11 +52,11 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Keep {
         if *event.metadata().level() > Level::INFO {
             return;
         }
-        let mut said = Said::default();
+        let mut said = EventFields::default();
         event.record(&mut said);
         for span in context.event_scope(event).into_iter().flatten() {
             let extensions = span.extensions();
-            let Some(around) = extensions.get::<Said>() else { continue };
+            let Some(around) = extensions.get::<EventFields>() else { continue };
             said.pipeline = said.pipeline.or_else(|| around.pipeline.clone());
             said.step = said.step.or_else(|| around.step.clone());
         }

@@ -17,11 +17,11 @@ fn router(text: &str, more: &[&str]) -> Result<crate::args::RouterArgs, String> 
     match resolve(&line) {
         Ok(Args { command: crate::args::Command::Router(args), .. }) => Ok(args),
         Ok(_) => panic!("another verb"),
-        Err(Refused::Usage(error)) => Err(error.to_string()),
-        Err(Refused::Settings(Failure::Diagnostics(all))) => {
+        Err(EarlyExit::Usage(error)) => Err(error.to_string()),
+        Err(EarlyExit::Settings(Failure::Diagnostics(all))) => {
             Err(all.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
         }
-        Err(Refused::Settings(failure)) => Err(format!("{failure:?}")),
+        Err(EarlyExit::Settings(failure)) => Err(format!("{failure:?}")),
     }
 }
 
@@ -57,7 +57,7 @@ fn what_a_file_gets_wrong_is_said_with_its_place() {
     assert!(missing.contains("--store") && missing.contains("--node-id"), "{missing}");
     let line = ["conveyorctl", "router", "--config", "/nowhere.yaml"].map(OsString::from);
     assert!(
-        matches!(resolve(&line), Err(Refused::Settings(Failure::Error(e))) if e.code() == "settings-file")
+        matches!(resolve(&line), Err(EarlyExit::Settings(Failure::Error(e))) if e.code() == "settings-file")
     );
 }
 

@@ -103,13 +103,13 @@ impl SourceCase {
 
 /// What was read: rows as text by their identity.
 #[derive(Debug, Default, Clone, PartialEq)]
-pub(super) struct Seen {
+pub(super) struct Readout {
     pub(super) rows: BTreeMap<RowRef, String>,
     rejected: BTreeMap<RowRef, Vec<u8>>,
     pruned: u64,
 }
 
-impl Seen {
+impl Readout {
     pub(super) fn take(&mut self, read: conveyor_model::source::SourceRows) {
         let batch = &read.batch;
         for (index, text) in show(batch.rows()).into_iter().enumerate() {
@@ -198,8 +198,8 @@ pub(super) async fn read(source: &mut dyn Source, limit: Duration) -> Read {
 }
 
 /// Reads all subtasks to their end.
-async fn read_all(case: &SourceCase, found: &Discovered, setting: &Setting) -> Seen {
-    let mut seen = Seen::default();
+async fn read_all(case: &SourceCase, found: &Discovered, setting: &Setting) -> Readout {
+    let mut seen = Readout::default();
     for subtask in 0..setting.parallelism {
         let mut source = open(case, found, setting, subtask).await;
         assert_eq!(source.schema().fields().len(), setting.projection.len(), "the schema is the projection");
@@ -300,11 +300,11 @@ async fn check_opened(case: &SourceCase, found: &Discovered, mode: Mode, restore
 }
 
 /// From the positions at any boundary between reads, exactly the remaining rows come, at any parallelism.
-async fn check_restarts(case: &SourceCase, found: &Discovered, all: &Seen) {
+async fn check_restarts(case: &SourceCase, found: &Discovered, all: &Readout) {
     let batch_rows = (all.rows.len() / RESTARTS).max(2);
     let setting = Setting::all(found, 1, batch_rows);
     let mut source = open(case, found, &setting, 0).await;
-    let mut before = Seen::default();
+    let mut before = Readout::default();
     for boundary in 0.. {
         // The engine may ask for other sizes at any time.
         source.set_batch_rows(batch_rows - boundary % 2);
@@ -349,7 +349,7 @@ async fn check_restarts(case: &SourceCase, found: &Discovered, all: &Seen) {
     assert!(read_all(case, found, &restored).await.rows.is_empty(), "a finished source has no rows left");
 }
 
-async fn check_projection(case: &SourceCase, found: &Discovered, all: &Seen) {
+async fn check_projection(case: &SourceCase, found: &Discovered, all: &Readout) {
     let mut columns = Setting::all(found, 1, 8192).projection;
     columns.reverse();
     columns.truncate(columns.len().div_ceil(2));
@@ -368,9 +368,9 @@ async fn check_projection(case: &SourceCase, found: &Discovered, all: &Seen) {
     assert!(seen.rows.len() >= all.rows.len(), "a projection must not lose rows");
 }
 
-async fn check_predicates(case: &SourceCase, found: &Discovered, all: &Seen) {
+async fn check_predicates(case: &SourceCase, found: &Discovered, all: &Readout) {
     for predicate in &case.predicates {
-        let mut expected = Seen::default();
+        let mut expected = Readout::default();
         let plain = Setting::all(found, 1, 8192);
         let mut source = open(case, found, &plain, 0).await;
         loop {

@@ -6,7 +6,7 @@ use conveyor_model::Positions;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{Read, Source};
 
-use super::source::{Seen, Setting, SourceCase, discover, open, read};
+use super::source::{Readout, Setting, SourceCase, discover, open, read};
 
 /// Subtasks that run at the same time.
 const SUBTASKS: u32 = 3;
@@ -25,7 +25,7 @@ pub async fn check_new_splits(case: &SourceCase, appear: impl FnOnce(), rows: us
     for subtask in 0..SUBTASKS {
         running.push(open(case, &found, &setting, subtask).await);
     }
-    let mut seen = Seen::default();
+    let mut seen = Readout::default();
     until_idle(&mut running, &mut seen).await;
     let before = seen.rows.len();
     appear();
@@ -45,7 +45,7 @@ pub async fn check_new_splits(case: &SourceCase, appear: impl FnOnce(), rows: us
     for subtask in 0..setting.parallelism {
         running.push(open(case, &found, &setting, subtask).await);
     }
-    let mut again = Seen::default();
+    let mut again = Readout::default();
     until_idle(&mut running, &mut again).await;
     assert!(again.rows.is_empty(), "rows of new splits come again after a restart: {:?}", again.rows);
 }
@@ -61,7 +61,7 @@ fn positions(running: &[Box<dyn Source>]) -> Positions {
 }
 
 /// Reads in turn until all subtasks have had nothing a few times: new data may have to rest first.
-async fn until_idle(running: &mut [Box<dyn Source>], seen: &mut Seen) {
+async fn until_idle(running: &mut [Box<dyn Source>], seen: &mut Readout) {
     let mut idle = 0;
     while idle < 5 {
         idle += 1;

@@ -26,7 +26,7 @@ use super::columnar::{self, Columns};
 use super::decompress::Limits;
 use super::listing::SourceFile;
 use super::parquet::not_a;
-use super::reader::{Next, SplitReader, Wanted};
+use super::reader::{Next, ReadRequest, SplitReader};
 use super::split::Split;
 
 /// Memory that decoded rows of one batch take, about, unless one row alone takes more.
@@ -261,7 +261,7 @@ pub(crate) struct AvroReader {
 
 impl AvroReader {
     /// Opens a file at row `from`; blocks before it are not decompressed.
-    pub(crate) fn open(split: &Split, wanted: &Arc<Wanted>, from: u64, limits: Limits) -> Self {
+    pub(crate) fn open(split: &Split, wanted: &Arc<ReadRequest>, from: u64, limits: Limits) -> Self {
         Self {
             file: split.file.clone(),
             columns: Columns::new(wanted, wanted.predicate.clone()),

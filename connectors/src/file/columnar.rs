@@ -24,7 +24,7 @@ use conveyor_model::{Error, Result};
 
 pub(crate) use self::choice::marked;
 pub(crate) use self::values::{Meaning, canonical, canonical_field};
-use super::reader::{BadRecord, Piece, Wanted};
+use super::reader::{BadRecord, Piece, ReadRequest};
 use super::unite::common;
 use crate::format::unplanned::{self, Warner};
 use crate::format::{ndjson, places, typed};
@@ -67,7 +67,7 @@ pub(crate) struct Columns {
 
 impl Columns {
     /// The columns of a source, or without the predicate where the format applies it itself.
-    pub(crate) fn new(wanted: &Wanted, predicate: Predicate) -> Self {
+    pub(crate) fn new(wanted: &ReadRequest, predicate: Predicate) -> Self {
         let mut needed: Vec<FieldRef> = wanted.schema.fields().iter().cloned().collect();
         let projected = needed.len();
         for condition in &predicate.all {

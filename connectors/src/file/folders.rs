@@ -14,7 +14,7 @@ use conveyor_model::{Error, Result};
 
 use super::listing::{SourceFile, is_pattern};
 use super::partition::NULL;
-use super::reader::{Next, Piece, SplitReader, Wanted};
+use super::reader::{Next, Piece, ReadRequest, SplitReader};
 use super::store::{local, unescape};
 use crate::predicate::evaluate;
 
@@ -64,7 +64,7 @@ pub(crate) struct InFolders {
 /// What a file itself is asked for, and what its folders add to it.
 pub(crate) struct Parted {
     /// What the file is asked for.
-    pub(crate) wanted: Arc<Wanted>,
+    pub(crate) wanted: Arc<ReadRequest>,
     values: Vec<(FieldRef, ArrayRef)>,
     /// Whether a condition on the folders' columns leaves out the whole file.
     pub(crate) pruned: bool,
@@ -74,7 +74,7 @@ pub(crate) struct Parted {
 ///
 /// # Errors
 /// `partition-value` if a folder's value is none of its column.
-pub(crate) fn part(wanted: &Arc<Wanted>, held: &Held, file: &SourceFile) -> Result<Option<Parted>> {
+pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, file: &SourceFile) -> Result<Option<Parted>> {
     let mut values = Vec::new();
     for (name, value) in held {
         let Some((_, field)) = wanted.full_schema.fields().find(name) else { continue };
@@ -97,12 +97,12 @@ pub(crate) fn part(wanted: &Arc<Wanted>, held: &Held, file: &SourceFile) -> Resu
     };
     let names: Vec<&str> = values.iter().map(|(field, _)| field.name().as_str()).collect();
     let elsewhere = [(crate::format::unplanned::ELSEWHERE.to_owned(), names.join("\n"))];
-    let inner = Wanted {
+    let inner = ReadRequest {
         full_schema: Arc::new(Schema::clone(&rest(&wanted.full_schema)).with_metadata(elsewhere.into())),
         projection: wanted.projection.iter().filter(|name| !is_held(name)).cloned().collect(),
         schema: rest(&wanted.schema),
         predicate: Predicate { all: on_file },
-        ..Wanted::clone(wanted)
+        ..ReadRequest::clone(wanted)
     };
     Ok(Some(Parted { wanted: Arc::new(inner), values, pruned }))
 }

@@ -22,7 +22,7 @@ use super::columnar::Columns;
 use super::guard::guarded;
 use super::listing::SourceFile;
 use super::parquet::{group, not_a};
-use super::reader::{Next, SplitReader, Wanted};
+use super::reader::{Next, ReadRequest, SplitReader};
 use super::split::Split;
 use super::stream;
 
@@ -186,7 +186,7 @@ impl IpcReader {
     ///
     /// # Errors
     /// `file-corrupt` if the footer or a dictionary cannot be read.
-    pub(crate) async fn open(split: &Split, wanted: &Arc<Wanted>, from: u64) -> Result<Self> {
+    pub(crate) async fn open(split: &Split, wanted: &Arc<ReadRequest>, from: u64) -> Result<Self> {
         let file = split.file.clone();
         let footer = footer(&file).await?;
         let columns = Columns::new(wanted, wanted.predicate.clone());

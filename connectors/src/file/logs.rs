@@ -20,7 +20,7 @@ use self::older::Pauses;
 use super::config::SourceConfig;
 use super::follow::{self, GONE};
 use super::listing::SourceFile;
-use super::reader::{self, Next, SplitReader, Wanted};
+use super::reader::{self, Next, ReadRequest, SplitReader};
 use super::resume;
 use super::settle::Settling;
 use super::source::{IDLE, wanted};
@@ -32,7 +32,7 @@ use super::watch;
 pub(crate) struct LogSource {
     context: SourceContext,
     config: SourceConfig,
-    wanted: Arc<Wanted>,
+    wanted: Arc<ReadRequest>,
     /// Rows to aim at in one read.
     batch_rows: usize,
     locations: Vec<Location>,

@@ -15,7 +15,7 @@ use conveyor_model::{Error, Result};
 use super::aside::Known;
 use super::discover::{self, Found};
 use super::fields::{format_fields, store_fields};
-use super::reader::{self, Next, Wanted};
+use super::reader::{self, Next, ReadRequest};
 use super::source::project;
 use super::split::Split;
 use crate::secret::EnvSecrets;
@@ -52,7 +52,7 @@ impl FileLookup {
             false => request.projection.clone(),
         };
         let schema = project(&full_schema, &projection)?;
-        let wanted = Arc::new(Wanted {
+        let wanted = Arc::new(ReadRequest {
             full_schema,
             projection,
             schema,

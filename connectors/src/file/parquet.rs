@@ -36,7 +36,7 @@ use super::columnar::{Columns, canonical_field};
 use super::guard::{guarded, guarded_async};
 use super::listing::SourceFile;
 use super::prune;
-use super::reader::{Next, Piece, SplitReader, Wanted};
+use super::reader::{Next, Piece, ReadRequest, SplitReader};
 use super::split::Split;
 use super::store::file_changed;
 use crate::predicate::evaluate;
@@ -197,7 +197,7 @@ impl ParquetReader {
     ///
     /// # Errors
     /// `file-corrupt` if the footer cannot be read.
-    pub(crate) async fn open(split: &Split, wanted: &Arc<Wanted>, from: u64) -> Result<Self> {
+    pub(crate) async fn open(split: &Split, wanted: &Arc<ReadRequest>, from: u64) -> Result<Self> {
         let file = &split.file;
         let policy =
             if wanted.predicate.all.is_empty() { PageIndexPolicy::Skip } else { PageIndexPolicy::Optional };
@@ -209,7 +209,7 @@ impl ParquetReader {
     /// What to read, by the footer.
     fn plan(
         split: &Split,
-        wanted: &Wanted,
+        wanted: &ReadRequest,
         from: u64,
         plain: ArrowReaderOptions,
         found: &ArrowReaderMetadata,
@@ -348,7 +348,7 @@ fn first_rows(metadata: &ArrowReaderMetadata) -> Vec<u64> {
 }
 
 /// Whether a column of the file is what the plan thinks without a conversion that could fail.
-fn same_type(found: &ArrowReaderMetadata, wanted: &Wanted, column: &str) -> bool {
+fn same_type(found: &ArrowReaderMetadata, wanted: &ReadRequest, column: &str) -> bool {
     match (found.schema().field_with_name(column), wanted.full_schema.field_with_name(column)) {
         (Ok(file), Ok(planned)) => &canonical_field(file) == planned.data_type(),
         _ => false,
@@ -377,7 +377,7 @@ fn selected(
     ranges
 }
 
-fn filter(found: &ArrowReaderMetadata, wanted: &Wanted, predicate: &Predicate) -> RowFilter {
+fn filter(found: &ArrowReaderMetadata, wanted: &ReadRequest, predicate: &Predicate) -> RowFilter {
     let roots = predicate.all.iter().filter_map(|c| found.schema().index_of(c.column()).ok());
     let mask = ProjectionMask::roots(found.parquet_schema(), roots);
     let (predicate, planned) = (predicate.clone(), wanted.full_schema.clone());

@@ -141,7 +141,7 @@ pub(crate) trait SplitReader: Send {
 
 /// What all readers of a source are asked for.
 #[derive(Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct ReadRequest {
     /// Full schema as planned.
     pub(crate) full_schema: SchemaRef,
     /// Columns to deliver, in this order.
@@ -163,7 +163,7 @@ pub(crate) struct Wanted {
 pub(crate) async fn open(
     split: &Split,
     config: &SourceConfig,
-    wanted: &Arc<Wanted>,
+    wanted: &Arc<ReadRequest>,
     from: Option<u64>,
 ) -> Result<Box<dyn SplitReader>> {
     let held =
@@ -181,7 +181,7 @@ pub(crate) async fn open(
 async fn open_file(
     split: &Split,
     config: &SourceConfig,
-    wanted: &Arc<Wanted>,
+    wanted: &Arc<ReadRequest>,
     from: Option<u64>,
 ) -> Result<Box<dyn SplitReader>> {
     let columns: Vec<String> = wanted.full_schema.fields().iter().map(|f| f.name().clone()).collect();
@@ -195,7 +195,7 @@ async fn open_file(
 async fn open_format(
     split: &Split,
     config: &SourceConfig,
-    wanted: &Arc<Wanted>,
+    wanted: &Arc<ReadRequest>,
     reading: Reading,
     from: Option<u64>,
 ) -> Result<Box<dyn SplitReader>> {

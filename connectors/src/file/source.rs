@@ -21,7 +21,7 @@ use super::content::{self, Content, Whole};
 use super::done::{self, Done};
 use super::listing::{SourceFile, vanished};
 use super::pieces::Joiner;
-use super::reader::{self, Next, SplitReader, Wanted};
+use super::reader::{self, Next, ReadRequest, SplitReader};
 use super::resume;
 use super::split::{Progress, Split, fold, url_of};
 use super::store::file_changed;
@@ -52,7 +52,7 @@ impl Current {
 pub(crate) struct FileSource {
     context: SourceContext,
     config: SourceConfig,
-    wanted: Arc<Wanted>,
+    wanted: Arc<ReadRequest>,
     /// Rows to aim at in one read.
     batch_rows: usize,
     /// What tells which files there are.
@@ -455,8 +455,8 @@ fn is_away(error: &Error) -> bool {
 ///
 /// # Errors
 /// As [`project`].
-pub(crate) fn wanted(context: &SourceContext, grows: bool) -> Result<Arc<Wanted>> {
-    Ok(Arc::new(Wanted {
+pub(crate) fn wanted(context: &SourceContext, grows: bool) -> Result<Arc<ReadRequest>> {
+    Ok(Arc::new(ReadRequest {
         full_schema: context.full_schema.clone(),
         projection: context.projection.clone(),
         schema: project(&context.full_schema, &context.projection)?,

@@ -16,7 +16,7 @@ use super::blocking::{Blocking, corrupt};
 use super::chunks::{Chunks, get};
 use super::columnar::Columns;
 use super::listing::SourceFile;
-use super::reader::{Next, SplitReader, Wanted};
+use super::reader::{Next, ReadRequest, SplitReader};
 use super::split::Split;
 use super::store::file_changed;
 
@@ -96,7 +96,7 @@ pub(crate) struct ArrowStream {
 
 impl ArrowStream {
     /// Opens a stream at a position.
-    pub(crate) fn open(split: &Split, wanted: &Arc<Wanted>, from: u64) -> Self {
+    pub(crate) fn open(split: &Split, wanted: &Arc<ReadRequest>, from: u64) -> Self {
         Self {
             file: split.file.clone(),
             columns: Columns::new(wanted, wanted.predicate.clone()),

@@ -15,7 +15,7 @@ use super::content::Content;
 use super::decompress::{Compression, decompress};
 use super::follow::{self, Marks, Trace};
 use super::listing::SourceFile;
-use super::reader::{BadRecord, Next, Piece, SplitReader, Wanted};
+use super::reader::{BadRecord, Next, Piece, ReadRequest, SplitReader};
 use super::split::Split;
 use crate::format::{DecodeOptions, Decoded, RejectedRecord, TextDecoder, TextFormat};
 
@@ -69,7 +69,7 @@ impl TextReader {
     pub(crate) fn open(
         split: &Split,
         config: &SourceConfig,
-        wanted: &Wanted,
+        wanted: &ReadRequest,
         format: &TextFormat,
         compression: Compression,
         from: Option<u64>,

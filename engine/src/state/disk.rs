@@ -21,7 +21,7 @@ const FILTER_BITS: (usize, u64) = (10, 6);
 static FILES: AtomicU64 = AtomicU64::new(0);
 
 /// Says which records are to be kept, by key and value.
-pub(super) type Wanted<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> bool + 'a;
+pub(super) type RecordFilter<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> bool + 'a;
 
 /// Where files of this kind are made.
 #[derive(Debug, Clone)]
@@ -64,7 +64,7 @@ impl Run {
     pub(super) fn write(
         folder: &Folder,
         from: &mut dyn Sorted,
-        keep: &mut Wanted<'_>,
+        keep: &mut RecordFilter<'_>,
     ) -> Result<Option<Self>> {
         let failed = |e| folder.failed(e);
         let mut out = BufWriter::with_capacity(1 << 20, folder.file().map_err(failed)?);

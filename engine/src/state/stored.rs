@@ -12,7 +12,7 @@ use bytes::Bytes;
 use conveyor_model::state::StateRef;
 use conveyor_model::{Error, Result};
 
-use super::disk::{Reader, Run, Wanted};
+use super::disk::{Reader, RecordFilter, Run};
 use super::merge::{Merge, Pieces, Sorted};
 use super::table::{records, write_record};
 use crate::operators::state::{Snapshot, facts};
@@ -122,7 +122,7 @@ impl Sorted for Part {
 fn gather<S: Sorted>(
     from: &mut S,
     log: &mut Vec<u8>,
-    keep: &mut Wanted<'_>,
+    keep: &mut RecordFilter<'_>,
     enough: impl Fn(&S) -> bool,
 ) -> Result<bool> {
     while log.len() < OBJECT {

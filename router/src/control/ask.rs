@@ -26,7 +26,7 @@ use super::types::ClusterStatus;
 use crate::controller::view;
 use crate::hub::{Hub, Leading};
 use crate::input::Input;
-use crate::logs::{LogLine, Wanted};
+use crate::logs::{LineFilter, LogLine};
 use crate::wire::Net;
 
 /// How long a question waits for a leader that can answer it.
@@ -48,7 +48,7 @@ pub(crate) enum Question {
     Pipeline(PipelineId),
     Sidecars,
     Cluster,
-    Logs(Wanted),
+    Logs(LineFilter),
     /// How far the restore is that the router was asked for last; any router answers.
     Restore,
     AddRouter {
@@ -153,7 +153,7 @@ impl Asker {
     }
 
     /// The lines of all routers that answer, each once, oldest first.
-    pub(crate) async fn lines(&self, wanted: &Wanted) -> Vec<LogLine> {
+    pub(crate) async fn lines(&self, wanted: &LineFilter) -> Vec<LogLine> {
         let mut all = self.hub.lines(wanted);
         all.extend(
             self.ask_others::<Vec<LogLine>>(&Question::Logs(wanted.clone())).await.into_iter().flatten(),

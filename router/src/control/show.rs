@@ -16,7 +16,7 @@ use super::types::{
 };
 use crate::assignment::Assignment;
 use crate::controller::view::{self, PipelineView};
-use crate::logs::{LogLine, Wanted};
+use crate::logs::{LineFilter, LogLine};
 use crate::succession;
 
 impl Control {
@@ -137,7 +137,7 @@ impl Control {
     /// # Errors
     /// Where there are no lines because there is nothing that could have said them: `unknown-pipeline`, `unknown-node`,
     /// `unknown-process`; or if no leader answers that knows.
-    pub async fn logs(&self, wanted: Wanted) -> Result<Vec<LogLine>> {
+    pub async fn logs(&self, wanted: LineFilter) -> Result<Vec<LogLine>> {
         let lines = self.0.asker.lines(&wanted).await;
         if lines.is_empty() {
             self.could_say(&wanted).await?;
@@ -146,7 +146,7 @@ impl Control {
     }
 
     /// Whether there is what lines are wanted of.
-    async fn could_say(&self, wanted: &Wanted) -> Result<()> {
+    async fn could_say(&self, wanted: &LineFilter) -> Result<()> {
         if let Some(process) = &wanted.process {
             let router = |id: &str| id.parse().is_ok_and(|id| self.log().member(id).is_ok());
             let known = match process.strip_prefix("router ") {

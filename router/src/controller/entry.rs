@@ -12,7 +12,7 @@ use conveyor_model::{Incarnation, TaskId};
 use conveyor_proto::v1;
 use tokio_util::sync::CancellationToken;
 
-use crate::assignment::{Assignment, Crewman};
+use crate::assignment::{Assignee, Assignment};
 use crate::crew::SharedCrew;
 use crate::reconcile::wants_run;
 use crate::restarts::Restarts;
@@ -124,7 +124,7 @@ impl Entry {
 pub(crate) struct Run {
     pub(crate) id: RunId,
     pub(crate) version: u64,
-    pub(crate) members: Vec<Crewman>,
+    pub(crate) members: Vec<Assignee>,
     /// Once the log has given the incarnation.
     pub(crate) crew: Option<SharedCrew>,
     pub(crate) drain: CancellationToken,

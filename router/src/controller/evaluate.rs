@@ -13,7 +13,7 @@ use tracing::Instrument as _;
 
 use super::Controller;
 use super::entry::{Load, Run};
-use crate::assignment::{Assignment, Crewman};
+use crate::assignment::{Assignee, Assignment};
 use crate::reconcile::{Decision, Runner, Situation, decide, wants_run};
 use crate::runner::{Event, How, Job};
 
@@ -115,7 +115,7 @@ impl Controller {
     fn assignment(&self, version: u64, placement: &Placement) -> Assignment {
         Assignment::new(version, placement, |name| {
             let hello = self.fleet.get(name).map(|s| &s.hello);
-            Crewman {
+            Assignee {
                 sidecar: name.to_owned(),
                 boot: hello.map(|h| h.boot.clone()).unwrap_or_default(),
                 endpoint: hello.map(|h| h.endpoint.clone()).unwrap_or_default(),

@@ -92,8 +92,8 @@ impl World {
             settled: self.settled.then_some(epoch),
             ..PipelineState::default()
         };
-        let members: Vec<Crewman> = (0..self.fates.len())
-            .map(|n| Crewman { sidecar: format!("s{n}"), boot: "1".into(), endpoint: String::new() })
+        let members: Vec<Assignee> = (0..self.fates.len())
+            .map(|n| Assignee { sidecar: format!("s{n}"), boot: "1".into(), endpoint: String::new() })
             .collect();
         let mut fleet = Fleet::new(LEASE);
         for (member, fate) in members.iter().zip(&self.fates) {

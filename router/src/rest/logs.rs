@@ -11,7 +11,7 @@ use super::extract::Asked;
 use super::problem::{Problem, ReadingOne};
 use super::views::MAX_NUMBER;
 use crate::control::Control;
-use crate::logs::{LogLine, Wanted};
+use crate::logs::{LineFilter, LogLine};
 
 /// Lines of an answer where nobody says how many.
 const USUAL: u32 = 200;
@@ -85,7 +85,7 @@ async fn logs(State(control): Shared, Asked(query): Asked<LogQuery>) -> Result<J
         return Err(Problem::bad_request("query-invalid", wrong));
     }
     let limit = query.limit.unwrap_or(USUAL);
-    let wanted = Wanted {
+    let wanted = LineFilter {
         pipeline: query.pipeline,
         step: query.step,
         process: query.process,

@@ -175,7 +175,7 @@ impl Agent {
 
     /// What the process has said after this line.
     fn lines_after(&self, told: u64) -> Vec<v1::LogLine> {
-        let lines = self.world.components.journal.after(told, LINES, |_| true);
+        let lines = self.host.components.journal.after(told, LINES, |_| true);
         let wire = |line: conveyor_net::journal::Line| v1::LogLine {
             number: line.number,
             at_us: line.at_us,
@@ -218,7 +218,7 @@ impl Agent {
                 }))
             }
             Some(FromRouter::Pong(pong)) => {
-                self.world.routers.name(pong.routers);
+                self.host.routers.name(pong.routers);
                 Ok(None)
             }
             Some(FromRouter::Drained(_)) => Err(Over::Drained),

@@ -83,7 +83,7 @@ impl FileCommitter {
             }
             return Ok(held);
         }
-        let mut seen = Seen::default();
+        let mut seen = Listings::default();
         for (epoch, file) in self.named(None).await? {
             let (there, new) = (seen.has(&self.target, &file.path).await?, self.is_ours(epoch));
             held.rows += if there { file.rows } else { 0 };
@@ -99,9 +99,9 @@ impl FileCommitter {
 
 /// Folders that were listed, so that one question does for all files of a folder.
 #[derive(Default)]
-struct Seen(BTreeMap<String, BTreeSet<String>>);
+struct Listings(BTreeMap<String, BTreeSet<String>>);
 
-impl Seen {
+impl Listings {
     async fn has(&mut self, target: &Target, path: &str) -> Result<bool> {
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
         if !self.0.contains_key(folder) {

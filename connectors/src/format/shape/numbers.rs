@@ -7,7 +7,7 @@ use super::{Row, Shape};
 
 /// What the numbers of a file tell, each with the first value that does.
 #[derive(Debug, Default)]
-struct Seen<'a> {
+struct Evidence<'a> {
     /// A comma stands before a fraction, and can mean nothing else: `12,5`.
     comma: Option<&'a [u8]>,
     /// So does a point.
@@ -28,7 +28,7 @@ struct Seen<'a> {
     texts: bool,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> Evidence<'a> {
     fn add(&mut self, text: &'a [u8]) {
         self.texts |= !text.iter().any(u8::is_ascii_digit) && !text.is_empty();
         let text = bare(text.strip_prefix(b"-").unwrap_or(text));
@@ -104,14 +104,15 @@ fn bare(text: &[u8]) -> &[u8] {
 pub(super) fn tell(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool, shape: &mut Shape) {
     let count = rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
     let column = |at: usize| {
-        let mut seen = Seen::default();
+        let mut seen = Evidence::default();
         rows.iter().filter_map(|row| row.values.get(at)).for_each(|(text, _)| seen.add(text.trim_ascii()));
         seen
     };
-    let columns: Vec<Seen> = (0..count).map(column).collect();
+    let columns: Vec<Evidence> = (0..count).map(column).collect();
     // Programs that part values by commas write points before fractions, and a text may well hold `1,5`.
     let plain = csv.delimiter == b',';
-    let all = columns.iter().filter(|column| !(plain && column.texts)).fold(Seen::default(), Seen::and);
+    let all =
+        columns.iter().filter(|column| !(plain && column.texts)).fold(Evidence::default(), Evidence::and);
     let beside = columns.iter().any(|column| column.comma.is_some() && column.unclear_point.is_some());
     let decimal = match (all.comma, all.point) {
         _ if given("decimal") => Some(csv.decimal),
@@ -122,7 +123,7 @@ pub(super) fn tell(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool,
     let Some(decimal) = decimal else {
         if all.comma.is_some() && !(plain && all.point.is_some()) || csv.delimiter == b';' {
             let unclear =
-                |column: &Seen| !column.codes && column.unclear_point.is_some() && column.point.is_none();
+                |column: &Evidence| !column.codes && column.unclear_point.is_some() && column.point.is_none();
             shape.unclear = (0..count).filter(|at| unclear(&columns[*at])).collect();
         }
         if all.comma.is_some() {
@@ -145,7 +146,7 @@ pub(super) fn tell(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool,
 }
 
 /// What can be read in two ways, with the setting that decides it.
-fn doubt(all: &Seen, unclear: bool) -> Option<(&'static str, String)> {
+fn doubt(all: &Evidence, unclear: bool) -> Option<(&'static str, String)> {
     let shown = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
     if let (Some(comma), Some(point)) = (all.comma, all.point.or(all.unclear_point)) {
         let why = format!(

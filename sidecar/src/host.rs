@@ -18,7 +18,7 @@ use crate::config::{Components, Config};
 use crate::routers::Routers;
 
 /// What members share.
-pub(crate) struct World {
+pub(crate) struct Host {
     pub(crate) config: Config,
     pub(crate) components: Components,
     pub(crate) store: Arc<Store>,
@@ -28,7 +28,7 @@ pub(crate) struct World {
     pub(crate) room: Room,
 }
 
-impl World {
+impl Host {
     /// Works as the member that a deployment describes, until it is stopped. What goes wrong before the tasks exist is reported
     /// as well.
     pub(crate) async fn work(

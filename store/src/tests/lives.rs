@@ -116,7 +116,7 @@ async fn letters_of_two_lives_lie_side_by_side() {
         .expect("recorded");
     for era in &eras {
         let replayed = reader.replayed(&pipeline(), era).await.expect("read");
-        assert_eq!(replayed.is_open(&row.key(), 1), era.life != OURS, "{era:?}");
+        assert_eq!(replayed.is_open(&row.key(), 1).expect("read"), era.life != OURS, "{era:?}");
         let about: Vec<_> = files.iter().filter(|f| replayed.is_about(f, &pipeline(), era)).collect();
         assert_eq!(about.len(), 1, "{era:?}");
         assert_eq!(about[0].life, era.life);

@@ -241,7 +241,10 @@ pub(crate) fn csv(
         match title::above(&rows_now, usual(&rows_now).0, known) {
             Title::None => {}
             Title::Unsure(header) => return Err(unsure(&rows_now, header, csv.delimiter)),
-            Title::Lines(_, lines) => {
+            title @ (Title::Lines(_, lines) | Title::Likely(lines)) => {
+                shape
+                    .warnings
+                    .extend((title == Title::Likely(lines)).then(|| ("", likely(&rows_now[0], lines))));
                 rows_now.retain(|row| row.line >= lines);
                 shape.settings.insert("skipLines", json!(lines));
             }
@@ -266,6 +269,15 @@ pub(crate) fn csv(
         }
     }
     Ok(shape)
+}
+
+/// Says that a line is left out which may be the header.
+fn likely(title: &Row, lines: usize) -> String {
+    let text = String::from_utf8_lossy(&title.values[0].0);
+    format!(
+        "the first line holds only `{text}`, and is taken for a title above the names of the columns: set `skipLines: 0` if it is the header, \
+         `skipLines: {lines}` if it is a title"
+    )
 }
 
 /// The first line has one value where all others have several.

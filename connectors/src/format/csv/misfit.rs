@@ -47,6 +47,11 @@ fn why(csv: &CsvOptions, slot: &Slot, value: &[u8]) -> Option<String> {
                 );
             }
             number_end(value, 0).filter(|end| *end == value.len())?;
+            if csv.decimal == b',' && value.contains(&b'.') {
+                return Some(
+                    "this file is read with a comma before fractions; see `decimal` and `thousands`".into(),
+                );
+            }
             let wanted = exact_type(value);
             match slot.kind {
                 Kind::Decimal(..) => {

@@ -30,6 +30,7 @@ impl Fit {
         let title = if csv.header { title::above(&rows, columns, known) } else { Title::None };
         let first = match title {
             Title::Lines(rows, _) | Title::Unsure(rows) => rows,
+            Title::Likely(_) => 1,
             Title::None => 0,
         };
         let table = &rows[first.min(rows.len())..];

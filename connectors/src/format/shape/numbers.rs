@@ -126,7 +126,9 @@ pub(super) fn tell(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool,
                 |column: &Evidence| !column.codes && column.unclear_point.is_some() && column.point.is_none();
             shape.unclear = (0..count).filter(|at| unclear(&columns[*at])).collect();
         }
-        if all.comma.is_some() {
+        // Points between values that commas part do not become marks of thousands by what other files show.
+        let points = columns.iter().any(|column| column.point.or(column.unclear_point).is_some());
+        if all.comma.is_some() || plain && count > 1 && points {
             shape.own.push("decimal");
         }
         return shape.warnings.extend(doubt(&all, !shape.unclear.is_empty()));

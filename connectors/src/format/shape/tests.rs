@@ -27,6 +27,7 @@ fn a_clean_file_needs_no_settings() {
         "lat,note\n1.234,\"1,5\"\n52.5,x\n",
         "host,load\n192.168.100.200,1.5\n10.0.0.1,1.234\n",
         "id,note\n1,a\n",
+        ",city\nAl,Bonn\nBo,Rom\n",
     ] {
         assert_eq!(found(sample), (json!({}), 0), "{sample}");
     }
@@ -111,6 +112,7 @@ fn what_can_be_read_in_two_ways_is_asked() {
         ("day,x\n13/02/2024,1\n01/22/2024,2\n", json!({})),
         ("day,x\n31.12.24,1\n", json!({})),
         ("1,Ana,7.5\n2,Bo,8\n", json!({})),
+        ("name,\nAl,vip\nBo,\nCy,\n", json!({"skipLines": 1})),
         ("id name\n1 Ana\n", json!({})),
         ("id;price\n1;1,234\n2;2,345\n", json!({"delimiter": ";"})),
         ("id;price\n1;1.234\n2;2.345\n", json!({"delimiter": ";"})),

@@ -13,6 +13,8 @@ pub(super) enum Title {
     None,
     /// So many records, which end before this line.
     Lines(usize, usize),
+    /// One record that ends before this line, and may also be a header that names only the first column.
+    Likely(usize),
     /// So many records, of which the first may also name the only column.
     Unsure(usize),
 }
@@ -32,11 +34,15 @@ pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
         return Title::None;
     }
     let (above, table) = (&rows[..header], &rows[header..]);
-    let apart = above.len() > 1 || above[0].values.len() > 1 || table[0].line > above[0].line + 1;
+    let apart = above.len() > 1 || table[0].line > above[0].line + 1;
     let named = table[0].values.iter().all(|(name, _)| is_known(name, known));
-    match apart || named || has_numbers(&table[1..], columns, 1) {
-        true => Title::Lines(header, table[0].line),
-        false => Title::Unsure(header),
+    match above[0].values.as_slice() {
+        _ if apart || named || has_numbers(&table[1..], columns, 1) => Title::Lines(header, table[0].line),
+        [] | [_] => Title::Unsure(header),
+        _ if above[0].filled() == 0 => Title::Lines(header, table[0].line),
+        // A title begins in the first column, which pandas and R leave without a name.
+        [(first, _), ..] if first.trim_ascii().is_empty() => Title::None,
+        _ => Title::Likely(table[0].line),
     }
 }
 

@@ -268,7 +268,7 @@ fn schemas_that_cannot_be_used_are_refused() {
     refused(&header(&deep, "null"), "file-corrupt", "levels deep", 0);
     let list =
         r#"{"name":"l","type":{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}}"#;
-    refused(&header(list, "null"), "file-corrupt", "`L` is not known at its place", 0);
+    refused(&header(list, "null"), "avro-recursive", "`L` of the file holds itself", 0);
     refused(
         &header(r#"{"name":"q","type":7}"#, "null"),
         "file-corrupt",

@@ -5,11 +5,12 @@ use arrow::array::{
     Int64Array, StringViewArray, UInt64Array,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer, ScalarBuffer};
-use arrow::compute::cast;
+use arrow::compute::{cast, nullif};
 use arrow::datatypes::{
     DataType, Date32Type, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
     TimestampNanosecondType, TimestampSecondType,
 };
+use arrow::error::ArrowError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use conveyor_model::dead_letter::RowError;
@@ -106,6 +107,18 @@ fn canonical(data_type: &DataType) -> Option<DataType> {
     })
 }
 
+/// Null in place of times of the day that are none: one of them would fail the cast of all.
+fn within_a_day(array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    let (DataType::Time32(unit) | DataType::Time64(unit)) = array.data_type() else {
+        return Ok(array.clone());
+    };
+    let is_narrow = matches!(array.data_type(), DataType::Time32(_));
+    let numbers = cast(array, if is_narrow { &DataType::Int32 } else { &DataType::Int64 })?;
+    let numbers = cast(&numbers, &DataType::Int64)?;
+    let numbers: &Int64Array = numbers.as_primitive();
+    nullif(array, &BooleanArray::from_unary(numbers, |time| !(0..86_400).contains(&from_unit(time, *unit).0)))
+}
+
 /// Whether values of a type can be written.
 pub(in super::super) fn writable(data_type: &DataType) -> bool {
     match data_type {
@@ -136,7 +149,8 @@ impl Value {
     pub(in super::super) fn new(array: &ArrayRef) -> Result<Self> {
         let data_type = array.data_type();
         if let Some(to) = canonical(data_type) {
-            let text = cast(array, &to).map_err(|error| unwritable(data_type).because(error))?;
+            let text = within_a_day(array).and_then(|array| cast(&array, &to));
+            let text = text.map_err(|error| unwritable(data_type).because(error))?;
             let mut value = Value::new(&text)?;
             if text.null_count() > array.logical_null_count() {
                 value.before = Some(array.logical_nulls());

@@ -246,6 +246,12 @@ pub(crate) fn last_name(url: &str) -> &str {
     unpacked(url).rsplit('/').next().unwrap_or(url)
 }
 
+/// Hashes of the other URLs that a file gets when it is compressed or unpacked.
+pub(crate) fn twins(url: &str) -> Vec<u64> {
+    let all = ["", ".gz", ".zst"].map(|end| format!("{}{end}", unpacked(url)));
+    all.iter().filter(|other| *other != url).map(hash).collect()
+}
+
 /// What a file is known by among others: its content and its name.
 pub(crate) fn number_of(url: &str, sum: u64) -> u64 {
     number(hash(last_name(url)), sum)

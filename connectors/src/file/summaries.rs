@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::{Error, Kind, Positions, Result, SplitState};
 
+use super::content::twins;
 use super::past::{FEW, Group, ID, Past, Reach, Summary};
 use super::sketch::{Difference, Known, Sketch};
 use super::store::file_changed;
@@ -281,7 +282,14 @@ fn corrected(
     }
     let mut gone = Group::default();
     versions.values().for_each(|file| gone.add(file));
-    Told::Read(guess, vec![gone])
+    let is_twin = |at: &usize| twins(&files[*at].url()).iter().any(|name| versions.contains_key(name));
+    let new = (0..guess.len()).filter(|at| !guess[*at] && !versions.is_empty());
+    let packed: BTreeSet<u64> = new.filter(is_twin).map(|at| known[at].name).collect();
+    if packed.is_empty() {
+        Told::Read(guess, vec![gone])
+    } else {
+        Told::Unsure(packed, Ok((guess, vec![gone])))
+    }
 }
 
 /// The same by the files' numbers on their disk, where many have other names. `None` if that does not tell either.

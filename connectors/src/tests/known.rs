@@ -116,15 +116,16 @@ async fn files_that_are_put_back_are_known() {
 
 #[tokio::test]
 async fn compressed_files_are_the_same() {
-    stays_read("compressed", |input, files| {
+    let pack = |input: &Path, files: usize| {
         for id in 0..files {
             let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
             packed.write_all(&fs::read(path(input, id)).unwrap()).unwrap();
             fs::write(input.join(format!("{id:04}.ndjson.gz")), packed.finish().unwrap()).unwrap();
             fs::remove_file(path(input, id)).unwrap();
         }
-    })
-    .await;
+    };
+    stays_read("compressed", pack).await;
+    stays_read("the oldest compressed", |input, _| pack(input, 2)).await;
 }
 
 #[tokio::test]

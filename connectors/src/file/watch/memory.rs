@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use super::super::config::SourceConfig;
-use super::super::content::{Whole, unpacked};
+use super::super::content::{Whole, twins};
 use super::super::listing::SourceFile;
 use super::super::past::Group;
 use super::super::sketch::Known;
@@ -121,9 +121,7 @@ impl Memory {
     /// The same by content, for a file that is whole: one that was away and has another date, or was compressed, or lies on another disk.
     pub(super) async fn is_back(&mut self, file: &Arc<SourceFile>, config: &SourceConfig) -> Option<Moved> {
         let version = super::version(file.size, file.modified_us);
-        let plain = unpacked(&file.url);
-        let packed = [".gz", ".zst"].map(|end| hash(format!("{plain}{end}")));
-        let names = [hash(&*file.url), hash(plain)].into_iter().chain(packed);
+        let names = [hash(&*file.url)].into_iter().chain(twins(&file.url));
         let others = [self.by_version.get(&version), self.by_node.get(&file.node)];
         let names: Vec<u64> = names.chain(others.into_iter().flatten().copied()).collect();
         for name in names {

@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 
 use super::super::again::tell_replaced;
 use super::super::config::SourceConfig;
+use super::super::content::twins;
 use super::super::listing::SourceFile;
 use super::super::settle::Settling;
 use super::super::sketch::Known;
@@ -42,6 +43,8 @@ pub(super) struct Round {
     remote: Remote,
     /// New files that somebody may still be writing.
     young: Vec<Found>,
+    /// Files that are away while a young one may be the same, compressed or unpacked.
+    leaving: Vec<Known>,
     settling: Settling,
     pub(super) memory: Memory,
     /// Subtasks that have files which had another name, by the hashes of their URLs.
@@ -83,6 +86,7 @@ impl Round {
             locals,
             remote: Remote::new(afar)?,
             young: Vec::new(),
+            leaving: Vec::new(),
             settling: Settling::default(),
             memory: Memory::default(),
             holders: HashMap::new(),
@@ -134,12 +138,27 @@ impl Round {
                 }
             }
         }
-        told.gone = changes.gone;
+        told.gone = self.gone(changes.gone, &told.come);
         self.announce(&told);
         match error.or(failed).or(rewritten) {
             Some(error) => Err(error),
             None => Ok(()),
         }
+    }
+
+    /// Those files that subtasks may forget now. One whose compressed form is still being written is not among them: after a restart
+    /// nothing would say that this was read.
+    fn gone(&mut self, mut gone: Vec<Known>, come: &[Arc<SourceFile>]) -> Vec<Known> {
+        gone.append(&mut self.leaving);
+        if !gone.is_empty() {
+            let mut twins: BTreeSet<u64> = self.young.iter().flat_map(|found| twins(&found.url())).collect();
+            come.iter().for_each(|file| _ = twins.remove(&hash(&*file.url)));
+            let stays = |name| {
+                twins.contains(&name) && self.memory.replaces(name) && self.memory.content(name).is_some()
+            };
+            (self.leaving, gone) = gone.into_iter().partition(|known| stays(known.name));
+        }
+        gone
     }
 
     /// Looks at what may have changed, or at everything when it is time to. What was found counts, also if something fails then.

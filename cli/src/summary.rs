@@ -35,7 +35,7 @@ pub fn text(plan: &Plan, summary: &Summary) -> String {
     if dead > 0 {
         let codes: Vec<_> =
             summary.dead_letters_by_code.iter().map(|(code, n)| format!("{code} {n}")).collect();
-        out.push_str(&format!(" ({})", codes.join(", ")));
+        out.push_str(&format!(" ({}): `conveyorctl dlq show` lists them", codes.join(", ")));
     }
     let rate = if seconds > 0.0 { read as f64 / seconds } else { 0.0 };
     out.push_str(&format!("\n  {} rows/s read", human(rate)));

@@ -214,6 +214,8 @@ fn a_folder_is_replaced_file_by_file_and_others_stay_also_when_the_run_is_killed
     let said = folder.said(PARTS, &REPLACED.replace(", existing: replace", ""), &["--reset"]);
     assert!(said.contains("keeps 6 rows"), "{said}");
     assert_eq!(below(&all), [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 99]);
+    let said = folder.said(PARTS, &REPLACED.replace("name: all", "name: other"), &["--reset"]);
+    assert!(said.contains("keeps 12 rows") && said.contains("was called `all`"), "{said}");
 }
 
 #[test]

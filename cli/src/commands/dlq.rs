@@ -100,7 +100,7 @@ fn letter(letters: &RecordBatch, row: usize, lines: &mut Lines) -> String {
         .and_then(|c| c.as_primitive_opt::<TimestampMicrosecondType>());
     let at = at.map_or(String::new(), |c| Watermark(c.value(row)).to_string());
     let raw = letters.column_by_name(schema::RAW).and_then(|c| c.as_binary_opt::<i32>());
-    let raw = raw.filter(|c| c.is_valid(row)).map(|c| c.value(row));
+    let raw = raw.filter(|c| c.is_valid(row)).map(|c| record_alone(c.value(row)));
     let (split, position) = (text(schema::SPLIT), number(schema::POSITION));
     let line = position.parse().ok().and_then(|at| lines.of(&split, at, raw));
     let place = match line {
@@ -125,6 +125,16 @@ fn letter(letters: &RecordBatch, row: usize, lines: &mut Lines) -> String {
         number(schema::EPOCH),
         number(schema::ATTEMPTS),
     )
+}
+
+/// A record without the lines before it that say how its file is written; each of them begins with a byte order mark.
+fn record_alone(mut raw: &[u8]) -> &[u8] {
+    while raw.starts_with("\u{feff}".as_bytes())
+        && let Some(end) = raw.iter().position(|byte| *byte == b'\n')
+    {
+        raw = &raw[end + 1..];
+    }
+    raw
 }
 
 async fn query(args: &DlqArgs, sql: &str) -> Result<()> {

@@ -86,7 +86,7 @@ impl SinkConnector for FileSinkConnector {
 
     fn unfinished_place(&self, config: &serde_json::Value, mode: Mode) -> Option<&'static str> {
         let one = mode == Mode::Job && edit::is_one_file(config["path"].as_str().unwrap_or_default());
-        one.then_some("as parts below its `_conveyor/`")
+        one.then_some("as parts below its `_conveyor/` unless the job has ended")
     }
 
     fn writes_types(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> bool {

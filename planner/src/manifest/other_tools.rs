@@ -13,6 +13,11 @@ pub(super) fn elsewhere(name: &str, known: &[&ConnectorSpec]) -> Option<String> 
         Some("places are URLs of `file`: `file: {path: 's3://bucket/folder/*.csv'}`".to_owned())
     } else if is(FORMATS) {
         Some("formats are a setting of `file`: `file: {path: …, format: csv}`".to_owned())
+    } else if name == "grpc" {
+        Some(
+            "a service sends its rows to the source `flight` or `http`, and gets rows from the sink `http`"
+                .to_owned(),
+        )
     } else {
         longer.map(|spec| format!("did you mean `{}`?", spec.name))
     }

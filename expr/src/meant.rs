@@ -120,10 +120,7 @@ fn one(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
 /// A date in quotes that is written otherwise than SQL has it: `'01.05.2026'`.
 fn no_date(sides: &[(&Logical, DataType)], sql: &str) -> Option<ExprError> {
     let (time, of) = sides.iter().find(|(_, found)| is_time(found))?;
-    let texts = sides.iter().filter_map(|(side, _)| match side {
-        Logical::Literal(value, _) => value.try_as_str().flatten(),
-        _ => None,
-    });
+    let texts = sides.iter().filter_map(|(side, _)| quoted(side));
     let wrong = texts.into_iter().find(|text| ScalarValue::from(*text).cast_to(of).is_err())?;
     let kind = if matches!(of, DataType::Timestamp(..)) { "a time" } else { "a date" };
     let message = format!(
@@ -139,6 +136,15 @@ fn no_date(sides: &[(&Logical, DataType)], sql: &str) -> Option<ExprError> {
     };
     let at = sql.find(&format!("'{wrong}'")).or_else(|| place(time, sql));
     Some(ExprError::new("type-mismatch", message).at(at).help(help))
+}
+
+/// A text in quotes, also where it was given the type of a time next to it.
+fn quoted(expr: &Logical) -> Option<&str> {
+    match expr {
+        Logical::Literal(value, _) => value.try_as_str().flatten(),
+        Logical::Cast(cast) if is_time(cast.field.data_type()) => quoted(&cast.expr),
+        _ => None,
+    }
 }
 
 /// What `01.05.2026` or `5/31/2026` may mean, as SQL writes it; two dates where the order of day and month is not sure.

@@ -49,12 +49,21 @@ pub(crate) fn mend(node: Logical, type_of: impl Fn(&Logical) -> DataType) -> Log
             }
             called(func, args)
         }
-        Logical::ScalarFunction(ScalarFunction { func, args })
-            if matches!(func.name(), "date_trunc" | "date_bin") =>
-        {
-            let cyclic = !func.inner().is::<Cyclic>();
-            let func = if cyclic { Arc::new(ScalarUDF::new_from_impl(Cyclic { inner: func })) } else { func };
-            called(func, args)
+        Logical::ScalarFunction(ScalarFunction { func, args }) if !func.inner().is::<Cyclic>() => {
+            let signature = match (func.name(), args.as_slice()) {
+                ("date_trunc", _) => func.signature().clone(),
+                // Its own signature makes nanoseconds of every time with a zone.
+                ("date_bin", [width, time])
+                    if matches!(
+                        (type_of(width), type_of(time)),
+                        (DataType::Interval(_), DataType::Timestamp(TimeUnit::Microsecond, _))
+                    ) =>
+                {
+                    Signature::any(2, Volatility::Immutable)
+                }
+                _ => return called(func, args),
+            };
+            called(Arc::new(ScalarUDF::new_from_impl(Cyclic { inner: func, signature })), args)
         }
         Logical::Cast(cast) => zoned(cast, type_of),
         other => other,
@@ -172,6 +181,7 @@ impl ScalarUDFImpl for Local {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Cyclic {
     inner: Arc<ScalarUDF>,
+    signature: Signature,
 }
 
 /// Seconds that nanoseconds can count from 1970 on, with some years to spare.
@@ -213,7 +223,7 @@ impl ScalarUDFImpl for Cyclic {
     }
 
     fn signature(&self) -> &Signature {
-        self.inner.signature()
+        &self.signature
     }
 
     fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {

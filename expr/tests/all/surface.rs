@@ -148,7 +148,7 @@ fn planning_errors_say_what_to_do() {
         (
             "a +",
             expect![[
-                r#"ExprError { message: "Expected: an expression, found: EOF", offset: Some(3), help: None, code: "syntax" }"#
+                r#"ExprError { message: "Expected: an expression, found: EOF", offset: Some(3), help: Some("something must follow the last word"), code: "syntax" }"#
             ]],
         ),
         (

@@ -132,9 +132,7 @@ impl SinkConnector for Book {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let open = Open::new(&context, staging);
-        open.change(|_| {})?;
-        Ok(Box::new(open))
+        Ok(Box::new(Open::new(&context, staging)))
     }
 }
 
@@ -166,9 +164,11 @@ impl Committer for Open {
     }
 
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _last: bool) -> Result<()> {
+        // An older start is refused first: what it has staged may be gone.
+        self.change(|_| {})?;
         // Of an epoch that is in the book nothing may be left in the staging.
         if self.ledger().await? >= Some(epoch) {
-            return self.change(|_| {});
+            return Ok(());
         }
         let mut rows = ArrayWriter::new(Vec::new());
         let malformed = |e| Error::runtime("book-rows", "the rows make no JSON").because(e);

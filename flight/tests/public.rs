@@ -28,6 +28,13 @@ async fn watch(setup: &Setup, ticket: &str) -> tonic::Streaming<FlightData> {
     setup.client.clone().do_get(Ticket::new(ticket.to_owned())).await.unwrap().into_inner()
 }
 
+/// The first rows as a viewer gets them: with plain strings in place of views.
+fn shown(count: usize) -> RecordBatch {
+    let rows = rows(0, count);
+    let plain = arrow_cast::cast(&rows["t"], &arrow_schema::DataType::Utf8).unwrap();
+    RecordBatch::try_from_iter([("n", rows["n"].clone()), ("t", plain), ("w", rows["w"].clone())]).unwrap()
+}
+
 /// Waits until somebody watches.
 async fn watched(tap: &EdgeTap) {
     while !tap.are_there() {
@@ -42,7 +49,7 @@ async fn edges_and_sources_are_listed_with_their_schemas_and_places() {
     let flights: Vec<FlightInfo> = flights.try_collect().await.unwrap();
     let paths: Vec<_> = flights.iter().map(|f| f.flight_descriptor.clone().unwrap().path).collect();
     assert_eq!(paths, [["default/p", "a"], ["default/p", "b"], ["default/p", "far"], ["default/p", "in"]]);
-    assert_eq!(flights[0].clone().try_decode_schema().unwrap(), *rows(0, 1).schema());
+    assert_eq!(flights[0].clone().try_decode_schema().unwrap(), *shown(1).schema());
     let places = |f: &FlightInfo| -> Vec<String> {
         f.endpoint.iter().map(|e| e.location.iter().map(|l| l.uri.as_str()).collect::<String>()).collect()
     };
@@ -84,7 +91,7 @@ async fn a_ticket_leads_to_the_rows_until_the_edge_ends() {
     let data = stream.map_err(|e| FlightError::Tonic(Box::new(e)));
     let got: Vec<RecordBatch> =
         FlightRecordBatchStream::new_from_flight_data(data).try_collect().await.unwrap();
-    assert_eq!(got, [rows(0, 3)]);
+    assert_eq!(got, [shown(3)]);
     let gone = setup.client.do_get(ticket).await.unwrap_err();
     assert_eq!(gone.code(), Code::Unavailable, "the directory still knows it: {gone}");
 }

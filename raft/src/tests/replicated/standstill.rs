@@ -68,12 +68,14 @@ async fn a_leader_that_gets_nothing_agreed_makes_room_for_another() {
     // Whatever holds its queue: heartbeats go on, so that nobody else would stand for election.
     let held = cluster.node(old).hold_queue().await;
     let stuck = cluster.nodes[&old].clone();
-    tokio::spawn(async move { stuck.propose(put(1, 0, 1)).await });
+    let stuck = tokio::spawn(async move { stuck.propose(put(1, 0, 1)).await });
     let rest: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != old).collect();
     let next = cluster.leader_among(&rest).await;
     assert!(!cluster.node(old).leadership().leads);
     assert_eq!(done(cluster.node(next), put(2, 0, 1)).await, Outcome::PlanVersion(1));
     drop(held);
+    // It may still reach the new leader, and must not do so while states are compared.
+    drop(stuck.await.expect("no panic"));
     cluster.converge().await;
     assert_eq!(cluster.node(old).status().standstill, None);
 }

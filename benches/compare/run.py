@@ -7,6 +7,8 @@ for benches/results and docs/performance.md. Needs cargo, python3 with venv, and
 """
 
 import argparse
+import functools
+import pathlib
 import shutil
 import subprocess
 import time
@@ -20,8 +22,8 @@ ALL = ["conveyor", "duckdb", "polars", "datafusion"]
 class Conveyor:
     """Runs manifests from benches/compare/pipelines with the placeholders filled in."""
 
-    def __init__(self):
-        self.binary = build("conveyor-cli", "conveyorctl")
+    def __init__(self, program: pathlib.Path | None = None) -> None:
+        self.binary = program.resolve() if program else build("conveyor-cli", "conveyorctl")
 
     def manifest(self, pipeline, folder, out, form="ndjson", interval="1s", dlq="true", branches=1):
         text = (ROOT / "benches" / "compare" / "pipelines" / f"{pipeline}.yaml").read_text()
@@ -102,6 +104,13 @@ def in_turn(title, pairs, variants, key="cpu"):
     return table([title, "CPU s", "wall s", "peak MiB", f"{key} against the first"], rows)
 
 
+def before(arguments: argparse.Namespace, conveyor: Conveyor) -> str:
+    """This build against an earlier one."""
+    folder, builds = data(arguments.bytes), {"before": Conveyor(arguments.before), "after": conveyor}
+    runs = lambda work, form: {name: functools.partial(one.run, work, folder, name, form=form) for name, one in builds.items()}
+    return "\n\n".join(in_turn(f"{work} to {form}", arguments.pairs, runs(work, form)) for work, form in WORKS)
+
+
 def epochs(arguments, conveyor):
     folder = data(arguments.bytes)
     run = lambda interval: lambda: conveyor.run("W1", folder, "epochs", interval=interval)
@@ -169,13 +178,15 @@ def main():
     parser.add_argument("--pairs", type=int, default=5, help="runs of each engine that count")
     parser.add_argument("--only", choices=[f"{w}-{f}" for w, f in WORKS])
     parser.add_argument("--engines", type=lambda t: t.split(","), default=ALL, help="comma-separated: " + ",".join(ALL))
+    parser.add_argument("--program", type=pathlib.Path, help="the conveyorctl to measure; by default a release build of this tree")
+    parser.add_argument("--before", type=pathlib.Path, help="another conveyorctl to compare it with, instead of other engines")
     for name in extras:
         parser.add_argument(f"--{name}", action="store_true", help=f"measures {name} instead of comparing engines")
     arguments = parser.parse_args()
     if set(arguments.engines) - set(ALL):
         parser.error(f"unknown engine; known: {', '.join(ALL)}")
-    wanted = [extra for name, extra in extras.items() if getattr(arguments, name)]
-    conveyor = Conveyor() if wanted or "conveyor" in arguments.engines else None
+    wanted = [extra for name, extra in {**extras, "before": before}.items() if getattr(arguments, name)]
+    conveyor = Conveyor(arguments.program) if wanted or "conveyor" in arguments.engines else None
     print(machine() + "\n")
     for part in wanted or [compare]:
         print(part(arguments, conveyor) + "\n", flush=True)

@@ -10,10 +10,11 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+
+from harness import free_port, metric
 
 Row = list[str]
 
@@ -83,11 +84,12 @@ class Bench:
     @contextmanager
     def running(self, manifest: pathlib.Path, *more: str) -> Iterator["Running"]:
         """A streaming pipeline while it runs; it is drained at the end."""
+        port = free_port()
         with open(self.path("said"), "w") as said:
-            command = [str(self.program), "run", "-q", "--data-dir", "data", "--metrics", "127.0.0.1:0", "-f", str(manifest), *more]
+            command = [str(self.program), "run", "-q", "--data-dir", "data", "--metrics", f"127.0.0.1:{port}", "-f", str(manifest), *more]
             child = subprocess.Popen(command, cwd=self.folder, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=said)
         try:
-            yield Running(child, self.path("data"))
+            yield Running(child, self.path("data"), port)
         finally:
             child.send_signal(signal.SIGINT)
             try:
@@ -103,6 +105,8 @@ class Running:
 
     child: subprocess.Popen[bytes]
     data: pathlib.Path
+    port: int
+    """Of its metrics."""
 
     def _status(self, name: str) -> int:
         text = pathlib.Path(f"/proc/{self.child.pid}/status").read_text()
@@ -123,6 +127,14 @@ class Running:
         before, began = self.cpu(), time.monotonic()
         time.sleep(seconds)
         return 100 * (self.cpu() - before) / (time.monotonic() - began)
+
+    def await_rows(self, rows: int, most: float = 600) -> None:
+        """Waits until the sources have read so many rows."""
+        stopped = time.monotonic() + most
+        while metric(("127.0.0.1", self.port), "conveyor_rows_in_total", 'kind="source"') < rows:
+            if self.child.poll() is not None or time.monotonic() > stopped:
+                raise SystemExit(f"{rows:,} rows were not read:\n{(self.data.parent / 'said').read_text()}")
+            time.sleep(0.5)
 
     def settle(self, seconds: float = 3, most: float = 600) -> None:
         """Waits until the process has had next to nothing to do for some seconds."""
@@ -155,12 +167,3 @@ def table(title: str, head: Row, rows: list[Row]) -> str:
     """A table in Markdown."""
     lines = [f"## {title}", "", "| " + " | ".join(head) + " |", "|" + " --- |" * len(head)]
     return "\n".join(lines + ["| " + " | ".join(row) + " |" for row in rows]) + "\n"
-
-
-def answer(address: str) -> str:
-    """What an address on this machine answers; empty while it does not."""
-    try:
-        with urllib.request.urlopen(address, timeout=2) as said:
-            return str(said.read().decode())
-    except OSError:
-        return ""

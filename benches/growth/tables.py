@@ -55,6 +55,7 @@ def files(bench: Bench, scale: float) -> str:
         for parallelism in (1, 16):
             bench.clear("data")
             with bench.running(watch, "--parallelism", str(parallelism)) as running:
+                running.await_rows(10 * files)
                 running.settle()
                 idle = running.share(10)
                 row += [f"{idle:.1f} %", f"{running.rss():.0f}"]
@@ -63,6 +64,27 @@ def files(bench: Bench, scale: float) -> str:
         say(" ".join(rows[-1]))
     head = ["files", "`plan`", "`run`", "again, nothing new", "idle, 1 subtask", "MiB", "idle, 16 subtasks", "MiB", "manifest of an epoch"]
     return table("Files in a folder, read as a job and watched", head, rows)
+
+
+def month(bench: Bench, scale: float) -> str:
+    """A watched folder that gets a folder of files each day, and keeps them."""
+    rows: list[Row] = []
+    bench.path("in").mkdir()
+    each = int(1_000_020 * scale) // 30
+    body = "checkpoint: {interval: 1s}\nsource: {file: {path: in/**/*.csv}, schema: {id: int64}}\nsink: {blackhole: {}}"
+    with bench.running(bench.pipeline("month", body, "streaming")) as running:
+        for day in range(1, 31):
+            bench.path("day").mkdir()
+            for number in range(each):
+                bench.path(f"day/{day}-{number}.csv").write_text(f"id\n{number}\n")
+            bench.path("day").rename(bench.path(f"in/{day:02}"))
+            running.await_rows(day * each)
+            if day in (3, 10, 30):
+                running.settle()
+                rows.append([f"{day * each:,}", f"{running.cpu():.0f}", f"{running.rss():.0f}", f"{running.share(20):.1f} %",
+                             f"{running.manifest_bytes() / 1000:.0f} KB"])
+                say(" ".join(rows[-1]))
+    return table("A watched folder over 30 days", ["files read", "CPU s so far", "MiB", "idle", "manifest of an epoch"], rows)
 
 
 def removed(bench: Bench, scale: float) -> str:
@@ -78,7 +100,7 @@ def removed(bench: Bench, scale: float) -> str:
                 aside = bench.path("aside")
                 aside.write_text(f"id,a\n{total},x\n")
                 os.rename(aside, bench.path(f"in/{total}.csv"))
-            running.settle()
+            running.await_rows(total)
             for path in list(bench.path("in").iterdir()):
                 path.unlink()
             running.settle()
@@ -218,9 +240,11 @@ dlq: {{maxRatio: 1.0}}""")
         row = [f"{number:,}", str(bench.run(manifest))]
         for verb in (["ls"], ["query", "SELECT count(*) FROM dead_letters"], ["query", "SELECT * FROM dead_letters"]):
             row.append(str(bench.call("dlq", *verb, "--data-dir", "data")))
+        manifest.write_text(manifest.read_text().replace("id < 0", "id >= 0"))
+        row.append(str(bench.call("dlq", "replay", "-f", manifest, "--data-dir", "data")))
         rows.append(row)
         say(" ".join(row))
-    return table("Dead letters", ["letters", "`run`", "`dlq ls`", "`dlq query`, count", "`dlq query`, all rows"], rows)
+    return table("Dead letters", ["letters", "`run`", "`dlq ls`", "`dlq query`, count", "`dlq query`, all rows", "`dlq replay`"], rows)
 
 
 def epochs(bench: Bench, scale: float) -> str:
@@ -287,4 +311,4 @@ def caps(bench: Bench, scale: float) -> str:
     return table(f"Private writable memory, {scale:g} GB of NDJSON", ["limit", "`run`", "what it says"], rows)
 
 
-ALL = [inputs, files, removed, columns, steps, partitions, keys, lookups, records, epochs, letters, pipelines, caps]
+ALL = [inputs, files, month, removed, columns, steps, partitions, keys, lookups, records, epochs, letters, pipelines, caps]

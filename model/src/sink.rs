@@ -39,6 +39,12 @@ pub trait Sink: Send {
     /// Bytes written outside so far; for progress display.
     fn bytes(&self) -> u64;
 
+    /// Rows that a write takes in about the time of one, as where each waits for a server's answer. The engine joins smaller batches up to
+    /// this size. With 0 it makes batches smaller the longer a write takes.
+    fn gathers(&self) -> usize {
+        0
+    }
+
     /// As [`Source::set_waiting`](crate::source::Source::set_waiting), before the first write.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 }

@@ -218,6 +218,10 @@ impl Sink for Writer {
         Ok(refused)
     }
 
+    fn gathers(&self) -> usize {
+        self.sender.config.most_rows() * self.sender.config.concurrency
+    }
+
     async fn prepare(&mut self, _epoch: Epoch) -> Result<Vec<StagedRef>> {
         Ok(Vec::new())
     }

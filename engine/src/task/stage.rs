@@ -51,6 +51,11 @@ impl StageTask {
         if let Some(arrival) = self.inlets.next().now_or_never() {
             return arrival.map(Some);
         }
+        if let Some(until) = self.worker.linger()
+            && let Ok(arrival) = tokio::time::timeout_at(until, self.inlets.next()).await
+        {
+            return arrival.map(Some);
+        }
         self.worker.flush().await?;
         // Both are cancel-safe: the set keeps what it took, and the newest word is read anew.
         tokio::select! {

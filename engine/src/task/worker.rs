@@ -11,6 +11,7 @@ use conveyor_model::{
     Batch, Epoch, Frame, Positions, Result, RowCounters, TaskId, Watermark, level, planted,
 };
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::Shared;
 use super::dead::DeadBox;
@@ -26,6 +27,9 @@ use crate::metrics::NodeMetrics;
 use crate::pace::Pace;
 use crate::restore::Run;
 
+/// How long rows wait for others before a sink that wants many at once.
+const LINGER: Duration = Duration::from_millis(25);
+
 /// A task without its input.
 pub(crate) struct Worker {
     pub(crate) id: TaskId,
@@ -36,6 +40,9 @@ pub(crate) struct Worker {
     pub(crate) dead: DeadBox,
     chain: Chain,
     coalescer: Coalescer,
+    /// Rows that its sink wants at once, and until when those that are held wait for more.
+    gathers: usize,
+    gathers_until: Option<Instant>,
     /// How long the output takes for rows.
     pace: Pace,
     output: Output,
@@ -77,6 +84,7 @@ impl Worker {
         let Parts { id, name, shared, metrics, dead, chain, runs, output, floor } = parts;
         // Rows that pass no step have the size that their source or the task before gave them.
         let target = if chain.is_empty() { 0 } else { shared.config.coalesce_rows };
+        let gathers = if let Output::Sink(sink) = &output { sink.sink.gathers() } else { 0 };
         let pace = Pace::new(target, shared.drain_time);
         metrics.watermark(id, floor);
         Self {
@@ -87,7 +95,9 @@ impl Worker {
             metrics,
             dead,
             chain,
-            coalescer: Coalescer::new(target),
+            coalescer: Coalescer::new(target.max(gathers)),
+            gathers,
+            gathers_until: None,
             pace,
             output,
             shares: Shares::default(),
@@ -142,6 +152,12 @@ impl Worker {
     /// How long the chain wants to rest before the next batch.
     pub(crate) fn delay(&self) -> Option<Duration> {
         self.chain.delay()
+    }
+
+    /// Until when held rows wait for more; `None` if they go on as soon as nothing else is there.
+    pub(crate) fn linger(&mut self) -> Option<Instant> {
+        let waits = self.gathers > 0 && !self.coalescer.is_empty();
+        waits.then(|| *self.gathers_until.get_or_insert_with(|| Instant::now() + LINGER))
     }
 
     /// Counts rows and bytes in this task's share of the epoch and in the metrics.
@@ -277,8 +293,9 @@ impl Worker {
         for batch in batches {
             let (rows, began_us) = (batch.num_rows(), self.shared.now_us());
             let sent = self.output.send(batch).await?;
+            self.gathers_until = None;
             if self.pace.took(rows, self.shared.now_us().saturating_sub(began_us)) {
-                self.coalescer.aim(self.pace.rows());
+                self.coalescer.aim(self.pace.rows().max(self.gathers));
             }
             let Sent { rows: rows_out, filtered, copies: expanded, .. } = sent;
             // An edge filters by its condition alone.

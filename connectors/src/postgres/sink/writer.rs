@@ -154,6 +154,11 @@ impl Writer {
 
 #[async_trait]
 impl Sink for Writer {
+    /// A trial takes several round trips, however few rows it has.
+    fn gathers(&self) -> usize {
+        1024
+    }
+
     async fn write(&mut self, batch: Batch) -> Result<Refused> {
         let (mut rows, _) = batch.into_parts();
         let refused = loop {

@@ -223,3 +223,16 @@ fn results_by_row_take_put_off_and_refuse_single_rows() {
     );
     assert!(job(&api, &rows, "results: {list: items}").refused(&["run", MANIFEST]).contains("http-results"));
 }
+
+#[test]
+fn requests_stay_large_although_each_answer_takes_long() {
+    let api = Api::start(Target::default(), |target: &mut Target, request: &Message| {
+        std::thread::sleep(Duration::from_millis(200));
+        target.answer(request)
+    });
+    let rig = job(&api, &lines(0..15_000), "batchRows: 1000, concurrency: 1");
+    conveyor_tests::failure::succeed(&mut rig.command(&["run", MANIFEST])).expect("the job ends");
+    let target = api.state();
+    assert_eq!(target.rows.len(), 15_000);
+    assert!(target.requests < 500, "{} requests", target.requests);
+}

@@ -65,6 +65,8 @@ pub use conveyor_objects::simulation;
 pub use guard::decoder_running;
 #[cfg(any(feature = "http", feature = "kafka"))]
 pub(crate) use guard::guarded;
+#[cfg(feature = "http")]
+pub(crate) use ipc::decompressed;
 pub use lookup::FileLookup;
 pub use record::record_decoder;
 pub use sink_connector::{FAILPOINTS, FileSinkConnector, LEDGER_FAILPOINTS, REMOTE_FAILPOINTS};

@@ -4,6 +4,7 @@
 //! Every length that the file declares is checked against the file, and what its compressed buffers declare against a
 //! limit, before anything is allocated.
 
+use std::io::Read as _;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
@@ -118,18 +119,8 @@ fn check_declared(url: &str, block: &Block, bytes: &[u8]) -> Result<()> {
     let skip = if head.starts_with(&[0xff; 4]) { 8 } else { 4 };
     let message = arrow_ipc::root_as_message(head.get(skip..).unwrap_or_default())
         .map_err(|e| corrupt(url, "a block's header cannot be read").because(e.to_string()))?;
-    let batch = message
-        .header_as_record_batch()
-        .or_else(|| message.header_as_dictionary_batch().and_then(|d| d.data()));
-    let Some(batch) = batch.filter(|b| b.compression().is_some()) else { return Ok(()) };
-    let mut total: u64 = 0;
-    for buffer in batch.buffers().iter().flatten() {
-        let declared =
-            usize::try_from(buffer.offset()).ok().and_then(|at| body.get(at..)?.first_chunk::<8>());
-        // -1 stands for "not compressed".
-        let declared = declared.map_or(0, |d| i64::from_le_bytes(*d)).max(0);
-        total = total.saturating_add(declared.unsigned_abs());
-    }
+    let total = decompressed(&message, body, MAX_BATCH)
+        .ok_or_else(|| corrupt(url, "a compressed buffer is not what its header says"))?;
     if total > MAX_BATCH {
         return Err(Error::new(
             Kind::BadInput,
@@ -140,6 +131,32 @@ fn check_declared(url: &str, block: &Block, bytes: &[u8]) -> Result<()> {
         .help("if the file is valid, write it with smaller batches"));
     }
     Ok(())
+}
+
+/// Bytes in the compressed buffers of a message, counted until they are over `most`; `None` if one is damaged.
+pub(crate) fn decompressed(message: &arrow_ipc::Message<'_>, buffers: &[u8], most: u64) -> Option<u64> {
+    let batch = message.header_as_record_batch().or_else(|| message.header_as_dictionary_batch()?.data());
+    let Some((batch, codec)) = batch.and_then(|batch| Some((batch, batch.compression()?.codec()))) else {
+        return Some(0);
+    };
+    let mut total = 0_u64;
+    for buffer in batch.buffers().iter().flatten().filter(|buffer| buffer.length() != 0) {
+        let (offset, length) =
+            (usize::try_from(buffer.offset()).ok()?, usize::try_from(buffer.length()).ok()?);
+        let (declared, bytes) = buffers.get(offset..)?.get(..length)?.split_first_chunk()?;
+        // -1 stands for "not compressed".
+        let declared = u64::try_from(i64::from_le_bytes(*declared)).unwrap_or(0);
+        total = total.saturating_add(declared);
+        if total > most {
+            break;
+        }
+        // The library reads an LZ4 frame to its end, whatever was declared.
+        if codec == arrow_ipc::CompressionType::LZ4_FRAME && declared > 0 {
+            let mut frame = lz4_flex::frame::FrameDecoder::new(bytes).take(declared + 1);
+            std::io::copy(&mut frame, &mut std::io::sink()).ok().filter(|size| *size == declared)?;
+        }
+    }
+    Some(total)
 }
 
 /// The file's own schema.

@@ -104,7 +104,7 @@ impl Runner {
             let moved = |text: String, (usual, server): &(&str, Service)| {
                 text.replace(usual, &server.address.to_string())
             };
-            self.servers.iter().fold(text.to_owned(), moved)
+            self.servers.iter().fold(self.checkout.moved(text), moved)
         };
         std::fs::write(self.checkout.path(&format!("{name}.yaml")), moved(manifest))?;
         let said = self.checkout.output(&format!("export PGPASSWORD={PASSWORD}\n{}", moved(command)))?;

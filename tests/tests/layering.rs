@@ -56,6 +56,8 @@ const DOORS: &[(&str, &[&str])] = &[
     ("datafusion", &["expr", "engine", "planner"]),
     ("clap", &["cli", "router", "sidecar"]),
     ("object_store", &["objects", "store", "connectors"]),
+    ("krafka", &["connectors"]),
+    ("tokio-postgres", &["connectors", "tests"]),
     ("saphyr-parser", &["planner"]),
     ("anyhow", &["cli", "router", "sidecar", "tests", "benches"]),
 ];

@@ -170,6 +170,8 @@ impl Drop for Service {
 /// The script, which keeps its programs beside the other tools of the tests.
 fn services() -> Result<Command> {
     let mut command = Command::new(root().join("tests").join("services"));
+    // Servers of tests live too shortly to gain from Java's second compiler.
+    command.env("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1");
     if std::env::var_os("CONVEYOR_SERVICES").is_none() {
         let target = cache_dir()?;
         command

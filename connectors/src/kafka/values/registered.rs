@@ -12,7 +12,7 @@ use super::avro::AvroSchema;
 use super::protobuf_schema::{self, ProtoSchema};
 use super::{Decoded, framed, protobuf_read};
 use crate::file::columnar::{Columns, canonical_schema};
-use crate::file::reader::Wanted;
+use crate::file::reader::ReadRequest;
 use crate::format::DecodeOptions;
 use crate::kafka::config::Format;
 use crate::kafka::registry::{Registered, Registry};
@@ -67,7 +67,7 @@ impl SchemaReader {
         schema: SchemaRef,
     ) -> Self {
         let DecodeOptions { full_schema, projection, predicate, batch_rows, .. } = options;
-        let wanted = Wanted { full_schema, projection, schema, predicate, batch_rows, grows: false };
+        let wanted = ReadRequest { full_schema, projection, schema, predicate, batch_rows, grows: false };
         let columns = Columns::new(&wanted, wanted.predicate.clone());
         Self { format, registry, schemas: BTreeMap::new(), planned: wanted.full_schema, columns }
     }

@@ -1,5 +1,9 @@
 """Writes data/access.ndjson.gz: made-up web access logs with a fixed seed. Same bytes on every run."""
-import gzip, json, random, datetime, pathlib
+import gzip
+import json
+import random
+import datetime
+import pathlib
 
 random.seed(7)
 at = datetime.datetime(2025, 3, 1, tzinfo=datetime.timezone.utc)

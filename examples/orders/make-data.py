@@ -1,5 +1,7 @@
 """Writes data/*: made-up orders of a web shop (NDJSON, nested) and of a store (CSV, flat), with a fixed seed."""
-import json, random, pathlib
+import json
+import random
+import pathlib
 
 random.seed(11)
 here = pathlib.Path(__file__).parent / "data"

@@ -1,5 +1,8 @@
 """Random chains of steps, each as a manifest has it and as queries of DuckDB for the rows that pass and for those that fail."""
 
+from random import Random
+from typing import Any
+
 from dialects import BOOL, DATE, DECIMAL, FLOAT, INT, TEXT, TIME, Maker, any_of, quoted
 
 COLUMNS = {"id": INT, "i": INT, "k": INT, "f": FLOAT, "g": FLOAT, "d": DECIMAL, "e": DECIMAL, "s": TEXT, "t": TEXT, "day": DATE,
@@ -12,27 +15,29 @@ KEYS = {"numbers": (FLOAT, [FLOAT, DECIMAL, INT]), "money": (DECIMAL, [DECIMAL, 
 class Step:
     """`body`: as the manifest has it. `rows`: a query over {0}, without those that fail. `fails`: a condition over {0}."""
 
-    def __init__(self, body, rows, fails=""):
+    def __init__(self, body: dict[str, Any], rows: str, fails: str = "") -> None:
         self.body, self.rows, self.fails = body, rows, fails
 
 
 class Chain:
     """Steps over a table; `columns` are those of the rows after the last one."""
 
-    def __init__(self, random):
+    steps: list[Step]
+
+    def __init__(self, random: Random) -> None:
         self.r, self.columns, self.steps, self.whole = random, dict(COLUMNS), [], True
 
-    def maker(self, failing=None):
+    def maker(self, failing: bool | None = None) -> Maker:
         return Maker(self.r, self.columns, self.r.random() < 0.4 if failing is None else failing)
 
-    def add(self, body, rows, fails=""):
+    def add(self, body: dict[str, Any], rows: str, fails: str = "") -> None:
         self.steps.append(Step(body, rows, fails))
 
-    def filter(self):
+    def filter(self) -> None:
         condition = self.maker().condition(self.r.choice([1, 1, 2, 3]))
         self.add({"filter": condition.ours}, f"SELECT * FROM {{0}} WHERE {condition.duck}", condition.fails)
 
-    def compute(self, count=None, failing=None):
+    def compute(self, count: int | None = None, failing: bool | None = None) -> None:
         types = [self.r.choice([INT, FLOAT, FLOAT, DECIMAL, TEXT, BOOL, BOOL, BOOL, DATE, TIME]) for _ in range(count or self.r.randint(1, 3))]
         names = [f"v{len(self.steps)}_{n}" for n in range(len(types))]
         made = [self.maker(failing).make(type, 3) for type in types]
@@ -41,7 +46,7 @@ class Chain:
         self.add({"compute": {name: one.ours for name, one in zip(names, made)}}, f"SELECT *, {added} FROM {{0}}",
                  any_of(*(one.fails for one in made)))
 
-    def sql(self):
+    def sql(self) -> None:
         condition, value = self.maker().condition(1), self.maker().make(INT, 2)
         name = f"q{len(self.steps)}"
         kept = list(self.columns)
@@ -50,24 +55,24 @@ class Chain:
                  f"SELECT *, {value.duck} AS {name} FROM {{0}} WHERE {condition.duck}",
                  any_of(condition.fails, value.fails and f"({condition.duck}) IS TRUE AND ({value.fails})"))
 
-    def validate(self):
+    def validate(self) -> None:
         rule, drop = self.maker().make(BOOL), self.r.random() < 0.4
         # Null breaks no rule.
         broken = f"({rule.duck}) IS FALSE"
         self.add({"validate": {"rules": {"rule": rule.ours}, "onFail": "drop" if drop else "dlq"}},
                  f"SELECT * FROM {{0}} WHERE NOT ({broken})", rule.fails if drop else any_of(rule.fails, broken))
 
-    def split(self):
+    def split(self) -> None:
         condition = self.maker(failing=False).make(BOOL)
         name = f"branch-{len(self.steps)}"
         self.add({"split": {name: condition.ours}}, f"SELECT * FROM {{0}} WHERE {condition.duck}")
 
-    def select(self):
+    def select(self) -> None:
         kept = ["id"] + [name for name in self.columns if name != "id" and self.r.random() < 0.7]
         self.columns = {name: self.columns[name] for name in kept}
         self.add({"select": kept}, f"SELECT {', '.join(kept)} FROM {{0}}")
 
-    def cast(self):
+    def cast(self) -> None:
         from_, to, ours, duck = self.r.choice([(TEXT, INT, "int64", None), (DECIMAL, FLOAT, "float64", "DOUBLE"), (INT, TEXT, "string", "VARCHAR")])
         names = [name for name, of in self.columns.items() if of == from_ and name != "id"]
         if not names:
@@ -80,7 +85,7 @@ class Chain:
         self.columns[name] = to
         self.add({"cast": {name: ours}}, f"SELECT * REPLACE ({value} AS {name}) FROM {{0}}", made.fails if made else "")
 
-    def lookup(self):
+    def lookup(self) -> None:
         table = self.r.choice(list(KEYS))
         names = [name for name, of in self.columns.items() if of in KEYS[table][1] and name != "id"]
         if not names:
@@ -92,7 +97,7 @@ class Chain:
         self.add({"lookup": {"file": {"path": f"{table}.parquet"}, "on": {name: "key"}, "select": {"nr": found}, "onMiss": miss}}, rows,
                  f"NOT EXISTS (FROM {table} WHERE key = {name})" if miss == "dlq" else "")
 
-    def dedupe(self):
+    def dedupe(self) -> None:
         """Which row of a key stays is open, so nothing but the keys goes on."""
         names = [name for name in self.columns if name in COLUMNS and name not in ("id", "ts")]
         if not names or self.columns.get("ts") != TIME:
@@ -104,7 +109,7 @@ class Chain:
         self.add({"select": keys}, "FROM {0}")
 
 
-def chain(random):
+def chain(random: Random) -> Chain:
     """A chain of one of the forms that users write."""
     made = Chain(random)
     form = random.random()
@@ -125,7 +130,7 @@ def chain(random):
     return made
 
 
-def described(chain):
+def described(chain: Chain) -> str:
     return "\n".join(f"    - {step.body}" for step in chain.steps)
 
 

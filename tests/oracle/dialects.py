@@ -4,8 +4,10 @@ The two dialects differ in what `docs/manifests.md` names: DuckDB's `/` always d
 cut, numbers with a point are decimals there and floats here unless they meet a decimal or an integer.
 """
 
+import builtins
 import re
 from dataclasses import dataclass
+from random import Random
 
 INT, FLOAT, DECIMAL, TEXT, BOOL, DATE, TIME = "int", "float", "decimal", "text", "bool", "date", "time"
 DUCK = {INT: "BIGINT", FLOAT: "DOUBLE", DECIMAL: "DECIMAL(12, 2)", TEXT: "VARCHAR", BOOL: "BOOLEAN", DATE: "DATE", TIME: "TIMESTAMP"}
@@ -25,7 +27,7 @@ PATTERNS = ["%", "a%", "%b", "_", "%a%", "a_c", "", "%é%", "foo", "A%"]
 REGEXES = [".*", "a", "^a", "b$", "^foo$", "^(a|b)$", "[0-9]+", "^$", "a|b", "a.c", "^[a-z]+$", ""]
 
 
-def quoted(text):
+def quoted(text: str) -> str:
     return "'" + text.replace("'", "''") + "'"
 
 
@@ -38,18 +40,18 @@ class Expr:
     fails: str = ""
 
 
-def any_of(*tests):
-    tests = [test for test in tests if test]
-    return " OR ".join(f"({test})" for test in tests)
+def any_of(*tests: str) -> str:
+    given = [test for test in tests if test]
+    return " OR ".join(f"({test})" for test in given)
 
 
 class Maker:
     """Makes expressions over columns (name to type). With `failing`, some rows may fail on them."""
 
-    def __init__(self, random, columns, failing=False):
+    def __init__(self, random: Random, columns: dict[str, str], failing: builtins.bool = False) -> None:
         self.r, self.columns, self.failing = random, columns, failing
 
-    def of(self, type, ours, duck=None, *args, breaks=False):
+    def of(self, type: str, ours: str, duck: str | None = None, *args: Expr, breaks: builtins.bool = False) -> Expr:
         """A call with the arguments put into both texts. If it breaks, DuckDB's call gives null for values that are not."""
         if breaks and not any(name in re.findall(r"\w+", arg.ours) for arg in args for name in self.columns):
             args = (self.column(args[0].type), *args[1:])  # a constant that fails is refused before any row comes
@@ -61,11 +63,11 @@ class Maker:
             fails = any_of(fails, f"{there} AND {duck} IS NULL")
         return Expr(type, ours.format(*(arg.ours for arg in args)), duck, fails)
 
-    def column(self, type):
+    def column(self, type: str) -> Expr:
         names = [name for name, of in self.columns.items() if of == type]
         return Expr(type, *[self.r.choice(names)] * 2) if names else self.literal(type)
 
-    def literal(self, type):
+    def literal(self, type: str) -> Expr:
         pick = self.r.choice
         if type == INT:
             value = str(pick(SMALL if self.r.random() < 0.7 else INTS))
@@ -85,14 +87,14 @@ class Maker:
             return Expr(TIME, f"TIMESTAMP '{value}'", f"TIMESTAMP '{value}'")
         return Expr(TEXT, *[quoted(pick(TEXTS))] * 2)
 
-    def make(self, type, depth=2):
+    def make(self, type: str, depth: builtins.int = 2) -> Expr:
         if depth <= 0 or self.r.random() < 0.15:
             return self.column(type) if self.r.random() < 0.75 else self.literal(type)
         if self.r.random() < 0.25:
             return self.shared(type, depth - 1)
         return getattr(self, type)(depth - 1)
 
-    def shared(self, type, depth):
+    def shared(self, type: str, depth: builtins.int) -> Expr:
         """What there is for every type."""
         form = self.r.randrange(4)
         if form == 0:
@@ -107,14 +109,14 @@ class Maker:
         joined.fails = any_of(one.fails, other.fails and f"({one.duck}) IS NULL AND ({other.fails})")
         return joined
 
-    def case(self, type, depth):
+    def case(self, type: str, depth: builtins.int) -> Expr:
         when, then, other = self.make(BOOL, depth), self.make(type, depth), self.make(type, depth)
         made = self.of(type, "CASE WHEN {} THEN {} ELSE {} END", None, when, then, other)
         made.fails = any_of(when.fails, then.fails and f"({when.duck}) IS TRUE AND ({then.fails})",
                             other.fails and f"({when.duck}) IS NOT TRUE AND ({other.fails})")
         return made
 
-    def switch(self, type, depth):
+    def switch(self, type: str, depth: builtins.int) -> Expr:
         of = self.r.choice([INT, FLOAT, DECIMAL, TEXT])
         base, when = self.make(of, depth), self.beside(of)
         then, other = self.make(type, depth), self.make(type, depth)
@@ -124,7 +126,7 @@ class Maker:
                             other.fails and f"{same} IS NOT TRUE AND ({other.fails})")
         return made
 
-    def beside(self, type):
+    def beside(self, type: str) -> Expr:
         """A constant to compare with."""
         if type in (DECIMAL, FLOAT, INT) and self.r.random() < 0.6:
             number = self.r.choice(NUMBERS)
@@ -132,7 +134,7 @@ class Maker:
             return Expr(type, number, f"({number})::DOUBLE" if type == FLOAT else number.replace("1e3", "1000.0"))
         return self.literal(type)
 
-    def int(self, depth):
+    def int(self, depth: builtins.int) -> Expr:
         a, b = self.make(INT, depth), self.make(INT, depth)
         part = self.r.choice(["year", "month", "day"])
         forms = [
@@ -159,16 +161,16 @@ class Maker:
             ]
         return self.r.choice(forms)()
 
-    def three(self, depth):
+    def three(self, depth: builtins.int) -> tuple[Expr, Expr, Expr]:
         type = self.r.choice([INT, FLOAT, TEXT])
         return self.make(type, depth), self.make(type, depth), self.make(type, depth)
 
-    def whole(self, text):
+    def whole(self, text: Expr) -> Expr:
         """DuckDB would make 2 of `1.5`."""
         duck = f"TRY_CAST(regexp_extract({text.duck}, '^ *[-+]?[0-9]+ *$') AS BIGINT)"
         return Expr(INT, f"CAST({text.ours} AS BIGINT)", duck, any_of(text.fails, f"({text.duck}) IS NOT NULL AND {duck} IS NULL"))
 
-    def float(self, depth):
+    def float(self, depth: builtins.int) -> Expr:
         a, b = self.make(FLOAT, depth), self.make(FLOAT, depth)
         op = self.r.choice("+-*/")
         forms = [
@@ -189,7 +191,7 @@ class Maker:
         ]
         return self.r.choice(forms)()
 
-    def decimal(self, depth):
+    def decimal(self, depth: builtins.int) -> Expr:
         a, b = self.column(DECIMAL), self.literal(DECIMAL)
         number = Expr(DECIMAL, *[self.r.choice(DECIMALS)] * 2)
         forms = [
@@ -204,7 +206,7 @@ class Maker:
             forms.append(lambda: self.of(DECIMAL, "CAST({} AS DECIMAL(12, 2))", None, self.make(INT, depth), breaks=True))
         return self.r.choice(forms)()
 
-    def text(self, depth):
+    def text(self, depth: builtins.int) -> Expr:
         a, b = self.make(TEXT, depth), self.make(TEXT, depth)
         forms = [
             lambda: self.of(TEXT, "upper({})", None, a),
@@ -225,10 +227,10 @@ class Maker:
         ]
         return self.r.choice(forms)()
 
-    def date(self, depth):
+    def date(self, depth: builtins.int) -> Expr:
         return self.of(DATE, "CAST({} AS DATE)", None, self.make(TIME, depth))
 
-    def time(self, depth):
+    def time(self, depth: builtins.int) -> Expr:
         a = self.make(TIME, depth)
         unit = self.r.choice(["hour", "day", "month", "year"])
         forms = [
@@ -238,7 +240,7 @@ class Maker:
         ]
         return self.r.choice(forms)()
 
-    def bool(self, depth):
+    def bool(self, depth: builtins.int) -> Expr:
         type = self.r.choice([INT, FLOAT, FLOAT, DECIMAL, DECIMAL, TEXT, DATE, TIME])
         a, b = self.make(type, depth), self.make(type, depth)
         op = self.r.choice(["=", "<>", "<", "<=", ">", ">="])
@@ -264,16 +266,16 @@ class Maker:
         ]
         return self.r.choice(forms)()
 
-    def among(self, value, type, negated):
+    def among(self, value: Expr, type: str, negated: str) -> Expr:
         items = [self.beside(type) for _ in range(self.r.choice([1, 2, 3, 4, 9, 20]))]
         places = ", ".join("{}" for _ in items)
         return self.of(BOOL, f"({{}} {negated}IN ({places}))", None, value, *items)
 
-    def matches(self, text):
+    def matches(self, text: Expr) -> Expr:
         pattern = quoted(self.r.choice(REGEXES))
         return self.of(BOOL, f"regexp_like({{}}, {pattern})", f"regexp_matches({{}}, {pattern})", text)
 
-    def joined(self, depth):
+    def joined(self, depth: builtins.int) -> Expr:
         a, b = self.make(BOOL, depth), self.make(BOOL, depth)
         op, decided = self.r.choice([("AND", "FALSE"), ("OR", "TRUE")])
         made = self.of(BOOL, f"({{}} {op} {{}})", None, a, b)
@@ -281,7 +283,7 @@ class Maker:
         made.fails = any_of(a.fails, b.fails and f"({a.duck}) IS NOT {decided} AND ({b.fails})")
         return made
 
-    def condition(self, parts, depth=2):
+    def condition(self, parts: builtins.int, depth: builtins.int = 2) -> Expr:
         """A condition of several parts: a row that is not true for one does not come to the next."""
         made = [self.make(BOOL, depth) for _ in range(parts)]
         passed, fails = "TRUE", ""

@@ -11,11 +11,15 @@ import random
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterable, Sequence
 from decimal import Decimal
+from typing import Any
 
 import duckdb
 from chains import COLUMNS, KEYS, chain, described
 from dialects import DATE, DATES, DECIMAL, DECIMALS, DUCK, FLOAT, FLOATS, INT, INTS, ODD, SMALL, TEXT, TEXTS, TIME, TIMES, quoted
+
+Letter = tuple[int, int | None]
 
 TYPES = {"id": "int64", "i": "int64", "k": "int64", "f": "float64", "g": "float64", "d": "decimal(12, 2)", "e": "decimal(12, 2)",
          "s": "string", "t": "string", "day": "date", "ts": "timestamp", "b": "bool", "c": "bool"}
@@ -24,7 +28,7 @@ TABLES = 6
 ROWS = 50
 
 
-def pool(name, plain):
+def pool(name: str, plain: bool) -> list[str]:
     """Values of a column, as SQL."""
     of = COLUMNS[name]
     if of == INT:
@@ -40,19 +44,20 @@ def pool(name, plain):
 class Tables:
     """Random tables in DuckDB, and as files that a pipeline reads."""
 
-    def __init__(self, con, folder, seed):
+    def __init__(self, con: duckdb.DuckDBPyConnection, folder: str, seed: str) -> None:
         self.con, self.folder = con, folder
         for number in range(TABLES):
             r = random.Random(f"{seed} table {number}")
             self.fill(f"t{number}", r, plain=number % 2 == 0)
         for name, (of, _) in KEYS.items():
+            values: dict[str, Iterable[object]]
             values = {INT: INTS, FLOAT: [f"'{value}'::DOUBLE" for value in FLOATS[1:] + ODD], DECIMAL: DECIMALS, TEXT: map(quoted, TEXTS), DATE: map(quoted, DATES), TIME: map(quoted, TIMES)}
             rows = ", ".join(f"({nr}, {value})" for nr, value in enumerate(list(values[of])))
             con.execute(f"CREATE TABLE {name} AS SELECT nr::BIGINT AS nr, key::{DUCK[of]} AS key FROM (VALUES {rows}) AS v(nr, key)")
             self.write(name, f"{name}.parquet")
         self.convert()
 
-    def fill(self, table, r, plain):
+    def fill(self, table: str, r: random.Random, plain: bool) -> None:
         pools = {name: pool(name, plain) for name in COLUMNS if name != "id"}
         value = lambda name: "NULL" if r.random() < 0.15 else r.choice(pools[name])
         rows = ", ".join(f"({id}, {', '.join(value(name) for name in pools)})" for id in range(ROWS))
@@ -66,18 +71,19 @@ class Tables:
             self.write(f"(FROM {table} WHERE id >= {start} AND id < {end})", f"{table}-many/{start}.parquet")
             start = end
 
-    def write(self, table, path):
+    def write(self, table: str, path: str) -> None:
         zoned = [name for (name, of, *_) in self.con.execute(f"DESCRIBE FROM {table}").fetchall() if of == "TIMESTAMP"]
         replaced = ", ".join(f"{name}::TIMESTAMPTZ AS {name}" for name in zoned)
         replaced = f"REPLACE ({replaced})" if zoned else ""
         self.con.execute(f"COPY (SELECT * {replaced} FROM {table}) TO '{self.folder}/{path}' (FORMAT parquet)")
 
-    def convert(self):
+    def convert(self) -> None:
         """Lets Conveyor write the formats that DuckDB cannot, and Parquet with row groups of a few rows."""
         sources, sinks = [], []
         for number in range(TABLES):
             table = f"t{number}"
             sources.append({"name": table, "file": {"path": f"{table}-one.parquet"}})
+            files: dict[str, dict[str, object]]
             files = {"tiny.parquet": {"maxRowGroupRows": 4}, "whole.arrow": {"format": "ipc"}, "whole.avro": {}}
             files |= {"whole.ndjson": {}} if number % 2 == 0 else {}
             for file, settings in files.items():
@@ -85,10 +91,10 @@ class Tables:
                 sinks.append({"name": name, "from": table, "file": {"path": f"{table}-{file}", **settings}})
         run("prepare", self.folder, {"sources": sources, "sinks": sinks, "parallelism": 1})
 
-    def source(self, name, table, r):
+    def source(self, name: str, table: str, r: random.Random) -> dict[str, Any]:
         kinds = ["one.parquet", "many/*.parquet", "tiny.parquet", "tiny.parquet", "whole.arrow", "whole.avro"]
         kind = r.choice(kinds + (["whole.ndjson"] if int(table[1:]) % 2 == 0 else []))
-        source = {"name": name, "file": {"path": f"{table}-{kind}"}}
+        source: dict[str, Any] = {"name": name, "file": {"path": f"{table}-{kind}"}}
         if kind.endswith("arrow"):
             source["file"]["format"] = "ipc"
         return source | ({"schema": TYPES} if kind.endswith("ndjson") else {})
@@ -98,7 +104,7 @@ class Refused(Exception):
     """A pipeline that did not run to its end."""
 
 
-def run(name, folder, spec):
+def run(name: str, folder: str, spec: dict[str, Any]) -> None:
     document = {"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": name}, "spec": {"mode": "job", **spec}}
     with open(f"{folder}/{name}.yaml", "w", encoding="utf-8") as file:
         json.dump(document, file, ensure_ascii=False)
@@ -111,12 +117,12 @@ def run(name, folder, spec):
 class Case:
     """A chain over a table, and what DuckDB says of it."""
 
-    def __init__(self, number, seed, con):
+    def __init__(self, number: int, seed: str, con: duckdb.DuckDBPyConnection) -> None:
         r = random.Random(f"{seed} case {number}")
         self.number, self.table = number, f"t{r.randrange(TABLES)}"
         self.chain = chain(r)
         self.r = r
-        self.letters = []
+        self.letters: list[Letter] = []
         last = self.table
         for at, step in enumerate(self.chain.steps):
             if step.fails:
@@ -128,14 +134,14 @@ class Case:
             last = f"c{number}_{at}"
         self.rows = self.read(con, last)
 
-    def read(self, con, table):
+    def read(self, con: duckdb.DuckDBPyConnection, table: str) -> list[tuple[Any, ...]]:
         """All rows in an order that both sides have."""
         columns = self.chain.columns
         shown = ", ".join({TIME: "epoch_us({})", DATE: "{}::VARCHAR"}.get(of, "{}").format(name) for name, of in columns.items())
         rows = con.execute(f"SELECT {shown} FROM {table}").fetchall()
         return sorted(rows, key=lambda row: row[0] if self.chain.whole else [plain(value) for value in row])
 
-    def add(self, spec, variant, tables):
+    def add(self, spec: dict[str, Any], variant: str, tables: Tables) -> None:
         """Adds the chain to a pipeline, with names of its own."""
         name = f"c{self.number}"
         spec["sources"].append(tables.source(f"{name}-in", self.table, random.Random(f"{variant} {self.number}")))
@@ -148,10 +154,12 @@ class Case:
             before = next(iter(body["split"])) if "split" in body else f"{name}-{at}"
         spec["sinks"].append({"name": name, "from": before, "file": {"path": f"{variant}/{name}.parquet"}})
 
-    def judge(self, con, folder, variant, letters):
+    def judge(self, con: duckdb.DuckDBPyConnection, folder: str, variant: str, letters: dict[int, list[Letter]]) -> str | None:
         """What differs, if anything."""
         path = f"{folder}/{variant}/c{self.number}.parquet"
         rows = self.read(con, f"'{path}'") if os.path.exists(path) else []
+        found: Sequence[Letter]
+        expected: Sequence[Letter]
         found, expected = letters.get(self.number, []), self.letters
         if variant.endswith("one") and not self.chain.whole:
             # Nothing needs the id, so it is not read: the number of letters has to do.
@@ -161,13 +169,13 @@ class Case:
             return f"letters {found}\n    instead of {expected}"
         if len(rows) != len(self.rows):
             return f"{len(rows)} rows instead of {len(self.rows)}:\n    {rows}\n    {self.rows}"
-        for row, expected in zip(rows, self.rows):
-            if not all(map(same, row, expected)):
-                return f"the row {row}\n    instead of {expected}\n    of {list(self.chain.columns)}"
+        for row, wanted in zip(rows, self.rows):
+            if not all(map(same, row, wanted)):
+                return f"the row {row}\n    instead of {wanted}\n    of {list(self.chain.columns)}"
         return None
 
 
-def plain(value):
+def plain(value: object) -> tuple[int, object]:
     """A value that can be sorted: null first, NaN last."""
     if isinstance(value, (float, Decimal)):
         value = float(value) + 0.0
@@ -175,7 +183,7 @@ def plain(value):
     return (0, 0) if value is None else (1, value)
 
 
-def same(a, b):
+def same(a: Any, b: Any) -> bool:
     if a is None or b is None or isinstance(a, (str, bool)) or isinstance(b, (str, bool)):
         return a == b and type(a) is type(b)
     if isinstance(a, float) or isinstance(b, float):
@@ -184,9 +192,9 @@ def same(a, b):
     return a == b
 
 
-def letters(con, folder):
+def letters(con: duckdb.DuckDBPyConnection, folder: str) -> dict[int, list[Letter]]:
     """For each case the failed rows as (step, id)."""
-    found = {}
+    found: dict[int, list[Letter]] = {}
     path = f"{folder}/dlq"
     if os.path.exists(path) and any(files for _, _, files in os.walk(path)):
         rows = con.execute("SELECT operator_name, CAST(json_extract(row_json, '$.id') AS BIGINT) "
@@ -197,7 +205,7 @@ def letters(con, folder):
     return found
 
 
-def together(cases, tables, con, folder, name):
+def together(cases: list[Case], tables: Tables, con: duckdb.DuckDBPyConnection, folder: str, name: str) -> dict[int, str]:
     """Runs the cases in one process with each shape; what differs, by case."""
     wrong = {}
     for variant, parallelism in [("one", 1), ("three", 3)]:
@@ -220,7 +228,7 @@ def together(cases, tables, con, folder, name):
     return wrong
 
 
-def main():
+def main() -> None:
     folder, count, seed = sys.argv[2], int(sys.argv[3]), sys.argv[4]
     first = int(sys.argv[5]) if len(sys.argv) > 5 else 0
     failed = rows = dead = 0

@@ -44,18 +44,18 @@ PIPELINES = {
 }
 
 
-def file(first):
+def file(first: int) -> None:
     """Ten rows that come into the folder at once."""
     rows = (f'{{"id":{i},"at":"2026-01-02T03:{i // 60:02}:{i % 60:02}Z"}}\n' for i in range(first, first + 10))
     (PLACE / "part").write_text("".join(rows))
     (PLACE / "part").rename(PLACE / "in" / f"{first:03}.ndjson")
 
 
-def published():
+def published() -> int:
     return sum(len(file.read_text().splitlines()) for file in (PLACE / "out/folder").glob("*.ndjson"))
 
 
-def main():
+def main() -> None:
     program, to = sys.argv[1:]
     with Cluster(program) as cluster:
         (PLACE / "in").mkdir()
@@ -64,7 +64,7 @@ def main():
             (PLACE / f"{name}.yaml").write_text(text)
             cluster.run("apply", "-f", f"{name}.yaml")
         come = iter(range(0, 2 * ROWS, 10))
-        cluster.until("half of the rows", lambda: file(next(come)) or published() > ROWS // 2)
+        cluster.until("half of the rows", lambda: file(next(come)) or published() > ROWS // 2)  # type: ignore[func-returns-value]
         kill(cluster.sidecars)
         for first in come:
             file(first)

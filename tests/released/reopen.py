@@ -15,7 +15,7 @@ from small import PLACE, Cluster
 LEFT = pathlib.Path(__file__).parent / "cluster"
 
 
-def rows(output):
+def rows(output: str) -> collections.Counter[int]:
     """How often each number was published."""
     place = PLACE / output
     files = [f for f in place.iterdir() if f.is_file()] if place.is_dir() else [place] if place.exists() else []
@@ -23,15 +23,15 @@ def rows(output):
     return collections.Counter(int(digits) for digits in lines if digits)
 
 
-def expected(name):
+def expected(name: str) -> set[int]:
     return set(range(ROWS)) if name == "keys" else {i for i in range(2 * ROWS) if i % 10 != 3}
 
 
-def over(cluster):
+def over(cluster: Cluster) -> bool:
     return all(p["phase"] in ("paused", "finished") for p in json.loads(cluster.run("get", "-o", "json")))
 
 
-def main():
+def main() -> None:
     program, what = sys.argv[1:]
     but = [f"router-{n}" for n in (1, 2)] if what == "backup" else []
     with Cluster(program, LEFT, but) as cluster:

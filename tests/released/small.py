@@ -1,6 +1,8 @@
 """A small cluster without certificates, at a place and addresses of its own: positions name files by their whole paths, and routers keep
 the addresses of each other. So there can be only one at a time."""
 
+from __future__ import annotations
+
 import fcntl
 import json
 import os
@@ -9,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Iterable
 
 PLACE = pathlib.Path("/tmp/conveyor-released")
 PROCESSES = 2
@@ -19,7 +22,10 @@ PATIENCE = 90
 class Cluster:
     """Runs in PLACE, which is gone afterwards."""
 
-    def __init__(self, program, filled_from=None, but=()):
+    routers: list[subprocess.Popen[bytes]]
+    sidecars: list[subprocess.Popen[bytes]]
+
+    def __init__(self, program: str, filled_from: pathlib.Path | None = None, but: Iterable[str] = ()) -> None:
         self.turn = open(f"{PLACE}.lock", "w")
         fcntl.flock(self.turn, fcntl.LOCK_EX)
         shutil.rmtree(PLACE, ignore_errors=True)
@@ -30,7 +36,7 @@ class Cluster:
         PLACE.mkdir(exist_ok=True)
         self.program, self.routers, self.sidecars = os.path.abspath(program), [], []
 
-    def __enter__(self):
+    def __enter__(self) -> Cluster:
         addresses = [f"127.77.0.{n}:{GRPC}" for n in range(1, PROCESSES + 1)]
         peers = ",".join(f"{n}={address}" for n, address in enumerate(addresses, 1))
         for n in range(1, PROCESSES + 1):
@@ -42,17 +48,17 @@ class Cluster:
         self.until("all sidecars", self.attached)
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         kill(self.sidecars + self.routers)
         shutil.rmtree(PLACE, ignore_errors=True)
         self.turn.close()
 
-    def start(self, verb, settings):
+    def start(self, verb: str, settings: dict[str, str]) -> subprocess.Popen[bytes]:
         environment = os.environ | settings | {"GRPC_PORT": GRPC, "HTTP_PORT": HTTP, "CONVEYOR_STORE": "store"}
         with open(PLACE / "log.txt", "a") as log:
             return subprocess.Popen([self.program, verb], cwd=PLACE, env=environment, stdout=log, stderr=log)
 
-    def run(self, *arguments):
+    def run(self, *arguments: str) -> str:
         """What `conveyorctl` prints as a client of the cluster."""
         endpoints = ",".join(f"http://127.77.0.{n}:{HTTP}" for n in range(1, PROCESSES + 1))
         environment = os.environ | {"CONVEYOR_ENDPOINT": endpoints, "CONVEYOR_CONTEXTS": "none.json"}
@@ -61,14 +67,14 @@ class Cluster:
             raise RuntimeError(f"{arguments}: {done.stderr}")
         return done.stdout
 
-    def attached(self):
+    def attached(self) -> bool:
         try:
             status = json.loads(self.run("cluster", "status", "-o", "json"))
         except RuntimeError:
             return False
         return sum(sidecar["attached"] for sidecar in status[0]["sidecars"]) == PROCESSES
 
-    def until(self, what, there):
+    def until(self, what: str, there: Callable[[], bool]) -> None:
         end = time.monotonic() + PATIENCE
         while not there():
             if time.monotonic() > end:
@@ -78,7 +84,7 @@ class Cluster:
             time.sleep(0.2)
 
 
-def kill(processes):
+def kill(processes: Iterable[subprocess.Popen[bytes]]) -> None:
     for process in processes:
         process.kill()
         process.wait()

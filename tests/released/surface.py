@@ -11,6 +11,8 @@ import subprocess
 import sys
 import time
 import urllib.request
+from collections.abc import Iterator, Set
+from typing import Any
 
 from small import HTTP, PLACE, Cluster
 
@@ -39,11 +41,11 @@ spec:
 """
 
 
-def ask(program, *arguments):
+def ask(program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([program, *arguments], capture_output=True, text=True)
 
 
-def options(name, told):
+def options(name: str, told: str) -> Iterator[str]:
     """`flag …: --name` and `variable …: NAME` of a command, as its help tells them."""
     for flags in re.findall(r"^ {2,6}(-\S.*?)(?:  |\[env|$)", told, re.M):
         for flag in re.findall(r"(?<![\w-])--?[a-z][a-z-]*", flags):
@@ -52,7 +54,7 @@ def options(name, told):
         yield f"variable {name}: {variable}"
 
 
-def commands(program, command=()):
+def commands(program: str, command: tuple[str, ...] = ()) -> Iterator[str]:
     """The same and `command …` for all commands of the first release's help."""
     told = ask(program, *command, "--help").stdout
     yield from options(" ".join(command) or "conveyorctl", told)
@@ -63,7 +65,7 @@ def commands(program, command=()):
             yield from commands(program, (*command, word))
 
 
-def is_taken(program, line):
+def is_taken(program: str, line: str) -> bool:
     """Whether a command, flag or variable is known, listed in the help or not."""
     kind, rest = line.split(" ", 1)
     command, _, what = rest.partition(": ")
@@ -78,10 +80,12 @@ def is_taken(program, line):
 class Forms:
     """Documents in JSON Schema as lines: each value's way and type."""
 
-    def __init__(self, document):
+    refs: list[str]
+
+    def __init__(self, document: dict[str, Any]) -> None:
         self.document, self.refs = document, []
 
-    def value(self, way, form):
+    def value(self, way: str, form: object) -> Iterator[str]:
         if not isinstance(form, dict):
             return
         if (name := form.get("$ref")) and name not in self.refs:
@@ -111,7 +115,7 @@ class Forms:
         yield from self.value(f"{way}.*", form.get("additionalProperties"))
 
 
-def rest(document):
+def rest(document: dict[str, Any]) -> Iterator[str]:
     """Routes, what they take and what they answer; `needed …` is what a request must have."""
     forms = Forms(document)
     for path, methods in document["paths"].items():
@@ -131,18 +135,18 @@ def rest(document):
                     yield from forms.value(f"{route} answers {status} {kind} ", body.get("schema"))
 
 
-def page(address, path):
+def page(address: str, path: str) -> str:
     return urllib.request.urlopen(f"http://{address}:{HTTP}{path}").read().decode()
 
 
-def metrics(process, text):
+def metrics(process: str, text: str) -> Iterator[str]:
     for name, labels in re.findall(r"^(\w+)(?:\{(.*)\})? ", text, re.M):
         yield f"metric {process} {name}"
         for label in re.findall(r'(\w+)="', labels):
             yield f"metric {process} {name} {label}"
 
 
-def of_a_cluster(program, wanted):
+def of_a_cluster(program: str, wanted: Set[str]) -> Iterator[str]:
     with Cluster(program) as cluster:
         (PLACE / "in.ndjson").write_text('{"id":1,"at":"2026-01-02T03:04:05Z"}\n{"id":-1,"at":"2026-01-02T03:04:06Z"}\n')
         for mode in ("job", "streaming"):
@@ -150,6 +154,7 @@ def of_a_cluster(program, wanted):
             cluster.run("apply", "-f", f"{mode}.yaml")
         yield from rest(json.loads(page("127.77.0.1", "/openapi.json")))
         # Some have a value for a while only.
+        seen: set[str]
         seen, end = set(), time.monotonic() + SHOWN_WITHIN
         while time.monotonic() < end and not (wanted and wanted <= seen):
             for n in (1, 2):
@@ -158,13 +163,13 @@ def of_a_cluster(program, wanted):
         yield from seen
 
 
-def documents(program, wanted=frozenset()):
+def documents(program: str, wanted: Set[str] = frozenset()) -> Iterator[str]:
     schema = json.loads(ask(program, "schema").stdout)
     yield from Forms(schema).value("manifest ", schema)
     yield from of_a_cluster(program, wanted)
 
 
-def check(program):
+def check(program: str) -> None:
     before = (HERE / "surface.txt").read_text().splitlines()
     now, gone = set(documents(program, {line for line in before if line.startswith("metric ")})), []
     for line in ["command", *before]:
@@ -193,7 +198,7 @@ def check(program):
     print(len(before) + len(output), "lines hold")
 
 
-def main():
+def main() -> None:
     program, what = sys.argv[1:]
     if what == "check":
         return check(program)

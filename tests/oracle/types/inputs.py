@@ -5,6 +5,7 @@ Usage: inputs.py FOLDER"""
 import struct
 import sys
 import uuid
+from collections.abc import Sequence
 from decimal import Decimal, getcontext
 from pathlib import Path
 
@@ -28,20 +29,20 @@ LISTS = [[1, None, 3], [], None, [2**40], [0], [7]]
 IDS = [uuid.UUID(int=n * 2**90 + n) for n in range(5)] + [None]
 
 
-def integers(bits, signed):
+def integers(bits: int, signed: bool) -> list[int | None]:
     """The least, the greatest and some between."""
     least, greatest = (-(2 ** (bits - 1)), 2 ** (bits - 1) - 1) if signed else (0, 2**bits - 1)
     return [least, 0, 1, 7, greatest, None]
 
 
-def moments(unit):
+def moments(unit: str) -> list[int | None]:
     """Points in time with as many digits as the unit has, where it can."""
     per = UNITS[unit]
     fraction = per // 1000 * 123
     return [None if s is None else s * per + (fraction if 0 <= s < 9e9 else 0) for s in (NEAR if unit == "ns" else SECONDS)]
 
 
-def numbers():
+def numbers() -> dict[str, pa.Array]:
     columns = {"null": pa.nulls(ROWS), "bool": pa.array([True, False, True, False, True, None])}
     for bits in (8, 16, 32, 64):
         columns[f"int{bits}"] = pa.array(integers(bits, True), getattr(pa, f"int{bits}")())
@@ -60,7 +61,7 @@ def numbers():
     return columns
 
 
-def times():
+def times() -> dict[str, pa.Array]:
     columns = {"date32": pa.array(DAYS, pa.int32()).cast(pa.date32())}
     columns["date64"] = pa.array([day and day * 86_400_000 for day in DAYS], pa.int64()).cast(pa.date64())
     for unit, per in UNITS.items():
@@ -69,14 +70,14 @@ def times():
         columns[f"time_{unit}"] = pa.array(of_day, whole).cast(kind(unit))
         for name, zone in (("local", None), ("utc", "UTC"), ("berlin", "Europe/Berlin")):
             columns[f"{name}_{unit}"] = pa.array(moments(unit), pa.int64()).cast(pa.timestamp(unit, zone))
-        spans = [-per, 0, 1, 400 * 86_400 * per, 2**62, None]
+        spans: list[object] = [-per, 0, 1, 400 * 86_400 * per, 2**62, None]
         columns[f"duration_{unit}"] = pa.array(spans, pa.int64()).cast(pa.duration(unit))
     spans = [(1, 2, 3_000_000), (0, 0, 0), (0, 1, 0), (12, 0, 0), (0, 1, 86_400 * 10**9), None]
     columns["interval"] = pa.array(spans, pa.month_day_nano_interval())
     return columns
 
 
-def texts():
+def texts() -> dict[str, pa.Array]:
     columns = {name: pa.array(TEXTS, getattr(pa, name)()) for name in ("string", "large_string", "string_view")}
     columns |= {name: pa.array(BYTES, getattr(pa, name)()) for name in ("binary", "large_binary", "binary_view")}
     columns["fixed_binary"] = pa.array([b"abcde", b"\0" * 5, b"\xff" * 5, None, b"12345", b" " * 5], pa.binary(5))
@@ -90,7 +91,7 @@ def texts():
     return columns
 
 
-def nested():
+def nested() -> dict[str, pa.Array]:
     kinds = {"list": pa.list_, "large_list": pa.large_list, "list_view": pa.list_view, "large_list_view": pa.large_list_view}
     columns = {name: pa.array(LISTS, kind(pa.int64())) for name, kind in kinds.items()}
     columns["fixed_list"] = pa.array([[1, 2], [None, 3], None, [4, 5], [0, 0], [6, 7]], pa.list_(pa.int16(), 2))
@@ -99,12 +100,12 @@ def nested():
     columns["struct"] = pa.array([{"a": 1, "b": "x"}, {"a": None, "b": ""}, None, {"b": None}, {"a": 4}, {}], pair)
     moment = pa.StructArray.from_arrays([pa.array(moments("s"), pa.timestamp("s", "UTC")), times()["date64"]], ["t", "d"])
     columns["struct_of_times"] = moment
-    entries = [[("a", 1)], [], None, [("b", None), ("c", 3)], [("d", 4)], [("", 0)]]
+    entries: list[object] = [[("a", 1)], [], None, [("b", None), ("c", 3)], [("d", 4)], [("", 0)]]
     columns["map"] = pa.array(entries, pa.map_(pa.string(), pa.int32()))
     entries = [[(1, "a")], [], None, [(2, None), (3, "c")], [(4, "d")], [(5, "e")]]
     columns["map_of_integers"] = pa.array(entries, pa.map_(pa.int32(), pa.string()))
     deep = pa.list_(pa.struct([("a", pa.list_(pa.decimal64(10, 2)))]))
-    values = [[{"a": [Decimal("1.5")]}], [], None, [{"a": None}, None], [{"a": []}], [{"a": [Decimal("2.25"), None]}]]
+    values: list[object] = [[{"a": [Decimal("1.5")]}], [], None, [{"a": None}, None], [{"a": []}], [{"a": [Decimal("2.25"), None]}]]
     columns["deep"] = pa.array(values, deep)
     columns["list_of_ids"] = pa.ListArray.from_arrays(pa.array([0, 1, 1, 3, 4, 5, 5], pa.int32()), texts()["uuid"][:5])
     which = pa.array([0, 1] * 3, pa.int8())
@@ -115,23 +116,23 @@ def nested():
     return columns
 
 
-def table(columns):
+def table(columns: dict[str, pa.Array]) -> pa.Table:
     return pa.table({"row": pa.array(range(ROWS), pa.int32()), **columns})
 
 
-def logical(kind, name, **more):
+def logical(kind: str, name: str, **more: object) -> dict[str, object]:
     return {"type": kind, "logicalType": name, **more}
 
 
-def fixed(name, size, **more):
+def fixed(name: str, size: int, **more: object) -> dict[str, object]:
     return {"type": "fixed", "name": name, "size": size, **more}
 
 
-def avro():
+def avro() -> dict[str, tuple[object, Sequence[object]]]:
     """Type and values of each column."""
     money = [Decimal(text) for text in ("1.5", "-1.5", "0", "1234567890123456.7891", "0.0001")] + [None]
     spans = [struct.pack("<III", *span) for span in ((1, 2, 3), (0, 0, 0), (0, 0, 86_400_000), (12, 0, 0), (0, 1, 1))]
-    columns = {
+    columns: dict[str, tuple[object, Sequence[object]]] = {
         "null": ("null", [None] * ROWS),
         "boolean": ("boolean", [True, False, True, True, False, None]),
         "int": ("int", integers(32, True)),
@@ -165,9 +166,9 @@ def avro():
     return columns
 
 
-def write_avro(path):
+def write_avro(path: Path) -> None:
     columns = avro()
-    fields = [{"name": "row", "type": "int"}]
+    fields: list[dict[str, object]] = [{"name": "row", "type": "int"}]
     for name, (kind, _) in columns.items():
         fields.append({"name": name, "type": kind if kind == "null" or isinstance(kind, list) else ["null", kind]})
     schema = fastavro.parse_schema({"type": "record", "name": "table", "fields": fields})
@@ -176,7 +177,7 @@ def write_avro(path):
         fastavro.writer(file, schema, rows)
 
 
-def write_parquet_of_duckdb(path):
+def write_parquet_of_duckdb(path: Path) -> None:
     """Types that only others than Arrow write: enumerations, intervals, JSON."""
     rows = """
       (0, 'a', INTERVAL '1 month 2 days 3 seconds', '{"a": 1}', '12:00:00', '1500-01-01', 1, [1, NULL]),
@@ -187,7 +188,7 @@ def write_parquet_of_duckdb(path):
     duckdb.connect().execute(f"COPY ({query}) TO '{path}' (FORMAT parquet)")
 
 
-def main(folder):
+def main(folder: Path) -> None:
     everything = table(numbers() | times() | texts() | nested())
     with pa.ipc.new_file(folder / "file.arrow", everything.schema) as file:
         file.write_table(everything)

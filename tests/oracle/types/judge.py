@@ -6,7 +6,9 @@ import re
 import struct
 import sys
 import uuid
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import duckdb
 import fastavro
@@ -23,18 +25,18 @@ FIELD = re.compile(r'(?:"((?:[^"]|"")*)"|([^,\n]*))([,\n])')
 NOT_IN_DUCKDB = {"decimal256", "decimal_large", "uuid", "uuid_fixed"}
 
 
-def scaled(kind, nanos):
+def scaled(kind: str, nanos: int) -> Callable[..., tuple[str, int]]:
     return lambda value, *_: (kind, value * nanos)
 
 
-def interval(value, *_):
+def interval(value: bytes, *_: object) -> tuple[str, int, int, int]:
     months, days, millis = struct.unpack("<III", value)
     return ("interval", months, days, millis * 10**6)
 
 
-def read_avro(path):
+def read_avro(path: Path) -> plain.Columns:
     """Times as they stand in the file: Python's own end with the year 9999."""
-    readers = {"int-date": scaled("date", 1), "int-time-millis": scaled("time", 10**6), "long-time-micros": scaled("time", 10**3)}
+    readers: dict[str, Callable[..., object]] = {"int-date": scaled("date", 1), "int-time-millis": scaled("time", 10**6), "long-time-micros": scaled("time", 10**3)}
     for word, nanos in (("millis", 10**6), ("micros", 10**3), ("nanos", 1)):
         readers[f"long-timestamp-{word}"] = scaled("instant", nanos)
         readers[f"long-local-timestamp-{word}"] = scaled("local", nanos)
@@ -49,8 +51,9 @@ def read_avro(path):
     return {name: [single(name, row[name]) for row in rows] for name in rows[0]}
 
 
-def read_csv(path):
+def read_csv(path: Path) -> plain.Columns:
     """Null is an empty value without quotes."""
+    rows: list[list[Any]]
     rows, row = [], []
     for quoted, bare, end in (field.groups() for field in FIELD.finditer(path.read_text(encoding="utf-8"))):
         row.append((bare or None) if quoted is None else quoted.replace('""', '"'))
@@ -62,12 +65,12 @@ def read_csv(path):
     return {name: [row[at] for row in rows] for at, name in enumerate(names)}
 
 
-def read_ndjson(path):
+def read_ndjson(path: Path) -> plain.Columns:
     rows = sorted(map(plain.from_json, path.read_text(encoding="utf-8").splitlines()), key=lambda row: row["row"])
     return {name: [row[name] for row in rows] for name in rows[0]}
 
 
-def read_with_duckdb(path):
+def read_with_duckdb(path: Path) -> plain.Columns:
     con = duckdb.connect()
     con.execute("SET TimeZone = 'UTC'")
     found = plain.columns(con.sql(f"SELECT * FROM read_parquet('{path}')").to_arrow_table())
@@ -77,7 +80,7 @@ def read_with_duckdb(path):
     return found
 
 
-def read(path):
+def read(path: Path) -> plain.Columns:  # type: ignore[return]  # no other suffix is written
     match path.suffix:
         case ".parquet" if path.stem in ("duckdb", "int96"):
             return read_with_duckdb(path)
@@ -95,7 +98,7 @@ def read(path):
             return read_ndjson(path)
 
 
-def same(wanted, found, name, suffix):
+def same(wanted: Any, found: Any, name: str, suffix: str) -> bool:
     """Whether a cell is what it was, or what docs/manifests.md says that it becomes."""
     if name == "list_of_ids" and wanted is not None:
         wanted = [one and str(one) for one in wanted]
@@ -113,7 +116,7 @@ def same(wanted, found, name, suffix):
     return wanted == found and type(wanted) is type(found)
 
 
-def use(path):
+def use(path: Path) -> None:
     """Filters, sorts and joins by each column, which pyarrow refuses for types that it only loads."""
     table = pa.parquet.read_table(path) if path.suffix == ".parquet" else pa.ipc.open_file(path).read_all()
     for name in table.column_names:
@@ -126,7 +129,7 @@ def use(path):
         assert part.join(part.rename_columns([f"{column}2" for column in part.column_names]), name, f"{name}2").num_rows > 0
 
 
-def compare(source, path, reader):
+def compare(source: Path, path: Path, reader: Callable[[Path], plain.Columns]) -> tuple[int, int]:
     """The number of cells that are right; what is wrong is printed."""
     wanted, found, right, wrong = read(source), reader(path), 0, 0
     for name, cells in found.items():
@@ -142,7 +145,7 @@ def compare(source, path, reader):
     return right, wrong
 
 
-def main(source, *outputs):
+def main(source: Path, *outputs: Path) -> None:
     results = []
     for path in outputs:
         readers = [read, read_with_duckdb] if path.suffix == ".parquet" else [read]

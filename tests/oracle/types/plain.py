@@ -6,8 +6,11 @@ import re
 import uuid
 from datetime import date
 from decimal import Decimal
+from typing import Any
 
 import pyarrow as pa
+
+Columns = dict[str, list[Any]]
 
 NANOS = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 DAY = 86_400 * 10**9
@@ -15,7 +18,7 @@ DAY = 86_400 * 10**9
 FIRST = 719_163
 
 
-def one(scalar):
+def one(scalar: pa.Scalar | None) -> Any:
     """A value that pyarrow holds."""
     if scalar is None or not scalar.is_valid:
         return None
@@ -34,7 +37,7 @@ def one(scalar):
     return leaf(scalar, kind)
 
 
-def leaf(scalar, kind):
+def leaf(scalar: pa.Scalar, kind: pa.DataType) -> object:
     if pa.types.is_timestamp(kind):
         return ("instant" if kind.tz else "local", scalar.value * NANOS[kind.unit])
     if pa.types.is_date32(kind):
@@ -52,13 +55,13 @@ def leaf(scalar, kind):
     return scalar.as_py()
 
 
-def columns(table):
+def columns(table: pa.Table) -> Columns:
     """The columns of a table, by name, in the order of the column `row`."""
     order = sorted(range(table.num_rows), key=table["row"].to_pylist().__getitem__)
     return {name: [one(table[name][i]) for i in order] for name in table.column_names}
 
 
-def days(year, month, day):
+def days(year: int, month: int, day: int) -> int:
     """Days since 1970, of any year."""
     # 400 years have the same number of days wherever they begin.
     ages, year = divmod(year - 1, 400)
@@ -70,7 +73,7 @@ TIME = re.compile(
 )
 
 
-def time(text):
+def time(text: str) -> str | tuple[str, int]:
     """A date, time or both as ISO 8601 writes them; any other text as it is."""
     found = TIME.fullmatch(text)
     if not text or not found:
@@ -85,7 +88,7 @@ def time(text):
     return ("date", day) if hour is None else ("instant" if zone else "local", day * DAY + nanos)
 
 
-def written(value):
+def written(value: object) -> object:
     """What text formats are to hold of a value: nested ones as JSON."""
     if isinstance(value, (bytes, bytearray)):
         return base64.b64encode(value).decode()
@@ -98,7 +101,7 @@ def written(value):
     return value
 
 
-def same(wanted, found):
+def same(wanted: object, found: Any) -> bool:
     """Whether a value of a text format is the one that was written."""
     if isinstance(wanted, list):
         return isinstance(found, list) and len(wanted) == len(found) and all(map(same, wanted, found))
@@ -113,11 +116,11 @@ def same(wanted, found):
     return type(wanted) is type(found) and wanted == found or isinstance(wanted, Decimal) and wanted == found
 
 
-def from_json(text):
+def from_json(text: str) -> Any:
     return json.loads(text, parse_float=Decimal, parse_int=int)
 
 
-def from_csv(text, wanted):
+def from_csv(text: str | None, wanted: object) -> object:
     """A cell: CSV has no types, so what is no text is read as JSON."""
     if text is None or isinstance(wanted, (str, tuple)) and not (isinstance(wanted, tuple) and wanted[0] == "single"):
         return text

@@ -3,6 +3,8 @@
 Bytes travel as text with one character for each (Latin-1).
 """
 
+from __future__ import annotations
+
 import importlib
 import io
 import json
@@ -12,31 +14,38 @@ import tempfile
 import time
 import traceback
 import urllib.request
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import Future
+from types import ModuleType
+from typing import Any, TypeVar
 
 import fastavro
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition, admin
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition, admin
+
+T = TypeVar("T")
+Json = dict[str, Any]
 
 BASE = {"bootstrap.servers": sys.argv[1], "log_level": 0, "reconnect.backoff.max.ms": 300, "retry.backoff.ms": 20}
 READER = {**BASE, "group.id": "peer", "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True,
           "fetch.wait.max.ms": 10, "fetch.queue.backoff.ms": 10, "fetch.error.backoff.ms": 20}
 SECONDS = 200
 ADMIN = admin.AdminClient(BASE)
-OPEN = {}
+OPEN: dict[str | None, Producer] = {}
 
 
-def raw(text):
+def raw(text: str | None) -> bytes | None:
     return None if text is None else text.encode("latin-1")
 
 
-def shown(data):
+def shown(data: bytes | None) -> str | None:
     return None if data is None else data.decode("latin-1")
 
 
-def done(futures):
+def done(futures: Mapping[Any, Future[T]]) -> list[T]:
     return [future.result(SECONDS) for future in futures.values()]
 
 
-def until(holds):
+def until(holds: Callable[[], T]) -> T:
     began, failure = time.monotonic(), None
     while (waited := time.monotonic() - began) < SECONDS:
         try:
@@ -48,55 +57,55 @@ def until(holds):
     raise TimeoutError(failure)
 
 
-def partitions(topic):
+def partitions(topic: str) -> dict[int, admin.PartitionMetadata]:
     return until(lambda: ADMIN.list_topics(topic, timeout=10).topics[topic]).partitions
 
 
-def await_brokers(count):
+def await_brokers(count: int) -> None:
     until(lambda: len(ADMIN.list_topics(timeout=10).brokers) == count)
 
 
-def await_partitions(topic, count):
+def await_partitions(topic: str, count: int) -> None:
     until(lambda: len(partitions(topic)) == count)
     ends = {TopicPartition(topic, number): admin.OffsetSpec.latest() for number in range(count)}
     until(lambda: not ends or done(ADMIN.list_offsets(ends)))
 
 
-def create(topic, count, config=None):
+def create(topic: str, count: int, config: Json | None = None) -> None:
     done(ADMIN.create_topics([admin.NewTopic(topic, count, config=config or {})]))
     await_partitions(topic, count)
 
 
-def delete(topic):
+def delete(topic: str) -> None:
     done(ADMIN.delete_topics([topic]))
     await_partitions(topic, 0)
 
 
-def grow(topic, count):
+def grow(topic: str, count: int) -> None:
     done(ADMIN.create_partitions([admin.NewPartitions(topic, count)]))
     await_partitions(topic, count)
 
 
-def trim(topic, offset):
+def trim(topic: str, offset: int) -> None:
     done(ADMIN.delete_records([TopicPartition(topic, 0, offset)]))
 
 
-def configure(topic, name, value):
+def configure(topic: str, name: str, value: str) -> None:
     entry = admin.ConfigEntry(name, value, incremental_operation=admin.AlterConfigOpType.SET)
     done(ADMIN.incremental_alter_configs([admin.ConfigResource("topic", topic, incremental_configs=[entry])]))
     until(lambda: done(ADMIN.describe_configs([admin.ConfigResource("topic", topic)]))[0][name].value == value)
 
 
-def set_password(user, password, bits):
+def set_password(user: str, password: str, bits: int) -> None:
     info = admin.ScramCredentialInfo(admin.ScramMechanism[f"SCRAM_SHA_{bits}"], 4096)
     done(ADMIN.alter_user_scram_credentials([admin.UserScramCredentialUpsertion(user, info, password.encode())]))
 
 
-def allow(user, kind, prefix, operations):
+def allow(user: str, kind: str, prefix: str, operations: list[str]) -> None:
     done(ADMIN.create_acls([admin.AclBinding(kind, prefix, "PREFIXED", f"User:{user}", "*", one, "ALLOW") for one in operations]))
 
 
-def produce(topic, records, config=None):
+def produce(topic: str, records: Iterable[Json], config: Json | None = None) -> None:
     """With a `transactional.id` the transaction stays open until `end`."""
     name = (config or {}).get("transactional.id")
     producer = OPEN.get(name)
@@ -109,23 +118,23 @@ def produce(topic, records, config=None):
             producer.init_transactions(SECONDS)
     if name:
         producer.begin_transaction()
-    errors = []
+    errors: list[KafkaError] = []
     for record in records:
         record = {**record, "key": raw(record.get("key")), "value": raw(record.get("value"))}
-        producer.produce(topic, **record, on_delivery=lambda error, _: error and errors.append(error))
+        producer.produce(topic, **record, on_delivery=lambda error, _: error and errors.append(error))  # type: ignore[func-returns-value]
     assert producer.flush(SECONDS) == 0 and not errors, errors[:3]
 
 
-def end(name, commit):
+def end(name: str, commit: bool) -> None:
     (OPEN[name].commit_transaction if commit else OPEN[name].abort_transaction)(SECONDS)
 
 
-def feed(topic, first, behind, config=None, keys=97, padding=0):
+def feed(topic: str, first: int, behind: int, config: Json | None = None, keys: int = 97, padding: int = 0) -> None:
     rows = ({"n": n, "k": f"key-{n % keys}", **({"pad": "x" * padding} if padding else {})} for n in range(first, behind))
     produce(topic, ({"key": row["k"], "value": json.dumps(row)} for row in rows), config)
 
 
-def messages(topic):
+def messages(topic: str) -> Iterator[Message]:
     """All that is committed, each partition in its order."""
     unread = set(partitions(topic))
     consumer = Consumer(READER)
@@ -142,39 +151,39 @@ def messages(topic):
     consumer.close()
 
 
-def consume(topic):
+def consume(topic: str) -> list[Json]:
     return [{"partition": m.partition(), "key": shown(m.key()), "value": shown(m.value()),
              "headers": {name: shown(value) for name, value in m.headers() or []}} for m in messages(topic)]
 
 
-def numbers(topic):
+def numbers(topic: str) -> list[int]:
     return [json.loads(message.value())["n"] for message in messages(topic)]
 
 
-def group_offsets(group, topic):
+def group_offsets(group: str, topic: str) -> int:
     consumer = Consumer({**READER, "group.id": group})
     found = until(lambda: consumer.committed([TopicPartition(topic, number) for number in partitions(topic)], SECONDS))
     consumer.close()
     return sum(max(one.offset, 0) for one in found)
 
 
-def rest(url, body=None, method=None):
+def rest(url: str, body: Any = None, method: str | None = None) -> Any:
     request = urllib.request.Request(url, body and json.dumps(body).encode(), {"content-type": "application/json"}, method=method)
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=SECONDS) as answer:
         return json.load(answer)
 
 
-def framed(schema_id, data):
+def framed(schema_id: int, data: bytes) -> Json:
     return {"value": shown(b"\0" + schema_id.to_bytes(4, "big") + data)}
 
 
-def avro(schema_id, schema, row):
+def avro(schema_id: int, schema: Any, row: object) -> Json:
     out = io.BytesIO()
     fastavro.schemaless_writer(out, schema, row)
     return framed(schema_id, out.getvalue())
 
 
-def compiled(text):
+def compiled(text: str) -> ModuleType:
     """The module that protoc makes of a schema."""
     from grpc_tools import protoc
 
@@ -187,13 +196,13 @@ def compiled(text):
         return importlib.import_module(f"{name}_pb2")
 
 
-def protobuf(schema_id, text, path, message, row):
+def protobuf(schema_id: int, text: str, path: list[int], message: str, row: Json) -> Json:
     from google.protobuf import json_format
 
     return framed(schema_id, bytes(path) + json_format.ParseDict(row, getattr(compiled(text), message)()).SerializeToString())
 
 
-def decoded(registry, topic):
+def decoded(registry: str, topic: str) -> list[object]:
     """Avro or Protobuf values, each by the schema that it names."""
     from google.protobuf import json_format
 

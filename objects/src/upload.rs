@@ -78,7 +78,7 @@ impl Upload {
         let payload = std::mem::take(&mut self.held).freeze();
         let units = payload.content_length().min(IN_FLIGHT).div_ceil(UNIT);
         let room = self.store.sending.clone().acquire_many_owned(units as u32).await;
-        (payload, room.expect("nobody closes it"))
+        (payload, room.expect("it is never closed"))
     }
 
     async fn send(&mut self) -> Answer<()> {

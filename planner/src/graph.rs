@@ -3,6 +3,7 @@
 mod count;
 mod order;
 mod otherwise;
+mod references;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -454,49 +455,6 @@ impl Resolver<'_> {
             retry: sink.retry.or(object.retry),
             ..sink
         })
-    }
-
-    /// Looks up all references by name.
-    fn finish(mut self, sinks: Vec<(GraphSink, Vec<Ref>)>) -> (Vec<GraphStep>, Vec<GraphSink>) {
-        let pending = std::mem::take(&mut self.pending);
-        let steps =
-            pending.into_iter().map(|p| GraphStep { inputs: self.inputs(p.refs, 0), ..p.step }).collect();
-        let sinks =
-            sinks.into_iter().map(|(s, refs)| GraphSink { inputs: self.inputs(refs, 0), ..s }).collect();
-        (steps, sinks)
-    }
-
-    fn inputs(&mut self, refs: Vec<Ref>, depth: usize) -> Vec<Input> {
-        let mut inputs: Vec<Input> = Vec::new();
-        for r in refs {
-            let found = match r {
-                Ref::To(input) => vec![input],
-                Ref::Name(name, scope) => match self.names.get(&format!("{scope}{}", name.value)).cloned() {
-                    Some((refs, _)) if depth < MAX_NESTING => self.inputs(refs, depth + 1),
-                    Some(_) => {
-                        self.diags.error(
-                            "step-cycle",
-                            &name.at,
-                            format!("`{}` takes its own rows", name.value),
-                        );
-                        Vec::new()
-                    }
-                    None => {
-                        let local = self
-                            .names
-                            .keys()
-                            .filter_map(|n| n.strip_prefix(&*scope))
-                            .filter(|n| !n.contains('.'));
-                        let help = did_you_mean(&name.value, local);
-                        let message = format!("no source or step is called `{}`", name.value);
-                        self.diags.error_help("unknown-step", &name.at, message, help);
-                        Vec::new()
-                    }
-                },
-            };
-            inputs.extend(found);
-        }
-        inputs
     }
 }
 

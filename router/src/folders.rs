@@ -98,7 +98,7 @@ mod tests {
         let message = format!("`a` is relative, {}", taken_from(Path::new("/srv")));
         assert!(is_known_in(Path::new("/srv"), CODE, &message));
         assert!(
-            !is_known_in(Path::new("/home/me"), CODE, &message)
+            !is_known_in(Path::new("/data"), CODE, &message)
                 && !is_known_in(Path::new("/srv"), "other", &message)
         );
     }

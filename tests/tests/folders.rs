@@ -160,15 +160,21 @@ fn folders_may_be_called_as_wildcards_look() {
 
 #[test]
 fn a_file_that_was_set_aside_stays_so_until_it_is_mended_or_declared() {
-    let project = Project::new(2, "streaming", "in/*.csv");
-    assert_eq!(project.run().1, all(2));
+    let project = Project::new(1, "streaming", "in/*.csv");
     let mut running = project.command(&["-q"]).stderr(Stdio::null()).spawn().expect("it starts");
+    let rows = |count: usize| {
+        let deadline = now() + PATIENCE;
+        while project.ids().len() < count {
+            assert!(now() < deadline, "{count} files are not read");
+            std::thread::yield_now();
+        }
+    };
+    // It comes once the columns are planned, and is set aside before the last epoch.
+    rows(1);
     fs::write(project.at("in/0stray.csv"), "id,colour\n7,red\n").expect("a file");
-    project.write("in/2.csv", 2);
-    let deadline = now() + PATIENCE;
-    while project.ids().len() < 3 {
-        assert!(now() < deadline, "the other file is not read");
-        std::thread::yield_now();
+    for id in 1..3 {
+        project.write(&format!("in/{id}.csv"), id);
+        rows(id + 1);
     }
     running.kill().expect("it runs");
     running.wait().expect("it ends");

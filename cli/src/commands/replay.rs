@@ -306,6 +306,13 @@ impl Replay<'_> {
                 }
             }
         }
+        self.tell_left(spent, &taken);
+        Ok(groups)
+    }
+
+    /// Says which letters are not replayed: `spent` have failed too often, others are `taken` by these replays.
+    fn tell_left(&self, spent: u64, taken: &BTreeSet<&str>) {
+        let (of, limit) = (&self.plan.pipeline, self.plan.dlq.max_retries);
         if spent > 0 {
             talk(format_args!(
                 "{of}: {spent} dead letters are left alone, because they have failed more than `dlq.maxRetries` ({limit}) times: correct them and \
@@ -317,7 +324,6 @@ impl Replay<'_> {
                 "{of}: the dead letters of {replay} are left to it; if it was broken off, {FINISH}"
             ));
         }
-        Ok(groups)
     }
 
     /// Refuses letters that lack a column which their step's rows have today: columns that nothing needed were not read when

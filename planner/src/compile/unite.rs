@@ -59,12 +59,8 @@ pub(crate) fn unite(
                             origin.name,
                             type_name(&wide)
                         );
-                        diags.warning(
-                            "lossy-union",
-                            at,
-                            message,
-                            "declare the same type in both schemas".to_owned(),
-                        );
+                        let help = "declare the same type in both schemas";
+                        diags.warning("lossy-union", at, message, help.to_owned());
                     }
                     have.1 = wide;
                 }

@@ -71,16 +71,7 @@ impl Checker<'_> {
                     && !is_name(name)
                 {
                     let message = format!("`{}` is not a name", shown(name));
-                    let mut help =
-                        "names are 1 to 63 lower-case letters, digits and `-`, and begin and end with a letter or digit".to_owned();
-                    if let Some((key, rest)) =
-                        name.split_once(' ').filter(|(key, _)| STEP.fields.iter().any(|f| f.name == *key))
-                    {
-                        help = format!("a colon is missing: `{key}: {}`", shown(rest));
-                    } else if name.contains(['/', '.']) {
-                        help = format!("if it is a file, write `file: {{path: {}}}`; {help}", shown(name));
-                    }
-                    self.diags.error_help("bad-name", &node.at, message, help);
+                    self.diags.error_help("bad-name", &node.at, message, name_help(name));
                 }
             }
             Shape::Sql => {
@@ -466,4 +457,19 @@ pub(crate) fn is_name(text: &str) -> bool {
 
 fn takes_mapping(kind: &FieldKind) -> bool {
     matches!(kind, FieldKind::Map(_) | FieldKind::Object(_) | FieldKind::Secret)
+}
+
+/// What was probably meant by a text that is no name.
+fn name_help(name: &str) -> String {
+    let mut help =
+        "names are 1 to 63 lower-case letters, digits and `-`, and begin and end with a letter or digit"
+            .to_owned();
+    if let Some((key, rest)) =
+        name.split_once(' ').filter(|(key, _)| STEP.fields.iter().any(|f| f.name == *key))
+    {
+        help = format!("a colon is missing: `{key}: {}`", shown(rest));
+    } else if name.contains(['/', '.']) {
+        help = format!("if it is a file, write `file: {{path: {}}}`; {help}", shown(name));
+    }
+    help
 }

@@ -172,7 +172,7 @@ pub(in super::super) fn csv(
     if let (0, Some(columns), Some(found)) = (records, &columns, others) {
         return Err(uneven(columns.len(), found));
     }
-    let Some(columns) = columns else {
+    let Some(mut columns) = columns else {
         return Err(Error::bad_input("schema-unknown", "there is no record to learn the columns from")
             .help("check that the file is not empty, or that its first record is not too long"));
     };
@@ -180,7 +180,6 @@ pub(in super::super) fn csv(
     let is_none = |(at, column): (usize, &Column)| {
         at > 0 && csv.header && column.common == Common::Nothing && column.name == unnamed(at)
     };
-    let mut columns = columns;
     while columns.iter().enumerate().next_back().is_some_and(is_none) {
         columns.pop();
     }

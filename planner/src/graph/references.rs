@@ -1,0 +1,49 @@
+//! References to sources and steps, looked up once all names are known.
+
+use super::{GraphSink, GraphStep, Input, MAX_NESTING, Ref, Resolver};
+use crate::diagnostic::did_you_mean;
+
+impl Resolver<'_> {
+    /// Looks up all references by name.
+    pub(super) fn finish(mut self, sinks: Vec<(GraphSink, Vec<Ref>)>) -> (Vec<GraphStep>, Vec<GraphSink>) {
+        let pending = std::mem::take(&mut self.pending);
+        let steps =
+            pending.into_iter().map(|p| GraphStep { inputs: self.inputs(p.refs, 0), ..p.step }).collect();
+        let sinks =
+            sinks.into_iter().map(|(s, refs)| GraphSink { inputs: self.inputs(refs, 0), ..s }).collect();
+        (steps, sinks)
+    }
+
+    fn inputs(&mut self, refs: Vec<Ref>, depth: usize) -> Vec<Input> {
+        let mut inputs: Vec<Input> = Vec::new();
+        for r in refs {
+            let found = match r {
+                Ref::To(input) => vec![input],
+                Ref::Name(name, scope) => match self.names.get(&format!("{scope}{}", name.value)).cloned() {
+                    Some((refs, _)) if depth < MAX_NESTING => self.inputs(refs, depth + 1),
+                    Some(_) => {
+                        self.diags.error(
+                            "step-cycle",
+                            &name.at,
+                            format!("`{}` takes its own rows", name.value),
+                        );
+                        Vec::new()
+                    }
+                    None => {
+                        let local = self
+                            .names
+                            .keys()
+                            .filter_map(|n| n.strip_prefix(&*scope))
+                            .filter(|n| !n.contains('.'));
+                        let help = did_you_mean(&name.value, local);
+                        let message = format!("no source or step is called `{}`", name.value);
+                        self.diags.error_help("unknown-step", &name.at, message, help);
+                        Vec::new()
+                    }
+                },
+            };
+            inputs.extend(found);
+        }
+        inputs
+    }
+}

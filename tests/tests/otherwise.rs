@@ -43,7 +43,7 @@ fn rows_that_no_sink_takes_are_counted_and_a_sink_may_take_them() {
     let here = folder.path();
     let (code, said) = run(here, "[]", &format!("{SMALL}{LARGE}"));
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("5 rows matched no sink") && said.contains("otherwise: true"), "{said}");
+    assert!(said.contains("5 rows from in matched no sink") && said.contains("otherwise: true"), "{said}");
     let (code, said) = run(here, "[]", &format!("{SMALL}{REST}{LARGE}"));
     assert!(code == Some(0) && !said.contains("matched no sink"), "{said}");
     assert_eq!((numbers(here, "small.csv"), numbers(here, "large.csv")), (vec![0, 1, 2], vec![8, 9]));

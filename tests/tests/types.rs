@@ -18,7 +18,7 @@ const FORMATS: [&str; 5] = ["parquet", "arrow", "avro", "ndjson", "csv"];
 const PARTLY_IN_AVRO: [&str; 2] = ["uint64", "time_ns"];
 
 /// What is refused: where from and to, and the columns.
-const REFUSED: [&str; 17] = [
+const REFUSED: [&str; 15] = [
     "file.arrow avro: dense_union map_of_integers union",
     "file.arrow csv: dense_union duration_ms duration_ns duration_s duration_us interval map_of_integers union",
     "file.arrow ndjson: dense_union duration_ms duration_ns duration_s duration_us interval map_of_integers union",
@@ -32,10 +32,8 @@ const REFUSED: [&str; 17] = [
     "arrow.parquet ndjson: duration_ms duration_ns duration_s duration_us map_of_integers",
     "duckdb.parquet csv: interval",
     "duckdb.parquet ndjson: interval",
-    "records.avro avro: union",
-    "records.avro csv: interval union",
-    "records.avro ndjson: interval union",
-    "records.avro parquet: union",
+    "records.avro csv: interval",
+    "records.avro ndjson: interval",
 ];
 
 fn tool(script: &str, arguments: &[&Path]) -> Command {

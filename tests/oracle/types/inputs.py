@@ -154,7 +154,7 @@ def avro() -> dict[str, tuple[object, Sequence[object]]]:
         "enum": ({"type": "enum", "name": "e", "symbols": ["A", "B", "C"]}, ["A", "B", None, "C", "A", "B"]),
         "array": ({"type": "array", "items": ["null", "long"]}, LISTS),
         "map": ({"type": "map", "values": ["null", "string"]}, [{"a": "x"}, {}, None, {"b": None, "c": ""}, {"d": "y"}, {"": "e"}]),
-        "union": (["null", "long", "string"], [1, "a", None, 2, "b", "01"]),
+        "number_or_text": (["null", "long", "string"], [1, "a", None, 2, "b", "01"]),
         "unknown": (logical("long", "of-my-own"), integers(64, True)),
     }
     for name, prefix in (("utc", ""), ("local", "local-")):

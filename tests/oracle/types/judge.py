@@ -102,6 +102,8 @@ def same(wanted: Any, found: Any, name: str, suffix: str) -> bool:
     """Whether a cell is what it was, or what docs/manifests.md says that it becomes."""
     if name == "list_of_ids" and wanted is not None:
         wanted = [one and str(one) for one in wanted]
+    if name == "number_or_text" and wanted is not None:
+        wanted = str(wanted)
     if suffix == ".ndjson" and name in ("decimal256", "decimal_large") and wanted is not None:
         return plain.Decimal(found) == wanted and isinstance(found, str)
     if suffix in (".csv", ".ndjson"):

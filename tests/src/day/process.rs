@@ -107,7 +107,7 @@ pub(super) fn run(
         return Ok(Ended::Killed);
     }
     ensure!(!said.contains("panicked"), "conveyorctl {} panicked:\n{said}", arguments[0]);
-    let error = said.lines().find(|line| line.starts_with("error: ")).unwrap_or_default();
+    let error = said.lines().skip_while(|line| !line.starts_with("error: ")).collect::<String>();
     let code = error.split_once(" [").and_then(|(_, rest)| rest.split_once(']')).map_or("", |(code, _)| code);
     Ok(Ended::Refused { code: code.to_owned(), said })
 }

@@ -21,6 +21,8 @@ pub(super) struct Table {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub(super) struct Column {
     pub(super) name: String,
+    /// It stays when the column is renamed.
+    pub(super) number: i16,
     /// The type as it is declared, and as logical replication names it.
     pub(super) declared: Type,
     /// The type of its values: that below a domain.
@@ -50,7 +52,7 @@ pub(super) struct Index {
 }
 
 const COLUMNS: &str = "
-    SELECT attname AS name, attnotnull AS not_null, attgenerated <> '' AS generated, attidentity = 'a' AS always_identity,
+    SELECT attname AS name, attnum AS number, attnotnull AS not_null, attgenerated <> '' AS generated, attidentity = 'a' AS always_identity,
         atthasdef OR attidentity <> '' OR (SELECT typdefault IS NOT NULL FROM pg_type WHERE oid = atttypid) AS has_default,
         json_build_object('oid', atttypid::int8, 'modifier', atttypmod) AS declared,
         json_build_object('modifier', base.modifier, 'oid',
@@ -98,7 +100,7 @@ impl Table {
         Self::find(connection, name).await?.ok_or_else(|| {
             Error::bad_input("postgres-no-table", format!("there is no table `{name}`"))
                 .in_split(&connection.server.place)
-                .help("create it, or check its name and the database in `url`")
+                .help("create it, or check its name and the database in `url`; a name with capital letters needs its quotes: 'public.\"Orders\"'")
         })
     }
 

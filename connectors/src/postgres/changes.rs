@@ -168,6 +168,16 @@ struct Followed {
     copied: Copied,
     /// The columns as they were last accepted.
     columns: BTreeMap<String, Type>,
+    /// The number of the column that each name has stood for.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    numbers: BTreeMap<String, i16>,
+}
+
+impl Followed {
+    /// Notes which columns the names stand for now.
+    fn number(&mut self, table: &Table) {
+        self.numbers.extend(table.replicated().map(|column| (column.name.clone(), column.number)));
+    }
 }
 
 /// The part of a table that snapshots have delivered.
@@ -185,7 +195,12 @@ enum Copied {
 
 impl Progress {
     fn of(&mut self, table: &Table) -> &mut Followed {
-        let new = || Followed { oid: table.oid, copied: Copied::Nothing, columns: BTreeMap::new() };
+        let new = || Followed {
+            oid: table.oid,
+            copied: Copied::Nothing,
+            columns: BTreeMap::new(),
+            numbers: BTreeMap::new(),
+        };
         self.tables.entry(table.name.to_string()).or_insert_with(new)
     }
 

@@ -216,8 +216,11 @@ impl SinkConnector for PostgresSink {
         ledger.create(&connection).await?;
         let target = Target::open(&connection, &settings, &request.schema).await?;
         // The server checks the rights of a statement also if it has no rows.
-        let statements =
-            [target.temporary(merge::BATCH), target.merge(merge::BATCH, "false"), ledger.try_rights()];
+        let statements = [
+            target.temporary(merge::BATCH),
+            target.merge_at_once(merge::BATCH, "false"),
+            ledger.try_rights(),
+        ];
         connection.run(&statements.join("; ")).await?;
         let mut seen = vec![
             format!("server {}", connection.version),

@@ -37,9 +37,17 @@ impl<'a> Relation<'a> {
         context: &SourceContext,
         table: &'a Table,
         followed: &mut Followed,
-        (columns, key): (Vec<Attribute>, Option<Vec<usize>>),
+        (mut columns, key): (Vec<Attribute>, Option<Vec<usize>>),
     ) -> Result<Self> {
         let name = table.name.to_string();
+        followed.number(table);
+        // Changes from before a column was renamed, under a plan from after it.
+        for column in columns.iter_mut().filter(|column| !session.columns.contains(&column.name)) {
+            let now = table.replicated().find(|now| followed.numbers.get(&column.name) == Some(&now.number));
+            if let Some(now) = now.filter(|now| session.columns.contains(&now.name)) {
+                column.name.clone_from(&now.name);
+            }
+        }
         let differences = list(differences(context, table, followed, &columns));
         let message = format!("the columns of `{name}` have changed: {differences}");
         let error = match (!differences.is_empty()).then_some(session.settings.schema_changes) {

@@ -279,6 +279,15 @@ async fn check_server(connection: &Connection, tables: &[Table]) -> Result<(Stri
             .in_split(place)
             .help(format!("give it a primary key, or run `ALTER TABLE {table} REPLICA IDENTITY FULL`")));
     }
+    let deferrable = format!(
+        "SELECT indrelid::regclass FROM pg_index WHERE indrelid IN ({oids}) AND indisprimary AND NOT indimmediate"
+    );
+    if let Some(table) = connection.value(&deferrable).await? {
+        tracing::warn!(
+            "the primary key of `{table}` is deferrable: while two rows have one key, as in `SET id = id + 1`, a sink that applies changes by \
+             that key loses one of them"
+        );
+    }
     let [system, _timeline, flushed] =
         Replication::open(&connection.server).await?.command("IDENTIFY_SYSTEM").await?;
     Ok((system, parse_lsn(&flushed)?))

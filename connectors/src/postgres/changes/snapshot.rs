@@ -99,6 +99,7 @@ impl Snapshot {
         if followed.copied == Copied::All {
             return Ok(());
         }
+        followed.number(table);
         let wanted = || table.replicated().filter(|column| planned.contains(&column.name));
         followed.columns = wanted().map(|column| (column.name.clone(), column.declared)).collect();
         let (columns, order): (Vec<_>, _) =

@@ -9,9 +9,10 @@ use conveyor_model::sink::Refused;
 use super::WriteMode;
 use super::lines::Lines;
 use super::target::Target;
+use crate::postgres::changes::TABLE;
 use crate::postgres::connection::Connection;
 use crate::postgres::fault::{Fault, Refusal};
-use crate::postgres::sql::{joined, list, names, quoted};
+use crate::postgres::sql::{joined, list, literal, names, quoted};
 
 /// The temporary table of the batch at hand. It is empty when a transaction begins.
 pub(super) const BATCH: &str = "pg_temp.conveyor_batch";
@@ -28,8 +29,37 @@ impl Target {
         )
     }
 
-    /// Applies the rows of a temporary table that meet a condition. Of several rows with one key the last counts.
+    /// Applies the rows of a temporary table that meet a condition. Where a delete or a truncation concerns some other rows too, they are
+    /// applied in runs of one kind, in their order.
     pub(super) fn merge(&self, from: &str, condition: &str) -> String {
+        let kind = match self.mode {
+            WriteMode::Changes if self.rules.cascades => "conveyor_action",
+            WriteMode::Changes if self.names_tables() => "(conveyor_action = 't')",
+            _ => return self.merge_at_once(from, condition),
+        };
+        let starts = format!(
+            "SELECT conveyor_row, {kind} IS DISTINCT FROM lag({kind}) OVER (ORDER BY conveyor_row) AS begins FROM {from} WHERE {condition}"
+        );
+        let runs = format!(
+            "SELECT conveyor_row AS low, lead(conveyor_row, 1, {}) OVER (ORDER BY conveyor_row) AS high FROM ({starts}) s WHERE begins ORDER BY 1",
+            i64::MAX
+        );
+        let within =
+            format!("{condition} AND conveyor_row >= conveyor_run.low AND conveyor_row < conveyor_run.high");
+        let run = self.merge_at_once(from, &within);
+        let block = format!(
+            "#variable_conflict use_column\nDECLARE conveyor_run record; BEGIN FOR conveyor_run IN {runs} LOOP {run}; END LOOP; END"
+        );
+        format!("DO {}", literal(&block))
+    }
+
+    /// Whether its rows say which table of the source they are of.
+    fn names_tables(&self) -> bool {
+        self.columns.iter().any(|(_, column)| column.name == TABLE)
+    }
+
+    /// Deletes first, and then writes the last row of each key.
+    pub(super) fn merge_at_once(&self, from: &str, condition: &str) -> String {
         let (insert, key, rows) = (self.insert(), names(&self.key), format!("{from} WHERE {condition}"));
         if self.mode == WriteMode::Append {
             return format!("{insert} FROM {rows} ORDER BY conveyor_row");
@@ -52,11 +82,16 @@ impl Target {
             return upsert;
         }
         let equal =
-            joined(self.key.iter().map(|name| format!("target.{0} = newest.{0}", quoted(name))), " AND ");
+            joined(self.key.iter().map(|name| format!("target.{0} = deleted.{0}", quoted(name))), " AND ");
         // A `TRUNCATE` would lock readers out, and show an empty table to older snapshots.
         let delete = format!("DELETE FROM {} target", self.table.only());
+        let truncated = match self.names_tables() {
+            true => format!("target.{TABLE} IN (SELECT {TABLE} FROM {rows} AND conveyor_action = 't')"),
+            false => "true".to_owned(),
+        };
+        let deleted = format!("(SELECT * FROM {rows} AND conveyor_action = 'd') deleted");
         format!(
-            "{delete} WHERE {truncation} >= 0; {delete} USING {last} WHERE conveyor_action = 'd' AND {equal}; {upsert}"
+            "{delete} WHERE {truncation} >= 0 AND {truncated}; {delete} USING {deleted} WHERE {equal}; {upsert}"
         )
     }
 

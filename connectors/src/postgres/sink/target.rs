@@ -36,6 +36,8 @@ pub(super) struct Rules {
     pub(super) exclusion: bool,
     /// A foreign key to the table itself.
     pub(super) references_itself: bool,
+    /// A delete changes other rows, by a foreign key.
+    pub(super) cascades: bool,
 }
 
 const RULES: &str = "
@@ -43,7 +45,8 @@ const RULES: &str = "
             OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL)) AS checks,
         relhasrules OR relrowsecurity AS rewrites,
         EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisexclusion) AS exclusion,
-        EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND confrelid = c.oid) AS references_itself
+        EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND confrelid = c.oid) AS references_itself,
+        EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')) AS cascades
     FROM pg_class c";
 
 impl Target {
@@ -134,6 +137,13 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
                     .help("cast or drop it in a step, or alter the table"));
             }
             None if settings.is_optional(name) => {}
+            None if *name == settings.change_column => {
+                return Err(Error::bad_input(
+                    "postgres-table-misfit",
+                    format!("the rows are changes, and `{of}` has no column `{name}`"),
+                )
+                .help("`mode: changes` applies them to the table, deletes included"));
+            }
             None => {
                 let add =
                     format!("{} ADD {} {}", of.sql(), quoted(name), declaration(field).unwrap_or_default());

@@ -205,3 +205,56 @@ fn the_slot_of_a_quiet_table_advances_and_a_reset_copies_again() {
     );
     db.wait(&rig, "count(*) = 1 FROM pg_replication_slots");
 }
+
+#[test]
+fn changes_from_before_a_column_was_renamed_keep_its_values() {
+    let db = Database::with(TABLE);
+    let mut reading = Reading::new(db.settings(json!({"tables": ["t"]})), &["id", "v"]);
+    reading.rest();
+    db.sql("INSERT INTO t VALUES (2, 'b'); ALTER TABLE t RENAME v TO w; INSERT INTO t VALUES (3, 'c')");
+    reading.plan(&["id", "w"]);
+    assert_eq!(reading.rest(), ["2|b", "3|c"]);
+}
+
+#[test]
+fn deletes_and_truncations_take_no_other_rows_along() {
+    let tree = |name: &str| {
+        format!("CREATE TABLE {name} (id int PRIMARY KEY, up int REFERENCES {name} ON DELETE CASCADE)")
+    };
+    let db = Database::with(&format!(
+        "{}; {}; INSERT INTO tree VALUES (1, NULL), (2, 1), (3, NULL), (4, 2);
+        CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id int PRIMARY KEY); INSERT INTO a VALUES (1); INSERT INTO b VALUES (2), (3);
+        CREATE TABLE ab (id int PRIMARY KEY, _table text, note text DEFAULT 'new')",
+        tree("tree"),
+        tree("twin")
+    ));
+    for (tables, target, changes, wanted) in [
+        (
+            json!(["tree"]),
+            "twin",
+            "UPDATE tree SET up = 3 WHERE id = 2; DELETE FROM tree WHERE id = 1",
+            "2:3 3 4:2",
+        ),
+        (
+            json!(["a", "b"]),
+            "ab",
+            "UPDATE ab SET note = 'old'; DELETE FROM b WHERE id = 3; INSERT INTO b VALUES (3); TRUNCATE a; INSERT INTO a VALUES (4)",
+            "2:old 3:new 4:new",
+        ),
+    ] {
+        let rig = Rig::new(Form::Run, &[]);
+        let source = db.settings(json!({"tables": tables, "slot": target}));
+        let sink = db.settings(json!({"table": target, "mode": "changes"}));
+        rig.manifest(&format!(
+            "mode: job\nsource: {{name: in, postgres: {source}}}\nsink: {{name: out, postgres: {sink}}}"
+        ));
+        rig.ok(&["run", MANIFEST]);
+        db.sql(changes);
+        rig.ok(&["run", MANIFEST]);
+        let other = if target == "ab" { "note" } else { "up" };
+        assert_eq!(
+            db.sql(&format!("SELECT concat_ws(':', id, {other}) FROM {target} ORDER BY id")).join(" "),
+            wanted
+        );
+    }
+}

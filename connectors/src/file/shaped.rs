@@ -49,7 +49,9 @@ pub(crate) struct Start {
 
 /// The newest shapes by the file's name and time of change.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Shapes(Arc<Mutex<Vec<(Arc<str>, i64, Shaped)>>>);
+pub(crate) struct Shapes(Arc<Mutex<Vec<ShapeOfFile>>>);
+
+type ShapeOfFile = (Arc<str>, i64, Shaped);
 
 impl Shapes {
     fn get(&self, file: &SourceFile) -> Option<Shaped> {

@@ -29,6 +29,7 @@ fn path(folder: &Path, id: usize) -> PathBuf {
     folder.join(format!("{id:04}.ndjson"))
 }
 
+#[allow(clippy::disallowed_methods, reason = "the dates of files are real ones")]
 fn touch(path: &Path) {
     File::options().write(true).open(path).unwrap().set_modified(SystemTime::now()).unwrap();
 }
@@ -163,7 +164,7 @@ async fn a_correction_of_the_same_length_is_seen() {
                 let text = fs::read_to_string(path(input, id)).unwrap();
                 fs::write(path(input, id), text.replace("id", "ID")).unwrap();
             };
-            let error = after(files, stopped, change).await.err().expect("it has another content");
+            let error = after(files, stopped, change).await.expect_err("it has another content");
             assert_eq!(error.code(), "file-changed", "{files} {id} {stopped}: {error}");
         }
     }

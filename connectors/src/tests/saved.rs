@@ -21,15 +21,10 @@ async fn examine(dir: &Path, mode: Mode) -> Result<Examined> {
 /// Rows as NDJSON in their order, and the rejected records.
 async fn all(mut source: Box<dyn Source>) -> Result<(String, Vec<(String, Vec<u8>)>)> {
     let (mut rows, mut rejected) = (Vec::new(), Vec::new());
-    loop {
-        match source.read().await? {
-            Read::Rows(found) => {
-                let mut encoder = TextFormat::Ndjson.encoder(&found.batch.rows().schema())?;
-                encoder.encode(found.batch.rows(), &mut rows)?;
-                rejected.extend(found.rejected.into_iter().map(|r| (r.error.message.to_string(), r.bytes)));
-            }
-            Read::Idle | Read::End => break,
-        }
+    while let Read::Rows(found) = source.read().await? {
+        let mut encoder = TextFormat::Ndjson.encoder(&found.batch.rows().schema())?;
+        encoder.encode(found.batch.rows(), &mut rows)?;
+        rejected.extend(found.rejected.into_iter().map(|r| (r.error.message.to_string(), r.bytes)));
     }
     Ok((String::from_utf8(rows).expect("JSON is UTF-8"), rejected))
 }

@@ -206,7 +206,9 @@ pub(crate) fn quoted(text: &str) -> String {
 /// The whole of a value that ends at ` #` within quotes of its own, as in `filter: code = 'A #1'`; `line` begins with the value.
 pub(super) fn cut_by_comment<'t>(line: &'t str, value: &str) -> Option<&'t str> {
     let behind = line.strip_prefix(value)?;
-    if !behind.trim_start().starts_with('#') || value.matches('\'').count() % 2 == 0 || !behind.contains('\'')
+    if !behind.trim_start().starts_with('#')
+        || value.matches('\'').count().is_multiple_of(2)
+        || !behind.contains('\'')
     {
         return None;
     }

@@ -89,10 +89,10 @@ impl Memory {
         let mut rest = Vec::new();
         for found in std::mem::take(come) {
             let known = *found.known();
-            let names = [Some(known.name), self.by_node.get(&known.node).copied()].into_iter().flatten();
+            let mut names = [Some(known.name), self.by_node.get(&known.node).copied()].into_iter().flatten();
             let is_same =
                 |name: &u64| self.away.get(name).is_some_and(|away| away.known.version == known.version);
-            let name = names.filter(is_same).next();
+            let name = names.find(is_same);
             match name.and_then(|name| self.take(name)) {
                 Some((before, holder)) => {
                     let whole = self.content(before.name);

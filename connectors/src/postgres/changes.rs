@@ -38,7 +38,7 @@ pub(super) const SETTINGS: &[&str] =
 
 /// `insert`, `update`, `delete` or `truncate`.
 pub(super) const CHANGE: &str = "_change";
-const TABLE: &str = "_table";
+pub(super) const TABLE: &str = "_table";
 const SEQ: &str = "_seq";
 const LSN: &str = "_lsn";
 const TIME: &str = "_time";

@@ -64,6 +64,9 @@ pub trait Operator: Send {
         Ok(())
     }
 
+    /// The pipeline drains: what still comes was on its way or held back. May be said more than once.
+    fn on_drain(&mut self) {}
+
     /// Nothing follows in this run: gives out what is held back. After a drain the state is saved behind this, and the next run goes on
     /// from it.
     ///

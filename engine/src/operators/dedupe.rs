@@ -30,6 +30,8 @@ const FORM: &str = "dedupe/1";
 const PARTS: &str = "dedupe/2";
 /// Fact of the snapshot: the watermark in microseconds.
 const WATERMARK: &str = "watermark";
+/// Fact of the snapshot, if a drain has left keys: how many, a blank, and the newest time of one.
+const DRAINED: &str = "drained";
 /// Last column of the snapshot: event time of the row that passed, in microseconds.
 const PASSED: &str = "passed_us";
 /// Keys in one batch of a snapshot.
@@ -47,6 +49,10 @@ pub(super) struct Dedupe {
     seen: KeyedState,
     /// How many there are, counting each time.
     count: usize,
+    draining: bool,
+    /// Keys that came during a drain, and their newest time. A merge hands on its rows ahead of the watermark then, so they do not count
+    /// against `max_keys`: the pipeline could neither stop nor go on.
+    drained: Option<(usize, i64)>,
     watermark: i64,
     /// The watermark at which the last round of sweeping began, and the shards that are done in it.
     swept: (i64, usize),
@@ -117,6 +123,8 @@ impl Dedupe {
             encoder,
             seen: KeyedState::new(context.room.clone()),
             count: 0,
+            draining: false,
+            drained: None,
             watermark: i64::MIN,
             swept: (i64::MIN, 0),
             subtask: context.subtask,
@@ -142,10 +150,15 @@ impl Dedupe {
         times.extend_from_slice(&time.to_le_bytes());
         self.seen.put(key, &times)?;
         self.count += 1;
-        if self.count > self.max_keys {
+        if self.draining {
+            self.drained =
+                Some(self.drained.map_or((1, time), |(keys, newest)| (keys + 1, newest.max(time))));
+        }
+        let most = self.max_keys.saturating_add(self.drained.map_or(0, |(keys, _)| keys));
+        if self.count > most {
             self.sweep_all()?;
         }
-        if self.count > self.max_keys {
+        if self.count > most {
             return Err(self.overflow());
         }
         Ok(true)
@@ -233,11 +246,23 @@ impl Dedupe {
             }
             Ok(())
         })?;
-        Ok(part.facts.get(WATERMARK).and_then(|w| w.parse().ok()))
+        Ok(self.load_facts(&part.facts))
+    }
+
+    /// Takes note of what a drain has left, and returns the watermark.
+    fn load_facts(&mut self, facts: &HashMap<String, String>) -> Option<i64> {
+        if let Some((keys, newest)) = facts.get(DRAINED).and_then(|fact| fact.split_once(' '))
+            && let (Ok(keys), Ok(newest)) = (keys.parse(), newest.parse())
+        {
+            self.drained =
+                Some(self.drained.map_or((keys, newest), |known| (known.0.max(keys), known.1.max(newest))));
+        }
+        facts.get(WATERMARK).and_then(|w| w.parse().ok())
     }
 
     fn facts(&self) -> HashMap<String, String> {
-        HashMap::from([(WATERMARK.to_owned(), self.watermark.to_string())])
+        let drained = self.drained.map(|(keys, newest)| (DRAINED.to_owned(), format!("{keys} {newest}")));
+        drained.into_iter().chain([(WATERMARK.to_owned(), self.watermark.to_string())]).collect()
     }
 }
 
@@ -281,7 +306,12 @@ impl Operator for Dedupe {
             return Ok(());
         }
         self.watermark = self.watermark.max(watermark.0);
+        self.drained = self.drained.filter(|(_, newest)| remembers(self.watermark, self.within_us, *newest));
         self.sweep()
+    }
+
+    fn on_drain(&mut self) {
+        self.draining = true;
     }
 
     fn snapshot(&mut self) -> Option<Frozen> {
@@ -309,7 +339,7 @@ impl Operator for Dedupe {
                 for rows in &snapshot.rows {
                     self.load(rows)?;
                 }
-                snapshot.facts.get(WATERMARK).and_then(|w| w.parse().ok())
+                self.load_facts(&snapshot.facts)
             };
             let at = at.unwrap_or(i64::MIN);
             watermark = Some(watermark.map_or(at, |w| w.min(at)));

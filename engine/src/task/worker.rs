@@ -193,6 +193,7 @@ impl Worker {
     /// # Errors
     /// What a step, an edge, the sink or the dead letters report.
     pub(crate) async fn rows(&mut self, batch: Batch) -> Result<()> {
+        self.tell_drain();
         let mut flow = Flow::default();
         self.chain.on_batch(batch, &mut flow).await?;
         self.carry(flow).await?;
@@ -263,6 +264,7 @@ impl Worker {
             self.chain.on_watermark(Watermark::MAX, &mut passed).await?;
             self.carry(passed).await?;
         }
+        self.tell_drain();
         let mut rest = Flow::default();
         self.chain.on_end(&mut rest).await?;
         self.carry(rest).await?;
@@ -272,6 +274,12 @@ impl Worker {
         }
         self.ended = true;
         self.output.control(Frame::End).await
+    }
+
+    fn tell_drain(&mut self) {
+        if self.progress.borrow().drain {
+            self.chain.operators().for_each(|(_, operator)| operator.on_drain());
+        }
     }
 
     async fn carry(&mut self, flow: Flow) -> Result<()> {

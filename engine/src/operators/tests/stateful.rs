@@ -65,6 +65,20 @@ fn keys_are_forgotten_behind_the_watermark_and_never_too_early() {
 }
 
 #[test]
+fn keys_of_a_drain_stop_neither_it_nor_the_next_run() {
+    let (mut drained, mut out) = (build_alone(&dedupe(1, 1)).unwrap(), Emitter::default());
+    drained.on_drain();
+    drained.on_batch(rows(&[("a", Some(5000)), ("b", Some(6000)), ("c", Some(7000))]), &mut out).unwrap();
+    let mut next = build_alone(&dedupe(1, 1)).unwrap();
+    next.restore(&[drained.snapshot().unwrap().write().unwrap()]).unwrap();
+    next.on_batch(rows(&[("d", Some(0)), ("a", Some(5000))]), &mut out).unwrap();
+    assert_eq!(out.take_counts(), (1, 0));
+    next.on_watermark(Watermark(9000), &mut out).unwrap();
+    let error = next.on_batch(rows(&[("e", Some(9000)), ("f", Some(9000))]), &mut out).unwrap_err();
+    assert_eq!(error.code(), "dedupe-keys", "the limit holds again once they are forgotten");
+}
+
+#[test]
 fn a_restart_with_more_subtasks_gives_each_its_own_keys() {
     let names: Vec<String> = (0..100).map(|i| format!("key {i}")).collect();
     let all: Vec<_> = names.iter().map(|n| (n.as_str(), Some(1))).collect();

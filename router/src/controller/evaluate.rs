@@ -74,9 +74,16 @@ impl Controller {
 
     /// The current plan; if it is not here yet it is sent for, and the pipeline is looked at again when it comes.
     fn plan(&mut self, id: &PipelineId) -> Option<Arc<Plan>> {
+        let now_us = self.now_us();
         let entry = self.entries.get_mut(id)?;
         if let Some(plan) = entry.current_plan() {
             return Some(plan);
+        }
+        // A store that has just failed is left in peace, also where a running incarnation is to be taken over.
+        let not_before_us = entry.restarts.not_before_us;
+        if now_us < not_before_us {
+            self.wake_at(id, not_before_us);
+            return None;
         }
         let reference = entry.state.plan.clone()?;
         if !std::mem::replace(&mut entry.loading, true) {

@@ -166,14 +166,16 @@ impl Round {
         let began_us = self.context.clock.monotonic_us();
         let all = began_us >= self.next_all_us;
         let (mut locals, young) = (std::mem::take(&mut self.locals), std::mem::take(&mut self.young));
-        let blocking = spawn_blocking(move || {
+        let blocks = !locals.is_empty();
+        let look = move || {
             let mut changes = Changes::default();
             let mut look = |local: &mut Local| local.look(all, &young, began_us, &mut changes);
             let error = locals.iter_mut().filter_map(|local| look(local).err()).next();
             (locals, changes, error)
-        });
+        };
+        let looked = if blocks { spawn_blocking(look).await } else { Ok(look()) };
         let stopped = |e| Error::runtime("read-stopped", "a look at a folder was stopped").because(e);
-        let (mut changes, mut error) = match blocking.await {
+        let (mut changes, mut error) = match looked {
             Ok((locals, changes, error)) => {
                 self.locals = locals;
                 (changes, error)

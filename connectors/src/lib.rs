@@ -18,10 +18,10 @@ pub mod format;
 pub mod generator;
 #[cfg(any(feature = "file", feature = "flight"))]
 mod hash;
-#[cfg(feature = "kafka")]
-pub mod kafka;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(feature = "kafka")]
+pub mod kafka;
 #[cfg(any(feature = "blackhole", feature = "console", feature = "file", feature = "stdio"))]
 mod plain;
 #[cfg(feature = "postgres")]

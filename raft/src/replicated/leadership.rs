@@ -85,6 +85,12 @@ impl ReplicatedLog {
         self.machine.applied().read().state.pipelines().get(pipeline).cloned()
     }
 
+    /// The same with the index of the last entry that is in it. The index in the node's status may be older.
+    pub fn applied_at(&self, pipeline: &PipelineId) -> Option<(u64, PipelineState)> {
+        let applied = self.machine.applied().read();
+        Some((applied.last?.index, applied.state.pipelines().get(pipeline)?.clone()))
+    }
+
     /// From now on, which pipelines change on this node in version, incarnation or phase.
     pub fn changes(&self) -> Changes {
         self.machine.watchers().subscribe()

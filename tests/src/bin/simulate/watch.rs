@@ -53,7 +53,7 @@ impl Watch {
                     violation(format!("term {} has the leaders {known} and {leader}", status.term));
                 }
             }
-            let (Some(index), Some(state)) = (status.applied, log.applied(&self.id)) else { continue };
+            let Some((index, state)) = log.applied_at(&self.id) else { continue };
             self.compare(index, state);
         }
     }

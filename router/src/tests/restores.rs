@@ -33,7 +33,9 @@ async fn lost(world: &mut World, count: usize) -> Backup {
         async move { control.put(slow(&format!("p{n}")), 0, Accept::default(), false).await }
     };
     let all: Vec<_> = stream::iter((0..count).map(put)).buffer_unordered(64).collect().await;
-    assert!(all.into_iter().all(|put| put.is_ok()));
+    for put in all {
+        put.expect("it is applied");
+    }
     let backup = control.backup(2).await.expect("a backup");
     drop(control);
     world.begin_anew().await;
@@ -47,7 +49,7 @@ async fn waited(control: &Control, within: Duration, backup: &Backup) -> Restore
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hundreds_of_pipelines_with_slow_targets_are_restored_while_others_ask_how_far_it_is() {
-    let mut world = World::start(3).await;
+    let mut world = World::start_steady(3).await;
     let backup = lost(&mut world, MANY).await;
     let [asked, other, _] = world.routers.values().collect::<Vec<_>>()[..] else { panic!("three routers") };
     assert!(other.control().restore_status().await.is_none());

@@ -65,6 +65,11 @@ impl World {
         Self::start_with(count, None).await
     }
 
+    /// The same with elections at their usual pace: under much work, short ones would depose a leader that is only busy.
+    pub(super) async fn start_steady(count: u64) -> Self {
+        Self::start_as(count, None, Settings { log: conveyor_raft::Settings::default(), ..settings() }).await
+    }
+
     /// One router of a release that knows stored forms up to this version.
     pub(super) async fn start_told(level: u32) -> Self {
         let settings = Settings { log: conveyor_raft::Settings { level, ..settings().log }, ..settings() };

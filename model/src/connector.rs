@@ -1,12 +1,14 @@
 //! How a connector describes itself: enough to check a manifest at a line and column, to make the JSON Schema, and to
 //! open it by name.
 
+pub mod fields;
 pub(crate) mod released;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use self::fields::field;
 use crate::lookup::LookupConnector;
 use crate::plan::SinkPlan;
 use crate::sink::SinkConnector;
@@ -72,51 +74,37 @@ pub enum FieldKind {
     Secret,
 }
 
-const fn optional(
-    name: &'static str,
-    kind: FieldKind,
-    default: Option<&'static str>,
-    doc: &'static str,
-) -> FieldSpec {
-    FieldSpec { name, kind, required: false, default, doc }
-}
-
 /// Settings that say how an object store is reached: of sources, sinks, lookups, dead letters and the store of a process.
 pub const STORE_FIELDS: [FieldSpec; 9] = [
-    optional(
+    field(
         "endpoint",
         FieldKind::Text,
         None,
         "Endpoint of the object store, where it is not the provider's own.",
     ),
-    optional("region", FieldKind::Text, None, "Region of the bucket."),
-    optional("accessKeyId", FieldKind::Secret, None, "Key id (S3) or account (Azure)."),
-    optional(
+    field("region", FieldKind::Text, None, "Region of the bucket."),
+    field("accessKeyId", FieldKind::Secret, None, "Key id (S3) or account (Azure)."),
+    field(
         "secretAccessKey",
         FieldKind::Secret,
         None,
         "Secret key (S3, Azure) or service account JSON (GCS).",
     ),
-    optional("anonymous", FieldKind::Bool, Some("false"), "Sends requests without credentials."),
-    optional(
+    field("anonymous", FieldKind::Bool, Some("false"), "Sends requests without credentials."),
+    field(
         "allowHttp",
         FieldKind::Bool,
         Some("false"),
         "Allows endpoints without encryption on other machines than this one.",
     ),
-    optional(
-        "caCert",
-        FieldKind::Path,
-        None,
-        "PEM file of certificates to trust in addition to the system's.",
-    ),
-    optional(
+    field("caCert", FieldKind::Path, None, "PEM file of certificates to trust in addition to the system's."),
+    field(
         "retryTimeout",
         FieldKind::Duration,
         Some("1m"),
         "How long a request is repeated while the server cannot be reached or answers 5xx.",
     ),
-    optional(
+    field(
         "machineIdentity",
         FieldKind::Bool,
         None,

@@ -1,18 +1,9 @@
 //! What the settings of files are called and what they mean, for checks, help and the manual.
 
+use conveyor_model::connector::fields::field;
 use conveyor_model::connector::{FieldKind, FieldSpec, STORE_FIELDS};
 
 use super::config::Format;
-
-/// A setting that may be absent.
-pub(crate) fn field(
-    name: &'static str,
-    kind: FieldKind,
-    default: Option<&'static str>,
-    doc: &'static str,
-) -> FieldSpec {
-    FieldSpec { name, kind, required: false, default, doc }
-}
 
 /// Settings that say how a store is reached.
 pub(crate) fn store_fields() -> Vec<FieldSpec> {

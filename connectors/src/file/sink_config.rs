@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{Schema, SchemaRef};
+use conveyor_model::connector::fields::field;
 use conveyor_model::connector::{FieldKind, FieldSpec};
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
@@ -10,7 +11,6 @@ use serde::Deserialize;
 
 use super::config::{Format, by_name, is_tsv, one_byte};
 use super::decompress::Compression;
-use super::fields::field;
 use super::store::StoreOptions;
 use crate::format::{CsvOptions, TextFormat};
 

@@ -3,21 +3,10 @@
 use conveyor_model::connector::FieldKind::{
     Bool, Duration, Integer, List, Map, Object, OneOf, Path, Secret, Size, Text,
 };
+use conveyor_model::connector::fields::{optional, preset, required};
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec};
 
 use super::NAME;
-
-const fn optional(name: &'static str, kind: FieldKind, doc: &'static str) -> FieldSpec {
-    FieldSpec { name, kind, required: false, default: None, doc }
-}
-
-const fn needed(name: &'static str, kind: FieldKind, doc: &'static str) -> FieldSpec {
-    FieldSpec { required: true, ..optional(name, kind, doc) }
-}
-
-const fn preset(name: &'static str, kind: FieldKind, default: &'static str, doc: &'static str) -> FieldSpec {
-    FieldSpec { default: Some(default), ..optional(name, kind, doc) }
-}
 
 const STATUSES: FieldKind = List(&Integer { min: 400, max: 599 });
 const TOKEN: FieldSpec = optional("token", Secret, "Bearer token. Secrets are read again for each request.");
@@ -63,7 +52,7 @@ const IDEMPOTENCY_HEADER: FieldSpec = preset(
     "The header by which a repeated request is recognized.",
 );
 
-const PAGING_BY: FieldSpec = needed(
+const PAGING_BY: FieldSpec = required(
     "by",
     OneOf(&["link", "token", "page", "offset"]),
     "`link`: the URL in `next`, or in the `Link` header; `token`: the value in `next`; `page`, `offset`: pages or records are counted until a page is empty.",
@@ -177,7 +166,7 @@ pub(super) static SOURCE: ConnectorSpec = ConnectorSpec {
         optional(
             "incremental",
             Object(&[
-                needed(
+                required(
                     "column",
                     Text,
                     "The member of each JSON record that grows, written like `records`: a number, a date or a time.",
@@ -232,7 +221,7 @@ pub(super) static SINK: ConnectorSpec = ConnectorSpec {
     name: NAME,
     doc: "Sends rows to a URL as JSON, at least once, with keys by which the server can drop what comes twice.",
     fields: &[
-        needed("url", Text, "Where the rows go."),
+        required("url", Text, "Where the rows go."),
         preset("method", OneOf(&["POST", "PUT", "PATCH"]), "POST", "Method of the requests."),
         preset(
             "format",
@@ -297,7 +286,7 @@ pub(super) static LOOKUP: ConnectorSpec = ConnectorSpec {
     name: NAME,
     doc: "A table behind a URL: asked key by key, or loaded whole.",
     fields: &[
-        needed(
+        required(
             "url",
             Text,
             "With `{column}` for each key column, it is asked for each key and needs `schema`. Otherwise it gives the whole table.",

@@ -3,19 +3,8 @@
 use conveyor_model::connector::FieldKind::{
     Bool, Duration, Integer, List, Map, Object, OneOf, Secret, Size, Text,
 };
+use conveyor_model::connector::fields::{optional, preset, required};
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec};
-
-const fn optional(name: &'static str, kind: FieldKind, doc: &'static str) -> FieldSpec {
-    FieldSpec { name, kind, required: false, default: None, doc }
-}
-
-const fn required(name: &'static str, kind: FieldKind, doc: &'static str) -> FieldSpec {
-    FieldSpec { required: true, ..optional(name, kind, doc) }
-}
-
-const fn preset(name: &'static str, kind: FieldKind, default: &'static str, doc: &'static str) -> FieldSpec {
-    FieldSpec { default: Some(default), ..optional(name, kind, doc) }
-}
 
 const MILLISECONDS: FieldKind = Integer { min: 10, max: 86_400_000 };
 

@@ -6,6 +6,7 @@ use arrow::array::{Array, RecordBatch};
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
 use conveyor_model::batch::BATCH_ROWS;
+use conveyor_model::connector::fields::field;
 use conveyor_model::connector::{ConnectorSpec, FieldKind, Probe};
 use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use conveyor_model::{Error, Result};
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::connection::Connection;
 use super::rows::{Texts, project};
-use super::server::{self, Outage, READER, Server, optional};
+use super::server::{self, Outage, READER, Server};
 use super::sql::{TableName, list, literal, names, subquery};
 use super::types::{self, Type};
 use super::{query, values};
@@ -27,9 +28,9 @@ static SPEC: ConnectorSpec = ConnectorSpec {
     fields: &[
         server::URL,
         server::PASSWORD,
-        optional("table", FieldKind::Text, None, "The table or view, as `schema.table`."),
-        optional("query", FieldKind::Text, None, "A `SELECT`, in place of `table`."),
-        optional(
+        field("table", FieldKind::Text, None, "The table or view, as `schema.table`."),
+        field("query", FieldKind::Text, None, "A `SELECT`, in place of `table`."),
+        field(
             "mode",
             FieldKind::OneOf(&["bulk", "key"]),
             Some("bulk"),

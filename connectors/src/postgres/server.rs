@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use conveyor_model::connector::fields::field;
 use conveyor_model::connector::{FieldKind, FieldSpec};
 use conveyor_model::secret::{SecretRef, Secrets as _};
 use conveyor_model::waits::Waiting;
@@ -40,16 +41,6 @@ const CONNECT: Duration = Duration::from_secs(20);
 /// Time without an answer after which the status says so.
 const SLOW: Duration = Duration::from_secs(3);
 
-/// A setting that may be left out.
-pub(super) const fn optional(
-    name: &'static str,
-    kind: FieldKind,
-    default: Option<&'static str>,
-    doc: &'static str,
-) -> FieldSpec {
-    FieldSpec { name, kind, required: false, default, doc }
-}
-
 pub(super) const URL: FieldSpec = FieldSpec {
     name: "url",
     kind: FieldKind::Text,
@@ -59,16 +50,16 @@ pub(super) const URL: FieldSpec = FieldSpec {
         with `?sslmode=disable`.",
 };
 pub(super) const PASSWORD: FieldSpec =
-    optional("password", FieldKind::Secret, None, "The user's password, read again for each connection.");
-pub(super) const TLS: FieldSpec = optional(
+    field("password", FieldKind::Secret, None, "The user's password, read again for each connection.");
+pub(super) const TLS: FieldSpec = field(
     "tls",
     FieldKind::Object(&tls::FIELDS),
     None,
     "Certificates. With them TLS is used on this machine too.",
 );
 pub(super) const TIMEOUT: FieldSpec =
-    optional("timeout", FieldKind::Duration, Some("10m"), "Longest wait for one answer of the server.");
-pub(super) const RETRY_TIMEOUT: FieldSpec = optional(
+    field("timeout", FieldKind::Duration, Some("10m"), "Longest wait for one answer of the server.");
+pub(super) const RETRY_TIMEOUT: FieldSpec = field(
     "retryTimeout",
     FieldKind::Duration,
     Some("15m"),

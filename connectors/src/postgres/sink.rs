@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, SchemaRef};
 use async_trait::async_trait;
+use conveyor_model::connector::fields::field;
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Probe};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
@@ -27,7 +28,7 @@ use self::ledger::Ledger;
 use self::target::Target;
 use super::changes::{CHANGE, is_added};
 use super::connection::Connection;
-use super::server::{self, Server, WRITER, optional};
+use super::server::{self, Server, WRITER};
 use super::sql::{NAME_BYTES, TableName};
 use super::types::{declaration, no_column};
 
@@ -44,26 +45,26 @@ static SPEC: ConnectorSpec = ConnectorSpec {
             default: None,
             doc: "The table, as `schema.table`.",
         },
-        optional(
+        field(
             "mode",
             FieldKind::OneOf(&["append", "upsert", "changes"]),
             Some("append"),
             "`upsert` replaces the row with the same key; `changes` also deletes and truncates, as the change column says.",
         ),
-        optional(
+        field(
             "key",
             FieldKind::List(&FieldKind::Text),
             None,
             "Columns of a unique index; by default the table's primary key. A created table gets them as its primary key.",
         ),
-        optional(
+        field(
             "changeColumn",
             FieldKind::Text,
             Some(CHANGE),
             "With `mode: changes`: the column that says `insert`, `update`, `delete` or `truncate`.",
         ),
-        optional("create", FieldKind::Bool, Some("true"), "Creates the table if it is not there."),
-        optional(
+        field("create", FieldKind::Bool, Some("true"), "Creates the table if it is not there."),
+        field(
             "ledger",
             FieldKind::Text,
             None,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::Schema;
 use async_trait::async_trait;
+use conveyor_model::connector::fields::field;
 use conveyor_model::connector::{ConnectorSpec, FieldKind, Probe};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Examined, Pushdown, Rereader, Source, SourceConnector, SourceContext,
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 pub(super) use self::feed::Feed;
 use super::connection::Connection;
 use super::rows::{Records, project};
-use super::server::{self, READER, Server, optional};
+use super::server::{self, READER, Server};
 use super::sql::{TableName, list};
 use super::types::{self, Builtin};
 use super::{changes, query};
@@ -30,74 +31,69 @@ static SPEC: ConnectorSpec = ConnectorSpec {
     fields: &[
         server::URL,
         server::PASSWORD,
-        optional(
+        field(
             "mode",
             FieldKind::OneOf(&["changes", "query"]),
             None,
             "What is read; by default `changes` with `tables`, and `query` with `query`.",
         ),
-        optional(
-            "tables",
-            FieldKind::List(&FieldKind::Text),
-            None,
-            "Changes: the tables, as `schema.table`.",
-        ),
-        optional(
+        field("tables", FieldKind::List(&FieldKind::Text), None, "Changes: the tables, as `schema.table`."),
+        field(
             "snapshot",
             FieldKind::Bool,
             Some("true"),
             "Changes: begins with the rows that a table has, as inserts.",
         ),
-        optional(
+        field(
             "slot",
             FieldKind::Text,
             None,
             "Changes: name of the replication slot; by default made from the names of pipeline and source.",
         ),
-        optional(
+        field(
             "publication",
             FieldKind::Text,
             None,
             "Changes: an existing publication of the tables; by default one is created with the slot's name.",
         ),
-        optional(
+        field(
             "schemaChanges",
             FieldKind::OneOf(&["halt", "evolve", "dlq"]),
             Some("halt"),
             "Changes: when a table's columns change, stop, go on with new columns in `_extra`, or make dead letters of its changes.",
         ),
-        optional(
+        field(
             "toast",
             FieldKind::OneOf(&["fetch", "halt", "dlq"]),
             Some("fetch"),
             "Changes: when an update leaves out a large unchanged value, read it from the table, stop, or make a dead letter.",
         ),
-        optional(
+        field(
             "heartbeat",
             FieldKind::Duration,
             Some("10s"),
             "Changes: how often the slot advances while the tables are quiet.",
         ),
-        optional("query", FieldKind::Text, None, "Query: a `SELECT`."),
-        optional(
+        field("query", FieldKind::Text, None, "Query: a `SELECT`."),
+        field(
             "incremental",
             FieldKind::Text,
             None,
             "Query: a column that grows with each new or changed row. Without it the query is read once.",
         ),
-        optional(
+        field(
             "key",
             FieldKind::List(&FieldKind::Text),
             None,
             "Query: columns that tell rows with one value of `incremental` apart; by default all.",
         ),
-        optional(
+        field(
             "pollInterval",
             FieldKind::Duration,
             Some("1s"),
             "Query: the pause between two looks for new rows.",
         ),
-        optional(
+        field(
             "lateCommits",
             FieldKind::Duration,
             Some("10m"),

@@ -5,7 +5,6 @@ mod operate;
 mod process;
 mod rest;
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -69,11 +68,8 @@ pub struct Cluster {
     pub sidecars: Vec<Process>,
 }
 
-/// Free ports of this moment; nobody else gets them until the listeners are dropped.
-fn free_ports(n: usize) -> Result<(Vec<u16>, Vec<TcpListener>)> {
-    let listeners = (0..n).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-    let ports = listeners.iter().map(|l| Ok(l.local_addr()?.port())).collect::<Result<_>>()?;
-    Ok((ports, listeners))
+fn free_ports(n: usize) -> Result<Vec<u16>> {
+    (0..n).map(|_| Ok(crate::ports::free_address()?.port())).collect()
 }
 
 fn address(port: u16) -> String {
@@ -88,7 +84,7 @@ impl Cluster {
     /// When a process cannot be started, or the cluster is not ready in time.
     pub fn start(options: &Options, work_dir: &Path) -> Result<Self> {
         let n = options.routers as usize;
-        let (ports, reserved) = free_ports(2 * n + 2 * options.sidecars as usize)?;
+        let ports = free_ports(2 * n + 2 * options.sidecars as usize)?;
         let (http, rest) = ports.split_at(n);
         let (grpc, rest) = rest.split_at(n);
         let (flight, probes) = rest.split_at(options.sidecars as usize);
@@ -120,7 +116,6 @@ impl Cluster {
             let sidecar = cluster.process(&name, "sidecar", &settings);
             cluster.sidecars.push(sidecar);
         }
-        drop(reserved);
         for process in cluster.routers.iter_mut().chain(&mut cluster.sidecars) {
             process.use_program(options.program.as_deref());
             process.start()?;
@@ -207,10 +202,9 @@ impl Cluster {
     /// When it cannot be started.
     pub fn start_router(&mut self) -> Result<(u64, String)> {
         let id = self.routers.len() + 1;
-        let (ports, reserved) = free_ports(2)?;
+        let ports = free_ports(2)?;
         let reached = address(self.public(&format!("router-{id}"), ports[0])?);
         let mut router = self.router(id, (ports[0], ports[1]), &[]);
-        drop(reserved);
         router.start()?;
         self.routers.push(router);
         Ok((id as u64, reached))

@@ -14,6 +14,7 @@ pub mod kill;
 pub mod matrix;
 pub mod oracle;
 pub mod partitions;
+mod ports;
 pub mod python;
 pub mod reference;
 pub mod report;

@@ -1,7 +1,7 @@
 //! Real servers on loopback, started by the test that needs one: object stores, HTTPS, Kafka, a schema registry, PostgreSQL.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
 use crate::kill::{now, wait_until};
+pub use crate::ports::free_address;
 
 pub mod azure;
 pub mod between;
@@ -67,13 +68,4 @@ impl Drop for Server {
         drop(self.child.kill());
         drop(self.child.wait());
     }
-}
-
-/// A port that was free a moment ago.
-///
-/// # Errors
-/// When loopback has none.
-pub fn free_address() -> Result<SocketAddr> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port on loopback")?;
-    listener.local_addr().context("a listener has no address")
 }

@@ -8,6 +8,9 @@ mod leaders;
 mod lives;
 mod many;
 mod mixed;
+#[path = "../../../tests/src/ports.rs"]
+#[expect(unreachable_pub, reason = "the whole-system tests export it")]
+mod ports;
 mod rest;
 mod restores;
 mod secure;

@@ -1,7 +1,7 @@
 //! Routers in this process, and plans for them.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use conveyor_raft::Member;
 use conveyor_store::Store;
 use tempfile::TempDir;
 
+use super::ports::free_address;
 use crate::testing::{PATIENCE, until};
 use crate::{Components, Config, Router, Settings};
 
@@ -92,11 +93,7 @@ impl World {
 
     async fn start_as(count: u64, tls: Option<Box<dyn Fn(u64) -> TlsSettings>>, settings: Settings) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        // All are held at once, so that they differ; the routers take them over.
-        let held: Vec<TcpListener> =
-            (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")).collect();
-        let addresses = (1..).zip(held.iter().map(|l| l.local_addr().expect("bound"))).collect();
-        drop(held);
+        let addresses = (1..=count).map(|id| (id, free_address().expect("a port"))).collect();
         let mut world = Self { routers: BTreeMap::new(), addresses, dir, settings, tls };
         for id in 1..=count {
             world.open(id).await;
@@ -113,9 +110,7 @@ impl World {
 
     /// Starts a router that is to be added, and returns its address.
     pub(super) async fn open_alone(&mut self, id: u64) -> String {
-        let held = TcpListener::bind("127.0.0.1:0").expect("a port");
-        self.addresses.insert(id, held.local_addr().expect("bound"));
-        drop(held);
+        self.addresses.insert(id, free_address().expect("a port"));
         self.open_with(id, Vec::new()).await;
         self.addresses[&id].to_string()
     }

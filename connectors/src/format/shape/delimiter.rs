@@ -44,7 +44,7 @@ impl Fit {
         let header = table.first().filter(|_| csv.header);
         let others =
             header.map_or(0, |row| row.values.iter().map(|(text, _)| tight(text, csv.delimiter)).sum());
-        let names = |row: &Row| row.values.iter().all(|(name, _)| title::is_known(name, known));
+        let names = |row: &Row| title::is_known(row, known);
         Self {
             delimiter: csv.delimiter,
             even,

@@ -1,5 +1,7 @@
 //! Lines above the header of a CSV file: a title and the like.
 
+use std::collections::HashSet;
+
 use super::super::text_date;
 use super::Row;
 
@@ -35,7 +37,7 @@ pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
     }
     let (above, table) = (&rows[..header], &rows[header..]);
     let apart = above.len() > 1 || table[0].line > above[0].line + 1;
-    let named = table[0].values.iter().all(|(name, _)| is_known(name, known));
+    let named = is_known(&table[0], known);
     match above[0].values.as_slice() {
         _ if apart || named || has_numbers(&table[1..], columns, 1) => Title::Lines(header, table[0].line),
         [] | [_] => Title::Unsure(header),
@@ -46,10 +48,11 @@ pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
     }
 }
 
-/// Whether a name is one of these, whatever its letter case.
-pub(super) fn is_known(name: &[u8], known: &[String]) -> bool {
-    let name = String::from_utf8_lossy(name).trim().to_lowercase();
-    known.iter().any(|known| known.trim().to_lowercase() == name)
+/// Whether each value of a row is one of these names, whatever its letter case.
+pub(super) fn is_known(row: &Row, known: &[String]) -> bool {
+    let plain = |name: &str| name.trim().to_lowercase();
+    let known: HashSet<String> = known.iter().map(|name| plain(name)).collect();
+    row.values.iter().all(|(name, _)| known.contains(&plain(&String::from_utf8_lossy(name))))
 }
 
 /// Whether a text is a number or a date in any spelling, or nothing.

@@ -27,45 +27,57 @@ impl Sorted for Box<dyn Sorted> {
 }
 
 /// Several places, the newest first.
-pub(super) struct Merge<S>(pub(super) Vec<S>);
+pub(super) struct Merge<S> {
+    places: Vec<S>,
+    /// The places that have a record at hand, by its key and their number: the least one last.
+    order: Vec<usize>,
+}
 
 impl<S: Sorted> Merge<S> {
     /// Joins them.
     pub(super) fn new(newest_first: Vec<S>) -> Self {
-        Self(newest_first)
+        let mut merge = Self { places: newest_first, order: Vec::new() };
+        (0..merge.places.len()).for_each(|number| merge.enter(number));
+        merge
     }
 
-    /// Which one has the smallest key; the newest of those that have it.
-    fn first(&self) -> Option<usize> {
-        let mut first: Option<(usize, &[u8])> = None;
-        for (number, place) in self.0.iter().enumerate() {
-            if let Some((key, _)) = place.at_hand()
-                && first.is_none_or(|(_, least)| key < least)
-            {
-                first = Some((number, key));
-            }
-        }
-        first.map(|(number, _)| number)
+    pub(super) fn places(&self) -> &[S] {
+        &self.places
+    }
+
+    /// Changes one place.
+    pub(super) fn change<T>(&mut self, number: usize, change: impl FnOnce(&mut S) -> T) -> T {
+        self.order.retain(|other| *other != number);
+        let result = change(&mut self.places[number]);
+        self.enter(number);
+        result
+    }
+
+    fn key(&self, number: usize) -> Option<&[u8]> {
+        self.places[number].at_hand().map(|(key, _)| key)
+    }
+
+    /// Sorts a place in. The search begins at the least, since a place often has several keys in a row.
+    fn enter(&mut self, number: usize) {
+        let Some(key) = self.key(number) else { return };
+        let greater = self.order.iter().rposition(|&other| (self.key(other), other) > (Some(key), number));
+        self.order.insert(greater.map_or(0, |at| at + 1), number);
     }
 }
 
 impl<S: Sorted> Sorted for Merge<S> {
     fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)> {
-        self.0[self.first()?].at_hand()
+        self.places[*self.order.last()?].at_hand()
     }
 
     fn advance(&mut self) -> Result<()> {
-        let Some(first) = self.first() else { return Ok(()) };
-        let (newer, older) = self.0.split_at_mut(first + 1);
-        let first = &mut newer[first];
-        if let Some((key, _)) = first.at_hand() {
-            for place in older {
-                while place.at_hand().is_some_and(|(other, _)| other == key) {
-                    place.advance()?;
-                }
-            }
+        let Some(first) = self.order.pop() else { return Ok(()) };
+        while let Some(&older) = self.order.last().filter(|&&next| self.key(next) == self.key(first)) {
+            self.change(older, S::advance)?;
         }
-        first.advance()
+        let advanced = self.places[first].advance();
+        self.enter(first);
+        advanced
     }
 }
 
@@ -80,15 +92,31 @@ pub(super) struct Pieces {
 impl Pieces {
     /// Sorts the records of these pieces, of which later ones replace earlier ones.
     pub(super) fn new(pieces: Vec<Vec<u8>>) -> Self {
+        let shared = shared_bytes(&pieces);
+        // Most comparisons end at the heads, without a look into the log, which is larger than the processor's cache.
         let mut order = Vec::new();
         for (number, piece) in pieces.iter().enumerate() {
-            order.extend(records(piece).map(|(at, _)| (number as u32, at as u32)));
+            order.extend(
+                records(piece).map(|(at, record)| (head(&record.key[shared..]), (number as u32, at as u32))),
+            );
         }
-        let key = |at: &(u32, u32)| record(&pieces, *at).key;
-        order.sort_unstable_by(|a, b| key(a).cmp(key(b)).then(b.cmp(a)));
-        order.dedup_by(|older, newest| key(older) == key(newest));
-        Self { order, next: 0, pieces }
+        let key = |at: (u32, u32)| record(&pieces, at).key;
+        order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| (key(a.1), b.1).cmp(&(key(b.1), a.1))));
+        order.dedup_by(|older, newest| older.0 == newest.0 && key(older.1) == key(newest.1));
+        Self { order: order.into_iter().map(|(_, at)| at).collect(), next: 0, pieces }
     }
+}
+
+/// How many bytes all keys begin with.
+fn shared_bytes(pieces: &[Vec<u8>]) -> usize {
+    let keys = pieces.iter().flat_map(|piece| records(piece)).map(|(_, record)| record.key);
+    keys.reduce(|shared, key| &shared[..shared.iter().zip(key).take_while(|(a, b)| a == b).count()])
+        .map_or(0, <[u8]>::len)
+}
+
+/// The first eight bytes as a number that sorts as they do.
+fn head(key: &[u8]) -> u64 {
+    (0..8).fold(0, |head, at| head << 8 | u64::from(key.get(at).copied().unwrap_or(0)))
 }
 
 fn record(pieces: &[Vec<u8>], (piece, at): (u32, u32)) -> Record<'_> {
@@ -104,5 +132,43 @@ impl Sorted for Pieces {
     fn advance(&mut self) -> Result<()> {
         self.next += 1;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::super::table::write_record;
+    use super::*;
+
+    proptest! {
+        /// Keys of few letters: many are equal, begin with another one, or differ only behind their heads.
+        #[test]
+        fn each_key_comes_once_in_order_with_its_newest_value(
+            shared in 0..12_usize,
+            logs in vec(vec((vec(prop_oneof![5 => Just(0_u8), 1 => Just(255)], 0..12), any::<u8>()), 0..40), 0..6),
+        ) {
+            let (mut wanted, mut places) = (BTreeMap::new(), Vec::new());
+            for log in logs {
+                let mut piece = Vec::new();
+                for (rest, value) in log {
+                    let key = [vec![7; shared], rest].concat();
+                    write_record(&key, Some(&[value]), &mut piece);
+                    wanted.insert(key, value);
+                }
+                places.insert(0, Pieces::new(vec![piece]));
+            }
+            let mut merge = Merge::new(places);
+            for (key, value) in wanted {
+                let value = [value];
+                prop_assert_eq!(merge.at_hand(), Some((&key[..], Some(&value[..]))));
+                merge.advance().unwrap();
+            }
+            prop_assert_eq!(merge.at_hand(), None);
+        }
     }
 }

@@ -217,7 +217,7 @@ struct Input {
 impl Input {
     /// Whether its next record is in an object that is not read yet.
     fn wants(&self) -> bool {
-        self.part.as_ref().is_none_or(|part| part.at_hand().is_none()) && !self.objects.is_empty()
+        self.part.as_ref().is_none_or(|part| part.batches.is_empty()) && !self.objects.is_empty()
     }
 }
 
@@ -255,7 +255,8 @@ impl Join {
     /// # Errors
     /// If it cannot be read.
     pub(crate) fn give(&mut self, input: usize, object: &[u8]) -> Result<()> {
-        self.inputs.0[input].part = Some(self.joiner.layout.read(object)?);
+        let part = self.joiner.layout.read(object)?;
+        self.inputs.change(input, |input| input.part = Some(part));
         Ok(())
     }
 
@@ -266,11 +267,12 @@ impl Join {
     pub(crate) fn go_on(&mut self) -> Result<Next> {
         let Self { joiner: Joiner { layout, keep }, all, inputs, log } = self;
         let mut stays = |_: &[u8], value: Option<&[u8]>| value.map_or(!*all, |v| keep(v));
-        let full = gather(inputs, log, &mut stays, |inputs| inputs.0.iter().any(Input::wants))?;
-        let wanted = inputs.0.iter_mut().enumerate().find(|(_, input)| input.wants());
-        if let Some((number, input)) = wanted.filter(|_| !full) {
-            let object = input.objects.pop_front().expect("it wants one that is there");
-            input.part = None;
+        let full = gather(inputs, log, &mut stays, |inputs| inputs.places().iter().any(Input::wants))?;
+        if let Some(number) = inputs.places().iter().position(Input::wants).filter(|_| !full) {
+            let object = inputs.change(number, |input| {
+                input.part = None;
+                input.objects.pop_front().expect("it wants one that is there")
+            });
             return Ok(Next::Read(number, object));
         }
         if log.is_empty() {

@@ -31,6 +31,7 @@ pub(super) struct Record<'a> {
 
 impl<'a> Record<'a> {
     /// The record at the start of `bytes`.
+    #[inline]
     pub(super) fn read(bytes: &'a [u8]) -> Self {
         let (key, rest) = varint::read(bytes);
         let (value, rest) = varint::read(rest);
@@ -93,12 +94,27 @@ impl Table {
 
     /// Adds a record, which replaces that of before.
     pub(super) fn put(&mut self, hash: u64, key: &[u8], value: Option<&[u8]>) {
+        if self.dead == 0 && self.newest.len() == self.newest.capacity() {
+            self.grow();
+        }
         let at = self.append(key, value);
         let Self { chunks, newest, dead, .. } = self;
         match newest.find_mut(hash, |&before| record(chunks, before).key == key) {
             Some(before) => *dead += record(chunks, std::mem::replace(before, at)).len,
             None => {
                 newest.insert_unique(hash, at, |&at| hash_key(record(chunks, at).key));
+            }
+        }
+    }
+
+    /// Doubles the table of a log without dead records. By itself it would read their keys in random order, with a cache miss for each.
+    fn grow(&mut self) {
+        let Self { chunks, newest, .. } = self;
+        *newest = HashTable::with_capacity(newest.len() + 1);
+        for (number, chunk) in chunks.iter().enumerate() {
+            for (start, Record { key, .. }) in records(chunk) {
+                let at = number as u32 * PLACES + (start / UNIT) as u32;
+                newest.insert_unique(hash_key(key), at, |&at| hash_key(record(chunks, at).key));
             }
         }
     }

@@ -13,6 +13,7 @@ pub(super) fn write(mut number: usize, out: &mut Vec<u8>) {
 }
 
 /// Reads a number that [`write`] has written, and what follows it.
+#[inline]
 pub(super) fn read(bytes: &[u8]) -> (usize, &[u8]) {
     let (mut number, mut shift) = (0, 0);
     for (at, byte) in bytes.iter().enumerate() {

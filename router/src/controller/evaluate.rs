@@ -137,15 +137,20 @@ impl Controller {
         }
         entry.waiting = Some(why.clone());
         if entry.state.phase == Phase::Draining {
-            let paused =
-                format!("paused while it could not run ({why}); its next start publishes what is committed");
-            return self.note(id, Phase::Paused, &paused);
+            return self.give_up_drain(id, &why);
         }
         // One that has run keeps its phase: its tasks may go on, on sidecars that this leader has not heard yet. That it waits is told by
         // whoever leads.
         if entry.state.phase == Phase::Pending && entry.state.reason != why {
             self.note(id, Phase::Pending, &why);
         }
+    }
+
+    /// Ends a drain that cannot run.
+    pub(super) fn give_up_drain(&mut self, id: &PipelineId, why: &str) {
+        let paused =
+            format!("paused while it could not run ({why}); its next start publishes what is committed");
+        self.note(id, Phase::Paused, &paused);
     }
 
     fn adopt(&mut self, id: &PipelineId) {

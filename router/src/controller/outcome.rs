@@ -119,6 +119,9 @@ impl Controller {
                 let why = format!("it has failed {failures} times in a row, the last time with: {error}");
                 self.note(id, Phase::Degraded, &why);
             }
+            Verdict::Degraded if entry.state.phase == Phase::Draining => {
+                self.give_up_drain(id, &error.to_string())
+            }
             Verdict::Degraded | Verdict::Again | Verdict::Look => {}
         }
     }

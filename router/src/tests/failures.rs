@@ -118,6 +118,20 @@ async fn what_may_heal_is_tried_again_until_it_is_degraded_and_a_commit_heals() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_drain_whose_starts_keep_failing_ends_and_says_why() {
+    let world = World::start(1).await;
+    let a = Fake::start("a", world.endpoints());
+    let plan = plan("p", Mode::Streaming);
+    let away = || Error::new(Kind::Unavailable, "target-away", "the target does not answer");
+    a.state.lock().fail.insert(plan.pipeline.clone(), away);
+    world.put(&plan, 0).await;
+    world.state_when(&plan.pipeline, "degraded", |s| s.phase == Phase::Degraded).await;
+    world.any().control().drain(&plan.pipeline, "ada", None).await.expect("it is taken");
+    let paused = world.state_when(&plan.pipeline, "the pause", |s| s.phase == Phase::Paused).await;
+    assert!(paused.reason.contains("the target does not answer"), "{}", paused.reason);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_heal_fails_at_once() {
     let world = World::start(1).await;
     let a = Fake::start("a", world.endpoints());

@@ -187,7 +187,7 @@ pub(super) struct IfMatch {
     /// The ETag that the caller saw: 412 if the plan is at another version by now. `*` means any version, but one that is there.
     #[param(
         rename = "if-match",
-        pattern = "^(\"[0-9]{1,16}\"|[0-9]{1,16}|\\*)$",
+        pattern = "^((W/)?\"[0-9]{1,16}\"|[0-9]{1,16}|\\*)$",
         required = false,
         nullable = false
     )]
@@ -237,10 +237,11 @@ fn expected(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     }
     let mut values = headers.get_all(IF_MATCH).iter();
     let Some(value) = values.next() else { return Ok(None) };
-    // Without its quotes it is no ETag, but what it means is plain.
+    // Without its quotes it is no ETag, but what it means is plain. A proxy that compresses makes it weak; it still names one version.
     let version = value
         .to_str()
         .ok()
+        .map(|text| text.strip_prefix("W/").filter(|rest| rest.starts_with('"')).unwrap_or(text))
         .map(|text| text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text));
     let digits = version.filter(|v| v.bytes().all(|b| b.is_ascii_digit()) && (1..=16).contains(&v.len()));
     match (digits.and_then(|v| v.parse().ok()), values.next()) {

@@ -71,7 +71,7 @@ async fn a_stale_version_changes_nothing() {
         assert_eq!(status, StatusCode::PRECONDITION_FAILED, "{method} {path}");
         let code = if path.starts_with("/v1/cluster") { "stale-cluster" } else { "stale-plan" };
         assert_problem(status, &headers, &problem, code);
-        for wrong in ["", "\"x\"", "W/\"1\"", "\"1\", \"2\"", "* ", "*, *", "\"12345678901234567\""] {
+        for wrong in ["", "\"x\"", "W/1", "\"1\", \"2\"", "* ", "*, *", "\"12345678901234567\""] {
             let headers = [JSON, ADMIN, ("if-match", wrong)];
             let (status, problem) = rest.ask(&method, &path, &headers, body).await;
             assert_eq!(
@@ -109,7 +109,7 @@ async fn the_etag_goes_along_with_the_version() {
     }
     // With it the plan can be rolled back, which makes a new version of the old plan.
     let path = "/v1/pipelines/a/one/rollback";
-    for if_match in ["\"2\"", "3"] {
+    for if_match in ["W/\"2\"", "3"] {
         let headers = [JSON, OPERATOR, ("if-match", if_match)];
         let (status, headers, pipeline) = rest.ask_all("POST", path, &headers, r#"{"version": 1}"#).await;
         assert_eq!((status, &headers["etag"]), (StatusCode::OK, &"\"3\"".parse().unwrap()), "{pipeline}");

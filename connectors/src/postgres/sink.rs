@@ -8,6 +8,7 @@ mod doubt;
 mod ledger;
 mod lines;
 mod merge;
+mod span;
 mod target;
 mod trial;
 mod writer;

@@ -14,9 +14,11 @@ use conveyor_model::sink::{Committer, Refused, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Kind, Result};
 
+use super::doubt::{self, Doubt};
 use super::ledger::Ledger;
-use super::lines::Lines;
+use super::lines::{Action, Lines};
 use super::merge::{BATCH, apply, load};
+use super::span::Span;
 use super::target::Target;
 use super::{Settings, WriteMode, binary};
 use crate::postgres::connection::{Connection, CopyIn};
@@ -106,7 +108,7 @@ impl Publisher {
         if let Ok(target) = &target {
             if target.mode == WriteMode::Append
                 && !target.rules.rewrites
-                && self.append(connection, target, staged).await?
+                && all_or_none(connection, self.copy(connection, target, staged)).await?
             {
                 return Ok(0);
             }
@@ -123,6 +125,7 @@ impl Publisher {
                 if target.as_ref().is_ok_and(Target::rows_interact) { batches } else { regrouped(batches)? }
             {
                 let refused = match &target {
+                    Ok(target) if copy_new(connection, target, &rows).await? => Refused::new(),
                     Ok(target) => {
                         merge(connection, target, &rows, std::mem::replace(&mut used, true)).await?
                     }
@@ -137,17 +140,7 @@ impl Publisher {
         Ok(count)
     }
 
-    /// Copies straight into the table: all rows, or none if one is refused.
-    async fn append(&self, connection: &Connection, target: &Target, staged: &[StagedRef]) -> Result<bool> {
-        connection.run("SAVEPOINT append").await?;
-        let copied =
-            self.copy(connection, target, staged).await.or_else(|fault| fault.of_rows().map(|_| false))?;
-        if !copied {
-            connection.run("ROLLBACK TO append; RELEASE append").await?;
-        }
-        Ok(copied)
-    }
-
+    /// Copies straight into the table, and returns whether all rows could be sent.
     async fn copy(
         &self,
         connection: &Connection,
@@ -208,6 +201,34 @@ impl Direct<'_> {
     }
 }
 
+/// Takes a copy back if it did not send all rows, or one was refused. Returns whether it stays.
+async fn all_or_none(
+    connection: &Connection,
+    copy: impl Future<Output = Result<bool, Fault>>,
+) -> Result<bool> {
+    connection.run("SAVEPOINT append").await?;
+    let copied = copy.await.or_else(|fault| fault.of_rows().map(|_| false))?;
+    connection.run(if copied { "RELEASE append" } else { "ROLLBACK TO append; RELEASE append" }).await?;
+    Ok(copied)
+}
+
+/// Copies a batch straight into the table if all of it is new there, and returns whether it did.
+async fn copy_new(connection: &Connection, target: &Target, rows: &RecordBatch) -> Result<bool> {
+    let Some(span) = Span::of(target, rows) else { return Ok(false) };
+    let actions = Action::of(target, rows)?;
+    let plain = actions.iter().all(|action| *action == Action::Write)
+        && doubt::about(target, rows, &actions) != Doubt::Table;
+    if !plain || !span.is_new(connection, target).await? {
+        return Ok(false);
+    }
+    let copy = async {
+        let mut direct = Direct { connection, target, open: None };
+        let sent = direct.send(rows).await?;
+        direct.finish().await.map(|()| sent)
+    };
+    all_or_none(connection, copy).await
+}
+
 /// Writes rows through the temporary table, which this transaction may have `used` before.
 async fn merge(connection: &Connection, target: &Target, rows: &RecordBatch, used: bool) -> Result<Refused> {
     if used {
@@ -220,12 +241,12 @@ async fn merge(connection: &Connection, target: &Target, rows: &RecordBatch, use
     Ok(refused)
 }
 
-/// Joins small batches.
+/// Joins small batches. Larger ones stay apart, and so do the spans of their keys.
 fn regrouped(batches: Vec<RecordBatch>) -> Result<Vec<RecordBatch>> {
     let mut rows = 0;
     let is_last = |batch: &RecordBatch| {
-        rows = if rows < BATCH_ROWS { rows } else { 0 } + batch.num_rows();
-        rows >= BATCH_ROWS
+        rows = if rows < BATCH_ROWS / 4 { rows } else { 0 } + batch.num_rows();
+        rows >= BATCH_ROWS / 4
     };
     batches
         .split_inclusive(is_last)

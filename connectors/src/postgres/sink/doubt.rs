@@ -23,14 +23,10 @@ pub(super) enum Doubt {
     Table,
 }
 
-/// Looks at a batch, a column at a time.
+/// Looks at a batch, a column at a time. Whether rows are in each other's way is not looked at.
 pub(super) fn about(target: &Target, rows: &RecordBatch, actions: &[Action]) -> Doubt {
     let Target { rules, table, .. } = target;
-    if rules.checks
-        || rules.rewrites
-        || target.rows_interact()
-        || table.columns.iter().any(|c| c.generated || c.declared != c.base)
-    {
+    if rules.checks || rules.rewrites || table.columns.iter().any(|c| c.generated || c.declared != c.base) {
         return Doubt::Table;
     }
     let (mut sure, mut indexed) = (!actions.contains(&Action::Unknown), 0_usize);

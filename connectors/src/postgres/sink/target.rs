@@ -38,6 +38,8 @@ pub(super) struct Rules {
     pub(super) references_itself: bool,
     /// A delete changes other rows, by a foreign key.
     pub(super) cascades: bool,
+    /// The sink may look at the rows, which `append` does not need.
+    pub(super) readable: bool,
 }
 
 const RULES: &str = "
@@ -46,7 +48,8 @@ const RULES: &str = "
         relhasrules OR relrowsecurity AS rewrites,
         EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisexclusion) AS exclusion,
         EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND confrelid = c.oid) AS references_itself,
-        EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')) AS cascades
+        EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')) AS cascades,
+        has_table_privilege(c.oid, 'SELECT') AS readable
     FROM pg_class c";
 
 impl Target {

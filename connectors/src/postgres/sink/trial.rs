@@ -5,11 +5,13 @@
 
 use std::ops::Range;
 
+use arrow::array::RecordBatch;
 use conveyor_model::Result;
 use conveyor_model::sink::Refused;
 
 use super::WriteMode;
 use super::merge::{BATCH, apply};
+use super::span::Span;
 use super::target::Target;
 use crate::postgres::catalog::Index;
 use crate::postgres::connection::Connection;
@@ -29,10 +31,14 @@ pub(super) struct Trial {
     forgotten: usize,
     /// Their room is not free yet.
     untidy: bool,
+    /// The keys of unpublished batches, each after the number that its rows end before.
+    spans: Vec<(usize, Span)>,
+    /// Rows before this number may have passed by their span alone, and are not in the temporary table.
+    untried: usize,
 }
 
 impl Trial {
-    /// Called within a transaction, as are all methods but [`Trial::tidy`].
+    /// Called within a transaction, as are all methods that use them but [`Trial::tidy`].
     pub(super) async fn new(connection: &Connection, target: Target) -> Result<Self> {
         connection.run(&format!("{}; {}", target.temporary(BATCH), target.temporary(STAGED))).await?;
         let (mut collisions, mut any_may_collide) = (Vec::new(), target.rules.exclusion);
@@ -52,7 +58,39 @@ impl Trial {
                 Err(fault) => return Err(fault.into()),
             }
         }
-        Ok(Self { target, collisions, any_may_collide, forgotten: 0, untidy: false })
+        Ok(Self {
+            target,
+            collisions,
+            any_may_collide,
+            forgotten: 0,
+            untidy: false,
+            spans: Vec::new(),
+            untried: 0,
+        })
+    }
+
+    /// Lets rows pass without a trial if neither the table nor the `staged` rows have one of their keys.
+    pub(super) async fn pass(
+        &mut self,
+        connection: &Connection,
+        rows: &RecordBatch,
+        staged: Range<usize>,
+    ) -> Result<bool> {
+        let Some(span) = Span::of(&self.target, rows) else { return Ok(false) };
+        self.spans.retain(|(end, _)| *end > staged.start);
+        if self.spans.iter().any(|(_, other)| span.overlaps(*other))
+            || !span.is_new(connection, &self.target).await?
+        {
+            return Ok(false);
+        }
+        self.untried = staged.end + rows.num_rows();
+        self.spans.push((self.untried, span));
+        Ok(true)
+    }
+
+    /// Whether the temporary table has all rows from this number on, as [`Trial::run`] needs it.
+    pub(super) fn has_all(&self, published: usize) -> bool {
+        self.untried <= published
     }
 
     /// Which of the `rows` rows in [`BATCH`] the table refuses once it has the `staged` ones.
@@ -94,8 +132,16 @@ impl Trial {
         }
     }
 
-    /// Keeps the rows of [`BATCH`] that were not refused, numbered from `first` on.
-    pub(super) async fn keep(&self, connection: &Connection, first: usize, refused: &Refused) -> Result<()> {
+    /// Keeps the `rows` in [`BATCH`] that were not refused, numbered from `first` on.
+    pub(super) async fn keep(
+        &mut self,
+        connection: &Connection,
+        first: usize,
+        rows: &RecordBatch,
+        refused: &Refused,
+    ) -> Result<()> {
+        self.spans
+            .extend(Span::of(&self.target, rows).map(|span| (first + rows.num_rows() - refused.len(), span)));
         let (columns, refused) = (self.target.names(), list(refused.iter().map(|(row, _)| row)));
         let number = format!("{first} - 1 + row_number() OVER (ORDER BY conveyor_row)");
         let insert = format!(
@@ -106,6 +152,7 @@ impl Trial {
 
     /// Drops the rows that are published.
     pub(super) async fn forget(&mut self, connection: &Connection, published: usize) -> Result<()> {
+        self.spans.retain(|(end, _)| *end > published);
         if published > self.forgotten {
             connection.run(&format!("DELETE FROM {STAGED} WHERE conveyor_row < {published}")).await?;
             (self.forgotten, self.untidy) = (published, true);

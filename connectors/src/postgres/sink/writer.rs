@@ -45,6 +45,8 @@ pub(super) struct Writer {
     parts: VecDeque<(Option<Epoch>, StagedRef)>,
     published: usize,
     taken: usize,
+    /// Rows had to be recalled for a trial. Until those before this number are published all are tried, so that none is recalled twice.
+    recalled: usize,
 }
 
 impl Writer {
@@ -61,6 +63,7 @@ impl Writer {
             parts: VecDeque::new(),
             published: 0,
             taken: 0,
+            recalled: 0,
             settings,
             staging,
         };
@@ -86,9 +89,9 @@ impl Writer {
         let connection = self.settings.connect().await?;
         self.note_published(self.ledger.begin(&connection).await?.epoch);
         let target = Target::open(&connection, &self.settings, &self.schema).await?;
-        let trial = Trial::new(&connection, target).await?;
+        let mut trial = Trial::new(&connection, target).await?;
         if trial.target.rows_interact() {
-            self.recall(&connection, &trial).await?;
+            self.recall(&connection, &mut trial).await?;
         }
         connection.run("COMMIT").await?;
         self.described = Some(Instant::now());
@@ -96,13 +99,13 @@ impl Writer {
     }
 
     /// Tells a new session of the unpublished rows.
-    async fn recall(&mut self, connection: &Connection, trial: &Trial) -> Result<()> {
+    async fn recall(&mut self, connection: &Connection, trial: &mut Trial) -> Result<()> {
         self.stage().await?;
         let mut first = self.published;
         for (_, part) in &self.parts {
             for rows in self.staging.get(part).await? {
                 let refused = load(connection, &trial.target, &rows).await?;
-                trial.keep(connection, first, &refused).await?;
+                trial.keep(connection, first, &rows, &refused).await?;
                 connection.run(&format!("TRUNCATE {BATCH}")).await?;
                 first += rows.num_rows();
             }
@@ -123,10 +126,29 @@ impl Writer {
         }
     }
 
-    async fn refused(&mut self, rows: &RecordBatch) -> Result<Refused> {
+    /// What may refuse these rows, and a session that can find out.
+    async fn doubt(&mut self, rows: &RecordBatch) -> Result<(Doubt, Connection, Trial)> {
         let (connection, mut trial) = self.take_session().await?;
+        let doubt = doubt::about(&trial.target, rows, &Action::of(&trial.target, rows)?);
+        let may_pass = doubt == Doubt::Nothing && self.recalled <= self.published;
+        if !trial.target.rows_interact()
+            || may_pass && trial.pass(&connection, rows, self.published..self.taken).await?
+        {
+            return Ok((doubt, connection, trial));
+        }
+        if trial.has_all(self.published) {
+            return Ok((Doubt::Table, connection, trial));
+        }
+        drop(connection);
+        self.recalled = self.taken;
+        let (connection, trial) = self.take_session().await?;
+        Ok((Doubt::Table, connection, trial))
+    }
+
+    async fn refused(&mut self, rows: &RecordBatch) -> Result<Refused> {
+        let (doubt, connection, mut trial) = self.doubt(rows).await?;
         let mut refused = Refused::new();
-        match doubt::about(&trial.target, rows, &Action::of(&trial.target, rows)?) {
+        match doubt {
             Doubt::Nothing => {}
             Doubt::Values => {
                 connection.run("BEGIN").await?;
@@ -139,7 +161,7 @@ impl Writer {
                 refused = load(&connection, &trial.target, rows).await?;
                 refused.extend(trial.run(&connection, rows.num_rows(), self.published..self.taken).await?);
                 if trial.target.rows_interact() {
-                    trial.keep(&connection, self.taken, &refused).await?;
+                    trial.keep(&connection, self.taken, rows, &refused).await?;
                 }
                 // Only temporary tables have changed.
                 connection.run("SET LOCAL synchronous_commit = off; COMMIT").await?;

@@ -169,6 +169,38 @@ fn staged_rows_count_as_if_they_were_in_the_table() {
 }
 
 #[test]
+fn new_keys_need_no_trial_and_still_count_for_later_rows() {
+    let db = Database::with(
+        "CREATE TABLE t (n serial, _change text, id int PRIMARY KEY, v text); CREATE TABLE u (LIKE t INCLUDING ALL)",
+    );
+    let mut log = Writing::new(db.settings(json!({"table": "t"})));
+    log.write("insert 12 a, insert 10 a", &[]);
+    log.prepare();
+    log.write("insert 1 a, insert 2 a", &[]);
+    assert_eq!(db.sql("SELECT is_called FROM t_n_seq"), ["f"], "a trial would have used the sequence");
+    log.write("insert 11 a, insert 12 b, insert 2 b", &[(1, "t_pkey"), (2, "t_pkey")]);
+    log.commit().unwrap();
+    log.write("insert 20 a, insert 20 b", &[(1, "t_pkey")]);
+    log.write("insert 20 c, insert 21 a", &[(0, "t_pkey")]);
+    log.write("insert 0 a, insert 1 c", &[(1, "t_pkey")]);
+    log.commit().unwrap();
+    assert_eq!(
+        db.sql("SELECT id FROM t WHERE v = 'a' ORDER BY id"),
+        ["0", "1", "2", "10", "11", "12", "20", "21"]
+    );
+
+    let mut changes = Writing::new(db.settings(json!({"table": "u", "mode": "changes"})));
+    for rows in
+        ["insert 1 a, update 2 a", "update 2 b, insert 3 a", "insert 4 a, update 4 b", "insert 5 a, delete 6"]
+    {
+        changes.write(rows, &[]);
+        changes.commit().unwrap();
+    }
+    assert_eq!(db.sql("SELECT id, v FROM u ORDER BY id"), ["1|a", "2|b", "3|a", "4|b", "5|a"]);
+    assert_eq!(db.sql("SELECT count(*) FROM conveyor_ledger_refused"), ["0"]);
+}
+
+#[test]
 fn rows_that_are_refused_only_at_their_commit_are_kept() {
     let db =
         Database::with("CREATE TABLE t (n serial PRIMARY KEY, _change text, id int NOT NULL, v varchar(9))");

@@ -5,5 +5,6 @@
 mod across;
 mod http;
 mod kafka;
+mod outages;
 mod postgres;
 mod rig;

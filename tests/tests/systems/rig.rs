@@ -37,6 +37,11 @@ pub(crate) enum Form {
     Cluster,
 }
 
+/// A number from the environment.
+pub(crate) fn number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|e| panic!("{name}: {e}")))
+}
+
 /// How large a kill test is.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sizes {
@@ -49,9 +54,6 @@ pub(crate) struct Sizes {
 impl Sizes {
     /// Small, unless the environment says otherwise.
     pub(crate) fn from_env() -> Self {
-        let number = |name: &str, default: u64| {
-            std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|e| panic!("{name}: {e}")))
-        };
         Self {
             rows: number("SYSTEMS_ROWS", 6_000),
             kills: number("SYSTEMS_KILLS", 3),

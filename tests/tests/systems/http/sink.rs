@@ -115,7 +115,7 @@ fn it_catches_up_in_order_after_a_server_that_is_slow_down_and_overloaded() {
     waits_for(&rig, "503 Service Unavailable");
     api.stop();
     waits_for(&rig, "Connection refused");
-    let outage = std::env::var("SYSTEMS_OUTAGE").map_or(0, |seconds| seconds.parse().expect("seconds"));
+    let outage = crate::rig::number("SYSTEMS_OUTAGE", 0);
     std::thread::sleep(Duration::from_secs(outage));
     rig.wait("the age of the wait", || {
         rig.metric("conveyor_waits_seconds").filter(|age| *age > outage as f64)

@@ -15,11 +15,7 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::json;
 
 use super::database::{Database, QUICK, Session};
-use crate::rig::{Form, PATIENCE, Rig, Sizes, Turn, assert_each_once};
-
-fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
-}
+use crate::rig::{Form, PATIENCE, Rig, Sizes, Turn, assert_each_once, number};
 
 /// A column of all published Parquet files below a folder.
 fn published(folder: &Path, column: &str) -> Vec<u64> {

@@ -4,8 +4,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, new_empty_array, new_null_array};
-use arrow::compute::concat;
+use arrow::array::{ArrayRef, RecordBatch, UInt64Array, new_empty_array, new_null_array};
+use arrow::compute::{concat, take_record_batch};
 use arrow_schema::{ArrowError, DataType};
 use datafusion::common::DataFusionError;
 use datafusion::physical_expr::PhysicalExpr;
@@ -64,6 +64,15 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
+    /// Some rows by themselves. A slice of lists keeps the elements of all rows, and a cast would fail for those too.
+    fn part(&self, start: usize, length: usize) -> Result<RecordBatch, DataFusionError> {
+        if !self.rows.columns().iter().any(|column| column.data_type().is_nested()) {
+            return Ok(self.rows.slice(start, length));
+        }
+        let places = UInt64Array::from_iter_values((start..start + length).map(|row| row as u64));
+        Ok(take_record_batch(self.rows, &places)?)
+    }
+
     fn range(&mut self, start: usize, length: usize) -> Result<(), TooMuch> {
         if length == 0 {
             return Ok(());
@@ -77,7 +86,7 @@ impl Search<'_> {
         if length > 1 {
             self.halvings -= 1;
         }
-        match run(self.kernel, &self.rows.slice(start, length), self.data_type) {
+        match self.part(start, length).and_then(|rows| run(self.kernel, &rows, self.data_type)) {
             Ok(values) => self.parts.push(values),
             Err(error) if refused(&error) == Some(Oversize::Together) => return Err(TooMuch),
             Err(error) if length == 1 => {

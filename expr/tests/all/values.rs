@@ -356,3 +356,8 @@ fn the_columns_of_a_text_are_enough_for_it() {
 fn a_decimal_never_has_more_digits_than_its_type() {
     check(&[("wide * 9 > 0", "true false false null"), ("wide * 9 + wide > 0", "! false false null")]);
 }
+
+#[test]
+fn an_element_that_cannot_be_cast_fails_its_own_row_only() {
+    assert_eq!(told("array_element(CAST([amount, '1'] AS DOUBLE[]), 1)"), "423.87 12.0 ! null");
+}

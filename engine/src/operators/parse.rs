@@ -5,6 +5,7 @@
 
 mod columns;
 mod csv;
+mod integers;
 mod json;
 mod key_value;
 mod regex;
@@ -29,7 +30,7 @@ struct Parts {
 
 /// One way of writing fields down as text.
 trait Format: Send {
-    /// Columns for the fields, in their order: text, or the field's own type.
+    /// Columns for the fields, in their order: text, or the field's own type with text in it.
     ///
     /// # Errors
     /// Only if a kernel fails; texts that do not parse are failures.
@@ -84,6 +85,7 @@ impl Operator for ParseText {
                 made.push(values);
                 continue;
             }
+            let values = integers::without_zeros(&values, field.data_type()).map_err(kernel)?;
             let typed = conveyor_expr::cast(&values, field.data_type(), field.name());
             failed.add(typed.failures);
             made.push(typed.values);

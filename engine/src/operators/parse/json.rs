@@ -1,7 +1,7 @@
 //! JSON objects: fields by name, missing is null.
 //!
 //! Scalars are read as the text that stands there and typed by the strict cast, because the JSON reader would make 1 of
-//! 1.5 in an integer column without a word; lists and structs are read as what they are.
+//! 1.5 in an integer column without a word; so are the integers in lists and structs.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::nested::repeated_key;
 
 use super::super::layout::kernel;
-use super::{Format, Parts};
+use super::{Format, Parts, integers};
 
 /// Deepest nesting of a text: the reader follows deeper ones by recursion.
 const MAX_DEPTH: usize = 128;
@@ -30,8 +30,11 @@ impl Json {
     /// A reader of these fields.
     pub(super) fn new(column: &str, fields: &[FieldRef]) -> Self {
         let read = |field: &FieldRef| {
-            let of =
-                if field.data_type().is_nested() { field.data_type().clone() } else { DataType::Utf8View };
+            let of = if field.data_type().is_nested() {
+                integers::as_text(field.data_type())
+            } else {
+                DataType::Utf8View
+            };
             Field::new(field.name(), of, true)
         };
         let schema = Arc::new(Schema::new(fields.iter().map(read).collect::<Vec<_>>()));

@@ -175,6 +175,19 @@ fn json_is_parsed_strictly_row_by_row() {
 }
 
 #[test]
+fn integers_are_whole_at_any_depth() {
+    let input = schema(&[("line", DataType::Utf8View)]);
+    let inside = schema(&[("l", DataType::new_list(DataType::Int64, true))]);
+    let output = schema(&[("n", DataType::Int64), ("o", DataType::Struct(inside.fields().clone()))]);
+    let fields = output.fields().iter().cloned().collect();
+    let op = Op::Parse(Parse { column: "line".into(), format: ParseFormat::Json, fields, keep: false });
+    let rows = [r#"{"n":3.0,"o":{"l":[1,2.00]}}"#, r#"{"o":{"l":[1.5]}}"#, r#"{"o":{"l":[null,4]}}"#, "{}"];
+    let given = run_one(&step(op, &input, &output), batch(&input, vec![texts(rows.map(Some))])).unwrap();
+    assert_eq!(given.lines(), [r#"{"n":3,"o":{"l":[1,2]}}"#, r#"{"o":{"l":[null,4]}}"#, "{}"]);
+    assert_eq!(given.positions(), [0, 2, 3]);
+}
+
+#[test]
 fn deeply_nested_json_is_a_dead_letter() {
     let deep = format!(r#"{{"s":{}{}}}"#, "[".repeat(200_000), "]".repeat(200_000));
     let given = parse(ParseFormat::Json, vec![Some(r#"{"n":1}"#), Some(&deep)]);

@@ -1,0 +1,48 @@
+//! Integers at any depth of a parsed value follow the rule of sources: `3.0` is one, and `3.5` is none.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, StringViewArray, make_array};
+use arrow::datatypes::{DataType, FieldRef};
+use arrow::error::ArrowError;
+
+/// The type with text in the place of integers.
+pub(super) fn as_text(of: &DataType) -> DataType {
+    let field =
+        |field: &FieldRef| Arc::new(field.as_ref().clone().with_data_type(as_text(field.data_type())));
+    match of {
+        DataType::List(item) => DataType::List(field(item)),
+        DataType::Map(entries, sorted) => DataType::Map(field(entries), *sorted),
+        DataType::Struct(members) => DataType::Struct(members.iter().map(field).collect()),
+        integer if integer.is_integer() => DataType::Utf8View,
+        other => other.clone(),
+    }
+}
+
+/// Takes a fraction of zeros from each text that is an integer in `to`.
+pub(super) fn without_zeros(values: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
+    if let Some(texts) = values.as_string_view_opt().filter(|_| to.is_integer()) {
+        if !texts.iter().flatten().any(|text| text.contains('.')) {
+            return Ok(values.clone());
+        }
+        return Ok(Arc::new(texts.iter().map(|text| text.map(whole)).collect::<StringViewArray>()));
+    }
+    let inside = match to {
+        DataType::List(item) | DataType::Map(item, _) => std::slice::from_ref(item),
+        DataType::Struct(members) => members,
+        _ => return Ok(values.clone()),
+    };
+    let data = values.to_data();
+    let mut children = Vec::new();
+    for (child, field) in data.child_data().iter().zip(inside) {
+        children.push(without_zeros(&make_array(child.clone()), field.data_type())?.to_data());
+    }
+    data.into_builder().child_data(children).build().map(make_array)
+}
+
+fn whole(text: &str) -> &str {
+    match text.split_once('.') {
+        Some((whole, zeros)) if !zeros.is_empty() && zeros.bytes().all(|digit| digit == b'0') => whole,
+        _ => text,
+    }
+}

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use conveyor_connectors::EnvSecrets;
-use conveyor_engine::{Before, Components, SystemClock};
+use conveyor_engine::{Components, PreviousPlan, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
@@ -19,7 +19,7 @@ use crate::args::DataDir;
 use crate::manifests::Known;
 
 /// A pipeline with its state and its current plan, or why that cannot be read.
-pub type Planned = (PipelineId, PipelineState, Result<Plan>);
+pub type StoredPipeline = (PipelineId, PipelineState, Result<Plan>);
 
 /// What lies in one data directory.
 pub struct Node {
@@ -95,7 +95,7 @@ impl Node {
     ///
     /// # Errors
     /// As for `view`.
-    pub async fn plans(data: &DataDir) -> Result<Option<Vec<Planned>>> {
+    pub async fn plans(data: &DataDir) -> Result<Option<Vec<StoredPipeline>>> {
         let Some(node) = Self::view(data).await? else { return Ok(None) };
         let mut plans = Vec::new();
         for (id, state) in node.log.list().await? {
@@ -124,7 +124,7 @@ impl Node {
 
     /// Plans whose types the next run keeps: those of pipelines that it continues, and of jobs that have ended and whose output says which types
     /// its columns have. Other jobs begin anew, with the types of all files that are there then.
-    fn unfinished(known: Vec<Planned>, registry: &Registry) -> BTreeMap<PipelineId, Plan> {
+    fn unfinished(known: Vec<StoredPipeline>, registry: &Registry) -> BTreeMap<PipelineId, Plan> {
         let known = known.into_iter().filter(|(_, state, _)| state.committed.is_some());
         let known =
             known.filter_map(|(id, state, plan)| Some((id, state.phase == Phase::Finished, plan.ok()?)));
@@ -180,7 +180,7 @@ impl Node {
     ///
     /// # Errors
     /// If the log, the epoch's manifest or the plan cannot be read.
-    pub async fn before(&self, id: &PipelineId, version: u64) -> Result<Option<Before>> {
+    pub async fn before(&self, id: &PipelineId, version: u64) -> Result<Option<PreviousPlan>> {
         let Some(committed) = self.log.read(id).await?.and_then(|state| state.committed) else {
             return Ok(None);
         };
@@ -188,7 +188,7 @@ impl Node {
             return Ok(None);
         };
         let dlq = DeadLetterStore::new(Self::dlq_place(&self.data, &plan)?, Arc::new(SystemClock::new()))?;
-        Ok(Some(Before { plan: Arc::new(plan), dlq: Arc::new(dlq) }))
+        Ok(Some(PreviousPlan { plan: Arc::new(plan), dlq: Arc::new(dlq) }))
     }
 
     /// The state and the current plan of a pipeline, if the log knows it.

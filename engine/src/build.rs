@@ -24,7 +24,7 @@ use crate::operator::{BuildContext, StepInfo};
 use crate::operators;
 use crate::pace::Pace;
 use crate::publish;
-use crate::restore::{Restored, Run};
+use crate::restore::{Run, StartState};
 use crate::staging::Rows;
 use crate::task::Shared;
 use crate::task::dead::DeadBox;
@@ -48,7 +48,7 @@ pub(crate) struct Builder<'a> {
     pub(crate) part: &'a Part,
     pub(crate) metrics: &'a Metrics,
     pub(crate) lookups: &'a LookupTables,
-    pub(crate) restored: &'a Restored,
+    pub(crate) restored: &'a StartState,
 }
 
 /// Both ends of a channel, as far as they are here.

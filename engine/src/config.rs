@@ -36,14 +36,14 @@ pub struct Components {
     /// of the same id knew there. A replay of dead letters starts so.
     pub seed: Option<Arc<Manifest>>,
     /// The plan of before, where the epoch to start from was committed under another version than the one that runs.
-    pub before: Option<Before>,
+    pub before: Option<PreviousPlan>,
     /// Edges to other processes; none where all tasks run in this one.
     pub exchange: Option<Arc<dyn Exchange>>,
 }
 
 /// A plan that ran before, and what is still owed to its targets.
 #[derive(Clone)]
-pub struct Before {
+pub struct PreviousPlan {
     /// The plan.
     pub plan: Arc<Plan>,
     /// Where its dead letters go.

@@ -35,7 +35,7 @@ mod testing;
 mod tests;
 
 pub use clock::SystemClock;
-pub use config::{Before, Components, Config, NodeSummary, Shutdown, Summary};
+pub use config::{Components, Config, NodeSummary, PreviousPlan, Shutdown, Summary};
 pub use conveyor_epoch::EpochSnapshot;
 pub use failpoints::FAILPOINTS;
 pub use member::{Part, Place, work};

@@ -25,7 +25,7 @@ use crate::metrics::Metrics;
 use crate::owed;
 use crate::publish::{Publisher, sinks};
 use crate::ratio::Ratio;
-use crate::restore::{Restored, steps_here};
+use crate::restore::{StartState, steps_here};
 use crate::task::Shared;
 use crate::tasks::Tasks;
 
@@ -148,7 +148,7 @@ impl Working {
 
     /// Publishes what was committed before, waits for the others, then loads, opens and builds everything and starts the
     /// tasks.
-    async fn prepare(&mut self, refresh: CancellationToken) -> Result<Running> {
+    async fn prepare(&mut self, refresh: CancellationToken) -> Result<MemberTasks> {
         let member = self.part.member;
         self.metrics.set_clock(&self.components.clock);
         let manifest = self.committed().await?;
@@ -165,7 +165,7 @@ impl Working {
             self.tell(Report::Published { member, epoch: manifest.epoch });
         }
         let (part, components) = (&self.part, &self.components);
-        let restored = Restored::load(manifest.as_ref(), part, components).await?;
+        let restored = StartState::load(manifest.as_ref(), part, components).await?;
         let used: BTreeSet<&str> = steps_here(part).filter_map(|s| s.op.lookup_table()).collect();
         let mut wanted = part.plan.lookups.clone();
         wanted.retain(|name, _| used.contains(name.as_str()));
@@ -189,7 +189,7 @@ impl Working {
         self.keep_fresh(&lookups, &refresh);
         let publishing = publisher.map(|p| self.follow_commits(p));
         self.tell(Report::Running { member });
-        Ok(Running { shared, tasks, inner, publishing })
+        Ok(MemberTasks { shared, tasks, inner, publishing })
     }
 
     /// The manifest of the epoch that we start from.
@@ -300,14 +300,14 @@ impl Working {
 }
 
 /// A member at work.
-struct Running {
+struct MemberTasks {
     shared: Arc<Shared>,
     tasks: Tasks,
     inner: watch::Sender<Progress>,
     publishing: Option<JoinHandle<Result<()>>>,
 }
 
-impl Running {
+impl MemberTasks {
     /// Hands on the control loop's word, until something fails or the member is stopped.
     async fn watch(
         &mut self,
@@ -336,7 +336,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for MemberTasks {
     fn drop(&mut self) {
         if let Some(publishing) = &self.publishing {
             publishing.abort();

@@ -16,9 +16,9 @@ use crate::lookups::LookupTables;
 use crate::state::{Changes, Room};
 
 /// A state as it was at a barrier, to be written down beside the rows that come next.
-pub struct Frozen(Box<dyn FnOnce() -> Result<Bytes> + Send>);
+pub struct StateCopy(Box<dyn FnOnce() -> Result<Bytes> + Send>);
 
-impl Frozen {
+impl StateCopy {
     /// A state that `write` writes down.
     pub fn new(write: impl FnOnce() -> Result<Bytes> + Send + 'static) -> Self {
         Self(Box::new(write))
@@ -77,8 +77,8 @@ pub trait Operator: Send {
     }
 
     /// The state as it is now, `None` for a stateless operator. Rows wait for this: what can be done later belongs into
-    /// [`Frozen`].
-    fn snapshot(&mut self) -> Option<Frozen> {
+    /// [`StateCopy`].
+    fn snapshot(&mut self) -> Option<StateCopy> {
         None
     }
 

@@ -8,7 +8,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{NodeOutput, Plan, SinkPlan};
 
-use crate::config::{Before, Components};
+use crate::config::{Components, PreviousPlan};
 use crate::member::Part;
 use crate::metrics::Metrics;
 use crate::publish::{Publisher, sinks};
@@ -18,7 +18,7 @@ use crate::publish::{Publisher, sinks};
 /// # Errors
 /// As [`Publisher::publish`].
 pub(crate) async fn publish(
-    before: &Before,
+    before: &PreviousPlan,
     part: &Part,
     components: &Components,
     metrics: &Metrics,
@@ -45,7 +45,7 @@ pub(crate) async fn publish(
 
 /// Lets the targets of `before` to which sinks of now may go on writing note of what plan they are, where nothing is owed to them. They may
 /// be gone since, and then there is nothing to note.
-pub(crate) async fn note(before: &Before, part: &Part, components: &Components, metrics: &Metrics) {
+pub(crate) async fn note(before: &PreviousPlan, part: &Part, components: &Components, metrics: &Metrics) {
     let mut share = share(&before.plan, part);
     let stays = |node: &str| {
         let mut of_before = sinks(&before.plan);

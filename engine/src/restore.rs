@@ -81,7 +81,7 @@ impl Saved {
 
 /// What nodes and steps get back.
 #[derive(Debug, Default)]
-pub(crate) struct Restored {
+pub(crate) struct StartState {
     positions: BTreeMap<String, Positions>,
     states: BTreeMap<String, Vec<Saved>>,
     /// Watermarks, and what was idle.
@@ -94,7 +94,7 @@ pub(crate) fn steps_here(part: &Part) -> impl Iterator<Item = &Step> {
     part.plan.nodes.iter().filter(here).flat_map(|n| &n.steps)
 }
 
-impl Restored {
+impl StartState {
     /// Reads the state that a manifest refers to and this member needs, less what its version of the plan leaves behind.
     ///
     /// # Errors

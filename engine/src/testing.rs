@@ -16,7 +16,7 @@ use bytes::Bytes;
 use conveyor_model::origin::RowIds;
 use conveyor_model::{Batch, Clock, Error, Origin, Result};
 
-use crate::operator::{Emitter, Frozen, Operator, StepInfo};
+use crate::operator::{Emitter, Operator, StateCopy, StepInfo};
 
 /// A clock that stands still until it is moved.
 #[derive(Debug, Default)]
@@ -82,9 +82,9 @@ impl Operator for KeepEven {
         Ok(())
     }
 
-    fn snapshot(&mut self) -> Option<Frozen> {
+    fn snapshot(&mut self) -> Option<StateCopy> {
         let seen = self.0;
-        Some(Frozen::new(move || Ok(seen.to_string().into())))
+        Some(StateCopy::new(move || Ok(seen.to_string().into())))
     }
 
     fn restore(&mut self, snapshots: &[Bytes]) -> Result<()> {

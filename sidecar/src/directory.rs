@@ -31,7 +31,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(600);
 const REFUSED: &str = "router-refused";
 
 /// Asks the routers.
-pub(crate) struct Running {
+pub(crate) struct RouterDirectory {
     dialer: Dialer,
     routers: Arc<Routers>,
     store: Arc<Store>,
@@ -46,7 +46,7 @@ struct Known {
     asked: Instant,
 }
 
-impl Running {
+impl RouterDirectory {
     /// Asks these routers, and reads plans in `store`.
     pub(crate) fn new(dialer: Dialer, routers: Arc<Routers>, store: Arc<Store>) -> Self {
         Self { dialer, routers, store, plans: Mutex::default() }
@@ -120,7 +120,7 @@ impl Running {
 }
 
 #[async_trait]
-impl Directory for Running {
+impl Directory for RouterDirectory {
     async fn flights(&self, pipeline: Option<&PipelineId>) -> Result<Vec<Flight>> {
         let running = self.ask(pipeline).await?;
         let named = running.iter().map(|one| pipeline_from_wire("answer", one.pipeline.clone()));
@@ -194,7 +194,7 @@ mod tests {
         };
         let (first, second) =
             (store.put_plan(&plan(1)).await.unwrap(), store.put_plan(&plan(2)).await.unwrap());
-        let directory = Running::new(Dialer::new(None), Arc::new(Routers::new(Vec::new())), store);
+        let directory = RouterDirectory::new(Dialer::new(None), Arc::new(Routers::new(Vec::new())), store);
         let id = plan(1).pipeline;
         assert_eq!(*directory.plan(&id, first.clone()).await.unwrap(), plan(1));
         std::fs::remove_dir_all(folder.path().join("pipelines")).unwrap();
@@ -270,7 +270,7 @@ mod tests {
             let routers = addresses.iter().map(|address| (*address).clone()).collect();
             let store = Arc::new(Store::open(folder.path().to_str().unwrap()).unwrap());
             let dialer = Dialer::new(Some(tls("sidecar-1")));
-            Running::new(dialer, Arc::new(Routers::new(routers)), store).ask(None).await
+            RouterDirectory::new(dialer, Arc::new(Routers::new(routers)), store).ask(None).await
         };
         assert_eq!(ask(&[&other, &good]).await.unwrap().len(), 1);
         let refused = ask(&[&other, &strict, &good]).await.unwrap_err();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conveyor_engine::state::Room;
-use conveyor_engine::{Before, Config as EngineConfig, Metrics, Part, Place};
+use conveyor_engine::{Config as EngineConfig, Metrics, Part, Place, PreviousPlan};
 use conveyor_flight::FlightExchange;
 use conveyor_model::plan::Plan;
 use conveyor_model::progress::Report;
@@ -95,8 +95,8 @@ impl Host {
             Some(epoch) => self.store.plan_before(id, &epoch.manifest, deploy.plan_version).await?,
             None => None,
         };
-        let before =
-            before.map(|plan| Ok::<_, Error>(Before { dlq: dead_letters(&plan)?, plan: Arc::new(plan) }));
+        let before = before
+            .map(|plan| Ok::<_, Error>(PreviousPlan { dlq: dead_letters(&plan)?, plan: Arc::new(plan) }));
         let components = conveyor_engine::Components {
             registry: self.components.registry.clone(),
             manifests: self.store.clone(),

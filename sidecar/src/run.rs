@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::agent::Agent;
 use crate::board::Board;
 use crate::config::{Components, Config};
-use crate::directory::Running;
+use crate::directory::RouterDirectory;
 use crate::discover::keep_looking;
 use crate::host::Host;
 use crate::http::{Pages, Parts};
@@ -65,7 +65,8 @@ pub async fn run(
     let board = Arc::new(Board::default());
     let pages = serve_pages(&config, &components, service.guard(), &board, &over).await?;
     let routers = Arc::new(Routers::new(config.routers.clone()));
-    let mut serving = service.serve(Arc::new(Running::new(dialer.clone(), routers.clone(), store.clone())));
+    let mut serving =
+        service.serve(Arc::new(RouterDirectory::new(dialer.clone(), routers.clone(), store.clone())));
     ready(address);
     tracing::info!(%address, id = %config.id, compression = ?config.edges.compression, "listens");
     let compute = Compute::start(config.worker_threads)?;

@@ -64,7 +64,7 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
     for one in accepted {
         let (plan, version, outputs) = one.register(&node, global.quiet).await?;
         let metrics = Arc::new(Metrics::new(&plan));
-        running.push(Running { plan: Arc::new(plan), version, metrics, room: room.clone(), outputs });
+        running.push(PipelineRun { plan: Arc::new(plan), version, metrics, room: room.clone(), outputs });
     }
     let all: Vec<_> = running.iter().map(|r| (r.plan.pipeline.clone(), r.metrics.clone())).collect();
     if let Some(address) = args.metrics {
@@ -85,7 +85,7 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
     conclude(global, args, &running, ends)
 }
 
-struct Running {
+struct PipelineRun {
     plan: Arc<Plan>,
     version: u64,
     metrics: Arc<Metrics>,
@@ -94,7 +94,7 @@ struct Running {
     outputs: Vec<Output>,
 }
 
-impl Running {
+impl PipelineRun {
     async fn run(
         &self,
         node: &Node,
@@ -181,7 +181,7 @@ fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Resul
 fn conclude(
     global: &Global,
     args: &RunArgs,
-    running: &[Running],
+    running: &[PipelineRun],
     ends: Vec<Result<Summary>>,
 ) -> Result<(), Failure> {
     let mut first_error = None;

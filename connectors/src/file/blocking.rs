@@ -10,7 +10,7 @@ use conveyor_model::{Error, Result};
 use tokio::sync::mpsc;
 
 use super::chunks::Chunks;
-use super::guard::guarded;
+use super::decoder_panic::guarded;
 
 /// Chunks that wait on either side: with one in work on each side this bounds the memory of a reader.
 const QUEUE: usize = 1;

@@ -12,8 +12,8 @@ use object_store::{GetOptions, GetRange, GetResult, GetResultPayload};
 use tokio::sync::OnceCell;
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use super::buffer_pool::Spares;
 use super::listing::{SourceFile, vanished};
-use super::spares::Spares;
 use super::store::{io_error, store_error};
 
 /// Bytes asked for at a time.

@@ -23,13 +23,13 @@ use conveyor_objects::Pieces;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
+use super::append_lock;
 use super::decompress::Compression;
 use super::layout::{Layout, STAGING};
 use super::ledger::Ledger;
 use super::sink_config::{Encoding, Existing, SinkPlan};
 use super::store::locate;
 use super::target::Target;
-use super::turn;
 use crate::format::TextFormat;
 
 /// Objects that get their names at once: with `partitionBy` an epoch may have thousands.
@@ -192,13 +192,13 @@ impl FileCommitter {
 
     /// Waits until no other sink adds rows to the one file, and looks at what is there by then.
     async fn take_turn(&self, name: &str, continued: bool) -> Result<()> {
-        if turn::take(&self.target, name, self.layout.owner()).await? {
+        if append_lock::take(&self.target, name, self.layout.owner()).await? {
             // Left only where somebody has ended a turn of ours: others may have added rows since.
             self.target.delete(&self.layout.base(self.context.forgotten)).await?;
         }
         let checked = self.check_there(name, continued).await;
         if checked.is_err() {
-            turn::end(&self.target, name, self.layout.owner()).await?;
+            append_lock::end(&self.target, name, self.layout.owner()).await?;
         }
         checked
     }
@@ -379,7 +379,7 @@ impl FileCommitter {
             self.target.delete(&format!("{folder}/{part}")).await?;
             fail::fail_point!("file-clean-after-delete");
         }
-        turn::end(&self.target, name, self.layout.owner()).await
+        append_lock::end(&self.target, name, self.layout.owner()).await
     }
 
     /// Deletes what was staged and never committed. Epochs are committed in order, and those of older incarnations

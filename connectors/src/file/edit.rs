@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::config::{Format, SourceConfig, by_name};
 use super::decompress::Compression;
-use super::place;
+use super::overlap;
 
 /// Settings that a look at the files adds to what is written.
 pub(super) const FOUND: [&str; 13] = [
@@ -92,7 +92,7 @@ fn units(config: &Value) -> (Option<Format>, Compression) {
 /// no part of it.
 pub(super) fn target(config: &Value) -> Value {
     let path = config["path"].as_str().unwrap_or_default();
-    let name = place::name(&Value::Null, path).unwrap_or_else(|| path.to_owned());
+    let name = overlap::name(&Value::Null, path).unwrap_or_else(|| path.to_owned());
     json!([name.trim_end_matches('/'), is_one_file(path)])
 }
 

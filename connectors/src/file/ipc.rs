@@ -20,7 +20,7 @@ use conveyor_model::{Error, Kind, Result};
 use super::blocking::corrupt;
 use super::chunks::get;
 use super::columnar::Columns;
-use super::guard::guarded;
+use super::decoder_panic::guarded;
 use super::listing::SourceFile;
 use super::parquet::{group, not_a};
 use super::reader::{Next, ReadRequest, SplitReader};

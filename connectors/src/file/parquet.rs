@@ -33,7 +33,7 @@ use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataR
 use super::blocking::corrupt;
 use super::chunks::get;
 use super::columnar::{Columns, canonical_field};
-use super::guard::{guarded, guarded_async};
+use super::decoder_panic::{guarded, guarded_async};
 use super::listing::SourceFile;
 use super::prune;
 use super::reader::{Next, Piece, ReadRequest, SplitReader};

@@ -15,7 +15,7 @@ use super::config::Format;
 use super::ledger::Whole;
 use super::sink::FileSink;
 use super::sink_config::{self, SinkConfig, SinkPlan};
-use super::{edit, place, probe};
+use super::{edit, overlap, probe};
 use crate::secret::EnvSecrets;
 
 /// Points in the file sink at which a test can stop the process, with the cargo feature `failpoints`: before and after
@@ -124,7 +124,7 @@ impl SinkConnector for FileSinkConnector {
         let folders = plan.config.partition_by.iter().map(|column| format!("{column}=x/"));
         let some = || format!("{}part-000001-1-0-0-00000000.{}", folders.collect::<String>(), plan.extension);
         let name = plan.single.clone().unwrap_or_else(some);
-        let name = place::name(config, &format!("{}/{name}", plan.folder.trim_end_matches('/')))?;
+        let name = overlap::name(config, &format!("{}/{name}", plan.folder.trim_end_matches('/')))?;
         Some(Product { name, only: plan.single.is_some() })
     }
 

@@ -20,7 +20,7 @@ use super::event_time;
 use super::failed::Failed;
 use super::layout::{column_index, kernel, with_schema};
 use super::state::Snapshot;
-use crate::operator::{BuildContext, Emitter, Frozen, Operator};
+use crate::operator::{BuildContext, Emitter, Operator, StateCopy};
 use crate::partition::{KeyEncoder, hash_key, subtask_of};
 use crate::state::{Changes, KeyedState, Layout, SHARDS, is_part};
 
@@ -314,10 +314,10 @@ impl Operator for Dedupe {
         self.draining = true;
     }
 
-    fn snapshot(&mut self) -> Option<Frozen> {
+    fn snapshot(&mut self) -> Option<StateCopy> {
         let (facts, known) = (self.facts(), self.known());
         let (converter, schema) = (self.encoder.converter().clone(), self.saved.clone());
-        Some(Frozen::new(move || {
+        Some(StateCopy::new(move || {
             let rows = known?.columns(&converter, &schema)?;
             Snapshot { form: FORM, facts, schema, rows }.write()
         }))

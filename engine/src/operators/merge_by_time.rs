@@ -18,7 +18,7 @@ use super::event_time;
 use super::layout::{kernel, with_schema};
 use super::origin_rows::{self, OrderKey};
 use super::state::Snapshot;
-use crate::operator::{Emitter, Frozen, Operator};
+use crate::operator::{Emitter, Operator, StateCopy};
 
 /// Kind and version of the snapshot.
 const FORM: &str = "merge/1";
@@ -186,10 +186,10 @@ impl Operator for MergeByTime {
         self.release(Bound::All, out)
     }
 
-    fn snapshot(&mut self) -> Option<Frozen> {
+    fn snapshot(&mut self) -> Option<StateCopy> {
         let held: Vec<Batch> = self.runs.iter().map(|run| run.batch.slice(run.taken, run.left())).collect();
         let schema = self.saved.clone();
-        Some(Frozen::new(move || {
+        Some(StateCopy::new(move || {
             let rows = held.iter().map(|rows| origin_rows::write(rows, &schema));
             let rows = rows.collect::<Result<Vec<RecordBatch>>>()?;
             Snapshot { form: FORM, facts: Facts::new(), schema, rows }.write()

@@ -19,7 +19,7 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::Shared;
 use crate::failpoints::{self, pass};
-use crate::operator::Frozen;
+use crate::operator::StateCopy;
 use crate::restore::{Run, part_key};
 use crate::state::{Changes, Join, Joiner, Next, oldest_to_join};
 
@@ -29,7 +29,7 @@ const RUNS: usize = 8;
 /// What a step remembers, as it was at a barrier.
 pub(crate) enum State {
     /// All of it.
-    Whole(Frozen),
+    Whole(StateCopy),
     /// What has changed since the barrier before.
     Changes(Changes),
 }
@@ -138,7 +138,7 @@ impl Keeper {
     }
 
     /// Notes changes behind those of before; returns the states that are written as a whole.
-    fn sort(&mut self, states: Vec<(String, State)>) -> Vec<(String, Frozen)> {
+    fn sort(&mut self, states: Vec<(String, State)>) -> Vec<(String, StateCopy)> {
         let mut whole = Vec::new();
         for (step, state) in states {
             match state {
@@ -150,7 +150,7 @@ impl Keeper {
     }
 
     /// Stores all that is there, and names it in the ack.
-    async fn keep(&mut self, ack: &mut TaskAck, whole: Vec<(String, Frozen)>) -> Result<()> {
+    async fn keep(&mut self, ack: &mut TaskAck, whole: Vec<(String, StateCopy)>) -> Result<()> {
         pass(failpoints::STATE_BEFORE)?;
         self.take_joined()?;
         for (step, state) in whole {

@@ -44,7 +44,7 @@ impl Clock for RuntimeClock {
 }
 
 /// A pipeline at work: its tasks, and the control loop that leads them.
-pub(crate) struct Running {
+pub(crate) struct TestRun {
     pub(crate) metrics: Arc<Metrics>,
     plan: Arc<Plan>,
     stop: CancellationToken,
@@ -66,7 +66,7 @@ struct Told {
 
 impl World {
     /// Starts a plan within the test's own runtime.
-    pub(crate) async fn start(&self, plan: &Plan) -> Running {
+    pub(crate) async fn start(&self, plan: &Plan) -> TestRun {
         let plan = Arc::new(plan.clone());
         let start = Start::fence(&plan, 1, &self.control(), "test").await.expect("nobody else starts it");
         let part = Part::whole(&plan, 1, &start);
@@ -92,11 +92,11 @@ impl World {
                 _ = to.lock().send(report);
             }
         });
-        Running { metrics, plan, stop, drain, member, leader, ear, told, mouth }
+        TestRun { metrics, plan, stop, drain, member, leader, ear, told, mouth }
     }
 
     /// Another control loop takes over from the one that leads, which is gone without a word. The tasks go on.
-    pub(crate) async fn take_over(&self, running: &mut Running) {
+    pub(crate) async fn take_over(&self, running: &mut TestRun) {
         running.leader.abort();
         let start = Start::adopt(&running.plan, 1, &self.control()).await.expect("the log knows the plan");
         let (leader, ear) = self.lead(&running.plan, start, true, &running.mouth, &running.drain);
@@ -143,7 +143,7 @@ impl World {
     }
 }
 
-impl Running {
+impl TestRun {
     /// Lets time pass.
     pub(crate) async fn rest(&self, ms: u64) {
         tokio::time::sleep(Duration::from_millis(ms)).await;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::connectors::{NumberConnector, Numbers, Row, Target, TargetConnector};
 use super::feeds::{FeedConnector, Feeds};
 use super::stores::{MemoryDlq, NoSecrets};
-use crate::{Before, Components, Config, Metrics, Shutdown, Summary, SystemClock, run};
+use crate::{Components, Config, Metrics, PreviousPlan, Shutdown, Summary, SystemClock, run};
 
 pub(crate) use conveyor_epoch::testing::PlanBuilder;
 
@@ -32,7 +32,7 @@ pub(crate) struct World {
     pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
     /// The plan that ran before, if the next run is to know of it.
-    pub(crate) before: Option<Before>,
+    pub(crate) before: Option<PreviousPlan>,
     /// What sources of connector `feed` read.
     pub(crate) feeds: Feeds,
     numbers: Numbers,

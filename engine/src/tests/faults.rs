@@ -8,7 +8,7 @@ use conveyor_model::log::Phase;
 use conveyor_model::plan::{Mode, NodeOutput, Partition, Plan};
 use conveyor_model::step::Op;
 
-use crate::Before;
+use crate::PreviousPlan;
 use crate::testing::plans::{World, plan};
 
 /// Two branches of one source that meet again: a diamond.
@@ -102,7 +102,7 @@ async fn an_epoch_goes_to_the_sinks_of_the_plan_that_committed_it() {
         let NodeOutput::Sink(sink) = &mut node.output else { panic!("the node is a sink") };
         (node.name, sink.name) = ("other".into(), "other".into());
     }
-    world.before = Some(Before { plan: Arc::new(plan), dlq: world.dlq.clone() });
+    world.before = Some(PreviousPlan { plan: Arc::new(plan), dlq: world.dlq.clone() });
     assert!(world.run(&edited).await.unwrap().finished);
     let (old, new) = (world.rows("out"), world.rows("other"));
     assert!(!old.is_empty(), "what was committed before the edit");

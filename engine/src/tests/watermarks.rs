@@ -10,7 +10,7 @@ use conveyor_model::plan::{EventTime, Late, Mode, NodeInput, Partition, Plan};
 use conveyor_model::step::{Dedupe, Op};
 use proptest::prelude::*;
 
-use crate::testing::paused::{Running, RuntimeClock, paused};
+use crate::testing::paused::{RuntimeClock, TestRun, paused};
 use crate::testing::plans::{World, plan};
 
 const SOURCES: [&str; 3] = ["a", "b", "c"];
@@ -150,10 +150,10 @@ fn act(world: &World, phase: &Phase, base: i64, shut: &mut BTreeSet<(usize, u64)
 async fn disturb(
     world: &World,
     settings: &Settings,
-    mut running: Running,
+    mut running: TestRun,
     trouble: Trouble,
     interval_ms: u64,
-) -> Running {
+) -> TestRun {
     running.rest(trouble.after_ms).await;
     let parallelism = match trouble.what {
         What::Nothing => return running,

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::session::Session;
-use super::state::{Admission, News, ReceiveState, Taken};
+use super::state::{Admission, News, QueueHead, ReceiveState};
 use crate::error::Failure;
 use crate::frame::Item;
 
@@ -127,9 +127,9 @@ impl Channel {
     }
 
     /// The next item for the reader, who is woken when there is more to say than `known`.
-    pub(crate) fn poll_take(&self, context: &Context<'_>, known: Option<u64>) -> Poll<Taken> {
+    pub(crate) fn poll_take(&self, context: &Context<'_>, known: Option<u64>) -> Poll<QueueHead> {
         self.update(|state| match state.take(|| self.clock.monotonic_us()) {
-            Taken::Wait(lost) if lost == known => {
+            QueueHead::Wait(lost) if lost == known => {
                 state.reader = Some(context.waker().clone());
                 Poll::Pending
             }

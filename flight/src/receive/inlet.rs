@@ -10,7 +10,7 @@ use conveyor_model::{Clock, Frame};
 
 use super::channel::Channel;
 use super::registry::{Registry, gone};
-use super::state::Taken;
+use super::state::QueueHead;
 use crate::error::Failure;
 use crate::frame::Item;
 
@@ -51,13 +51,13 @@ impl Inlet for FlightInlet {
                 taken = poll_fn(|context| self.channel.poll_take(context, lost)) => taken,
                 () = self.gone(lost) => {
                     self.channel.fail(Failure::Closed("the sender has been without a connection for too long".into()));
-                    Taken::Over
+                    QueueHead::Over
                 }
             };
             match taken {
-                Taken::Item(Item::Frame(frame)) => return Some(frame),
-                Taken::Item(Item::Closed) | Taken::Over => return None,
-                Taken::Wait(since) => lost = since,
+                QueueHead::Item(Item::Frame(frame)) => return Some(frame),
+                QueueHead::Item(Item::Closed) | QueueHead::Over => return None,
+                QueueHead::Wait(since) => lost = since,
             }
         }
     }

@@ -36,7 +36,7 @@ pub(crate) enum Admission {
 
 /// What a reader gets.
 #[derive(Debug)]
-pub(crate) enum Taken {
+pub(crate) enum QueueHead {
     /// The next item.
     Item(Item),
     /// Nothing yet; the sender has been without a connection since then, in microseconds.
@@ -139,19 +139,19 @@ impl ReceiveState {
     }
 
     /// Takes what the reader gets next, and refunds it.
-    pub(crate) fn take(&mut self, now_us: impl FnOnce() -> u64) -> Taken {
+    pub(crate) fn take(&mut self, now_us: impl FnOnce() -> u64) -> QueueHead {
         if self.failure.is_some() || self.taken_last {
-            return Taken::Over;
+            return QueueHead::Over;
         }
         let Some(item) = self.queue.pop_front() else {
             self.window.rest(now_us());
-            return Taken::Wait(self.lost_us.filter(|_| !self.last));
+            return QueueHead::Wait(self.lost_us.filter(|_| !self.last));
         };
         if let Item::Frame(Frame::Data { cost, .. }) = &item {
             self.window.refund(*cost, now_us());
         }
         self.taken_last = item.is_last();
-        Taken::Item(item)
+        QueueHead::Item(item)
     }
 
     /// Where the receiver stands.

@@ -5,7 +5,7 @@ use crate::diagnostic::{At, Diagnostics, Located};
 use crate::manifest::defs::Body;
 
 /// What others take of the rows of one place.
-enum Taken<'a> {
+enum Coverage<'a> {
     /// Those for which one of these conditions is true.
     Some(Vec<&'a str>),
     /// All: the name of who takes them.
@@ -26,10 +26,10 @@ pub(super) fn write_out(sinks: &mut [GraphSink], steps: &[GraphStep], diags: &mu
         }
         for (n, input) in sink.inputs.iter().enumerate() {
             match taken(input, sinks, steps) {
-                Taken::Some(conditions) => {
+                Coverage::Some(conditions) => {
                     written.push((i, n, rest(input.when.as_ref(), &conditions, at)));
                 }
-                Taken::All(other) => {
+                Coverage::All(other) => {
                     let message =
                         format!("nothing is left for `{}`: `{other}` takes all rows", sink.def.name.value);
                     let help = format!("give `{other}` a `when`, or leave out `otherwise`");
@@ -49,7 +49,7 @@ fn same(a: &Input, b: &Input) -> bool {
     a.from == b.from && text(a) == text(b)
 }
 
-fn taken<'a>(place: &Input, sinks: &'a [GraphSink], steps: &'a [GraphStep]) -> Taken<'a> {
+fn taken<'a>(place: &Input, sinks: &'a [GraphSink], steps: &'a [GraphStep]) -> Coverage<'a> {
     let mut conditions = Vec::new();
     if let (From::Step(step), None) = (place.from, &place.when)
         && let GraphBody::Step(body) = &steps[step].body
@@ -61,10 +61,10 @@ fn taken<'a>(place: &Input, sinks: &'a [GraphSink], steps: &'a [GraphStep]) -> T
     {
         match &sink.def.when {
             Some(when) => conditions.push(&when.value),
-            None => return Taken::All(&sink.def.name.value),
+            None => return Coverage::All(&sink.def.name.value),
         }
     }
-    Taken::Some(conditions)
+    Coverage::Some(conditions)
 }
 
 /// The rows of `place` for which no condition is true, whether it is false or null.

@@ -35,7 +35,7 @@ pub(crate) const MAX_SNAPSHOT: usize = 1 << 30;
 
 /// The state after an entry.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Applied {
+pub(crate) struct MachineState {
     pub(crate) state: ClusterState,
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
@@ -45,7 +45,7 @@ pub(crate) struct Applied {
     pub(crate) raised: u32,
 }
 
-impl Applied {
+impl MachineState {
     /// The level of the forms that entries may have.
     pub(crate) fn level(&self) -> u32 {
         self.raised.max(level::FIRST)
@@ -130,7 +130,7 @@ impl Files {
 /// The state machine; clones share the state.
 #[derive(Clone)]
 pub(crate) struct Machine {
-    applied: Arc<RwLock<Applied>>,
+    applied: Arc<RwLock<MachineState>>,
     // Held while a snapshot is written, which is why it is not the lock of the state.
     files: Arc<Mutex<Files>>,
     watchers: Watchers,
@@ -144,12 +144,12 @@ impl Machine {
     /// fall back to.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self> {
         let names = disk.list(dir).map_err(|e| error::io("list its files", dir, e))?;
-        let mut applied = Applied::default();
+        let mut applied = MachineState::default();
         let mut current = None;
         if names.iter().any(|name| name == FILE) {
             let path = dir.join(FILE);
             let bytes = disk.read(&path).map_err(|e| error::io("read its snapshot", &path, e))?;
-            applied = Applied::decode(&path, &bytes)?;
+            applied = MachineState::decode(&path, &bytes)?;
             current = Some((applied.meta(), Arc::new(bytes)));
         }
         let files = Files { disk, dir: dir.to_owned(), current, closed: false };
@@ -158,7 +158,7 @@ impl Machine {
     }
 
     /// The state as this node has applied it, which may be behind what is agreed.
-    pub(crate) fn applied(&self) -> &RwLock<Applied> {
+    pub(crate) fn applied(&self) -> &RwLock<MachineState> {
         &self.applied
     }
 
@@ -184,7 +184,7 @@ impl Machine {
     }
 
     fn install(&self, meta: &SnapshotMeta, bytes: Vec<u8>) -> Result<()> {
-        let installed = Applied::decode(Path::new("snapshot of the leader"), &bytes)?;
+        let installed = MachineState::decode(Path::new("snapshot of the leader"), &bytes)?;
         if installed.last != meta.last_log_id || installed.membership != meta.last_membership {
             return Err(malformed("snapshot", "is not the one that was announced"));
         }

@@ -10,7 +10,7 @@ use conveyor_planner::{Diagnostic, Objects};
 use tokio::time::timeout;
 
 use super::Control;
-use super::plans::{Accept, Planned};
+use super::plans::{Accept, PlanProposal};
 use crate::targets;
 
 /// Longest time that a plan waits for its targets.
@@ -21,7 +21,7 @@ impl Control {
     pub(super) async fn again(
         &self,
         objects: &Objects,
-        planned: &Planned,
+        planned: &PlanProposal,
         state: &PipelineState,
         accept: Accept,
     ) -> Vec<Diagnostic> {
@@ -40,7 +40,11 @@ impl Control {
     }
 
     /// Rows that a reset writes a second time.
-    async fn doubled(&self, planned: &Planned, state: &PipelineState) -> Vec<(&'static str, String, String)> {
+    async fn doubled(
+        &self,
+        planned: &PlanProposal,
+        state: &PipelineState,
+    ) -> Vec<(&'static str, String, String)> {
         let held = self.targets().holdings(&planned.plan, state).await;
         let stay = held.iter().filter_map(|(_, held)| targets::stays(held));
         stay.map(|why| ("rows-stay", why, targets::REPLACE.to_owned())).collect()
@@ -49,7 +53,7 @@ impl Control {
     /// Rows that went through the version before.
     async fn edited(
         &self,
-        planned: &Planned,
+        planned: &PlanProposal,
         state: &PipelineState,
     ) -> Result<Vec<(&'static str, String, String)>> {
         // An edit of what streams is an ordinary thing: it holds from now on.

@@ -24,7 +24,7 @@ use conveyor_raft::ReplicatedLog;
 use conveyor_store::Store;
 
 use self::ask::Asker;
-pub use self::plans::{Accept, Applied, Apply, Planned};
+pub use self::plans::{Accept, Apply, ApplyResult, PlanProposal};
 pub(crate) use self::show::Measures;
 use crate::background::Background;
 

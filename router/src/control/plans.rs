@@ -25,7 +25,7 @@ const LEDGERS_WITHIN: Duration = Duration::from_secs(5);
 
 /// A plan beside the one that runs.
 #[derive(Debug)]
-pub struct Planned {
+pub struct PlanProposal {
     /// What would run.
     pub plan: Plan,
     /// The version that it was compared with, 0 for none: `apply` takes it as what was seen.
@@ -64,7 +64,7 @@ pub struct Apply {
     pub validate_only: bool,
     /// Versions that the caller has seen; pipelines that are not named here are taken as they are.
     pub expect: BTreeMap<PipelineId, u64>,
-    /// [`Planned::sha256`] of plans that the caller has seen; other pipelines are taken as they come out now.
+    /// [`PlanProposal::sha256`] of plans that the caller has seen; other pipelines are taken as they come out now.
     pub seen: BTreeMap<PipelineId, String>,
     /// What was agreed to.
     pub accept: Accept,
@@ -74,11 +74,11 @@ pub struct Apply {
 
 /// What came of one pipeline.
 #[derive(Debug)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The pipeline.
     pub pipeline: PipelineId,
     /// What was planned for it.
-    pub planned: Planned,
+    pub planned: PlanProposal,
     /// The version that is current now; the one before where nothing was changed.
     pub outcome: Result<u64>,
 }
@@ -88,7 +88,11 @@ impl Control {
     ///
     /// # Errors
     /// All mistakes of the manifests at once, or those of the log and the store.
-    pub async fn plan(&self, documents: &[Document], selection: &Selection) -> Result<Vec<Planned>, Failure> {
+    pub async fn plan(
+        &self,
+        documents: &[Document],
+        selection: &Selection,
+    ) -> Result<Vec<PlanProposal>, Failure> {
         self.plan_for(documents, selection, Accept::default()).await
     }
 
@@ -97,7 +101,7 @@ impl Control {
         documents: &[Document],
         selection: &Selection,
         accept: Accept,
-    ) -> Result<Vec<Planned>, Failure> {
+    ) -> Result<Vec<PlanProposal>, Failure> {
         let mut selection = selection.clone();
         if selection.parallelism == 0 {
             selection.parallelism = self.0.parallelism;
@@ -149,14 +153,14 @@ impl Control {
         compiled: Compiled,
         warnings: &[Diagnostic],
         accept: Accept,
-    ) -> Result<(Planned, PipelineState)> {
+    ) -> Result<(PlanProposal, PipelineState)> {
         let explained = conveyor_planner::explain(&compiled);
         let summary = conveyor_planner::summarize(&compiled);
         let (state, old) = self.known(&compiled.plan, accept).await?;
         let diff =
             succession::diff(&self.0.store, &self.0.registry, &state, old.as_ref(), &compiled.plan).await?;
         let version = if state.plan.is_some() { state.version } else { 0 };
-        let planned = Planned {
+        let planned = PlanProposal {
             sha256: succession::fingerprint(&compiled.plan)?,
             phase: state.plan.is_some().then_some(state.phase),
             plan: compiled.plan,
@@ -172,8 +176,8 @@ impl Control {
     /// Applies manifests: all are compiled and checked first, and then each pipeline is changed for itself.
     ///
     /// # Errors
-    /// All mistakes of the manifests at once. What goes wrong with one pipeline stands in its own [`Applied`].
-    pub async fn apply(&self, apply: Apply) -> Result<Vec<Applied>, Failure> {
+    /// All mistakes of the manifests at once. What goes wrong with one pipeline stands in its own [`ApplyResult`].
+    pub async fn apply(&self, apply: Apply) -> Result<Vec<ApplyResult>, Failure> {
         let planned = self.plan_for(&apply.documents, &apply.selection, apply.accept).await?;
         let mut all = Vec::new();
         for mut planned in planned {
@@ -187,7 +191,7 @@ impl Control {
             if outcome.is_ok() && !apply.validate_only {
                 planned.phase = self.state(&id).await.ok().map(|state| state.phase);
             }
-            all.push(Applied { pipeline: id, planned, outcome });
+            all.push(ApplyResult { pipeline: id, planned, outcome });
         }
         Ok(all)
     }

@@ -11,7 +11,7 @@ use super::Controller;
 use crate::input::Input;
 use crate::reconcile::wants_run;
 use crate::sidecars::Outbox;
-use crate::sidecars::fleet::{Running, SessionId, running};
+use crate::sidecars::fleet::{IncarnationId, SessionId, running};
 use crate::sidecars::readers::too_old;
 
 impl Controller {
@@ -53,7 +53,7 @@ impl Controller {
             return outbox.refuse(why);
         }
         tracing::info!(sidecar, boot = hello.boot, endpoint = hello.endpoint, "a sidecar has attached");
-        let runs: Vec<Running> = hello.running.iter().filter_map(running).collect();
+        let runs: Vec<IncarnationId> = hello.running.iter().filter_map(running).collect();
         let replaced = self.fleet.attach(now_us, session, hello);
         self.gathering.came(now_us, &sidecar);
         self.tell_readers();
@@ -74,7 +74,7 @@ impl Controller {
     }
 
     /// Says again what its members are to run. A member that has begun and is not there any more has ended unheard.
-    fn deploy_again(&mut self, sidecar: &str, runs: &[Running]) {
+    fn deploy_again(&mut self, sidecar: &str, runs: &[IncarnationId]) {
         for (id, entry) in &self.entries {
             let Some(run) = &entry.run else { continue };
             let Some(crew) = run.crew.as_ref().filter(|c| c.assignment.member_of(sidecar).is_some()) else {
@@ -154,7 +154,7 @@ impl Controller {
     }
 
     /// Ends a member that is of no current incarnation. The sidecar answers when it has ended, or that there is none.
-    fn check_member(&self, sidecar: &str, (id, incarnation): &Running) {
+    fn check_member(&self, sidecar: &str, (id, incarnation): &IncarnationId) {
         let current = self.entries.get(id).is_some_and(|entry| entry.is_current(*incarnation));
         if let (false, Some(outbox)) = (current, self.boxes.get(sidecar)) {
             tracing::debug!(sidecar, pipeline = %id, %incarnation, "a member that is over is ended");
@@ -190,7 +190,7 @@ impl Controller {
     }
 
     /// A member has ended: so has its incarnation, unless it was told to.
-    fn on_stopped(&mut self, sidecar: &str, (id, incarnation): &Running) {
+    fn on_stopped(&mut self, sidecar: &str, (id, incarnation): &IncarnationId) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         match entry.crew_of(*incarnation) {
             Some(crew) => drop(crew.handle.reports.send(Report::Failed(gone(sidecar)))),

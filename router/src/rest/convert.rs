@@ -5,7 +5,7 @@ use conveyor_planner::{Action, Diagnostic, PlanDiff, Severity, StateVerdict};
 use super::views::{
     AppliedPipeline, ChangeAction, Changes, FieldChange, Finding, ObjectChange, StateChange, Verdict,
 };
-use crate::control::Planned;
+use crate::control::PlanProposal;
 
 /// Diagnostics of a manifest.
 pub(super) fn findings(all: &[Diagnostic]) -> Vec<Finding> {
@@ -28,7 +28,7 @@ pub(super) fn findings(all: &[Diagnostic]) -> Vec<Finding> {
 }
 
 /// A planned pipeline that is at `version` now.
-pub(super) fn applied(planned: &Planned, version: u64) -> AppliedPipeline {
+pub(super) fn applied(planned: &PlanProposal, version: u64) -> AppliedPipeline {
     AppliedPipeline {
         namespace: planned.plan.pipeline.namespace.clone(),
         name: planned.plan.pipeline.name.clone(),

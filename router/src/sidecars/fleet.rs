@@ -10,7 +10,7 @@ use conveyor_proto::v1;
 pub(crate) type SessionId = u64;
 
 /// What runs on a sidecar: a member of an incarnation.
-pub(crate) type Running = (PipelineId, Incarnation);
+pub(crate) type IncarnationId = (PipelineId, Incarnation);
 
 /// A sidecar.
 #[derive(Debug, Clone, PartialEq)]
@@ -26,7 +26,7 @@ pub(crate) struct Sidecar {
     /// It has been told that it may go.
     pub(crate) drained: bool,
     /// What it runs, as far as was heard.
-    pub(crate) running: BTreeSet<Running>,
+    pub(crate) running: BTreeSet<IncarnationId>,
     /// Resident memory of its process, in bytes.
     pub(crate) resident_bytes: u64,
     /// Services that it has found beside it.
@@ -145,14 +145,14 @@ impl Fleet {
     }
 
     /// It has been told to run a member.
-    pub(crate) fn deployed(&mut self, id: &str, what: Running) {
+    pub(crate) fn deployed(&mut self, id: &str, what: IncarnationId) {
         if let Some(sidecar) = self.sidecars.get_mut(id) {
             sidecar.running.insert(what);
         }
     }
 
     /// A member on it has ended. Those of older incarnations have ended before it.
-    pub(crate) fn stopped(&mut self, session: SessionId, (id, incarnation): &Running) {
+    pub(crate) fn stopped(&mut self, session: SessionId, (id, incarnation): &IncarnationId) {
         if let Some(sidecar) = self.session_mut(session) {
             sidecar.running.retain(|(of, i)| of != id || i > incarnation);
         }
@@ -205,7 +205,7 @@ impl Fleet {
 }
 
 /// A member as messages name it.
-pub(crate) fn running(member: &v1::RunningMember) -> Option<Running> {
+pub(crate) fn running(member: &v1::RunningMember) -> Option<IncarnationId> {
     let id = member.pipeline.as_ref()?;
     Some((PipelineId::new(&id.namespace, &id.name), Incarnation(member.incarnation)))
 }

@@ -6,7 +6,7 @@ use conveyor_model::{Error, Incarnation, PipelineId};
 use conveyor_planner::Document;
 
 use super::world::{World, plan};
-use crate::control::{Accept, Applied, Apply, Control};
+use crate::control::{Accept, Apply, ApplyResult, Control};
 use crate::manifests::Selection;
 use crate::testing::Fake;
 
@@ -25,7 +25,7 @@ fn apply(sources: &[&str]) -> Apply {
     }
 }
 
-async fn done(control: &Control, apply: Apply) -> Applied {
+async fn done(control: &Control, apply: Apply) -> ApplyResult {
     control.apply(apply).await.expect("compiled").pop().expect("one pipeline")
 }
 

@@ -42,7 +42,7 @@ pub(super) struct First {
 }
 
 /// Which files were read before.
-struct Before {
+struct FolderHistory {
     read: Vec<bool>,
     /// What has gone away.
     away: Vec<Group>,
@@ -147,7 +147,7 @@ impl Round {
         summaries: &Summaries,
         files: &[Found],
         named: &BTreeSet<u64>,
-    ) -> Result<Before> {
+    ) -> Result<FolderHistory> {
         let mut before = self.told(summaries, &self.paths, files).await?;
         let others: Vec<&[String]> =
             summaries.paths().into_iter().filter(|paths| **paths != *self.paths).collect();
@@ -174,9 +174,9 @@ impl Round {
     }
 
     /// The same for the paths of one start.
-    async fn told(&self, summaries: &Summaries, paths: &[String], files: &[Found]) -> Result<Before> {
+    async fn told(&self, summaries: &Summaries, paths: &[String], files: &[Found]) -> Result<FolderHistory> {
         let contents = summaries.contents(paths);
-        let before = |(read, away), contents| Before { read, away, contents, kept: Positions::new() };
+        let before = |(read, away), contents| FolderHistory { read, away, contents, kept: Positions::new() };
         match summaries.read(paths, files) {
             Told::Read(read, away) => Ok(before((read, away), contents)),
             Told::Unsure(changed, otherwise) => match self.by_content(&contents, files, &changed).await? {

@@ -14,7 +14,7 @@ use super::super::again::tell_replaced;
 use super::super::config::SourceConfig;
 use super::super::content::twins;
 use super::super::listing::SourceFile;
-use super::super::settle::Settling;
+use super::super::quiescence::Settling;
 use super::super::sketch::Known;
 use super::super::store::{Location, file_changed};
 use super::local::Local;

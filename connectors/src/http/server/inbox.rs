@@ -19,7 +19,7 @@ pub(super) type Checksum = [u8; 4];
 
 /// A request that is in the pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Taken {
+pub(super) struct Receipt {
     /// It is committed once so many requests are.
     pub(super) number: u64,
     /// It was there already.
@@ -89,7 +89,7 @@ impl<T> Inbox<T> {
         checksum: Checksum,
         rows: T,
         bytes: usize,
-    ) -> Result<Taken> {
+    ) -> Result<Receipt> {
         if let Some((number, before)) = key.and_then(|key| self.known.get(&key)) {
             if *before != checksum {
                 return Err(Error::bad_input(
@@ -98,7 +98,7 @@ impl<T> Inbox<T> {
                 )
                 .help("give each request a key of its own, and repeat it with the same body"));
             }
-            return Ok(Taken { number: *number, duplicate: true });
+            return Ok(Receipt { number: *number, duplicate: true });
         }
         self.admits(None)?;
         self.queue.push_back((rows, bytes));
@@ -106,7 +106,7 @@ impl<T> Inbox<T> {
         let number = self.read + self.queue.len() as u64;
         self.known.extend(key.map(|key| (key, (number, checksum))));
         self.order.extend(key);
-        Ok(Taken { number, duplicate: false })
+        Ok(Receipt { number, duplicate: false })
     }
 
     /// The oldest request, which is part of the position from now on.

@@ -13,7 +13,7 @@ use super::partitions::Partitions;
 use super::place::Place;
 use crate::kafka::patience::Patience;
 use crate::kafka::wire::batch::RawBatch;
-use crate::kafka::wire::fetch::{Fetched, Limits, Wanted};
+use crate::kafka::wire::fetch::{FetchPosition, Fetched, Limits};
 use crate::kafka::wire::topic_away;
 
 /// Longest that a job's fetch waits: its records are there already.
@@ -30,7 +30,7 @@ pub(super) struct Chunk {
 struct Answer {
     leader: i32,
     splits: Vec<Arc<str>>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<FetchPosition>,
     fetched: Result<Vec<Result<Fetched>>>,
 }
 
@@ -107,7 +107,7 @@ impl Fetcher {
             for (split, one) in led {
                 one.fetching = true;
                 splits.push(split.clone());
-                wanted.push(Wanted {
+                wanted.push(FetchPosition {
                     topic: one.topic.clone(),
                     id: one.id,
                     partition: one.number,

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::registered::Payload;
 use crate::file::avro::shape::{Bytes, Shape};
 use crate::file::avro::{Decoder, names};
-use crate::file::guard::guarded;
+use crate::file::decoder_panic::guarded;
 use crate::kafka::registry::Registered;
 
 /// Memory that a value may take when it is decoded: so much, and so much more for each of its bytes.

@@ -15,7 +15,7 @@ use super::{Client, Topic, TopicId};
 
 /// From where a partition is wanted.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct FetchPosition {
     pub(crate) topic: Arc<str>,
     pub(crate) id: TopicId,
     pub(crate) partition: i32,
@@ -47,7 +47,7 @@ impl Client {
     pub(crate) async fn fetch(
         &self,
         leader: i32,
-        wanted: &[Wanted],
+        wanted: &[FetchPosition],
         limits: Limits,
     ) -> Result<Vec<Result<Fetched>>> {
         let Some(first) = wanted.first() else { return Ok(Vec::new()) };
@@ -102,7 +102,7 @@ impl Client {
         offset: i64,
         committed: bool,
     ) -> Result<(Vec<RawBatch>, i64)> {
-        let wanted = [Wanted { topic: topic.name.clone(), id: topic.id, partition, offset }];
+        let wanted = [FetchPosition { topic: topic.name.clone(), id: topic.id, partition, offset }];
         let limits = Limits { bytes: 1 << 20, wait_ms: 0, committed };
         match self.fetch(topic.leaders[partition as usize], &wanted, limits).await?.pop().transpose()? {
             Some(Fetched::Batches(batches, next)) => Ok((batches, next)),
@@ -111,7 +111,7 @@ impl Client {
     }
 }
 
-fn batches(wanted: &Wanted, mut answer: FetchPartitionResponse) -> Result<Fetched> {
+fn batches(wanted: &FetchPosition, mut answer: FetchPartitionResponse) -> Result<Fetched> {
     if answer.error_code == ErrorCode::OffsetOutOfRange {
         return Ok(Fetched::OutOfRange);
     }

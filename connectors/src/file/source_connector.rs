@@ -18,7 +18,7 @@ use super::fields::{format_fields, read_fields, store_fields};
 use super::logs::LogSource;
 use super::record::record_decoder;
 use super::source::FileSource;
-use super::{discover, edit, place, probe};
+use super::{discover, edit, overlap, probe};
 use crate::reread;
 use crate::secret::EnvSecrets;
 
@@ -95,7 +95,10 @@ impl SourceConnector for FileSourceConnector {
     fn reads(&self, config: &serde_json::Value, product: &str) -> bool {
         let patterns = crate::settings::parse("file", config).and_then(|c: SourceConfig| c.patterns());
         let names = patterns.unwrap_or_default();
-        names.iter().filter_map(|p| place::name(config, p)).any(|pattern| place::covers(&pattern, product))
+        names
+            .iter()
+            .filter_map(|p| overlap::name(config, p))
+            .any(|pattern| overlap::covers(&pattern, product))
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {

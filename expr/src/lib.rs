@@ -27,6 +27,7 @@ mod expr;
 mod fence;
 mod functions;
 mod growth;
+mod lists;
 mod meant;
 mod mend;
 mod narrow;

@@ -12,7 +12,7 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use crate::exact::{always, loses};
 use crate::numbers::compares;
 use crate::order::{canonical, choosing};
-use crate::{digits, fence, narrow, times};
+use crate::{digits, fence, lists, narrow, times};
 
 /// Functions that compare the elements of lists.
 const OVER_ELEMENTS: &[&str] = &[
@@ -38,7 +38,10 @@ const OVER_ELEMENTS: &[&str] = &[
 
 /// Mends an expression whose parts have their types, before it is simplified.
 pub(crate) fn mend(logical: Logical, schema: &DFSchema) -> Result<Logical> {
-    let one = |node| Ok(Transformed::yes(digits::checked(cast(ordered(node, schema)?, schema)?, schema)));
+    let one = |node| {
+        let node = cast(ordered(node, schema)?, schema)?;
+        Ok(Transformed::yes(lists::by_row(digits::checked(node, schema))))
+    };
     logical.transform_up(one).data()
 }
 

@@ -361,3 +361,13 @@ fn a_decimal_never_has_more_digits_than_its_type() {
 fn an_element_that_cannot_be_cast_fails_its_own_row_only() {
     assert_eq!(told("array_element(CAST([amount, '1'] AS DOUBLE[]), 1)"), "423.87 12.0 ! null");
 }
+
+#[test]
+fn functions_of_two_lists_look_at_one_row() {
+    // Together the rows have as many values as keys.
+    assert_eq!(told("cardinality(map(range(k), range(2 - k)))"), "1 ! ! null");
+    assert_eq!(told("cardinality(map(['a', 'b'], [1, 2]))"), "2 2 2 2");
+    assert_eq!(told("array_has_all([k], range(k - k))"), "true true true null");
+    assert_eq!(told("array_has_any(range(k), range(k - k))"), "false false false null");
+    assert_eq!(told("array_has_any([1, 2], [2])"), "true true true true");
+}

@@ -288,6 +288,12 @@ pub trait SourceConnector: Send + Sync {
         self.examine(request).await
     }
 
+    /// Whether its system states the columns, as a database does. Each start then takes them as they are; columns that rest on a sample
+    /// stay as the pipeline began with them.
+    fn states_columns(&self) -> bool {
+        false
+    }
+
     /// Settings that [`SourceConnector::examine`] adds to those that are written.
     fn finds(&self) -> &'static [&'static str] {
         &[]

@@ -12,6 +12,9 @@ use crate::types::type_name;
 /// Gives the columns of a source the types that they have in `plan`, if the manifest asks for the same source as it did then. Columns that
 /// are new come behind the others. `connector` says which settings a look at the data adds to those that are written.
 pub fn keep(plan: &Plan, connector: &dyn SourceConnector, request: &DiscoverRequest, found: &mut Examined) {
+    if connector.states_columns() {
+        return;
+    }
     let sources = plan.nodes.iter().filter_map(|node| match &node.input {
         NodeInput::Source(source) => Some(source),
         NodeInput::Edges => None,

@@ -199,7 +199,11 @@ impl Records {
                 Ok(())
             })?;
         } else {
-            parts = self.decode_text(columns, &mut rows)?;
+            parts = self.decode_text(columns, &mut rows).map_err(|error| match error.code() {
+                "csv-header" => error
+                    .help("send values with commas between them, under a header whose names are in `schema`"),
+                _ => error,
+            })?;
         }
         rows.rows = concat_batches(&columns.wanted, &parts).map_err(|e| too_large(self.limit).because(e))?;
         Ok(rows)

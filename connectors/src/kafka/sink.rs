@@ -15,7 +15,9 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::connector::{ConnectorSpec, Probe};
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
+use conveyor_model::sink::{
+    Committer, Held, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging,
+};
 use conveyor_model::{PipelineId, Result};
 use serde_json::{Value, json};
 
@@ -53,6 +55,11 @@ impl SinkConnector for KafkaSink {
         let ledger =
             SinkConfig::parse(config).ok().map(|config| json!([config.ledger_topic(), config.prefix()]));
         json!({"brokers": sorted(&config["brokers"]), "topic": config["topic"], "ledger": ledger})
+    }
+
+    fn product(&self, config: &Value, _schema: &SchemaRef, _mode: Mode) -> Option<Product> {
+        let name = json!([sorted(&config["brokers"]), config["topic"].as_str()?]).to_string();
+        config["topicColumn"].is_null().then_some(Product { name, only: false })
     }
 
     fn alters_rows(&self, setting: &str) -> bool {

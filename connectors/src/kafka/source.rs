@@ -50,6 +50,11 @@ impl SourceConnector for KafkaSource {
         discover::examine(request).await
     }
 
+    fn reads(&self, config: &Value, product: &str) -> bool {
+        let name = |topic| json!([sorted(&config["brokers"]), topic]).to_string();
+        sorted(&config["topics"]).into_iter().any(|topic| name(topic) == product)
+    }
+
     fn place(&self, config: &Value) -> Value {
         json!({"brokers": sorted(&config["brokers"]), "topics": sorted(&config["topics"])})
     }

@@ -184,6 +184,7 @@ impl Query<'_> {
             );
             (self.at.seen, self.at.floor) = (Vec::new(), None);
         }
+        self.warn_if_behind(column).await?;
         loop {
             if self.at.value.is_none() && !self.at.closed {
                 self.read_where(&format!("{column} IS NULL"), column, &digest).await?;
@@ -208,6 +209,19 @@ impl Query<'_> {
             self.feed.quiet().await;
             sleep(Duration::from_millis(self.settings.poll_interval.unwrap_or(1000))).await;
         }
+    }
+
+    /// A sequence that was restarted gives rows that are never read.
+    async fn warn_if_behind(&self, column: &str) -> Result<()> {
+        let Some(value) = &self.at.value else { return Ok(()) };
+        let greatest =
+            format!("SELECT {column} FROM {} WHERE {column} IS NOT NULL ORDER BY 1 DESC LIMIT 1", self.from);
+        if self.connection.is(&format!("({greatest}) < {}", literal(value))).await? {
+            tracing::warn!(
+                "all values of {column} are below {value}, up to which the query was read: if the table was filled again, use `--reset`"
+            );
+        }
+        Ok(())
     }
 
     async fn read_where(&mut self, condition: &str, column: &str, digest: &str) -> Result<()> {

@@ -20,7 +20,9 @@ use async_trait::async_trait;
 use conveyor_model::connector::fields::field;
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Probe};
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
+use conveyor_model::sink::{
+    Committer, Held, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging,
+};
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -194,6 +196,11 @@ impl SinkConnector for PostgresSink {
     fn target(&self, config: &Value) -> Value {
         let target = |of: Settings| json!({"database": of.server.place, "table": of.table.sql(), "ledger": of.ledger.sql()});
         Settings::parse(config).map_or_else(|_| config.clone(), target)
+    }
+
+    fn product(&self, config: &Value, _schema: &SchemaRef, _mode: Mode) -> Option<Product> {
+        let Settings { server, table, .. } = Settings::parse(config).ok()?;
+        Some(Product { name: format!("{}/{table}", server.place), only: false })
     }
 
     fn alters_rows(&self, setting: &str) -> bool {

@@ -184,6 +184,16 @@ impl SourceConnector for PostgresSource {
         Ok(Examined { discovered, config: request.config.clone(), warnings })
     }
 
+    fn states_columns(&self) -> bool {
+        true
+    }
+
+    fn reads(&self, config: &Value, product: &str) -> bool {
+        Server::new(config, READER).is_ok_and(|server| {
+            tables(config).iter().any(|table| format!("{}/{table}", server.place) == product)
+        })
+    }
+
     fn place(&self, config: &Value) -> Value {
         json!({"database": Server::place_of(config), "tables": tables(config), "query": config["query"]})
     }

@@ -342,7 +342,7 @@ impl Typing<'_> {
             };
             let message = format!("the source `{source}` reads what the sink `{sink}` writes: {again}");
             let help = format!(
-                "let `{sink}` write to a folder that `{source}` does not read, or give `{source}` a pattern that does not match it, such as \
+                "let `{sink}` write to a place that `{source}` does not read, or let `{source}` read less: for files, by a pattern such as \
                  `in/*.csv`"
             );
             self.diags.error_help("reads-own-output", &connector.at, message, help);

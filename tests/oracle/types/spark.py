@@ -13,7 +13,7 @@ kind: Pipeline
 metadata: {name: spark}
 spec:
   mode: job
-  source: {file: {path: in.ndjson}, schema: {price: 'decimal(6, 2)'}}
+  source: {file: {path: in.ndjson}, schema: {price: 'decimal(6, 2)', local: timestamp_local}}
   sink: {file: {path: out/, format: parquet, partitionBy: [shop]}}
 """
 SHARED = {"price": 17.69, "at": "2025-01-02T10:00:00.5Z", "local": "2025-01-02T10:00:00", "day": "2025-01-02", "tags": ["a"], "inside": {"b": "c"}}

@@ -124,6 +124,12 @@ impl<'a> Session<'a> {
             )
             .help("name the slot's publication in `publication`, or drop the slot"));
         }
+        if found.is_some() && self.settings.slot.is_none() {
+            tracing::warn!(
+                "the slot `{name}` exists and is taken over. That is right after a reset; if another installation of this pipeline uses it, \
+                 that one needs a new snapshot now, and each a `slot` of its own"
+            );
+        }
         self.publish().await?;
         match found {
             Some(slot) if !slot.lost && !is_new => return Ok(slot.confirmed),

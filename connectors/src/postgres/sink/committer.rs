@@ -106,6 +106,7 @@ impl Publisher {
             target => Ok(target?),
         };
         if let Ok(target) = &target {
+            target.warn_if_lost(self.newest, self.context.forgotten);
             if target.mode == WriteMode::Append
                 && !target.rules.rewrites
                 && all_or_none(connection, self.copy(connection, target, staged)).await?

@@ -2,7 +2,7 @@
 
 use arrow::datatypes::{DataType, Schema};
 use conveyor_model::types::type_name;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Epoch, Error, Result};
 use serde::Deserialize;
 
 use super::{Settings, WriteMode};
@@ -24,6 +24,8 @@ pub(super) struct Target {
     pub(super) change: Option<usize>,
     pub(super) missing: Option<usize>,
     pub(super) rules: Rules,
+    /// It was there before this look at it.
+    existed: bool,
 }
 
 /// What else can make the table refuse a row, apart from its columns and unique indexes.
@@ -55,7 +57,8 @@ const RULES: &str = "
 impl Target {
     /// The table as it is now, and stays until the caller's transaction ends.
     pub(super) async fn open(connection: &Connection, settings: &Settings, schema: &Schema) -> Result<Self> {
-        if connection.is(&settings.table.exists()).await? {
+        let existed = connection.is(&settings.table.exists()).await?;
+        if existed {
             connection.run(&format!("LOCK ONLY {} IN ROW EXCLUSIVE MODE", settings.table.sql())).await?;
         } else if settings.create {
             connection.run(&create(settings, schema)?).await?;
@@ -72,7 +75,19 @@ impl Target {
             mode: settings.mode,
             table,
             rules,
+            existed,
         })
+    }
+
+    /// Warns if the table had to be created although its ledger names an epoch that no reset has forgotten.
+    pub(super) fn warn_if_lost(&self, ledger: Option<Epoch>, forgotten: Option<Epoch>) {
+        if !self.existed && ledger > forgotten {
+            tracing::warn!(
+                "the table {} was dropped or renamed, and is created again without its earlier rows: to write all rows again, drop it \
+                 and use `--reset`",
+                self.table.name
+            );
+        }
     }
 
     /// Whether the table's definition is still the same.

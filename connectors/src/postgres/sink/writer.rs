@@ -34,6 +34,7 @@ pub(super) struct Writer {
     settings: Settings,
     schema: SchemaRef,
     ledger: Ledger,
+    forgotten: Option<Epoch>,
     /// Dropped after any failure, together with what it had begun.
     session: Option<(Connection, Trial)>,
     /// When the table's definition was read in this epoch.
@@ -56,6 +57,7 @@ impl Writer {
         let mut writer = Self {
             schema: context.schema.clone(),
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
+            forgotten: context.forgotten,
             session: None,
             described: None,
             outage: Outage::default(),
@@ -87,8 +89,10 @@ impl Writer {
             }
         }
         let connection = self.settings.connect().await?;
-        self.note_published(self.ledger.begin(&connection).await?.epoch);
+        let newest = self.ledger.begin(&connection).await?.epoch;
+        self.note_published(newest);
         let target = Target::open(&connection, &self.settings, &self.schema).await?;
+        target.warn_if_lost(newest, self.forgotten);
         let mut trial = Trial::new(&connection, target).await?;
         if trial.target.rows_interact() {
             self.recall(&connection, &mut trial).await?;

@@ -217,6 +217,36 @@ fn changes_from_before_a_column_was_renamed_keep_its_values() {
 }
 
 #[test]
+fn a_copy_follows_its_columns_and_says_what_it_has_lost() {
+    let db = Database::with(
+        "CREATE TABLE t (id int PRIMARY KEY, v text, n int, x int); INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2)",
+    );
+    let rig = Rig::new(Form::Run, &[]);
+    let copy_to = |table: &str| {
+        let source = db.settings(json!({"tables": ["t"]}));
+        let sink = db.settings(json!({"table": table, "mode": "changes", "key": ["id"]}));
+        rig.manifest(&format!(
+            "mode: job\nsource: {{name: in, postgres: {source}}}\nsink: {{name: out, postgres: {sink}}}"
+        ));
+    };
+    copy_to("public.t");
+    assert!(rig.refused(&["plan", MANIFEST]).contains("reads what the sink `out` writes"));
+    copy_to("copy");
+    rig.ok(&["run", MANIFEST]);
+    for change in ["RENAME v TO w", "DROP x", "ALTER n TYPE bigint"] {
+        db.sql(&format!("UPDATE t SET n = n + 1; ALTER TABLE t {change}; ALTER TABLE copy {change}; UPDATE t SET n = n + 1 WHERE id = 1"));
+        rig.ok(&["run", MANIFEST]);
+        db.assert_same("t", "copy");
+    }
+    db.sql("DROP TABLE copy");
+    assert!(rig.ok(&["run", MANIFEST]).stderr.contains("without its earlier rows"));
+    db.sql("DROP TABLE copy");
+    let said = rig.ok(&["run", MANIFEST, "--reset"]).stderr;
+    assert!(said.contains("is taken over") && !said.contains("without its earlier rows"), "{said}");
+    db.assert_same("t", "copy");
+}
+
+#[test]
 fn deletes_and_truncations_take_no_other_rows_along() {
     let tree = |name: &str| {
         format!("CREATE TABLE {name} (id int PRIMARY KEY, up int REFERENCES {name} ON DELETE CASCADE)")

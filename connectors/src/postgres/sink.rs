@@ -132,6 +132,15 @@ impl Settings {
             && !self.key.contains(column)
     }
 
+    /// For a table that the sink has written, and that is gone.
+    fn warn_of_loss(&self) {
+        tracing::warn!(
+            "the table {} was dropped or renamed, and is created again without its earlier rows: to write all rows again, drop it and use \
+             `--reset`",
+            self.table
+        );
+    }
+
     /// A session whose commits are durable, and whose locks do not outlast a frozen process by long.
     async fn connect(&self) -> Result<Connection> {
         let connection = Connection::open(&self.server).await?;

@@ -106,7 +106,9 @@ impl Publisher {
             target => Ok(target?),
         };
         if let Ok(target) = &target {
-            target.warn_if_lost(self.newest, self.context.forgotten);
+            if !target.existed {
+                self.settings.warn_of_loss();
+            }
             if target.mode == WriteMode::Append
                 && !target.rules.rewrites
                 && all_or_none(connection, self.copy(connection, target, staged)).await?
@@ -274,6 +276,10 @@ impl Committer for Publisher {
         let entry = claimed.map_err(|error| error.in_split(&self.settings.server.place))?;
         self.ledger.create(&connection).await?;
         self.ledger.commit(&connection, &entry).await?;
+        let has_written = entry.epoch > self.context.forgotten;
+        if has_written && self.settings.create && !connection.is(&self.settings.table.exists()).await? {
+            self.settings.warn_of_loss();
+        }
         if let Some(refused) = self.ledger.refused_so_far(&connection).await? {
             tracing::warn!(sink = %self.context.name, "{refused}");
         }

@@ -2,7 +2,7 @@
 
 use arrow::datatypes::{DataType, Schema};
 use conveyor_model::types::type_name;
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::{Error, Result};
 use serde::Deserialize;
 
 use super::{Settings, WriteMode};
@@ -25,7 +25,7 @@ pub(super) struct Target {
     pub(super) missing: Option<usize>,
     pub(super) rules: Rules,
     /// It was there before this look at it.
-    existed: bool,
+    pub(super) existed: bool,
 }
 
 /// What else can make the table refuse a row, apart from its columns and unique indexes.
@@ -77,17 +77,6 @@ impl Target {
             rules,
             existed,
         })
-    }
-
-    /// Warns if the table had to be created although its ledger names an epoch that no reset has forgotten.
-    pub(super) fn warn_if_lost(&self, ledger: Option<Epoch>, forgotten: Option<Epoch>) {
-        if !self.existed && ledger > forgotten {
-            tracing::warn!(
-                "the table {} was dropped or renamed, and is created again without its earlier rows: to write all rows again, drop it \
-                 and use `--reset`",
-                self.table.name
-            );
-        }
     }
 
     /// Whether the table's definition is still the same.

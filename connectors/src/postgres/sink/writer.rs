@@ -34,7 +34,7 @@ pub(super) struct Writer {
     settings: Settings,
     schema: SchemaRef,
     ledger: Ledger,
-    forgotten: Option<Epoch>,
+    had_table: bool,
     /// Dropped after any failure, together with what it had begun.
     session: Option<(Connection, Trial)>,
     /// When the table's definition was read in this epoch.
@@ -57,7 +57,7 @@ impl Writer {
         let mut writer = Self {
             schema: context.schema.clone(),
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
-            forgotten: context.forgotten,
+            had_table: false,
             session: None,
             described: None,
             outage: Outage::default(),
@@ -89,10 +89,11 @@ impl Writer {
             }
         }
         let connection = self.settings.connect().await?;
-        let newest = self.ledger.begin(&connection).await?.epoch;
-        self.note_published(newest);
+        self.note_published(self.ledger.begin(&connection).await?.epoch);
         let target = Target::open(&connection, &self.settings, &self.schema).await?;
-        target.warn_if_lost(newest, self.forgotten);
+        if std::mem::replace(&mut self.had_table, true) && !target.existed {
+            self.settings.warn_of_loss();
+        }
         let mut trial = Trial::new(&connection, target).await?;
         if trial.target.rows_interact() {
             self.recall(&connection, &mut trial).await?;

@@ -195,11 +195,16 @@ impl Tale for Streams {
         if !self.merges {
             return;
         }
-        if let Some(at) = found.iter().zip(&wanted).position(|(found, wanted)| found != wanted) {
-            violation(format!(
-                "the merged output is out of order at row {at}: {:?}, not {:?}",
-                found[at], wanted[at]
-            ));
+        // A drain writes what is held back, so the order begins again behind it.
+        for run in watch.runs() {
+            let places: Vec<usize> =
+                run.iter().filter_map(|row| wanted.iter().position(|one| one == row)).collect();
+            if let Some(pair) = places.windows(2).find(|pair| pair[0] > pair[1]) {
+                violation(format!(
+                    "the merged output is out of order: {:?} before {:?}",
+                    wanted[pair[0]], wanted[pair[1]]
+                ));
+            }
         }
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct Watch {
     /// Epochs that were pending, and with which incarnation.
     begun: BTreeMap<Epoch, Incarnation>,
     over: BTreeSet<Epoch>,
+    /// Epochs that were the newest during a drain.
+    drains: BTreeSet<Epoch>,
     /// Where the sources go on, by split, as the newest manifest says.
     positions: Positions,
 }
@@ -37,6 +39,7 @@ impl Watch {
             newest: None,
             commits: BTreeMap::new(),
             begun: BTreeMap::new(),
+            drains: BTreeSet::new(),
             over: BTreeSet::new(),
             positions: Positions::new(),
         }
@@ -103,6 +106,9 @@ impl Watch {
 
     fn compare(&mut self, index: u64, state: PipelineState) {
         if let Some(now) = &state.committed {
+            if matches!(state.phase, Phase::Draining | Phase::Paused) {
+                self.drains.insert(now.epoch);
+            }
             match self.commits.get(&now.epoch) {
                 Some(known) if known != now => {
                     violation(format!("epoch {} was committed as {known:?} and as {now:?}", now.epoch));
@@ -183,9 +189,18 @@ impl Watch {
 
     /// Rows in the table since the pipeline was made last, in their order.
     pub(crate) fn table(&self) -> Vec<Row> {
-        let since = self.forgotten();
-        let mine = |(epoch, row): &(Epoch, Row)| (*epoch > since).then_some(*row);
-        with(|world| world.target.table(&self.id).rows.iter().filter_map(mine).collect())
+        self.runs().concat()
+    }
+
+    /// The same rows, cut where the pipeline was drained.
+    pub(crate) fn runs(&self) -> Vec<Vec<Row>> {
+        let (since, mut runs) = (self.forgotten(), vec![Vec::new(); self.drains.len() + 1]);
+        with(|world| {
+            for (epoch, row) in world.target.table(&self.id).rows.iter().filter(|(epoch, _)| *epoch > since) {
+                runs[self.drains.range(..*epoch).count()].push(*row);
+            }
+        });
+        runs
     }
 
     /// The table has exactly these rows, each once, and its ledger is at the last commit.

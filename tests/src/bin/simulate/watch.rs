@@ -122,6 +122,10 @@ impl Watch {
             Some(_) => return,
             None => {}
         }
+        if state.committed.is_none() {
+            // It was deleted, and reads everything again.
+            self.positions.clear();
+        }
         if let Some(pending) = state.pending {
             if self.over.contains(&pending) {
                 violation(format!("epoch {pending} is given out again"));

@@ -33,7 +33,7 @@ pub fn cast(values: &ArrayRef, to: &DataType, column: &str) -> Evaluated {
     let rows = RecordBatch::try_new(Arc::clone(&schema), vec![Arc::clone(values)])
         .expect("one column of the type that the schema was made from");
     let argument = Arc::new(Column::new(column, 0));
-    let kernel: Arc<dyn PhysicalExpr> = if narrow::overflows(values.data_type(), to) {
+    let kernel: Arc<dyn PhysicalExpr> = if narrow::is_needed(values.data_type(), to) {
         narrow::kernel(argument, to, false)
     } else {
         Arc::new(CastExpr::new(argument, to.clone(), None))

@@ -97,7 +97,7 @@ fn cast(node: Logical, schema: &DFSchema) -> Result<Logical> {
         _ => return Ok(node),
     };
     let from = expr.get_type(schema)?;
-    if narrow::overflows(&from, to) {
+    if narrow::is_needed(&from, to) {
         return Ok(narrow::call(expr.as_ref().clone(), to, safe));
     }
     let day = |data_type: &DataType| matches!(data_type, DataType::Date32 | DataType::Date64);

@@ -1,11 +1,12 @@
-//! Casts to floats in which a number that is too large does not fit, where Arrow's make infinity of it.
+//! Casts to floats in which a number that is too large does not fit, where Arrow's make infinity of it, and in which a decimal becomes
+//! the nearest float, where Arrow's round twice.
 
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{CastOptions, cast, cast_with_options, nullif};
-use arrow::datatypes::Float64Type;
+use arrow::datatypes::{Decimal128Type, Float64Type};
 use arrow_schema::{ArrowError, DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
@@ -24,13 +25,30 @@ struct ToFloat {
     signature: Signature,
 }
 
-/// Whether a cast could make infinity of a number.
-pub(crate) fn overflows(from: &DataType, to: &DataType) -> bool {
+/// Whether a cast could make infinity of a number, or miss the nearest float.
+pub(crate) fn is_needed(from: &DataType, to: &DataType) -> bool {
     match to {
         DataType::Float32 => from.is_string() || matches!(from, DataType::Float64 | DataType::Decimal256(..)),
-        DataType::Float64 => from.is_string(),
+        DataType::Float64 => from.is_string() || has_many_digits(from),
         _ => false,
     }
+}
+
+/// Whether a type has decimals whose digits no float holds as an integer.
+fn has_many_digits(of: &DataType) -> bool {
+    matches!(of, DataType::Decimal64(16.., _) | DataType::Decimal128(16.., _) | DataType::Decimal256(16.., _))
+}
+
+/// Decimals as text, which is rounded once, unless one division of two exact floats does the same.
+fn for_rounding(values: &ArrayRef) -> Result<ArrayRef> {
+    let small = values.as_primitive_opt::<Decimal128Type>().is_some_and(|decimals| {
+        (0..=22).contains(&decimals.scale())
+            && decimals.values().iter().all(|digits| digits.unsigned_abs() < 1 << 53)
+    });
+    if small || !has_many_digits(values.data_type()) {
+        return Ok(Arc::clone(values));
+    }
+    Ok(cast(values, &DataType::Utf8View)?)
 }
 
 fn function(to: &DataType, safe: bool) -> ScalarUDF {
@@ -58,7 +76,7 @@ pub(crate) fn strict(function: &ScalarUDF) -> Option<&DataType> {
 impl ToFloat {
     fn convert(&self, values: &ArrayRef) -> Result<ArrayRef> {
         let options = CastOptions { safe: self.safe, ..CastOptions::default() };
-        let made = cast_with_options(values, &self.to, &options)?;
+        let made = cast_with_options(&for_rounding(values)?, &self.to, &options)?;
         let wide = cast(&made, &DataType::Float64)?;
         let wide = wide.as_primitive::<Float64Type>();
         if !wide.values().iter().any(|value| value.is_infinite()) {

@@ -371,3 +371,9 @@ fn functions_of_two_lists_look_at_one_row() {
     assert_eq!(told("array_has_any(range(k), range(k - k))"), "false false false null");
     assert_eq!(told("array_has_any([1, 2], [2])"), "true true true true");
 }
+
+#[test]
+fn a_decimal_of_many_digits_becomes_the_nearest_float() {
+    assert_eq!(told("CAST(coalesce(d, 1234567.89) AS DOUBLE)"), "17.69 17.68 -0.05 1234567.89");
+    assert_eq!(told("CAST(d AS DECIMAL(38, 30)) = g"), "true true true null");
+}

@@ -58,7 +58,14 @@ impl KeyTypes {
 }
 
 fn fit(column: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
-    let column = if column.data_type() == to { column.clone() } else { cast(column, to).map_err(kernel)? };
+    let column = match column.data_type() {
+        from if from == to => column.clone(),
+        // As in comparisons; every decimal fits.
+        from if from.is_decimal() && *to == DataType::Float64 => {
+            conveyor_expr::cast(column, to, "key").values
+        }
+        _ => cast(column, to).map_err(kernel)?,
+    };
     Ok(canonical(&column))
 }
 

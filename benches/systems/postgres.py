@@ -27,7 +27,8 @@ ROWS = "SELECT n, n % 9973, n % 100000 / 100.0::float8, n % 2 = 0, to_timestamp(
 SINKS = [
     ("append, no constraint", "", "append"),
     ("upsert by primary key", ", PRIMARY KEY (id)", "upsert"),
-    ("append, primary key (with trial)", ", PRIMARY KEY (id)", "append"),
+    ("append, primary key", ", PRIMARY KEY (id)", "append"),
+    ("append, primary key and check", ", PRIMARY KEY (id), CHECK (id > 0)", "append"),
 ]
 
 

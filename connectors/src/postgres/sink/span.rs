@@ -1,6 +1,6 @@
 //! Batches whose keys are surely new, as in a first load or with serial numbers. They need neither a trial nor a merge.
 //!
-//! One look into the index proves that for a whole batch: the table has no key between its least and its greatest.
+//! A few looks into the index prove that for a whole batch: the table has no key in the ranges that its keys cover.
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::cast;
@@ -10,14 +10,17 @@ use conveyor_model::Result;
 use super::target::Target;
 use crate::postgres::catalog::Column;
 use crate::postgres::connection::Connection;
-use crate::postgres::sql::quoted;
+use crate::postgres::sql::{joined, quoted};
 use crate::postgres::types::Builtin;
 
+/// Most ranges of a span.
+const RANGES: usize = 8;
+
 /// Where the keys of a batch lie.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) struct Span {
-    least: i64,
-    greatest: i64,
+    /// Least and greatest keys. A batch has several such ranges if it was joined of parts that different subtasks have read.
+    ranges: Vec<(i64, i64)>,
     /// No key comes twice.
     distinct: bool,
 }
@@ -29,26 +32,26 @@ impl Span {
         let keys = cast(keys, &DataType::Int64).ok()?;
         let mut keys: Vec<i64> = keys.as_primitive::<Int64Type>().iter().flatten().collect();
         keys.sort_unstable();
-        Some(Self {
-            least: *keys.first()?,
-            greatest: *keys.last()?,
-            distinct: keys.is_sorted_by(|a, b| a < b),
-        })
+        let mut gaps: Vec<u64> = keys.windows(2).map(|pair| pair[0].abs_diff(pair[1])).collect();
+        gaps.sort_unstable();
+        let usual = gaps.iter().rev().nth(RANGES - 1).copied().unwrap_or(1);
+        let ranges = keys.chunk_by(|a, b| a.abs_diff(*b) <= usual).map(|run| (run[0], run[run.len() - 1]));
+        (!keys.is_empty()).then(|| Self { ranges: ranges.collect(), distinct: gaps.first() != Some(&0) })
     }
 
-    pub(super) fn overlaps(self, other: Self) -> bool {
-        self.least <= other.greatest && other.least <= self.greatest
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.ranges.iter().any(|one| other.ranges.iter().any(|other| one.0 <= other.1 && other.0 <= one.1))
     }
 
     /// Whether its keys differ from each other and from all in the table.
-    pub(super) async fn is_new(self, connection: &Connection, target: &Target) -> Result<bool> {
+    pub(super) async fn is_new(&self, connection: &Connection, target: &Target) -> Result<bool> {
         let Some((_, column)) = integer_key(target).filter(|_| self.distinct) else { return Ok(false) };
-        let (key, table, Self { least, greatest, .. }) = (quoted(&column.name), target.table.only(), self);
+        let (key, table) = (quoted(&column.name), target.table.only());
         // With the order the planner takes the index, whatever its statistics say.
-        let first = format!(
-            "SELECT {key} FROM {table} WHERE {key} BETWEEN {least} AND {greatest} ORDER BY 1 LIMIT 1"
-        );
-        Ok(connection.is(&format!("({first}) IS NULL")).await?)
+        let empty = self.ranges.iter().map(|(least, greatest)| {
+            format!("(SELECT {key} FROM {table} WHERE {key} BETWEEN {least} AND {greatest} ORDER BY 1 LIMIT 1) IS NULL")
+        });
+        Ok(connection.is(&joined(empty, " AND ")).await?)
     }
 }
 

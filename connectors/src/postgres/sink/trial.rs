@@ -78,7 +78,7 @@ impl Trial {
     ) -> Result<bool> {
         let Some(span) = Span::of(&self.target, rows) else { return Ok(false) };
         self.spans.retain(|(end, _)| *end > staged.start);
-        if self.spans.iter().any(|(_, other)| span.overlaps(*other))
+        if self.spans.iter().any(|(_, other)| span.overlaps(other))
             || !span.is_new(connection, &self.target).await?
         {
             return Ok(false);

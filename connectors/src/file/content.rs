@@ -24,8 +24,8 @@ const PRIME: u64 = (1 << 61) - 1;
 const WEIGHT: u64 = 0x0b87_3593_cc9e_2d51;
 /// Bytes of a word.
 const WORD: usize = 8;
-/// Sums that are made side by side, so that none waits for the other.
-const LANES: usize = 4;
+/// Words that are weighed and added before their sum is reduced: as many as 128 bits hold.
+const BLOCK: usize = 8;
 /// Bytes of a file that are read at a time.
 const PIECE: u64 = 4 << 20;
 /// Longest columnar file that is read apart from its rows. It comes from memory mostly.
@@ -81,18 +81,19 @@ fn word(bytes: &[u8], at: usize) -> u64 {
 
 /// The sum of words of which the first weighs 1.
 fn sum_of_words(bytes: &[u8]) -> u64 {
-    let blocks = bytes.chunks_exact(WORD * LANES);
-    let rest =
-        blocks.remainder().chunks(WORD).rev().fold(0, |sum, bytes| times(sum, WEIGHT) + word(bytes, 0));
-    let step = weight(LANES as u64);
+    let (blocks, rest) = bytes.as_chunks::<{ WORD * BLOCK }>();
+    let rest = rest.chunks(WORD).rev().fold(0, |sum, bytes| times(sum, WEIGHT) + word(bytes, 0));
+    let weights: [u64; BLOCK] = std::array::from_fn(|number| plus(weight(number as u64), 0));
+    let step = weight(BLOCK as u64);
     // The rest lies behind the last block.
-    let mut lanes = [reduced(rest), 0, 0, 0];
-    for block in blocks.rev() {
-        for (lane, bytes) in lanes.iter_mut().zip(block.chunks_exact(WORD)) {
-            *lane = reduced(times(*lane, step) + word(bytes, 0));
-        }
-    }
-    lanes.iter().rev().fold(0, |sum, lane| reduced(times(sum, WEIGHT) + lane))
+    blocks.iter().rev().fold(reduced(rest), |behind, block| {
+        let words = block.as_chunks::<WORD>().0.iter().zip(&weights);
+        let sum: u128 =
+            words.map(|(word, weight)| u128::from(u64::from_le_bytes(*word)) * u128::from(*weight)).sum();
+        reduced(
+            times(behind, step) + (sum as u64 & PRIME) + ((sum >> 61) as u64 & PRIME) + (sum >> 122) as u64,
+        )
+    })
 }
 
 /// The sum of bytes that begin at `offset`.
@@ -348,7 +349,7 @@ mod tests {
 
     #[test]
     fn parts_add_up_to_the_whole_wherever_it_is_cut() {
-        let text = text(1000);
+        let text = [text(800), vec![0xff; 200]].concat();
         // As it is defined, byte by byte.
         let wanted = text.iter().enumerate().fold(0, |sum, (at, byte)| {
             plus(sum, times(reduced(u64::from(*byte) << (at % 8 * 8)), weight(at as u64 / 8)))

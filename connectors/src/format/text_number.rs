@@ -402,7 +402,9 @@ mod tests {
                 // A number that no double holds.
                 let near = v.parse::<f64>().expect("a number");
                 let wanted = significant(v.as_bytes());
-                let found = format!("{near:.*e}", wanted.len().max(1) - 1);
+                // The zeros at the end of a whole number count too.
+                let whole = !v.contains(['.', 'e', 'E']);
+                let found = if whole { format!("{near:.0}") } else { format!("{near:.*e}", wanted.len().max(1) - 1) };
                 prop_assert!(wanted.len() > 15 && significant(found.as_bytes()) != wanted, "{v}");
                 return Ok(());
             };

@@ -311,4 +311,5 @@ def caps(bench: Bench, scale: float) -> str:
     return table(f"Private writable memory, {scale:g} GB of NDJSON", ["limit", "`run`", "what it says"], rows)
 
 
-ALL = [inputs, files, month, removed, columns, steps, partitions, keys, lookups, records, epochs, letters, pipelines, caps]
+# `records` is last: it makes this process large, and the peak memory of a child begins at that of its parent.
+ALL = [inputs, files, month, removed, columns, steps, partitions, keys, lookups, epochs, letters, pipelines, caps, records]

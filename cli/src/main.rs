@@ -1,9 +1,11 @@
 //! `conveyorctl` with the built-in connectors.
 
+mod allocator;
+
 use std::process::ExitCode;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 fn main() -> ExitCode {
     conveyor_cli::main(conveyor_connectors::registry())

@@ -1,0 +1,50 @@
+//! The program's allocator. It ends with a sentence where memory runs out between two looks of `machine/watch.rs`.
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::io::Write as _;
+
+use mimalloc::MiMalloc;
+
+/// A larger request may come from a damaged file, and its caller may be ready for a refusal.
+const ORDINARY_BYTES: usize = 64 << 20;
+/// Fixed, because nothing can be allocated for it.
+const SHORT: &str = "error: there is too little memory: the system gives no more [memory-short]; raise `ulimit -d` or `ulimit -v`, or lower \
+                     `--parallelism`; a pipeline goes on from its last committed epoch when it is run again\n";
+
+pub(crate) struct Allocator;
+
+#[inline]
+fn granted(memory: *mut u8, bytes: usize) -> *mut u8 {
+    if memory.is_null() && bytes <= ORDINARY_BYTES {
+        end();
+    }
+    memory
+}
+
+#[cold]
+fn end() -> ! {
+    // The lock is kept, so that only one thread says it.
+    let mut out = std::io::stderr().lock();
+    drop(out.write_all(SHORT.as_bytes()));
+    std::process::exit(1)
+}
+
+// SAFETY: each call goes to mimalloc with the arguments that it came with, and nothing unwinds.
+#[allow(unsafe_code, reason = "stable Rust has no other way to learn of a failed allocation")]
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        granted(unsafe { MiMalloc.alloc(layout) }, layout.size())
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        granted(unsafe { MiMalloc.alloc_zeroed(layout) }, layout.size())
+    }
+
+    unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        granted(unsafe { MiMalloc.realloc(memory, layout, bytes) }, bytes)
+    }
+
+    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        unsafe { MiMalloc.dealloc(memory, layout) }
+    }
+}

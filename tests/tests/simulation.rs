@@ -27,6 +27,15 @@ fn whatever_fails_nothing_is_lost_or_written_twice() -> Result<()> {
 }
 
 #[test]
+fn keys_of_an_epoch_whose_output_could_not_be_staged_are_saved_with_the_next() -> Result<()> {
+    for seed in ["4932", "5212"] {
+        let output = simulate(&["--seed", seed])?;
+        ensure!(output.status.success(), "{}", text(&output));
+    }
+    Ok(())
+}
+
+#[test]
 fn a_seed_repeats() -> Result<()> {
     for seed in ["3", "14"] {
         let run = || -> Result<Value> {

@@ -336,7 +336,6 @@ impl Worker {
         let progress = word_of(self.progress.clone(), epoch).await;
         self.forget(&progress);
         self.flush().await?;
-        let states = self.chain.snapshot(self.shared.level >= level::NEWEST);
         if !self.ended {
             self.output.control(Frame::Barrier(epoch)).await?;
         }
@@ -348,6 +347,8 @@ impl Worker {
             return Ok(());
         }
         self.refusals.none();
+        // Only now: a step gives its changes once, and a refused epoch would take them along.
+        let states = self.chain.snapshot(self.shared.level >= level::NEWEST);
         let share = self.shares.close(epoch);
         let ack = TaskAck {
             task: self.id,

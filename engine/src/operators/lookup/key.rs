@@ -61,9 +61,7 @@ fn fit(column: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     let column = match column.data_type() {
         from if from == to => column.clone(),
         // As in comparisons; every decimal fits.
-        from if from.is_decimal() && *to == DataType::Float64 => {
-            conveyor_expr::cast(column, to, "key").values
-        }
+        from if from.is_decimal() && *to == DataType::Float64 => conveyor_expr::cast(column, to, "").values,
         _ => cast(column, to).map_err(kernel)?,
     };
     Ok(canonical(&column))

@@ -56,14 +56,19 @@ impl Start {
         assignment: &str,
         reason: &str,
     ) -> Result<Self> {
-        let state = current(plan, version, components).await?;
+        let mut state = current(plan, version, components).await?;
         check_holder(components.manifests.as_ref(), &plan.pipeline, &state).await?;
-        let manifest = load(plan, &state, components).await?;
+        let mut manifest = load(plan, &state, components).await?;
         let incarnation = new_incarnation(plan, &state, components, assignment, reason).await?;
         // Which life the pipeline has is the log's word: it may have one already, or take none yet.
         let now = read(components.log.as_ref(), &plan.pipeline).await?;
         if now.incarnation == incarnation {
             hold(components.manifests.as_ref(), &plan.pipeline, &now).await?;
+            // Until the fence the incarnation before could still commit.
+            if now.committed != state.committed {
+                state = PipelineState { plan: state.plan, ..now.clone() };
+                manifest = load(plan, &state, components).await?;
+            }
         }
         let PipelineState { life, life_began, start, .. } = now;
         let state = PipelineState { pending: None, life, life_began, start, ..state };

@@ -36,6 +36,13 @@ fn keys_of_an_epoch_whose_output_could_not_be_staged_are_saved_with_the_next() -
 }
 
 #[test]
+fn a_start_goes_on_from_a_commit_that_came_just_before_its_fence() -> Result<()> {
+    let output = simulate(&["--seed", "6482"])?;
+    ensure!(output.status.success(), "{}", text(&output));
+    Ok(())
+}
+
+#[test]
 fn a_seed_repeats() -> Result<()> {
     for seed in ["3", "14"] {
         let run = || -> Result<Value> {

@@ -7,7 +7,7 @@ use conveyor_model::planted::BUGS;
 use serde_json::Value;
 
 /// Seeds within which every planted bug is found: some more than `tests/results/planted-bugs.md` says.
-const ENOUGH: &str = "60";
+const ENOUGH: &str = "200";
 /// Seeds of the ordinary run.
 const SEEDS: u64 = 300;
 

@@ -57,9 +57,10 @@ impl SinkConnector for KafkaSink {
         json!({"brokers": sorted(&config["brokers"]), "topic": config["topic"], "ledger": ledger})
     }
 
-    fn product(&self, config: &Value, _schema: &SchemaRef, _mode: Mode) -> Option<Product> {
+    fn product(&self, config: &Value, _schema: &SchemaRef, mode: Mode) -> Option<Product> {
+        // A job ends at the offsets of its start, so it may write to the topic that it reads.
         let name = json!([sorted(&config["brokers"]), config["topic"].as_str()?]).to_string();
-        config["topicColumn"].is_null().then_some(Product { name, only: false })
+        (mode == Mode::Streaming && config["topicColumn"].is_null()).then_some(Product { name, only: false })
     }
 
     fn alters_rows(&self, setting: &str) -> bool {

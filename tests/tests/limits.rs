@@ -265,6 +265,8 @@ fn dead_letters_are_queried_shown_and_replayed_in_bounded_memory() {
     const LETTERS: usize = 100_000;
     /// A tenth of what as many letters take in memory, and the program itself.
     const MOST_MIB: u64 = 260;
+    /// The 256 MiB that a sort may take, and the program itself.
+    const SORTING_MIB: u64 = 400;
     let case = Case::new();
     let sink = "sink: {blackhole: {}}";
     case.pipeline(
@@ -282,7 +284,8 @@ fn dead_letters_are_queried_shown_and_replayed_in_bounded_memory() {
     ] {
         let done = case.succeeds(args, None);
         assert_eq!(done.stdout.lines().count(), LETTERS, "{args:?}");
-        assert!(done.peak_mib < MOST_MIB, "{args:?}: {} MiB", done.peak_mib);
+        let most = if args.contains(&sorted) { SORTING_MIB } else { MOST_MIB };
+        assert!(done.peak_mib < most, "{args:?}: {} MiB", done.peak_mib);
     }
     let json = case.succeeds(&["dlq", "query", "SELECT position FROM dead_letters", "-o", "json"], None);
     let rows: Vec<serde_json::Value> = serde_json::from_str(&json.stdout).expect("one array");

@@ -1,5 +1,6 @@
 //! Integers at any depth of a parsed value follow the rule of sources: `3.0` is one, and `3.5` is none.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, StringViewArray, make_array};
@@ -19,13 +20,18 @@ pub(super) fn as_text(of: &DataType) -> DataType {
     }
 }
 
-/// Takes a fraction of zeros from each text that is an integer in `to`.
+/// Writes whole numbers without fraction and exponent where `to` has integers.
 pub(super) fn without_zeros(values: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     if let Some(texts) = values.as_string_view_opt().filter(|_| to.is_integer()) {
-        if !texts.iter().flatten().any(|text| text.contains('.')) {
+        if !texts.iter().flatten().any(|text| text.contains(['.', 'e', 'E'])) {
             return Ok(values.clone());
         }
-        return Ok(Arc::new(texts.iter().map(|text| text.map(whole)).collect::<StringViewArray>()));
+        return Ok(Arc::new(
+            texts
+                .iter()
+                .map(|text| text.map(|text| whole(text).map_or(Cow::Borrowed(text), Cow::Owned)))
+                .collect::<StringViewArray>(),
+        ));
     }
     let inside = match to {
         DataType::List(item) | DataType::Map(item, _) => std::slice::from_ref(item),
@@ -40,9 +46,15 @@ pub(super) fn without_zeros(values: &ArrayRef, to: &DataType) -> Result<ArrayRef
     data.into_builder().child_data(children).build().map(make_array)
 }
 
-fn whole(text: &str) -> &str {
-    match text.split_once('.') {
-        Some((whole, zeros)) if !zeros.is_empty() && zeros.bytes().all(|digit| digit == b'0') => whole,
-        _ => text,
-    }
+/// The digits of a whole number such as `3.0` or `1.5e3`.
+fn whole(text: &str) -> Option<String> {
+    let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (before, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let fraction = fraction.trim_end_matches('0');
+    let digits: i128 = format!("{before}{fraction}").parse().ok().filter(|_| !before.is_empty())?;
+    let shift = exponent.parse::<i32>().ok()?.checked_sub(fraction.len().try_into().ok()?)?;
+    let factor = 10_i128.checked_pow(shift.unsigned_abs())?;
+    let value =
+        if shift < 0 { (digits % factor == 0).then(|| digits / factor) } else { digits.checked_mul(factor) };
+    value.map(|value| value.to_string())
 }

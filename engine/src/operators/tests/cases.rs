@@ -181,9 +181,14 @@ fn integers_are_whole_at_any_depth() {
     let output = schema(&[("n", DataType::Int64), ("o", DataType::Struct(inside.fields().clone()))]);
     let fields = output.fields().iter().cloned().collect();
     let op = Op::Parse(Parse { column: "line".into(), format: ParseFormat::Json, fields, keep: false });
-    let rows = [r#"{"n":3.0,"o":{"l":[1,2.00]}}"#, r#"{"o":{"l":[1.5]}}"#, r#"{"o":{"l":[null,4]}}"#, "{}"];
+    let rows = [
+        r#"{"n":3.0,"o":{"l":[1,2.00,1e3,-1.5E2,50e-1]}}"#,
+        r#"{"o":{"l":[1.5]}}"#,
+        r#"{"o":{"l":[null,4]}}"#,
+        "{}",
+    ];
     let given = run_one(&step(op, &input, &output), batch(&input, vec![texts(rows.map(Some))])).unwrap();
-    assert_eq!(given.lines(), [r#"{"n":3,"o":{"l":[1,2]}}"#, r#"{"o":{"l":[null,4]}}"#, "{}"]);
+    assert_eq!(given.lines(), [r#"{"n":3,"o":{"l":[1,2,1000,-150,5]}}"#, r#"{"o":{"l":[null,4]}}"#, "{}"]);
     assert_eq!(given.positions(), [0, 2, 3]);
 }
 

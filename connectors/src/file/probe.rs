@@ -47,8 +47,7 @@ pub(super) async fn writable(folder: &str, store: &StoreOptions, secrets: &dyn S
     }
     let target = Folder::new(location)?;
     let url = target.display("");
-    // Another process may try the same place at the same time.
-    let name = format!("_conveyor/probe-{:016x}", RandomState::new().hash_one(std::process::id()));
+    let name = format!("_conveyor/{}", probe_name());
     let refused = |error: Error| {
         let help = "check the bucket's name and the credentials: a sink needs the rights to list, to write, to read and to delete";
         if error.kind() == Kind::Unavailable { error } else { error.help(help) }
@@ -96,10 +95,15 @@ async fn local(path: PathBuf) -> Result<Probe> {
     Err(Error::bad_input(code, why).in_split(there.display()).because(error).help(help))
 }
 
+/// Other sinks and other processes may try the same place at the same time.
+fn probe_name() -> String {
+    format!("probe-{:016x}", RandomState::new().hash_one(std::process::id()))
+}
+
 /// Lists a folder and makes a file there, which is gone at once.
 fn try_folder(folder: &Path) -> std::io::Result<()> {
     std::fs::read_dir(folder)?.next().transpose()?;
-    let file = folder.join(format!("_conveyor-probe-{}", std::process::id()));
+    let file = folder.join(format!("_conveyor-{}", probe_name()));
     OpenOptions::new().write(true).create_new(true).open(&file)?;
     std::fs::remove_file(file)
 }
@@ -111,6 +115,17 @@ mod tests {
 
     async fn write(path: &Path) -> Result<Probe> {
         writable(&path.display().to_string(), &StoreOptions::default(), &EnvSecrets).await
+    }
+
+    #[test]
+    fn many_sinks_try_one_folder_at_once() {
+        let folder = tempfile::tempdir().unwrap();
+        std::thread::scope(|threads| {
+            for _ in 0..8 {
+                threads.spawn(|| (0..500).for_each(|_| try_folder(folder.path()).unwrap()));
+            }
+        });
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 
     #[tokio::test]

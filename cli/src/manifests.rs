@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
 use conveyor_model::{Error, Kind, PipelineId, Positions, Result};
-use conveyor_planner::{Diagnostic, Document, Part, Severity};
+use conveyor_planner::{Diagnostic, Document, ManifestText, Severity};
 use conveyor_router::manifests::Selection;
 use conveyor_router::rest::views::Finding;
 use serde::Deserialize as _;
@@ -76,7 +76,7 @@ impl Bundle {
     const BETWEEN: &str = "\n---\n";
 
     /// One text for all parts.
-    pub fn of<'a>(all: impl IntoIterator<Item = &'a Part>) -> Self {
+    pub fn of<'a>(all: impl IntoIterator<Item = &'a ManifestText>) -> Self {
         let (mut text, mut parts) = (String::new(), Vec::new());
         for part in all {
             if !parts.is_empty() {
@@ -127,7 +127,7 @@ pub fn show_warnings(all: &[Diagnostic]) {
 #[derive(Debug)]
 pub struct Checked {
     /// The pipelines that are meant, each with the documents that it needs.
-    pub pipelines: BTreeMap<PipelineId, Vec<Part>>,
+    pub pipelines: BTreeMap<PipelineId, Vec<ManifestText>>,
     /// Warnings about objects that no pipeline needs.
     pub unused: Vec<Diagnostic>,
 }
@@ -269,7 +269,11 @@ mod tests {
 
     #[test]
     fn what_a_router_finds_is_shown_in_the_file_that_it_is_in() {
-        let part = |name: &str, line, text: &str| Part { name: name.to_owned(), line, text: text.to_owned() };
+        let part = |name: &str, line, text: &str| ManifestText {
+            name: name.to_owned(),
+            line,
+            text: text.to_owned(),
+        };
         let bundle = Bundle::of(&[part("a.yaml", 1, "a: 1\nb: 2\n"), part("b.yaml", 7, "\nc: 3")]);
         let place = |line: &str| {
             let at = bundle.text.lines().position(|l| l == line).expect("a line") as u64 + 1;

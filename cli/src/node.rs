@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use conveyor_connectors::EnvSecrets;
-use conveyor_engine::{Components, PreviousPlan, SystemClock};
+use conveyor_engine::{EngineComponents, PreviousPlan, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
@@ -138,7 +138,7 @@ impl Node {
     ///
     /// # Errors
     /// If the dead letters' place cannot be opened.
-    pub fn components(&self, plan: &Plan, registry: Registry) -> Result<Components> {
+    pub fn components(&self, plan: &Plan, registry: Registry) -> Result<EngineComponents> {
         let dlq = DeadLetterStore::new(Self::dlq_place(&self.data, plan)?, Arc::new(SystemClock::new()))?;
         Ok(self.components_with(dlq, registry))
     }
@@ -154,7 +154,7 @@ impl Node {
         registry: Registry,
         tried: LetterNumbers,
         life: &str,
-    ) -> Result<Components> {
+    ) -> Result<EngineComponents> {
         let dlq = DeadLetterStore::new(Self::dlq_place(&self.data, plan)?, Arc::new(SystemClock::new()))?;
         let dlq = dlq.of_life(life).with_attempts(Arc::new(move |operator, row| {
             Ok(1 + tried.get(&letter_id(operator, row).key())?)
@@ -162,8 +162,8 @@ impl Node {
         Ok(self.components_with(dlq, registry))
     }
 
-    fn components_with(&self, dlq: DeadLetterStore, registry: Registry) -> Components {
-        Components {
+    fn components_with(&self, dlq: DeadLetterStore, registry: Registry) -> EngineComponents {
+        EngineComponents {
             registry,
             manifests: self.store.clone(),
             state: self.store.clone(),

@@ -12,13 +12,13 @@ use conveyor_model::source::{Source, SourceContext};
 use conveyor_model::{Error, Result, TaskId};
 
 use crate::chain::Chain;
-use crate::config::Components;
+use crate::config::EngineComponents;
 use crate::edge::fan_out::{FanOut, OutChannel, OutEdge};
 use crate::edge::inlet_set::InletSet;
 use crate::edge::local::channel;
 use crate::event_time::EventTimes;
 use crate::lookups::LookupTables;
-use crate::member::Part;
+use crate::member::Portion;
 use crate::metrics::{ChannelMetrics, Metrics};
 use crate::operator::{BuildContext, StepInfo};
 use crate::operators;
@@ -44,8 +44,8 @@ pub(crate) enum Task {
 /// What tasks are built from.
 pub(crate) struct Builder<'a> {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) components: &'a Components,
-    pub(crate) part: &'a Part,
+    pub(crate) components: &'a EngineComponents,
+    pub(crate) part: &'a Portion,
     pub(crate) metrics: &'a Metrics,
     pub(crate) lookups: &'a LookupTables,
     pub(crate) restored: &'a StartState,

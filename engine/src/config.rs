@@ -19,7 +19,7 @@ use crate::state::Room;
 
 /// The parts of the world that a member touches.
 #[derive(Clone)]
-pub struct Components {
+pub struct EngineComponents {
     /// Connectors by name.
     pub registry: Registry,
     /// Where epochs' manifests lie.

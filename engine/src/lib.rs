@@ -35,10 +35,10 @@ mod testing;
 mod tests;
 
 pub use clock::SystemClock;
-pub use config::{Components, Config, NodeSummary, PreviousPlan, Shutdown, Summary};
+pub use config::{Config, EngineComponents, NodeSummary, PreviousPlan, Shutdown, Summary};
 pub use conveyor_epoch::EpochSnapshot;
 pub use failpoints::FAILPOINTS;
-pub use member::{Part, Place, work};
+pub use member::{Place, Portion, work};
 pub use metrics::{EdgeSnapshot, Metrics, NodeSnapshot, Snapshot};
 pub use ratio::COUNTED_EXACTLY;
 pub use run::run;

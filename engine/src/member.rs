@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::build::Builder;
-use crate::config::{Components, Config};
+use crate::config::{Config, EngineComponents};
 use crate::lookups::LookupTables;
 use crate::metrics::Metrics;
 use crate::owed;
@@ -31,7 +31,7 @@ use crate::tasks::Tasks;
 
 /// One process's part of an incarnation.
 #[derive(Clone)]
-pub struct Part {
+pub struct Portion {
     /// The plan.
     pub plan: Arc<Plan>,
     /// Its version.
@@ -65,7 +65,7 @@ pub struct Part {
     pub level: u32,
 }
 
-impl Part {
+impl Portion {
     /// The part of a process that runs everything.
     pub fn whole(plan: &Arc<Plan>, plan_version: u64, start: &Start) -> Self {
         Self {
@@ -88,7 +88,7 @@ impl Part {
     }
 }
 
-impl Part {
+impl Portion {
     /// This start, as stores and targets know it.
     pub(crate) fn holder(&self) -> Holder {
         Holder { life: self.life.id.clone(), incarnation: self.incarnation, start: self.start.clone() }
@@ -111,7 +111,13 @@ pub struct Place {
 /// more. When this returns, its tasks have ended.
 ///
 /// Called within a tokio runtime, which does the control work.
-pub async fn work(part: Part, components: Components, config: Config, metrics: Arc<Metrics>, place: Place) {
+pub async fn work(
+    part: Portion,
+    components: EngineComponents,
+    config: Config,
+    metrics: Arc<Metrics>,
+    place: Place,
+) {
     let reports = place.reports.clone();
     let pipeline = part.plan.pipeline.clone();
     let worker = Working { part, components, config, metrics, place };
@@ -123,8 +129,8 @@ pub async fn work(part: Part, components: Components, config: Config, metrics: A
 }
 
 struct Working {
-    part: Part,
-    components: Components,
+    part: Portion,
+    components: EngineComponents,
     config: Config,
     metrics: Arc<Metrics>,
     place: Place,
@@ -230,7 +236,7 @@ impl Working {
 
     /// Publishes epoch after epoch as they are committed.
     fn follow_commits(&self, mut publisher: Publisher) -> JoinHandle<Result<()>> {
-        let Part { plan, member, committed, .. } = self.part.clone();
+        let Portion { plan, member, committed, .. } = self.part.clone();
         let manifests = self.components.manifests.clone();
         let reports = self.place.reports.clone();
         let mut progress = self.place.progress.clone();

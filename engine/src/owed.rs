@@ -8,8 +8,8 @@ use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{NodeOutput, Plan, SinkPlan};
 
-use crate::config::{Components, PreviousPlan};
-use crate::member::Part;
+use crate::config::{EngineComponents, PreviousPlan};
+use crate::member::Portion;
 use crate::metrics::Metrics;
 use crate::publish::{Publisher, sinks};
 
@@ -19,8 +19,8 @@ use crate::publish::{Publisher, sinks};
 /// As [`Publisher::publish`].
 pub(crate) async fn publish(
     before: &PreviousPlan,
-    part: &Part,
-    components: &Components,
+    part: &Portion,
+    components: &EngineComponents,
     metrics: &Metrics,
     manifest: &Manifest,
 ) -> Result<()> {
@@ -45,7 +45,12 @@ pub(crate) async fn publish(
 
 /// Lets the targets of `before` to which sinks of now may go on writing note of what plan they are, where nothing is owed to them. They may
 /// be gone since, and then there is nothing to note.
-pub(crate) async fn note(before: &PreviousPlan, part: &Part, components: &Components, metrics: &Metrics) {
+pub(crate) async fn note(
+    before: &PreviousPlan,
+    part: &Portion,
+    components: &EngineComponents,
+    metrics: &Metrics,
+) {
     let mut share = share(&before.plan, part);
     let stays = |node: &str| {
         let mut of_before = sinks(&before.plan);
@@ -63,7 +68,7 @@ pub(crate) async fn note(before: &PreviousPlan, part: &Part, components: &Compon
 }
 
 /// Nodes of `before` whose sinks are this member's: those that it publishes now, by the sink's name. The first member has the rest.
-fn share(before: &Plan, part: &Part) -> BTreeSet<String> {
+fn share(before: &Plan, part: &Portion) -> BTreeSet<String> {
     let mine = |sink: &SinkPlan| match sinks(&part.plan).find(|(_, now)| now.name == sink.name) {
         Some((node, _)) => part.publishes.contains(&node.name),
         None => part.member == 0,

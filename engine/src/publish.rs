@@ -14,9 +14,9 @@ use conveyor_model::waits::Waits;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Kind, Life, Result, TaskId, planted};
 use futures::future::try_join_all;
 
-use crate::config::Components;
+use crate::config::EngineComponents;
 use crate::failpoints::{self, pass};
-use crate::member::Part;
+use crate::member::Portion;
 use crate::metrics::Metrics;
 use crate::staging::Rows;
 
@@ -121,11 +121,11 @@ impl Publisher {
         plan: &Plan,
         share: &BTreeSet<String>,
         dlq: Option<Arc<dyn DeadLetterQueue>>,
-        part: &Part,
-        components: &Components,
+        part: &Portion,
+        components: &EngineComponents,
         metrics: &Metrics,
     ) -> Result<Self> {
-        let Components { registry, clock, .. } = components;
+        let EngineComponents { registry, clock, .. } = components;
         let mut targets = Vec::new();
         for (node, sink) in sinks(plan).filter(|(node, _)| share.contains(&node.name)) {
             let connector = connector(registry, sink)?;

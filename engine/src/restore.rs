@@ -10,9 +10,9 @@ use conveyor_model::step::{Op, Step};
 use conveyor_model::{Positions, Result, planted};
 
 use crate::chain::Chain;
-use crate::config::Components;
+use crate::config::EngineComponents;
 use crate::marks::Marks;
-use crate::member::Part;
+use crate::member::Portion;
 use crate::staging::is_rows;
 use crate::state::is_part;
 
@@ -89,7 +89,7 @@ pub(crate) struct StartState {
 }
 
 /// Steps that some task of this member runs.
-pub(crate) fn steps_here(part: &Part) -> impl Iterator<Item = &Step> {
+pub(crate) fn steps_here(part: &Portion) -> impl Iterator<Item = &Step> {
     let here = |node: &&Node| part.tasks.iter().any(|task| task.node == node.id);
     part.plan.nodes.iter().filter(here).flat_map(|n| &n.steps)
 }
@@ -101,8 +101,8 @@ impl StartState {
     /// `Corrupt` if a state object is damaged.
     pub(crate) async fn load(
         manifest: Option<&Manifest>,
-        part: &Part,
-        components: &Components,
+        part: &Portion,
+        components: &EngineComponents,
     ) -> Result<Self> {
         let plan = part.plan.as_ref();
         let mut all = Self::default();
@@ -136,7 +136,7 @@ impl StartState {
 
     /// Takes the keys that the `dedupe` steps of another pipeline's epoch knew. Nothing else of it: rows that a step holds
     /// back, positions and watermarks are that pipeline's own.
-    async fn seed(&mut self, part: &Part, components: &Components) -> Result<()> {
+    async fn seed(&mut self, part: &Portion, components: &EngineComponents) -> Result<()> {
         let Some(seed) = &components.seed else { return Ok(()) };
         let steps = steps_here(part).filter(|s| matches!(s.op, Op::Dedupe(_)));
         for step in steps {

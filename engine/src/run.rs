@@ -11,8 +11,8 @@ use conveyor_model::{Kind, Result, RowCounters};
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{Components, Config, NodeSummary, Shutdown, Summary};
-use crate::member::{Part, Place, work};
+use crate::config::{Config, EngineComponents, NodeSummary, Shutdown, Summary};
+use crate::member::{Place, Portion, work};
 use crate::metrics::Metrics;
 use crate::runtime::Compute;
 
@@ -31,7 +31,7 @@ pub async fn run(
     plan: Arc<Plan>,
     plan_version: u64,
     log: Arc<dyn Log>,
-    components: Components,
+    components: EngineComponents,
     config: Config,
     metrics: Arc<Metrics>,
     shutdown: Shutdown,
@@ -45,7 +45,7 @@ struct Run {
     plan: Arc<Plan>,
     plan_version: u64,
     log: Arc<dyn Log>,
-    components: Components,
+    components: EngineComponents,
     config: Config,
     metrics: Arc<Metrics>,
 }
@@ -53,7 +53,7 @@ struct Run {
 impl Run {
     async fn run(self, shutdown: Shutdown) -> Result<Summary> {
         let started_us = self.components.clock.monotonic_us();
-        let control = conveyor_epoch::Components {
+        let control = conveyor_epoch::EpochComponents {
             log: self.log.clone(),
             manifests: self.components.manifests.clone(),
             clock: self.components.clock.clone(),
@@ -62,7 +62,7 @@ impl Run {
             Settings { epoch_timeout: self.config.epoch_timeout, keep_manifests: self.config.keep_manifests };
         let paused = read(self.log.as_ref(), &self.plan.pipeline).await?.phase == Phase::Paused;
         let start = Start::fence(&self.plan, self.plan_version, &control, "local").await?;
-        let part = Part::whole(&self.plan, self.plan_version, &start);
+        let part = Portion::whole(&self.plan, self.plan_version, &start);
         let crew = Crew { members: 1, publishers: [part.member].into(), running: false };
         let (mut driver, handle) = Driver::new(
             self.plan.clone(),

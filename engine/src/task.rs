@@ -31,7 +31,7 @@ use crate::ratio::Ratio;
 pub(crate) struct Shared {
     pub(crate) plan: Arc<Plan>,
     pub(crate) incarnation: Incarnation,
-    /// See [`crate::Part::level`].
+    /// See [`crate::Portion::level`].
     pub(crate) level: u32,
     pub(crate) config: Config,
     /// See [`Plan::drain_time`].

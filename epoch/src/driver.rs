@@ -23,7 +23,7 @@ use crate::crew::{Crew, Roll, tasks};
 use crate::failpoints::{self, pass};
 use crate::metrics::EpochMetrics;
 use crate::start::{self, Start};
-use crate::{Components, End, GONE, Settings};
+use crate::{End, EpochComponents, GONE, Settings};
 
 /// How long a member that lost its neighbour waits to be told why.
 const ECHO_WITHIN: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ pub struct Driver {
     plan_version: u64,
     plan_object: Option<ManifestRef>,
     incarnation: Incarnation,
-    components: Components,
+    components: EpochComponents,
     settings: Settings,
     metrics: Arc<EpochMetrics>,
     coordinator: Coordinator,
@@ -103,7 +103,7 @@ impl Driver {
         plan_version: u64,
         start: Start,
         crew: &Crew,
-        components: Components,
+        components: EpochComponents,
         settings: Settings,
         metrics: Arc<EpochMetrics>,
     ) -> (Self, Handle) {

@@ -51,7 +51,7 @@ pub enum End {
 
 /// The parts of the world that the control loop touches.
 #[derive(Clone)]
-pub struct Components {
+pub struct EpochComponents {
     /// What is agreed.
     pub log: Arc<dyn Log>,
     /// Where epochs' manifests lie.

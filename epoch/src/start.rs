@@ -6,7 +6,7 @@ use conveyor_model::plan::Plan;
 use conveyor_model::{Epoch, Error, Incarnation, Kind, Life, PipelineId, Result};
 use uuid::Uuid;
 
-use crate::Components;
+use crate::EpochComponents;
 use crate::failpoints::{self, pass};
 use crate::hold::{check_holder, hold};
 
@@ -41,7 +41,12 @@ impl Start {
     /// # Errors
     /// `BadInput` if the log does not know the pipeline; `Fenced` if another plan version is current or another start
     /// comes in between; `Fenced` with code `store-taken` if the store has it from another log; `Corrupt` if the manifest is damaged.
-    pub async fn fence(plan: &Plan, version: u64, components: &Components, assignment: &str) -> Result<Self> {
+    pub async fn fence(
+        plan: &Plan,
+        version: u64,
+        components: &EpochComponents,
+        assignment: &str,
+    ) -> Result<Self> {
         Self::fence_because(plan, version, components, assignment, "").await
     }
 
@@ -52,7 +57,7 @@ impl Start {
     pub async fn fence_because(
         plan: &Plan,
         version: u64,
-        components: &Components,
+        components: &EpochComponents,
         assignment: &str,
         reason: &str,
     ) -> Result<Self> {
@@ -79,7 +84,7 @@ impl Start {
     ///
     /// # Errors
     /// As for [`Start::fence`].
-    pub async fn adopt(plan: &Plan, version: u64, components: &Components) -> Result<Self> {
+    pub async fn adopt(plan: &Plan, version: u64, components: &EpochComponents) -> Result<Self> {
         let state = current(plan, version, components).await?;
         let manifest = load(plan, &state, components).await?;
         Ok(Self::of(state.incarnation, state, manifest))
@@ -112,7 +117,7 @@ pub async fn read(log: &dyn Log, pipeline: &PipelineId) -> Result<PipelineState>
     })
 }
 
-async fn current(plan: &Plan, version: u64, components: &Components) -> Result<PipelineState> {
+async fn current(plan: &Plan, version: u64, components: &EpochComponents) -> Result<PipelineState> {
     let state = read(components.log.as_ref(), &plan.pipeline).await?;
     if state.version != version {
         return Err(Error::new(
@@ -128,7 +133,7 @@ async fn current(plan: &Plan, version: u64, components: &Components) -> Result<P
 async fn new_incarnation(
     plan: &Plan,
     state: &PipelineState,
-    components: &Components,
+    components: &EpochComponents,
     assignment: &str,
     reason: &str,
 ) -> Result<Incarnation> {
@@ -156,7 +161,7 @@ async fn new_incarnation(
     }
 }
 
-async fn load(plan: &Plan, state: &PipelineState, components: &Components) -> Result<Option<Manifest>> {
+async fn load(plan: &Plan, state: &PipelineState, components: &EpochComponents) -> Result<Option<Manifest>> {
     let Some(committed) = &state.committed else { return Ok(None) };
     let found = components.manifests.read(&plan.pipeline, &committed.manifest).await?;
     let fits =

@@ -13,7 +13,7 @@ use arrow_array::{ArrayRef, Float64Array, Int32Array, Int64Array, RecordBatch, S
 use arrow_flight::encode::FlightDataEncoderBuilder;
 use arrow_flight::flight_service_client::FlightServiceClient;
 use async_trait::async_trait;
-use conveyor_flight::{Components, Dial, FlightExchange, Lane, Settings, Wire};
+use conveyor_flight::{Dial, FlightComponents, FlightExchange, Lane, Settings, Wire};
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Meter};
 use conveyor_model::origin::RowIds;
 use conveyor_model::{Batch, Clock, Error, Frame, Incarnation, Kind, Origin, PipelineId, Result, credit};
@@ -110,7 +110,7 @@ fn raw_tcp(bytes: u64) -> u64 {
 fn exchange(settings: &Settings, boot: &str) -> FlightExchange {
     let dial = Arc::new(Loopback);
     let clock = Arc::new(RuntimeClock(Instant::now()));
-    FlightExchange::new(settings.clone(), Components { dial, clock, boot: boot.into() })
+    FlightExchange::new(settings.clone(), FlightComponents { dial, clock, boot: boot.into() })
 }
 
 fn channel(schema: &arrow_schema::SchemaRef) -> ChannelSpec {

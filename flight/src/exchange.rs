@@ -14,14 +14,14 @@ use crate::public::{Public, Taps};
 use crate::receive::{FlightInlet, Registry};
 use crate::send::{Driver, FlightOutlet, Peers, Shared};
 use crate::service::FlightServer;
-use crate::settings::{Components, Settings};
+use crate::settings::{FlightComponents, Settings};
 
 /// How many times longer than senders go on trying it is known here that a pipeline is over.
 const FORGET_AFTER: u32 = 20;
 
 /// Makes the two ends of channels between processes. One a process.
 pub struct FlightExchange {
-    components: Components,
+    components: FlightComponents,
     settings: Arc<Settings>,
     registry: Arc<Registry>,
     peers: Peers,
@@ -33,7 +33,7 @@ pub struct FlightExchange {
 
 impl FlightExchange {
     /// An exchange without channels. It needs a Tokio runtime once it gets one.
-    pub fn new(settings: Settings, components: Components) -> Self {
+    pub fn new(settings: Settings, components: FlightComponents) -> Self {
         let settings = Arc::new(settings);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let peers = Peers::new(components.clone(), settings.clone(), tasks.clone(), stop.clone());

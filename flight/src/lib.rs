@@ -27,4 +27,4 @@ pub use exchange::FlightExchange;
 pub use probe::flights;
 pub use public::{Committed, Directory, EdgeTap, Filter, Filters, Flight, Ingest, Public, Put, Taps};
 pub use service::FlightServer;
-pub use settings::{Components, Compression, Dial, Lane, Settings, Wire};
+pub use settings::{Compression, Dial, FlightComponents, Lane, Settings, Wire};

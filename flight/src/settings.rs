@@ -109,7 +109,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
 /// What an exchange needs from outside.
 #[derive(Clone)]
-pub struct Components {
+pub struct FlightComponents {
     /// Makes connections.
     pub dial: Arc<dyn Dial>,
     /// Measures rates and waits.
@@ -118,8 +118,8 @@ pub struct Components {
     pub boot: String,
 }
 
-impl fmt::Debug for Components {
+impl fmt::Debug for FlightComponents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Components").field("boot", &self.boot).finish_non_exhaustive()
+        f.debug_struct("FlightComponents").field("boot", &self.boot).finish_non_exhaustive()
     }
 }

@@ -36,7 +36,7 @@ pub use form::{Newer, newer};
 pub use json_schema::json_schema;
 pub use kept::keep;
 pub use objects::{Discoveries, Document, ObjectId, Objects, Parsed, parse};
-pub use parts::Part;
+pub use parts::ManifestText;
 pub use picture::{GraphFormat, graph};
 pub use place::{Placement, Site, Unplaced, place, window_bytes};
 pub use reference::{Page, reference};

@@ -8,7 +8,7 @@ use crate::objects::{ObjectId, Objects};
 
 /// A YAML document of a manifest file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Part {
+pub struct ManifestText {
     /// The file, as [`crate::Document::name`].
     pub name: String,
     /// The line of the file that it begins at, from 1.
@@ -19,7 +19,7 @@ pub struct Part {
 
 impl Objects {
     /// Each pipeline with the documents that hold it and all objects that it names, in the order of the manifests.
-    pub fn parts(&self) -> BTreeMap<PipelineId, Vec<Part>> {
+    pub fn parts(&self) -> BTreeMap<PipelineId, Vec<ManifestText>> {
         let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(|file| cut(&file.text)).collect();
         let place = |id: &ObjectId| {
             let at = self.place(id)?;
@@ -28,7 +28,7 @@ impl Objects {
         };
         let part = |(file, nth): (usize, usize)| {
             let (line, text) = files[file][nth];
-            Part { name: self.files.0[file].name.clone(), line, text: text.to_owned() }
+            ManifestText { name: self.files.0[file].name.clone(), line, text: text.to_owned() }
         };
         let of = |(id, graph): (&PipelineId, &crate::graph::Graph)| {
             let own = ObjectId { kind: "Pipeline", namespace: id.namespace.clone(), name: id.name.clone() };

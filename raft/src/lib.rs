@@ -26,7 +26,7 @@ mod simdisk;
 mod tests;
 
 pub use replicated::{
-    Change, Changes, Identity, Leadership, Member, NodeStatus, Reach, ReplicatedLog, Reply, Role, Rpc,
+    Change, Changes, Identity, Leadership, NodeAddress, NodeStatus, Reach, ReplicatedLog, Reply, Role, Rpc,
     Settings, Standing, Status, Transport, check_change,
 };
 pub use single::{Options, SingleVoterLog};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use conveyor_model::Clock;
 use conveyor_model::connector::Registry;
 use conveyor_net::{Journal, TlsSettings};
-use conveyor_raft::Member;
+use conveyor_raft::NodeAddress;
 use conveyor_store::Place;
 
 /// Settings of a router.
@@ -25,7 +25,7 @@ pub struct Config {
     /// `host:port` at which others reach this router's gRPC service.
     pub advertise: String,
     /// The first routers of the cluster, this one among them. Empty for one that is to be added to a cluster that runs.
-    pub peers: Vec<Member>,
+    pub peers: Vec<NodeAddress>,
     /// Folder of the log.
     pub data_dir: PathBuf,
     /// Object store of plans, manifests and state: a folder or a URL, the same one for all processes.
@@ -84,7 +84,7 @@ impl Default for Settings {
 
 /// What a router is given.
 #[derive(Clone)]
-pub struct Components {
+pub struct RouterComponents {
     /// Connectors, for checking and compiling manifests.
     pub registry: Registry,
     /// Time.

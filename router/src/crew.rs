@@ -15,7 +15,7 @@ use crate::assignment::{Assignment, Publishes};
 use crate::sidecars::Outboxes;
 
 /// An incarnation that this router drives.
-pub(crate) struct Crew {
+pub(crate) struct CrewLinks {
     pub(crate) pipeline: PipelineId,
     pub(crate) incarnation: Incarnation,
     pub(crate) assignment: Assignment,
@@ -35,7 +35,7 @@ pub(crate) struct Crew {
     publishes: BTreeMap<Member, Publishes>,
 }
 
-impl Crew {
+impl CrewLinks {
     /// The members that start from `start`.
     pub(crate) fn new(
         plan: Arc<Plan>,
@@ -158,4 +158,4 @@ impl Crew {
 }
 
 /// Members are shared between the control loop and the task that drives them.
-pub(crate) type SharedCrew = Arc<Crew>;
+pub(crate) type SharedCrew = Arc<CrewLinks>;

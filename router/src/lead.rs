@@ -8,7 +8,7 @@ use conveyor_raft::Leadership;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::controller::{Controller, QUEUE, World};
+use crate::controller::{Controller, LeaderContext, QUEUE};
 use crate::hub::{Hub, Leading};
 
 /// Pause before a log that cannot be read is read again.
@@ -18,7 +18,7 @@ const TRY_AGAIN: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// `log-stopped` when the node has stopped.
-pub(crate) async fn follow(world: World, hub: Arc<Hub>, stop: CancellationToken) -> Result<()> {
+pub(crate) async fn follow(world: LeaderContext, hub: Arc<Hub>, stop: CancellationToken) -> Result<()> {
     let mut seen = world.log.leadership();
     loop {
         let change = world.log.leadership_change(&seen);
@@ -53,7 +53,7 @@ fn report(before: &Leadership, now: &Leadership) {
 }
 
 /// Leads one term, until dropped.
-async fn lead(world: &World, hub: &Arc<Hub>, term: u64) {
+async fn lead(world: &LeaderContext, hub: &Arc<Hub>, term: u64) {
     loop {
         // Only what is read after this leader's own first entry is what was agreed before it.
         if let Err(error) = world.log.settle().await {

@@ -32,7 +32,7 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub use config::{Components, Config, Settings};
+pub use config::{Config, RouterComponents, Settings};
 pub use control::Control;
 pub use conveyor_epoch::Settings as EpochSettings;
 pub use run::{Router, run};

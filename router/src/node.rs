@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use conveyor_model::level::FIRST;
 use conveyor_model::{Error, Result};
-use conveyor_raft::{Identity, Member, ReplicatedLog};
+use conveyor_raft::{Identity, NodeAddress, ReplicatedLog};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
@@ -42,7 +42,7 @@ pub(crate) async fn open(config: &Config, net: Net, disk_name: &str) -> Result<A
 
 /// Makes the cluster of the first routers, once all of them answer. Only the one with the least id does it, so that a
 /// router whose directory is new can never make a second cluster beside one that runs.
-pub(crate) async fn bootstrap(log: Arc<ReplicatedLog>, peers: Vec<Member>, stop: CancellationToken) {
+pub(crate) async fn bootstrap(log: Arc<ReplicatedLog>, peers: Vec<NodeAddress>, stop: CancellationToken) {
     let least = peers.iter().map(|m| m.id).min();
     if least != Some(log.identity().node) {
         return;

@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::background::Background;
-use crate::config::{Components, Config};
+use crate::config::{Config, RouterComponents};
 use crate::control::ask::{Asker, ForwardService};
 use crate::control::{Control, Parts};
-use crate::controller::World;
+use crate::controller::LeaderContext;
 use crate::hub::Hub;
 use crate::sidecars::service::ControlService;
 use crate::transport::RaftService;
@@ -50,7 +50,7 @@ pub struct Router {
 ///
 /// # Errors
 /// If its data directory, the store or an address cannot be used, or the log's node stops.
-pub async fn run(config: Config, components: Components, shutdown: CancellationToken) -> Result<()> {
+pub async fn run(config: Config, components: RouterComponents, shutdown: CancellationToken) -> Result<()> {
     let router = Router::start(config, components).await?;
     let ended = router.stop.clone();
     // Both are cancel-safe.
@@ -69,7 +69,7 @@ impl Router {
     ///
     /// # Errors
     /// As [`run`].
-    pub async fn start(config: Config, components: Components) -> Result<Self> {
+    pub async fn start(config: Config, components: RouterComponents) -> Result<Self> {
         let net = Net::load(&config)?;
         let exposure = Exposure {
             what: "the router's gRPC service",
@@ -100,7 +100,7 @@ impl Router {
         };
         let http = rest.as_ref().map(Listener::local_address).transpose()?;
         let service = ControlService::new(asker.clone(), net.guard.clone(), store.clone());
-        let world = World {
+        let world = LeaderContext {
             log: log.clone(),
             store,
             clock: components.clock.clone(),

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::assignment::Assignment;
-use crate::crew::{Crew, SharedCrew};
+use crate::crew::{CrewLinks, SharedCrew};
 use crate::sidecars::Outboxes;
 
 /// Tells runs of one pipeline apart.
@@ -55,7 +55,7 @@ pub(crate) struct Job {
     pub(crate) plan: Arc<Plan>,
     pub(crate) reference: ManifestRef,
     pub(crate) assignment: Assignment,
-    pub(crate) components: conveyor_epoch::Components,
+    pub(crate) components: conveyor_epoch::EpochComponents,
     pub(crate) settings: conveyor_epoch::Settings,
     pub(crate) metrics: Arc<EpochMetrics>,
     pub(crate) boxes: Outboxes,
@@ -89,7 +89,7 @@ impl Job {
             How::Adopt { running } => (Start::adopt(&self.plan, version, &self.components).await?, *running),
         };
         let incarnation = start.incarnation;
-        let roll = Crew::roll(&self.assignment, &self.plan, running);
+        let roll = CrewLinks::roll(&self.assignment, &self.plan, running);
         let (mut driver, handle) = Driver::new(
             self.plan.clone(),
             version,
@@ -101,7 +101,7 @@ impl Job {
         );
         let (mut progress, last, mut starts) =
             (handle.progress.clone(), handle.progress.clone(), handle.progress.clone());
-        let crew = Arc::new(Crew::new(
+        let crew = Arc::new(CrewLinks::new(
             self.plan.clone(),
             self.reference.clone(),
             self.assignment.clone(),

@@ -4,7 +4,7 @@ mod sidecar;
 
 use std::time::Duration;
 
-pub use sidecar::{Fake, Member, State};
+pub use sidecar::{Fake, FakeMember, State};
 
 /// Nothing that works takes this long, also not on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);

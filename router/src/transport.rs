@@ -10,7 +10,7 @@ use conveyor_net::{Expect, Guard, PeerName, Role, Traffic};
 use conveyor_proto::v1;
 use conveyor_proto::v1::raft_client::RaftClient;
 use conveyor_proto::v1::raft_server::Raft;
-use conveyor_raft::{Member, ReplicatedLog, Reply, Rpc, Transport};
+use conveyor_raft::{NodeAddress, ReplicatedLog, Reply, Rpc, Transport};
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -49,7 +49,7 @@ impl GrpcTransport {
         Self { net, channels: Mutex::default() }
     }
 
-    fn channel(&self, to: &Member, lane: Lane) -> Result<Channel> {
+    fn channel(&self, to: &NodeAddress, lane: Lane) -> Result<Channel> {
         let mut channels = self.channels.lock();
         let key = (to.id, to.address.clone(), lane);
         if let Some(known) = channels.get(&key) {
@@ -64,7 +64,7 @@ impl GrpcTransport {
 
 #[async_trait]
 impl Transport for GrpcTransport {
-    async fn call(&self, to: &Member, rpc: Rpc, request: Vec<u8>) -> Result<Reply> {
+    async fn call(&self, to: &NodeAddress, rpc: Rpc, request: Vec<u8>) -> Result<Reply> {
         let channel = self.channel(to, Lane::of(rpc))?;
         let mut client = RaftClient::new(channel)
             .max_decoding_message_size(MAX_CONTROL_MESSAGE)
@@ -87,7 +87,7 @@ fn kind(rpc: Rpc) -> v1::RpcKind {
     }
 }
 
-fn unreachable(to: &Member, status: &Status) -> Error {
+fn unreachable(to: &NodeAddress, status: &Status) -> Error {
     let why = format!("router {} at {} does not answer", to.id, to.address);
     Error::new(Kind::Unavailable, "router-unreachable", why)
         .because(status.message().to_owned())

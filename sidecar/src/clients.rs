@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use conveyor_connectors::flight::{FlightSource, NAME as FLIGHT};
-use conveyor_engine::Components;
+use conveyor_engine::EngineComponents;
 use conveyor_flight::{Directory, Flight, FlightExchange, Settings};
 use conveyor_model::plan::{NodeInput, Plan};
 use conveyor_model::{Clock, PipelineId, Result};
@@ -51,7 +51,7 @@ impl Clients {
     }
 
     /// Lets clients feed and watch what runs with these components.
-    pub fn connect(&self, components: &mut Components) {
+    pub fn connect(&self, components: &mut EngineComponents) {
         components.registry.sources.insert(FLIGHT, self.source.clone());
         components.exchange = Some(self.exchange.clone());
     }

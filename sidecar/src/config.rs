@@ -47,7 +47,7 @@ pub struct Config {
 
 /// What a sidecar is given.
 #[derive(Clone)]
-pub struct Components {
+pub struct SidecarComponents {
     /// Connectors.
     pub registry: Registry,
     /// Secrets, resolved where they are used.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conveyor_engine::state::Room;
-use conveyor_engine::{Config as EngineConfig, Metrics, Part, Place, PreviousPlan};
+use conveyor_engine::{Config as EngineConfig, Metrics, Place, Portion, PreviousPlan};
 use conveyor_flight::FlightExchange;
 use conveyor_model::plan::Plan;
 use conveyor_model::progress::Report;
@@ -14,13 +14,13 @@ use conveyor_store::{DeadLetterStore, Store};
 use tokio::sync::watch;
 
 use crate::board::Board;
-use crate::config::{Components, Config};
+use crate::config::{Config, SidecarComponents};
 use crate::routers::Routers;
 
 /// What members share.
 pub(crate) struct Host {
     pub(crate) config: Config,
-    pub(crate) components: Components,
+    pub(crate) components: SidecarComponents,
     pub(crate) store: Arc<Store>,
     pub(crate) exchange: Arc<FlightExchange>,
     pub(crate) board: Arc<Board>,
@@ -58,7 +58,7 @@ impl Host {
         }
     }
 
-    async fn prepare(&self, deploy: v1::Deploy) -> Result<(Part, conveyor_engine::Components)> {
+    async fn prepare(&self, deploy: v1::Deploy) -> Result<(Portion, conveyor_engine::EngineComponents)> {
         let id = pipeline_from_wire("deployment", deploy.pipeline.clone())?;
         self.prepare_of(&id, deploy).await.map_err(|e| e.in_pipeline(&id))
     }
@@ -67,7 +67,7 @@ impl Host {
         &self,
         id: &PipelineId,
         deploy: v1::Deploy,
-    ) -> Result<(Part, conveyor_engine::Components)> {
+    ) -> Result<(Portion, conveyor_engine::EngineComponents)> {
         let plan = self.store.get_plan(&object_from_wire("deployment", deploy.plan)?).await?;
         if plan.pipeline != *id {
             return Err(Error::runtime(
@@ -97,7 +97,7 @@ impl Host {
         };
         let before = before
             .map(|plan| Ok::<_, Error>(PreviousPlan { dlq: dead_letters(&plan)?, plan: Arc::new(plan) }));
-        let components = conveyor_engine::Components {
+        let components = conveyor_engine::EngineComponents {
             registry: self.components.registry.clone(),
             manifests: self.store.clone(),
             state: self.store.clone(),
@@ -108,7 +108,7 @@ impl Host {
             before: before.transpose()?,
             exchange: Some(self.exchange.clone()),
         };
-        let part = Part {
+        let part = Portion {
             plan: Arc::new(plan),
             plan_version: deploy.plan_version,
             incarnation: Incarnation(deploy.incarnation),

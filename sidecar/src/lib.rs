@@ -23,7 +23,7 @@ mod service;
 mod sticky;
 
 pub use clients::{Clients, is_fed};
-pub use config::{Components, Config};
+pub use config::{Config, SidecarComponents};
 pub use conveyor_flight::Settings as EdgeSettings;
 pub use run::{Shutdown, run};
 pub use service::Listen;

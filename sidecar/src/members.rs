@@ -26,7 +26,7 @@ pub(crate) enum News {
 }
 
 /// A member at work.
-struct Member {
+struct MemberTask {
     incarnation: Incarnation,
     progress: watch::Sender<Progress>,
     stop: CancellationToken,
@@ -41,7 +41,7 @@ struct Member {
 pub(crate) struct Members {
     host: Arc<Host>,
     compute: Compute,
-    running: BTreeMap<PipelineId, Member>,
+    running: BTreeMap<PipelineId, MemberTask>,
     news: mpsc::UnboundedSender<News>,
     tasks: TaskTracker,
 }
@@ -124,7 +124,7 @@ impl Members {
         };
         let work = self.tasks.spawn(work.instrument(span));
         self.host.board.enter(id, incarnation, metrics_seen.clone());
-        let member = Member {
+        let member = MemberTask {
             incarnation,
             progress,
             stop,

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
 use crate::board::Board;
-use crate::config::{Components, Config};
+use crate::config::{Config, SidecarComponents};
 use crate::directory::RouterDirectory;
 use crate::discover::keep_looking;
 use crate::host::Host;
@@ -40,7 +40,7 @@ pub struct Shutdown {
 /// that cannot be opened. `drain-timeout` if the routers did not let it go.
 pub async fn run(
     config: Config,
-    mut components: Components,
+    mut components: SidecarComponents,
     shutdown: Shutdown,
     ready: impl FnOnce(std::net::SocketAddr),
 ) -> Result<()> {
@@ -94,7 +94,7 @@ pub async fn run(
 /// Serves metrics and probes until `over`, where there is an address for them.
 async fn serve_pages(
     config: &Config,
-    components: &Components,
+    components: &SidecarComponents,
     guard: &Guard,
     board: &Arc<Board>,
     over: &CancellationToken,

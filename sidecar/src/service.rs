@@ -75,7 +75,7 @@ impl Service {
         };
         let listener = Listener::bind(&exposure, tls.clone()).await?;
         let dial = Arc::new(Edges(Dialer::new(tls.clone())));
-        let parts = conveyor_flight::Components { dial, clock, boot };
+        let parts = conveyor_flight::FlightComponents { dial, clock, boot };
         let guard = Guard::new(tls.is_some(), tokens.clone());
         let tls = tls.map(|tls| tls as Arc<dyn Reload>);
         let reloads = tls.into_iter().chain(tokens.map(|tokens| tokens as Arc<dyn Reload>)).collect();

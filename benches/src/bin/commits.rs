@@ -15,7 +15,7 @@ use conveyor_model::log::{Command, Log, Outcome};
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::{Incarnation, PipelineId};
 use conveyor_raft::testing::LocalNetwork;
-use conveyor_raft::{Identity, Member, ReplicatedLog, Settings};
+use conveyor_raft::{Identity, NodeAddress, ReplicatedLog, Settings};
 
 const PIPELINES: u64 = 1000;
 
@@ -83,7 +83,7 @@ async fn cluster(dir: &Path) -> Result<Vec<Arc<ReplicatedLog>>> {
         network.attach(&node);
         nodes.push(node);
     }
-    let members: Vec<Member> = (1..=3).map(|id| Member { id, address: id.to_string() }).collect();
+    let members: Vec<NodeAddress> = (1..=3).map(|id| NodeAddress { id, address: id.to_string() }).collect();
     nodes[0].bootstrap(&members).await?;
     nodes[0].list().await?;
     Ok(nodes)

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use conveyor_engine::SystemClock;
 use conveyor_model::connector::Registry;
 use conveyor_model::{Error, Result};
-use conveyor_raft::Member;
-use conveyor_router::{Components, Config, Settings};
+use conveyor_raft::NodeAddress;
+use conveyor_router::{Config, RouterComponents, Settings};
 
 use crate::args::RouterArgs;
 use crate::manifests::Failure;
@@ -16,7 +16,7 @@ use crate::signals;
 /// Runs until Ctrl-C or SIGTERM.
 pub(super) async fn run(args: &RouterArgs, registry: &Registry) -> Result<(), Failure> {
     let shutdown = signals::shutdown();
-    let components = Components {
+    let components = RouterComponents {
         registry: registry.clone(),
         clock: Arc::new(SystemClock::new()),
         journal: crate::logging::journal(),
@@ -57,7 +57,11 @@ fn config(args: &RouterArgs) -> Result<Config> {
         cluster: args.cluster_name.clone(),
         node: args.node_id,
         advertise: args.advertise.clone().or(own).unwrap_or_else(|| grpc.to_string()),
-        peers: args.peers.iter().map(|(id, address)| Member { id: *id, address: address.clone() }).collect(),
+        peers: args
+            .peers
+            .iter()
+            .map(|(id, address)| NodeAddress { id: *id, address: address.clone() })
+            .collect(),
         data_dir: args.data_dir.clone(),
         store: crate::args::place(args.store.clone(), &args.store_settings)?,
         tls: args.tls.settings()?,

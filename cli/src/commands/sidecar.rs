@@ -8,7 +8,7 @@ use conveyor_engine::SystemClock;
 use conveyor_model::connector::Registry;
 use conveyor_model::level::NEWEST;
 use conveyor_net::{Tls, Tokens};
-use conveyor_sidecar::{Components, Config, EdgeSettings, Shutdown};
+use conveyor_sidecar::{Config, EdgeSettings, Shutdown, SidecarComponents};
 
 use crate::args::SidecarArgs;
 use crate::machine::Machine;
@@ -35,7 +35,7 @@ pub(super) async fn run(args: &SidecarArgs, registry: &Registry) -> Result<(), F
         level: crate::crash::log_version().unwrap_or(NEWEST),
         edges: EdgeSettings { compression: args.edge_compression, ..EdgeSettings::default() },
     };
-    let components = Components {
+    let components = SidecarComponents {
         registry: registry.clone(),
         secrets: Arc::new(EnvSecrets),
         clock: Arc::new(SystemClock::new()),

@@ -41,7 +41,7 @@ enum Item {
 
 /// What to read of a file.
 #[derive(Clone, Copy)]
-struct Part {
+struct BlockRange {
     /// First row wanted.
     from: u64,
     batch_rows: usize,
@@ -49,7 +49,7 @@ struct Part {
 }
 
 /// Starts to decode a file on a thread: its schema first, then its rows.
-fn start(file: &Arc<SourceFile>, part: Part) -> Blocking<Item> {
+fn start(file: &Arc<SourceFile>, part: BlockRange) -> Blocking<Item> {
     let chunks = Chunks::new(file.clone(), 0, file.size, file.size, false);
     let (url, size) = (file.url.clone(), file.size);
     Blocking::spawn(file.url.clone(), chunks, move |mut reader, out| {
@@ -74,7 +74,13 @@ fn recursive(url: &Arc<str>, schema: &[u8]) -> Option<Error> {
     Some(error.help("write the file without this field, or with its value as JSON text"))
 }
 
-fn pump(reader: &mut ChunkRead, url: &Arc<str>, size: u64, part: Part, out: &Deliver<Item>) -> Result<()> {
+fn pump(
+    reader: &mut ChunkRead,
+    url: &Arc<str>,
+    size: u64,
+    part: BlockRange,
+    out: &Deliver<Item>,
+) -> Result<()> {
     let mut file = Container::open(BufReader::with_capacity(128 << 10, reader), url, size, part.limits)?;
     let unusable = |why: String| corrupt(url, "the file's schema cannot be used").because(why);
     let shape = Shape::parse(&file.schema);
@@ -112,7 +118,7 @@ fn pump(reader: &mut ChunkRead, url: &Arc<str>, size: u64, part: Part, out: &Del
 struct Rows<'a> {
     decoder: Decoder,
     url: &'a Arc<str>,
-    part: Part,
+    part: BlockRange,
     out: &'a Deliver<Item>,
     /// Number of the first record held, or of the next one.
     next: u64,
@@ -239,7 +245,7 @@ fn long(out: &mut Vec<u8>, value: usize) {
 /// # Errors
 /// `file-corrupt` if the header cannot be read.
 pub(crate) async fn schema(file: &Arc<SourceFile>, limits: Limits) -> Result<Schema> {
-    match start(file, Part { from: u64::MAX, batch_rows: 1, limits }).next().await {
+    match start(file, BlockRange { from: u64::MAX, batch_rows: 1, limits }).next().await {
         Some(Ok(Item::Schema(schema))) => Ok(schema),
         Some(Err(e)) => Err(e),
         _ => Err(not_a("an Avro file", &file.url)),
@@ -250,7 +256,7 @@ pub(crate) async fn schema(file: &Arc<SourceFile>, limits: Limits) -> Result<Sch
 pub(crate) struct AvroReader {
     file: Arc<SourceFile>,
     columns: Columns,
-    part: Part,
+    part: BlockRange,
     stream: Option<Blocking<Item>>,
     /// Decoded rows that were too many for the last read.
     held: Option<RecordBatch>,
@@ -265,7 +271,7 @@ impl AvroReader {
         Self {
             file: split.file.clone(),
             columns: Columns::new(wanted, wanted.predicate.clone()),
-            part: Part { from, batch_rows: wanted.batch_rows, limits },
+            part: BlockRange { from, batch_rows: wanted.batch_rows, limits },
             stream: None,
             held: None,
             next: from,

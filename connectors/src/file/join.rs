@@ -30,7 +30,7 @@ use crate::format::Encoder;
 const BATCH_ROWS: usize = 8192;
 
 /// A part of ours.
-pub(crate) enum Part {
+pub(crate) enum PartName {
     /// On the local file system.
     File(File),
     /// From an object store.
@@ -54,16 +54,16 @@ fn parquet_batches<T: ChunkReader + 'static>(part: T) -> std::result::Result<Bat
     Ok(Box::new(builder.with_batch_size(BATCH_ROWS).build()?))
 }
 
-fn batches(part: Part, encoding: &Encoding) -> std::result::Result<Batches, ArrowError> {
+fn batches(part: PartName, encoding: &Encoding) -> std::result::Result<Batches, ArrowError> {
     Ok(match (encoding, part) {
-        (Encoding::Parquet(_), Part::File(file)) => parquet_batches(file)?,
-        (Encoding::Parquet(_), Part::Remote(object)) => parquet_batches(object)?,
-        (Encoding::Ipc(_), Part::File(file)) => Box::new(FileReader::try_new_buffered(file, None)?),
-        (Encoding::Ipc(_), Part::Remote(object)) => Box::new(FileReader::try_new(object, None)?),
-        (_, Part::File(file)) => {
+        (Encoding::Parquet(_), PartName::File(file)) => parquet_batches(file)?,
+        (Encoding::Parquet(_), PartName::Remote(object)) => parquet_batches(object)?,
+        (Encoding::Ipc(_), PartName::File(file)) => Box::new(FileReader::try_new_buffered(file, None)?),
+        (Encoding::Ipc(_), PartName::Remote(object)) => Box::new(FileReader::try_new(object, None)?),
+        (_, PartName::File(file)) => {
             Box::new(ReaderBuilder::new().with_batch_size(BATCH_ROWS).build(BufReader::new(file))?)
         }
-        (_, Part::Remote(object)) => {
+        (_, PartName::Remote(object)) => {
             Box::new(ReaderBuilder::new().with_batch_size(BATCH_ROWS).build(BufReader::new(object))?)
         }
     })
@@ -116,7 +116,7 @@ pub(crate) fn fitting(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBa
 }
 
 fn encode(
-    part: Part,
+    part: PartName,
     name: &str,
     plan: &SinkPlan,
     encoder: &mut dyn Encoder,

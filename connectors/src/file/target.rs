@@ -7,7 +7,7 @@ use conveyor_model::Result;
 pub(crate) use conveyor_objects::Folder as Target;
 pub(crate) use conveyor_objects::files::aside;
 
-use super::join::Part;
+use super::join::PartName;
 use super::listing::SourceFile;
 use super::ranges::Remote;
 use super::store::store_error;
@@ -16,12 +16,12 @@ use super::store::store_error;
 ///
 /// # Errors
 /// When it is not there or cannot be read.
-pub(crate) async fn part(target: &Target, name: &str) -> Result<Part> {
+pub(crate) async fn part(target: &Target, name: &str) -> Result<PartName> {
     match target {
-        Target::Local(root) => aside(root.join(name), |path| File::open(path)).await.map(Part::File),
+        Target::Local(root) => aside(root.join(name), |path| File::open(path)).await.map(PartName::File),
         Target::Remote(..) => {
             let file = file(target, name).await?;
-            Ok(Part::Remote(Remote::new(file, tokio::runtime::Handle::current())))
+            Ok(PartName::Remote(Remote::new(file, tokio::runtime::Handle::current())))
         }
     }
 }

@@ -29,8 +29,8 @@ const BATCH_ROWS: usize = 8192;
 const FILES: usize = 64;
 
 /// Rows of one partition, by its number.
-type Part = (u32, RecordBatch);
-type Parts = Peekable<Box<dyn Iterator<Item = Result<Part>> + Send>>;
+type PartitionRows = (u32, RecordBatch);
+type Parts = Peekable<Box<dyn Iterator<Item = Result<PartitionRows>> + Send>>;
 
 /// Rows that wait.
 pub(crate) struct Waiting {
@@ -145,7 +145,7 @@ impl Waiting {
 /// Rows on their way into files.
 pub(crate) struct Drained {
     folders: Vec<String>,
-    parts: mpsc::Receiver<Result<Part>>,
+    parts: mpsc::Receiver<Result<PartitionRows>>,
 }
 
 impl Drained {
@@ -172,7 +172,7 @@ fn unsorted(error: ArrowError) -> Error {
 
 impl Held {
     /// The rows in the order of their partitions.
-    fn parts(mut self) -> Box<dyn Iterator<Item = Result<Part>> + Send> {
+    fn parts(mut self) -> Box<dyn Iterator<Item = Result<PartitionRows>> + Send> {
         self.rows.sort_unstable();
         let mut next = 0;
         let chunks = std::iter::from_fn(move || {
@@ -195,7 +195,7 @@ impl Held {
     }
 }
 
-fn slices(rows: &RecordBatch, parts: impl Iterator<Item = (u32, usize)>) -> Vec<Part> {
+fn slices(rows: &RecordBatch, parts: impl Iterator<Item = (u32, usize)>) -> Vec<PartitionRows> {
     let mut from = 0;
     let slice = parts.map(|(number, length)| {
         from += length;
@@ -218,7 +218,7 @@ fn unnamed(place: &Path) -> Result<File> {
 }
 
 /// Writes rows that are in order into a temporary file.
-fn write(rows: impl Iterator<Item = Result<Part>>, place: &Path) -> Result<Sorted> {
+fn write(rows: impl Iterator<Item = Result<PartitionRows>>, place: &Path) -> Result<Sorted> {
     let failed = |e| io_error(e, &place.display().to_string());
     let mut out = BufWriter::new(unnamed(place)?);
     let (mut parts, mut encoder, mut buffer) = (Vec::<(u32, usize)>::new(), None, Vec::new());
@@ -262,7 +262,7 @@ fn write(rows: impl Iterator<Item = Result<Part>>, place: &Path) -> Result<Sorte
 
 impl Sorted {
     /// Its rows again.
-    fn parts(self, schema: &SchemaRef) -> Result<Box<dyn Iterator<Item = Result<Part>> + Send>> {
+    fn parts(self, schema: &SchemaRef) -> Result<Box<dyn Iterator<Item = Result<PartitionRows>> + Send>> {
         let reader = FileReader::try_new(BufReader::new(self.file), None).map_err(unsorted)?;
         let schema = schema.clone();
         let mut left = self.parts.into_iter().peekable();
@@ -282,7 +282,7 @@ impl Sorted {
             }
             Ok(parts)
         });
-        Ok(Box::new(batches.flat_map(|batch: Result<Vec<Part>>| match batch {
+        Ok(Box::new(batches.flat_map(|batch: Result<Vec<PartitionRows>>| match batch {
             Ok(parts) => parts.into_iter().map(Ok).collect(),
             Err(e) => vec![Err(e)],
         })))
@@ -294,7 +294,7 @@ fn merged(
     files: Vec<Sorted>,
     held: Held,
     schema: &SchemaRef,
-) -> Result<impl Iterator<Item = Result<Part>> + Send + use<>> {
+) -> Result<impl Iterator<Item = Result<PartitionRows>> + Send + use<>> {
     let mut all: Vec<Parts> = Vec::new();
     for file in files {
         all.push(file.parts(schema)?.peekable());
@@ -302,7 +302,7 @@ fn merged(
     all.push(held.parts().peekable());
     Ok(std::iter::from_fn(move || {
         // An error comes first.
-        let number = |part: &Result<Part>| part.as_ref().map_or(0, |(number, _)| number + 1);
+        let number = |part: &Result<PartitionRows>| part.as_ref().map_or(0, |(number, _)| number + 1);
         let next = |parts: &mut Parts| parts.peek().map(number);
         let least = all.iter_mut().enumerate().filter_map(|(at, parts)| Some((next(parts)?, at))).min();
         least.and_then(|(_, at)| all[at].next())

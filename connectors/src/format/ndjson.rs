@@ -39,5 +39,5 @@ pub use encoder::Encoder;
 pub(crate) use encoder::record;
 pub(super) use nested::{nested_array, readable, value_in_text};
 pub(crate) use spread::{Spread, is_list};
-pub(super) use tree::{Json, Member};
+pub(super) use tree::{Json, JsonField};
 pub(super) use value::{Unfit, Value, writable};

@@ -69,13 +69,13 @@ pub(super) fn records(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    serde_json::Deserializer::from_slice(object).deserialize_map(Member(name)).ok()?
+    serde_json::Deserializer::from_slice(object).deserialize_map(FieldPicker(name)).ok()?
 }
 
 /// Walks over an object and keeps one member.
-struct Member<'n>(&'n str);
+struct FieldPicker<'n>(&'n str);
 
-impl<'a> Visitor<'a> for Member<'_> {
+impl<'a> Visitor<'a> for FieldPicker<'_> {
     type Value = Option<&'a [u8]>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

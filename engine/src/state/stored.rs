@@ -67,26 +67,26 @@ impl Layout {
     ///
     /// # Errors
     /// As for [`Snapshot::read`].
-    pub(crate) fn read(&self, bytes: &[u8]) -> Result<Part> {
+    pub(crate) fn read(&self, bytes: &[u8]) -> Result<StatePart> {
         let Snapshot { facts, rows, .. } = Snapshot::read(bytes, self.form, &self.schema)?;
         let mut batches = VecDeque::new();
         for rows in rows.iter().filter(|rows| rows.num_rows() > 0) {
             let (values, keys) = rows.columns().split_last().expect("a part has the column of values");
             batches.push_back((self.encoder.encode_columns(keys)?, values.as_binary::<i32>().clone()));
         }
-        Ok(Part { facts, batches, at: 0 })
+        Ok(StatePart { facts, batches, at: 0 })
     }
 }
 
 /// The records of one object.
-pub(crate) struct Part {
+pub(crate) struct StatePart {
     /// Facts that are no records.
     pub(crate) facts: HashMap<String, String>,
     batches: VecDeque<(Rows, BinaryArray)>,
     at: usize,
 }
 
-impl Part {
+impl StatePart {
     /// Takes all records, in their order.
     ///
     /// # Errors
@@ -101,7 +101,7 @@ impl Part {
     }
 }
 
-impl Sorted for Part {
+impl Sorted for StatePart {
     fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)> {
         let (keys, values) = self.batches.front()?;
         Some((keys.row(self.at).data(), values.is_valid(self.at).then(|| values.value(self.at))))
@@ -211,7 +211,7 @@ impl Joiner {
 /// A part that is read object by object.
 struct Input {
     objects: VecDeque<StateRef>,
-    part: Option<Part>,
+    part: Option<StatePart>,
 }
 
 impl Input {
@@ -227,7 +227,7 @@ impl Sorted for Input {
     }
 
     fn advance(&mut self) -> Result<()> {
-        self.part.as_mut().map_or(Ok(()), Part::advance)
+        self.part.as_mut().map_or(Ok(()), StatePart::advance)
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::plans::World;
-use crate::{Metrics, Part, Place, work};
+use crate::{Metrics, Place, Portion, work};
 
 /// Runs a test in paused time.
 pub(crate) fn paused<T>(test: impl Future<Output = T>) -> T {
@@ -69,7 +69,7 @@ impl World {
     pub(crate) async fn start(&self, plan: &Plan) -> TestRun {
         let plan = Arc::new(plan.clone());
         let start = Start::fence(&plan, 1, &self.control(), "test").await.expect("nobody else starts it");
-        let part = Part::whole(&plan, 1, &start);
+        let part = Portion::whole(&plan, 1, &start);
         let (mouth, progress) = watch::channel(Progress::default());
         let (reports, mut said) = mpsc::unbounded_channel();
         let (stop, drain, metrics) =
@@ -111,8 +111,8 @@ impl World {
         *running.ear.lock() = ear;
     }
 
-    fn control(&self) -> conveyor_epoch::Components {
-        conveyor_epoch::Components {
+    fn control(&self) -> conveyor_epoch::EpochComponents {
+        conveyor_epoch::EpochComponents {
             log: self.log.clone(),
             manifests: self.store.clone(),
             clock: self.clock.clone(),

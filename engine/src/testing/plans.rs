@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::connectors::{NumberConnector, Numbers, Row, Target, TargetConnector};
 use super::feeds::{FeedConnector, Feeds};
 use super::stores::{MemoryDlq, NoSecrets};
-use crate::{Components, Config, Metrics, PreviousPlan, Shutdown, Summary, SystemClock, run};
+use crate::{Config, EngineComponents, Metrics, PreviousPlan, Shutdown, Summary, SystemClock, run};
 
 pub(crate) use conveyor_epoch::testing::PlanBuilder;
 
@@ -62,14 +62,14 @@ impl World {
         }
     }
 
-    pub(crate) fn components(&self) -> Components {
+    pub(crate) fn components(&self) -> EngineComponents {
         let source =
             NumberConnector { numbers: self.numbers.clone(), acknowledged: self.acknowledged.clone() };
         let mut registry = Registry::default();
         registry.sources.insert("memory", Arc::new(source));
         registry.sources.insert("feed", Arc::new(FeedConnector(self.feeds.clone())));
         registry.sinks.insert("memory", Arc::new(TargetConnector(self.targets.clone())));
-        Components {
+        EngineComponents {
             registry,
             manifests: self.store.clone(),
             state: self.store.clone(),

@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::testing::{MemoryLog, MemoryStore, PlanBuilder};
-use crate::{Components, Crew, Driver, End, EpochMetrics, GONE, Handle, Settings, Start};
+use crate::{Crew, Driver, End, EpochComponents, EpochMetrics, GONE, Handle, Settings, Start};
 
 #[derive(Default)]
 struct Ticking(AtomicU64);
@@ -63,13 +63,13 @@ pub(super) fn ack(node: u32, rows_in: u64, rows_out: u64) -> TaskAck {
 
 struct World {
     log: Arc<MemoryLog>,
-    components: Components,
+    components: EpochComponents,
 }
 
 impl World {
     fn new() -> Self {
         let log = Arc::new(MemoryLog::new());
-        let components = Components {
+        let components = EpochComponents {
             log: log.clone(),
             manifests: Arc::<MemoryStore>::default(),
             clock: Arc::<Ticking>::default(),
@@ -84,7 +84,7 @@ impl World {
     /// Another log on the same store, which knows what `state` says.
     fn beside(&self, state: PipelineState) -> Self {
         let log = Arc::new(MemoryLog(Mutex::new(state)));
-        Self { components: Components { log: log.clone(), ..self.components.clone() }, log }
+        Self { components: EpochComponents { log: log.clone(), ..self.components.clone() }, log }
     }
 
     fn driver(&self, start: Start, running: bool) -> (Driver, Handle) {

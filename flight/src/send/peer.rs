@@ -17,7 +17,7 @@ use super::connection::{Connection, Tasks};
 use super::state::Shared;
 use crate::error::Failure;
 use crate::receive::fenced;
-use crate::settings::{Components, Lane, Settings};
+use crate::settings::{FlightComponents, Lane, Settings};
 use crate::{message, wire};
 
 type Outlets = Arc<Mutex<HashMap<u64, Weak<Shared>>>>;
@@ -25,7 +25,7 @@ type Dialing = SharedFuture<BoxFuture<'static, Result<Connection, Arc<Error>>>>;
 
 /// All of them, by address.
 pub(crate) struct Peers {
-    components: Components,
+    components: FlightComponents,
     settings: Arc<Settings>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -34,7 +34,7 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(
-        components: Components,
+        components: FlightComponents,
         settings: Arc<Settings>,
         tasks: TaskTracker,
         stop: CancellationToken,
@@ -83,7 +83,7 @@ fn live(outlets: &Outlets) -> Vec<Arc<Shared>> {
 #[derive(Clone)]
 struct Way {
     address: String,
-    components: Components,
+    components: FlightComponents,
     settings: Arc<Settings>,
     tasks: Tasks,
 }

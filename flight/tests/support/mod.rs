@@ -12,7 +12,7 @@ use std::time::Duration;
 use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use async_trait::async_trait;
-use conveyor_flight::{Components, Dial, FlightExchange, Lane, Public, Settings, Wire};
+use conveyor_flight::{Dial, FlightComponents, FlightExchange, Lane, Public, Settings, Wire};
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Meter, Outlet};
 use conveyor_model::origin::RowIds;
 use conveyor_model::{Batch, Clock, Error, Frame, Incarnation, Kind, Origin, PipelineId, Result, credit};
@@ -99,7 +99,7 @@ impl Process {
 
 pub fn exchange(boot: &str, settings: Settings, dial: Arc<dyn Dial>) -> Arc<FlightExchange> {
     let clock = Arc::new(RuntimeClock(tokio::time::Instant::now()));
-    Arc::new(FlightExchange::new(settings, Components { dial, clock, boot: boot.into() }))
+    Arc::new(FlightExchange::new(settings, FlightComponents { dial, clock, boot: boot.into() }))
 }
 
 /// An exchange that only sends.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::types::Peer;
-use super::{Member, ReplicatedLog, stopped};
+use super::{NodeAddress, ReplicatedLog, stopped};
 
 /// Who leads, as this node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct Leadership {
     /// The node's term.
     pub term: u64,
     /// The leader, where one is known.
-    pub leader: Option<Member>,
+    pub leader: Option<NodeAddress>,
     /// This node leads, a majority has answered it a short time ago, and what is proposed gets agreed. One that is cut off says no long before it
     /// hears of another leader.
     pub leads: bool,
@@ -59,7 +59,7 @@ impl ReplicatedLog {
         // One that has removed itself goes on until another is elected, but nobody finds it any more.
         let member = |id: u64| {
             let node = seen.membership_config.membership().get_node(&id)?;
-            Some(Member { id, address: node.address.clone() })
+            Some(NodeAddress { id, address: node.address.clone() })
         };
         // A leader without a majority may have been replaced; after the longest wait of an election it says so itself.
         let patience = self.settings.patience();
@@ -100,11 +100,11 @@ impl ReplicatedLog {
     ///
     /// # Errors
     /// `unknown-member` if there is none with this id.
-    pub fn member(&self, id: u64) -> Result<Member> {
+    pub fn member(&self, id: u64) -> Result<NodeAddress> {
         let metrics = self.raft.metrics();
         let seen: &openraft::RaftMetrics<u64, Peer> = &metrics.borrow();
         let node = seen.membership_config.membership().get_node(&id);
-        let found = node.map(|peer| Member { id, address: peer.address.clone() });
+        let found = node.map(|peer| NodeAddress { id, address: peer.address.clone() });
         found.ok_or_else(|| Error::bad_input("unknown-member", format!("the cluster has no node {id}")))
     }
 }

@@ -15,7 +15,7 @@ use super::quorum::{Change, Standing, check_change};
 use super::reach::Reach;
 use super::transport::{astray, failed};
 use super::types::Peer;
-use super::{Member, ReplicatedLog, Rpc, in_time, stopped, term, unanswered};
+use super::{NodeAddress, ReplicatedLog, Rpc, in_time, stopped, term, unanswered};
 
 /// What a node is to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Role {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
     /// The member.
-    pub member: Member,
+    pub member: NodeAddress,
     /// What it is.
     pub role: Role,
     /// Index of the last entry that it is known to have; only the leader knows.
@@ -90,7 +90,7 @@ impl ReplicatedLog {
     /// # Errors
     /// `log-unanswered` if a member does not answer, `node-refused` if it is of another cluster, `cluster-exists` if this
     /// node has a log already.
-    pub async fn bootstrap(&self, members: &[Member]) -> Result<()> {
+    pub async fn bootstrap(&self, members: &[NodeAddress]) -> Result<()> {
         let mut nodes = BTreeMap::new();
         for member in members {
             let disk = if member.id == self.identity().node {
@@ -119,7 +119,7 @@ impl ReplicatedLog {
     /// # Errors
     /// `node-id-known` if the id belongs, or ever belonged, to another data directory: a node that lost its disk needs a new id.
     /// `node-too-old` if it cannot read what the log holds. `not-leader`, naming the leader; `log-unanswered` if the node is not reached or does not catch up in time.
-    pub async fn add_learner(&self, member: &Member) -> Result<()> {
+    pub async fn add_learner(&self, member: &NodeAddress) -> Result<()> {
         let disk = self.ask_disk(member).await?;
         let (knows, level) = (self.link.answers.level(member.id), self.level());
         if knows.is_some_and(|knows| knows < level) {
@@ -187,7 +187,7 @@ impl ReplicatedLog {
             false => Reach::Unknown,
         };
         let node = |(id, peer): (&u64, &Peer)| NodeStatus {
-            member: Member { id: *id, address: peer.address.clone() },
+            member: NodeAddress { id: *id, address: peer.address.clone() },
             role: if voters.contains(id) { Role::Voter } else { Role::Learner },
             matched: matched(*id),
             reach: reach(*id),
@@ -219,16 +219,16 @@ impl ReplicatedLog {
     ///
     /// # Errors
     /// `log-unanswered` if it does not answer, `node-refused` if it is of another cluster.
-    pub async fn is_initialized(&self, member: &Member) -> Result<bool> {
+    pub async fn is_initialized(&self, member: &NodeAddress) -> Result<bool> {
         Ok(self.introduction(member).await?.initialized)
     }
 
     /// The name of a node's data directory; also says whether the node is of this cluster.
-    async fn ask_disk(&self, member: &Member) -> Result<String> {
+    async fn ask_disk(&self, member: &NodeAddress) -> Result<String> {
         Ok(self.introduction(member).await?.disk)
     }
 
-    async fn introduction(&self, member: &Member) -> Result<v1::Introduction> {
+    async fn introduction(&self, member: &NodeAddress) -> Result<v1::Introduction> {
         let peer = Peer { address: member.address.clone(), disk: String::new() };
         let answer = self.link.ask(member.id, &peer, Rpc::Hello, Request::Hello(v1::Hello {}));
         match in_time(self.settings.answer_within, answer).await?? {

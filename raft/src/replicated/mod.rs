@@ -64,7 +64,7 @@ pub use self::members::{NodeStatus, Role, Status};
 pub use self::quorum::{Change, Standing, check_change};
 pub use self::reach::Reach;
 pub use self::settings::Settings;
-pub use self::transport::{Member, Reply, Rpc, Transport};
+pub use self::transport::{NodeAddress, Reply, Rpc, Transport};
 
 /// Largest command: an entry has one or more, and an entry fits a record.
 const MAX_COMMAND: usize = MAX_PAYLOAD - 64;

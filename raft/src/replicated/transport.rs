@@ -28,7 +28,7 @@ use crate::error;
 
 /// A node as its peers reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct NodeAddress {
     /// Its id, never given twice.
     pub id: u64,
     /// Its address, in the words of the [`Transport`].
@@ -71,7 +71,7 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// # Errors
     /// When there is no answer. The request may have been carried out.
-    async fn call(&self, to: &Member, rpc: Rpc, request: Vec<u8>) -> Result<Reply>;
+    async fn call(&self, to: &NodeAddress, rpc: Rpc, request: Vec<u8>) -> Result<Reply>;
 }
 
 /// This node's end of all connections.
@@ -100,7 +100,7 @@ impl Link {
             to_disk: peer.disk.clone(),
             body: Some(body),
         };
-        let member = Member { id: to, address: peer.address.clone() };
+        let member = NodeAddress { id: to, address: peer.address.clone() };
         let reply = self.transport.call(&member, rpc, encode(&request)).await?;
         self.answers.knows(to, reply.level.max(level::FIRST));
         let answer: v1::RaftResponse = decode("answer", &reply.bytes)?;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::{Member, ReplicatedLog, Reply, Rpc, Transport};
+use crate::{NodeAddress, ReplicatedLog, Reply, Rpc, Transport};
 
 /// How badly messages fare.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -102,7 +102,7 @@ struct Wire {
 
 #[async_trait]
 impl Transport for Wire {
-    async fn call(&self, to: &Member, _rpc: Rpc, request: Vec<u8>) -> Result<Reply> {
+    async fn call(&self, to: &NodeAddress, _rpc: Rpc, request: Vec<u8>) -> Result<Reply> {
         let delay = self.network.pass(self.from, to.id, |f| f.lose_request).ok_or_else(lost)?;
         wait(delay).await;
         let node = self.network.0.lock().nodes.get(&to.id).and_then(Weak::upgrade).ok_or_else(lost)?;

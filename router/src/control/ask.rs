@@ -10,7 +10,7 @@ use conveyor_net::{Expect, Guard, PeerName, Role, Traffic};
 use conveyor_proto::v1;
 use conveyor_proto::v1::forward_client::ForwardClient;
 use conveyor_proto::v1::forward_server::Forward;
-use conveyor_raft::Member;
+use conveyor_raft::NodeAddress;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -118,7 +118,7 @@ impl Asker {
             return Ok(());
         }
         let (me, deadline) = (log.identity().node, Instant::now() + TAKES_PART_WITHIN);
-        let others: Vec<Member> =
+        let others: Vec<NodeAddress> =
             log.status().members.into_iter().map(|m| m.member).filter(|m| m.id != me).collect();
         let mut answers: FuturesUnordered<_> =
             others.iter().map(|m| self.ask_other(m, &Question::Cluster, deadline)).collect();
@@ -171,16 +171,21 @@ impl Asker {
         let deadline = Instant::now() + OTHERS_WITHIN;
         let me = self.hub.log().identity().node;
         let members = self.hub.log().status().members.into_iter().map(|m| m.member);
-        let others: Vec<Member> = members.filter(|m| m.id != me).collect();
+        let others: Vec<NodeAddress> = members.filter(|m| m.id != me).collect();
         let answers = join_all(others.iter().map(|m| self.ask_other(m, question, deadline))).await;
-        let told = |(router, answer): (&Member, Result<Vec<u8>>)| {
+        let told = |(router, answer): (&NodeAddress, Result<Vec<u8>>)| {
             let read = answer.and_then(|bytes| read(&bytes));
             read.inspect_err(|error| tracing::debug!(router = router.id, %error, "it is left out")).ok()
         };
         others.iter().zip(answers).filter_map(told).collect()
     }
 
-    async fn ask_other(&self, router: &Member, question: &Question, deadline: Instant) -> Result<Vec<u8>> {
+    async fn ask_other(
+        &self,
+        router: &NodeAddress,
+        question: &Question,
+        deadline: Instant,
+    ) -> Result<Vec<u8>> {
         let request = serde_json::to_vec(question)
             .map_err(|e| Error::runtime("not-json", "a question cannot be written as JSON").because(e))?;
         let mut client = ForwardClient::new(self.channel(router)?)
@@ -200,7 +205,7 @@ impl Asker {
         }
     }
 
-    fn channel(&self, router: &Member) -> Result<Channel> {
+    fn channel(&self, router: &NodeAddress) -> Result<Channel> {
         let key = (router.id, router.address.clone());
         let mut channels = self.channels.lock();
         if let Some(known) = channels.get(&key) {
@@ -224,7 +229,7 @@ impl Asker {
             Question::Restore => json(&self.hub.restores.status()),
             Question::AddRouter { id, address, expect } => {
                 let _turn = self.turn(*expect).await?;
-                json(&log.add_learner(&Member { id: *id, address: address.clone() }).await?)
+                json(&log.add_learner(&NodeAddress { id: *id, address: address.clone() }).await?)
             }
             Question::PromoteRouter { id } => {
                 let _turn = self.turn(None).await?;

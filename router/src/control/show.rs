@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use conveyor_model::log::{Log as _, Phase, PipelineState, What};
 use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId, Result, TaskId, Watermark};
-use conveyor_raft::{Member, NodeStatus, Reach, ReplicatedLog, Role};
+use conveyor_raft::{NodeAddress, NodeStatus, Reach, ReplicatedLog, Role};
 use futures::future::join_all;
 
 use super::Control;
@@ -230,7 +230,7 @@ impl Control {
     /// # Errors
     /// `log-unanswered` if it does not answer, `node-refused` if it is of another cluster.
     pub async fn check_router(&self, id: u64, address: &str) -> Result<()> {
-        self.log().is_initialized(&Member { id, address: address.to_owned() }).await.map(drop)
+        self.log().is_initialized(&NodeAddress { id, address: address.to_owned() }).await.map(drop)
     }
 
     /// Removes a router. Its id must not be used again.

@@ -42,7 +42,7 @@ pub(crate) const QUEUE: usize = 4096;
 
 /// What the control loop works with.
 #[derive(Clone)]
-pub(crate) struct World {
+pub(crate) struct LeaderContext {
     pub(crate) log: Arc<ReplicatedLog>,
     pub(crate) store: Arc<Store>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -53,7 +53,7 @@ pub(crate) struct World {
 
 /// The control loop's state.
 pub(crate) struct Controller {
-    world: World,
+    world: LeaderContext,
     changes: Changes,
     inputs: mpsc::Receiver<Input>,
     events: mpsc::Receiver<Event>,
@@ -81,7 +81,11 @@ impl Controller {
     ///
     /// # Errors
     /// If the log cannot be read.
-    pub(crate) async fn new(world: World, leading: &Leading, inputs: mpsc::Receiver<Input>) -> Result<Self> {
+    pub(crate) async fn new(
+        world: LeaderContext,
+        leading: &Leading,
+        inputs: mpsc::Receiver<Input>,
+    ) -> Result<Self> {
         let changes = world.log.changes();
         let all = conveyor_model::log::Log::list(world.log.as_ref()).await?;
         let (tell, events) = mpsc::channel(QUEUE);
@@ -218,8 +222,8 @@ impl Controller {
     }
 
     /// The parts of the world that an epoch's control loop touches.
-    fn epoch_components(&self) -> conveyor_epoch::Components {
-        conveyor_epoch::Components {
+    fn epoch_components(&self) -> conveyor_epoch::EpochComponents {
+        conveyor_epoch::EpochComponents {
             log: self.world.log.clone(),
             manifests: self.world.store.clone() as Arc<dyn Manifests>,
             clock: self.world.clock.clone(),
@@ -228,7 +232,7 @@ impl Controller {
 }
 
 /// Begins to wait for the sidecars that run what is to run.
-fn gather(world: &World, lease: Lease, entries: &BTreeMap<PipelineId, Entry>) -> Gathering {
+fn gather(world: &LeaderContext, lease: Lease, entries: &BTreeMap<PipelineId, Entry>) -> Gathering {
     let run = entries.values().filter(|entry| wants_run(&entry.state));
     let members = run.filter_map(|entry| entry.assignment.as_ref()).flat_map(|a| &a.members);
     let strangers = world.settings.heartbeat * GATHER_BEATS;

@@ -23,7 +23,7 @@ use super::until;
 
 /// A member of an incarnation.
 #[derive(Debug, Clone)]
-pub struct Member {
+pub struct FakeMember {
     /// Which one.
     pub incarnation: Incarnation,
     /// Its number in it.
@@ -43,7 +43,7 @@ pub struct Member {
 #[derive(Debug, Default)]
 pub struct State {
     /// Members that it runs.
-    pub members: BTreeMap<PipelineId, Member>,
+    pub members: BTreeMap<PipelineId, FakeMember>,
     /// Every deployment that was taken up, as (pipeline, incarnation).
     pub deployed: Vec<(PipelineId, Incarnation)>,
     /// Every order to stop, as (pipeline, incarnation).
@@ -168,7 +168,7 @@ impl Fake {
     }
 
     /// Waits until it runs a member of a pipeline that has started.
-    pub async fn runs(&self, id: &PipelineId) -> Member {
+    pub async fn runs(&self, id: &PipelineId) -> FakeMember {
         until("a member that runs", || self.state.lock().members.get(id).filter(|m| m.ran).cloned()).await
     }
 
@@ -355,7 +355,7 @@ fn take_up(state: &mut State, deploy: &v1::Deploy) -> Vec<Says> {
         TaskId { node: NodeId(task.node), subtask: task.subtask }
     };
     let tasks: Vec<TaskId> = deploy.tasks.iter().filter(|t| t.member == deploy.member).map(of).collect();
-    let member = Member {
+    let member = FakeMember {
         incarnation,
         number: deploy.member,
         progress,

@@ -14,13 +14,13 @@ use conveyor_model::plan::{
 use conveyor_model::predicate::Predicate;
 use conveyor_model::{Clock, Incarnation, NodeId, PipelineId};
 use conveyor_net::TlsSettings;
-use conveyor_raft::Member;
+use conveyor_raft::NodeAddress;
 use conveyor_store::Store;
 use tempfile::TempDir;
 
 use super::ports::free_address;
 use crate::testing::{PATIENCE, until};
-use crate::{Components, Config, Router, Settings};
+use crate::{Config, Router, RouterComponents, Settings};
 
 struct TestClock(tokio::time::Instant);
 
@@ -104,7 +104,8 @@ impl World {
 
     /// Starts a router, again or for the first time.
     pub(super) async fn open(&mut self, id: u64) {
-        let peers = self.addresses.iter().map(|(id, a)| Member { id: *id, address: a.to_string() }).collect();
+        let peers =
+            self.addresses.iter().map(|(id, a)| NodeAddress { id: *id, address: a.to_string() }).collect();
         self.open_with(id, peers).await;
     }
 
@@ -115,7 +116,7 @@ impl World {
         self.addresses[&id].to_string()
     }
 
-    async fn open_with(&mut self, id: u64, peers: Vec<Member>) {
+    async fn open_with(&mut self, id: u64, peers: Vec<NodeAddress>) {
         let config = Config {
             grpc: self.addresses[&id],
             http: None,
@@ -130,7 +131,7 @@ impl World {
             insecure: false,
             settings: self.settings.clone(),
         };
-        let components = Components {
+        let components = RouterComponents {
             journal: Arc::default(),
             registry: super::connectors::registry(),
             clock: Arc::new(TestClock(tokio::time::Instant::now())),

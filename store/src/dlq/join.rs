@@ -73,7 +73,7 @@ struct Intent {
 
 /// A file that was joined with others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Part(
+pub(crate) struct JoinEntry(
     /// Its name in the same folder.
     pub(crate) String,
     /// Its first row.
@@ -86,7 +86,7 @@ pub(crate) struct Part(
 #[derive(Default)]
 struct Joined {
     batches: Vec<RecordBatch>,
-    parts: Vec<Part>,
+    parts: Vec<JoinEntry>,
     files: Vec<DeadLetterFile>,
     rows: u64,
 }
@@ -94,9 +94,10 @@ struct Joined {
 impl Joined {
     fn add(&mut self, file: &DeadLetterFile, letters: file::Letters) {
         let rows = letters.batches.iter().map(|b| b.num_rows() as u64).sum();
-        self.parts.push(Part(name_of(&file.key).to_owned(), self.rows, Some(rows)));
-        self.parts
-            .extend(letters.parts.into_iter().map(|Part(name, at, rows)| Part(name, self.rows + at, rows)));
+        self.parts.push(JoinEntry(name_of(&file.key).to_owned(), self.rows, Some(rows)));
+        self.parts.extend(
+            letters.parts.into_iter().map(|JoinEntry(name, at, rows)| JoinEntry(name, self.rows + at, rows)),
+        );
         self.batches.extend(letters.batches);
         self.files.push(file.clone());
         self.rows += rows;
@@ -261,7 +262,7 @@ impl DeadLetterReader {
             }
             let Some(bytes) = self.objects.get(&joined.key).await? else { continue };
             let parts = self.or_else(file::parts(&joined.key, &bytes), Vec::new())?;
-            let names: HashSet<&str> = parts.iter().map(|Part(name, ..)| name.as_str()).collect();
+            let names: HashSet<&str> = parts.iter().map(|JoinEntry(name, ..)| name.as_str()).collect();
             let twice = others.into_iter().filter(|file| names.contains(name_of(&file.key)));
             there_twice.extend(twice.map(|file| file.key.clone()));
         }
@@ -310,8 +311,8 @@ impl DeadLetterReader {
             let Some(bytes) = self.objects.get(&file.key).await? else { continue };
             let place = format!("{}/{}", self.objects.location(), file.key);
             let letters = file::decode_whole(&place, bytes, &file)?;
-            let found = letters.parts.iter().find(|Part(name, ..)| name == name_of(&of.key));
-            if let Some(Part(_, first, Some(rows))) = found {
+            let found = letters.parts.iter().find(|JoinEntry(name, ..)| name == name_of(&of.key));
+            if let Some(JoinEntry(_, first, Some(rows))) = found {
                 return Ok(Some(slice(&letters.batches, *first, *rows)));
             }
         }
@@ -324,7 +325,7 @@ pub(crate) async fn is_joined(objects: &dyn Objects, published: &str) -> Result<
     for (key, _) in objects.list(&format!("{}/", folder_of(published))).await? {
         if paths::parts_of(&key).is_some()
             && let Some(bytes) = objects.get(&key).await?
-            && file::parts(&key, &bytes)?.iter().any(|Part(name, ..)| name == name_of(published))
+            && file::parts(&key, &bytes)?.iter().any(|JoinEntry(name, ..)| name == name_of(published))
         {
             return Ok(true);
         }

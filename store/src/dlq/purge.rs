@@ -7,7 +7,7 @@ use conveyor_model::{Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
 use super::file::{self, Encoder};
-use super::join::{self, Part, folder_of};
+use super::join::{self, JoinEntry, folder_of};
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use super::schema::schema;
 use crate::objects::{self, Created};
@@ -53,7 +53,11 @@ impl DeadLetterReader {
         };
         if let Some(keep) = keep {
             // Where the rows of each file are is known no more, but which files they were in.
-            let parts = self.parts_of(&file.key).await?.into_iter().map(|Part(name, ..)| Part(name, 0, None));
+            let parts = self
+                .parts_of(&file.key)
+                .await?
+                .into_iter()
+                .map(|JoinEntry(name, ..)| JoinEntry(name, 0, None));
             let mut encoder = Encoder::with_parts(schema(), &file.life, &parts.collect::<Vec<_>>())?;
             keep.iter().try_for_each(|batch| encoder.write(batch))?;
             objects::create_same(objects, &intent.staged, encoder.finish()?).await?;
@@ -116,13 +120,14 @@ impl DeadLetterReader {
 
     async fn remove(&self, key: &str) -> Result<()> {
         let folder = folder_of(key);
-        let held = self.parts_of(key).await?.into_iter().map(|Part(name, ..)| format!("{folder}/{name}\n"));
+        let held =
+            self.parts_of(key).await?.into_iter().map(|JoinEntry(name, ..)| format!("{folder}/{name}\n"));
         self.objects.create(&paths::purged(key), held.collect::<String>().into()).await?;
         self.objects.delete(key).await
     }
 
     /// The files that a published one was made of.
-    async fn parts_of(&self, key: &str) -> Result<Vec<Part>> {
+    async fn parts_of(&self, key: &str) -> Result<Vec<JoinEntry>> {
         match self.objects.get(key).await.map(|bytes| bytes.filter(|_| paths::parts_of(key).is_some()))? {
             // A damaged file may be purged as well.
             Some(bytes) => Ok(file::parts(key, &bytes).unwrap_or_default()),

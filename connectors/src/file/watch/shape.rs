@@ -6,7 +6,7 @@ use glob::Pattern;
 use super::super::listing::{MATCH, RESERVED, is_marker, is_pattern, means, pattern};
 
 /// One part of a path.
-enum Part {
+enum Segment {
     /// A name as it stands.
     Name(String),
     /// One level with wildcards; `*` takes no markers.
@@ -21,7 +21,7 @@ pub(super) struct Shape {
     pub(super) base: String,
     /// There are no wildcards: it may also be the name of one file.
     pub(super) plain: bool,
-    rest: Vec<Part>,
+    rest: Vec<Segment>,
     /// Names with a dot in front are asked for somewhere.
     hidden: bool,
 }
@@ -45,10 +45,10 @@ impl Shape {
                 "**" => {
                     let open = parts.last() == Some(&"**");
                     let text = parts[at..].join("/") + if open { "/*" } else { "" };
-                    Part::Below(pattern(&text)?, open)
+                    Segment::Below(pattern(&text)?, open)
                 }
-                part if is_pattern(part) => Part::Level(pattern(part)?, part == "*"),
-                part => Part::Name(part.to_owned()),
+                part if is_pattern(part) => Segment::Level(pattern(part)?, part == "*"),
+                part => Segment::Name(part.to_owned()),
             });
             if *part == "**" {
                 break;
@@ -75,14 +75,14 @@ impl Shape {
         for (at, name) in names.iter().enumerate() {
             let last = at + 1 == self.rest.len();
             match self.rest.get(at) {
-                Some(Part::Below(_, open)) => {
+                Some(Segment::Below(_, open)) => {
                     return names[at..].iter().all(|name| {
                         *name != RESERVED
                             && !(*open && is_marker(name))
                             && (self.hidden || !name.starts_with('.'))
                     });
                 }
-                Some(Part::Level(..)) if *name == RESERVED => return false,
+                Some(Segment::Level(..)) if *name == RESERVED => return false,
                 Some(part) if last && part.is_called(name) => return names[at + 1..].iter().all(is_open),
                 Some(part) if !last && part.takes(name) => {}
                 _ => return false,
@@ -101,13 +101,13 @@ impl Shape {
                 return names[at + 1..].iter().all(is_open);
             }
             match part {
-                Part::Below(pattern, open) => {
+                Segment::Below(pattern, open) => {
                     let hidden = |name: &&str| *name == RESERVED || *open && is_marker(name);
                     return !names[at..].iter().any(hidden)
                         && pattern.matches_with(&names[at..].join("/"), MATCH);
                 }
                 part if !part.takes(name) => return false,
-                Part::Level(..) if *name == RESERVED && at + 1 < names.len() => return false,
+                Segment::Level(..) if *name == RESERVED && at + 1 < names.len() => return false,
                 _ => {}
             }
         }
@@ -120,17 +120,17 @@ fn is_open(name: &&str) -> bool {
     *name != RESERVED && !is_marker(name) && !name.starts_with('.')
 }
 
-impl Part {
+impl Segment {
     /// Whether a name is just what looks like a wildcard.
     fn is_called(&self, name: &str) -> bool {
-        matches!(self, Part::Level(pattern, _) if pattern.as_str() == name)
+        matches!(self, Segment::Level(pattern, _) if pattern.as_str() == name)
     }
 
     fn takes(&self, name: &str) -> bool {
         match self {
-            Part::Name(wanted) => wanted == name,
-            Part::Level(pattern, whole) => means(pattern, name) && !(*whole && is_marker(name)),
-            Part::Below(..) => true,
+            Segment::Name(wanted) => wanted == name,
+            Segment::Level(pattern, whole) => means(pattern, name) && !(*whole && is_marker(name)),
+            Segment::Below(..) => true,
         }
     }
 }

@@ -6,7 +6,7 @@ use arrow::datatypes::FieldRef;
 use conveyor_model::nested::{MAX_LEVELS, brackets};
 use conveyor_model::{Error, Result};
 
-use super::super::ndjson::{Json, Member};
+use super::super::ndjson::{Json, JsonField};
 use super::super::text_number::{NOT_FINITE, float, whole as whole_number};
 use super::super::text_write::shown;
 use super::{Common, Inferred, Members, Outliers, declare, notes, whole};
@@ -36,7 +36,7 @@ pub(in super::super) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldR
             continue;
         };
         records += 1;
-        for Member { name, value, raw } in object {
+        for JsonField { name, value, raw } in object {
             let Some(value) = value else {
                 // The column is there: where it is wanted, its rows are dead letters.
                 members.add(&name, Common::Nothing);

@@ -35,7 +35,7 @@ impl Wrong {
 pub(in super::super) const TWICE: &str = "json-key-twice";
 
 /// A member of a record.
-pub(in super::super) struct Member<'a> {
+pub(in super::super) struct JsonField<'a> {
     pub(in super::super) name: Box<str>,
     /// `None` if a record with this member becomes a dead letter wherever the column is wanted.
     pub(in super::super) value: Option<Json>,
@@ -57,9 +57,9 @@ impl Json {
     }
 
     /// The members of a record, also those whose values are none; `None` if it is no object.
-    pub(in super::super) fn members(text: &[u8]) -> Option<Vec<Member<'_>>> {
+    pub(in super::super) fn members(text: &[u8]) -> Option<Vec<JsonField<'_>>> {
         let mut at = gap(text, 0);
-        let mut members: Vec<Member> = Vec::new();
+        let mut members: Vec<JsonField> = Vec::new();
         let mut names = std::collections::HashSet::new();
         if text.get(at) != Some(&b'{') {
             return None;
@@ -70,7 +70,7 @@ impl Json {
             let end = value_end(text, value).ok()?;
             let raw = &text[value..end];
             let first = names.insert(name.clone());
-            members.push(Member { name, value: Json::parse(raw).ok().filter(|_| first), raw });
+            members.push(JsonField { name, value: Json::parse(raw).ok().filter(|_| first), raw });
             at = gap(text, end);
             match text.get(at)? {
                 b',' => at = gap(text, at + 1),
@@ -270,7 +270,7 @@ mod tests {
     fn members_are_seen_whatever_their_values_are() {
         let found = |text: &str| {
             let members = Json::members(text.as_bytes())?;
-            let member = |m: Member| format!("{}={:?}", m.name, m.value.map(|v| v.to_string()));
+            let member = |m: JsonField| format!("{}={:?}", m.name, m.value.map(|v| v.to_string()));
             Some(members.into_iter().map(member).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(

@@ -14,7 +14,7 @@ use conveyor_model::dead_letter::RowError;
 use prost_reflect::Kind;
 
 use super::batch;
-use super::protobuf_schema::{Member, columns};
+use super::protobuf_schema::{MessageField, columns};
 use super::registered::Payload;
 use crate::kafka::varint::{unsigned, unzigzag};
 
@@ -37,7 +37,7 @@ struct Cell<'a> {
 }
 
 pub(super) fn decode(
-    members: &[Member],
+    members: &[MessageField],
     payloads: &[Payload<'_>],
 ) -> std::result::Result<RecordBatch, RowError> {
     let cells: Vec<_> =
@@ -50,7 +50,7 @@ pub(super) fn decode(
 }
 
 /// The fields of messages. Several messages of one row are merged, as Protobuf demands.
-fn arrays(members: &[Member], messages: &[Cell<'_>], rows: usize) -> Result<Vec<ArrayRef>> {
+fn arrays(members: &[MessageField], messages: &[Cell<'_>], rows: usize) -> Result<Vec<ArrayRef>> {
     let known = members
         .iter()
         .enumerate()
@@ -99,7 +99,7 @@ fn take<'a>(rest: &mut &'a [u8], wire: u64, row: usize) -> Option<Cell<'a>> {
     Some(Cell { row, number, bytes })
 }
 
-fn column(member: &Member, mut cells: Vec<Cell<'_>>, rows: usize) -> Result<ArrayRef> {
+fn column(member: &MessageField, mut cells: Vec<Cell<'_>>, rows: usize) -> Result<ArrayRef> {
     let (DataType::List(item) | DataType::Map(item, _)) = member.field.data_type() else {
         return values(member, &cells, rows);
     };
@@ -115,7 +115,7 @@ fn column(member: &Member, mut cells: Vec<Cell<'_>>, rows: usize) -> Result<Arra
 }
 
 /// One value a row: the last that it has. Without one it is null where the field can be absent, and zero otherwise.
-fn values(member: &Member, cells: &[Cell<'_>], rows: usize) -> Result<ArrayRef> {
+fn values(member: &MessageField, cells: &[Cell<'_>], rows: usize) -> Result<ArrayRef> {
     let absent = member.descriptor.supports_presence() && member.field.is_nullable();
     let mut last = vec![(!absent).then(Cell::default); rows];
     cells.iter().for_each(|cell| last[cell.row] = Some(*cell));

@@ -19,13 +19,13 @@ const MAX_FIELDS: usize = 16_384;
 pub(in crate::kafka) struct ProtoSchema(FileDescriptor);
 
 /// A field of a message, with the column that it becomes.
-pub(super) struct Member {
+pub(super) struct MessageField {
     pub(super) descriptor: FieldDescriptor,
     pub(super) field: Field,
     /// Of one of its values.
     pub(super) kind: DataType,
     /// Those of the message that it holds.
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<MessageField>,
 }
 
 /// Imports come from the registry or are Google's well-known types, never from files.
@@ -50,7 +50,7 @@ impl ProtoSchema {
     }
 
     /// The message of this name, with or without its package; or else the first.
-    pub(super) fn named(&self, name: Option<&str>) -> Result<Vec<Member>, String> {
+    pub(super) fn named(&self, name: Option<&str>) -> Result<Vec<MessageField>, String> {
         let Some(name) = name else { return self.at(&[]) };
         let names = [name.to_owned(), format!("{}.{name}", self.0.package_name())];
         let message = names.iter().find_map(|name| self.0.parent_pool().get_message_by_name(name));
@@ -58,7 +58,7 @@ impl ProtoSchema {
     }
 
     /// The message that the path of [`split_path`] leads to.
-    pub(super) fn at(&self, mut path: &[u8]) -> Result<Vec<Member>, String> {
+    pub(super) fn at(&self, mut path: &[u8]) -> Result<Vec<MessageField>, String> {
         let mut message = self.0.messages().nth(signed(&mut path).unwrap_or(0) as usize);
         while let Some(index) = signed(&mut path) {
             message = message.and_then(|outer| outer.child_messages().nth(index as usize));
@@ -77,11 +77,11 @@ pub(super) fn split_path(mut value: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(value.split_at(value.len() - rest.len()))
 }
 
-pub(super) fn columns(members: &[Member]) -> SchemaRef {
+pub(super) fn columns(members: &[MessageField]) -> SchemaRef {
     Arc::new(Schema::new(fields(members)))
 }
 
-fn fields(members: &[Member]) -> Fields {
+fn fields(members: &[MessageField]) -> Fields {
     members.iter().map(|member| member.field.clone()).collect()
 }
 
@@ -90,7 +90,7 @@ fn members(
     message: &MessageDescriptor,
     open: &mut Vec<MessageDescriptor>,
     count: &mut usize,
-) -> Result<Vec<Member>, String> {
+) -> Result<Vec<MessageField>, String> {
     *count += message.fields().len();
     if *count > MAX_FIELDS {
         return Err(format!("it has more than {MAX_FIELDS} fields"));
@@ -116,13 +116,13 @@ fn members(
         };
         let field =
             Field::new(descriptor.name(), whole, !(message.is_map_entry() && descriptor.number() == 1));
-        all.push(Member { descriptor, field, kind, members });
+        all.push(MessageField { descriptor, field, kind, members });
     }
     open.pop();
     Ok(all)
 }
 
-fn data_type(kind: &Kind, members: &[Member]) -> DataType {
+fn data_type(kind: &Kind, members: &[MessageField]) -> DataType {
     match kind {
         Kind::Double => DataType::Float64,
         Kind::Float => DataType::Float32,

@@ -27,7 +27,7 @@ async fn a_new_node_learns_then_votes_then_leaves() {
     let node = cluster.node(leader);
     node.add_learner(&member(4)).await.expect("added");
     node.add_learner(&member(4)).await.expect("again is the same");
-    let moved = Member { address: "node-4-moved".into(), ..member(4) };
+    let moved = NodeAddress { address: "node-4-moved".into(), ..member(4) };
     node.add_learner(&moved).await.expect("it has moved");
     assert!(node.status().members.iter().any(|m| m.member == moved));
     assert_eq!(role(&cluster, 4, leader), Some(Role::Learner));

@@ -25,7 +25,7 @@ use crate::disk::Disk;
 use crate::replicated::create_on;
 use crate::simdisk::SimDisk;
 use crate::testing::LocalNetwork;
-use crate::{Identity, Member, ReplicatedLog, Settings};
+use crate::{Identity, NodeAddress, ReplicatedLog, Settings};
 
 pub(super) const DIR: &str = "/node";
 /// Nothing that works takes this long, also not on a busy machine.
@@ -46,8 +46,8 @@ pub(super) fn identity(node: u64, disk: &str) -> Identity {
     Identity { cluster: "test".into(), node, disk: disk.into() }
 }
 
-pub(super) fn member(id: u64) -> Member {
-    Member { id, address: format!("node-{id}") }
+pub(super) fn member(id: u64) -> NodeAddress {
+    NodeAddress { id, address: format!("node-{id}") }
 }
 
 /// Nodes on simulated disks, joined by a network that obeys.
@@ -72,7 +72,7 @@ impl Cluster {
         for id in 1..=size {
             cluster.create(id, &format!("disk-{id}")).await;
         }
-        let members: Vec<Member> = (1..=size).map(member).collect();
+        let members: Vec<NodeAddress> = (1..=size).map(member).collect();
         cluster.nodes[&1].bootstrap(&members).await.expect("made");
         cluster.leader_among(&(1..=size).collect::<Vec<_>>()).await;
         cluster

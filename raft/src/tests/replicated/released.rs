@@ -95,7 +95,7 @@ struct Wire {
 
 #[async_trait]
 impl Transport for Wire {
-    async fn call(&self, to: &Member, rpc: Rpc, request: Vec<u8>) -> Result<Reply> {
+    async fn call(&self, to: &NodeAddress, rpc: Rpc, request: Vec<u8>) -> Result<Reply> {
         self.old.check(to.id, "RaftRequest", &request);
         if rpc == Rpc::Snapshot {
             let message: v1::RaftRequest = conveyor_proto::decode("request", &request).expect("our own");

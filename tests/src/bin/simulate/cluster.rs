@@ -9,7 +9,7 @@ use std::time::Duration;
 use conveyor_model::connector::Registry;
 use conveyor_model::secret::{SecretRef, Secrets};
 use conveyor_model::{Error, simulation};
-use conveyor_raft::Member;
+use conveyor_raft::NodeAddress;
 use conveyor_raft::testing::disks;
 use conveyor_router::Router;
 
@@ -83,7 +83,7 @@ fn router_settings() -> conveyor_router::Settings {
 /// A router from its start to its end.
 pub(crate) async fn router(node: u64) {
     record(&format!("router-{node} starts"));
-    let members = (1..=ROUTERS).map(|id| Member { id, address: address(Host::Router(id)) });
+    let members = (1..=ROUTERS).map(|id| NodeAddress { id, address: address(Host::Router(id)) });
     let config = conveyor_router::Config {
         grpc: listen(),
         http: None,
@@ -98,7 +98,7 @@ pub(crate) async fn router(node: u64) {
         insecure: true,
         settings: router_settings(),
     };
-    let components = conveyor_router::Components {
+    let components = conveyor_router::RouterComponents {
         registry: registry(),
         clock: SimClock::shared(),
         journal: Arc::default(),
@@ -149,7 +149,7 @@ pub(crate) async fn sidecar(number: u64) {
             ..conveyor_sidecar::EdgeSettings::default()
         },
     };
-    let components = conveyor_sidecar::Components {
+    let components = conveyor_sidecar::SidecarComponents {
         journal: Arc::default(),
         registry: registry(),
         secrets: Arc::new(NoSecrets),

@@ -11,7 +11,7 @@ use conveyor_model::step::Op;
 use conveyor_store::simulation as objects;
 use serde_json::json;
 
-use crate::plan::{Part, parallelism, plan, sink, source, step};
+use crate::plan::{NodeDraft, parallelism, plan, sink, source, step};
 use crate::tale::Tale;
 use crate::target::Row;
 use crate::watch::{Watch, compare};
@@ -65,14 +65,14 @@ impl Tale for Files {
         // So slowly that the job is disturbed in the middle of an object.
         let pace = Op::RateLimit { rows_per_second: 60.0 + below(60) as f64, burst: 10 };
         let parts = vec![
-            Part {
+            NodeDraft {
                 name: "in",
                 parallelism: parallelism(3),
                 input: source("in", NAME, input, &schema(), None),
                 steps: vec![step("pace", pace, &schema())],
                 output: NodeOutput::Edges,
             },
-            Part {
+            NodeDraft {
                 name: "out",
                 parallelism: parallelism(2),
                 input: NodeInput::Edges,

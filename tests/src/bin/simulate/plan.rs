@@ -69,7 +69,7 @@ pub(crate) fn step(id: &str, op: Op, schema: &SchemaRef) -> Step {
 }
 
 /// A node without its number.
-pub(crate) struct Part {
+pub(crate) struct NodeDraft {
     pub(crate) name: &'static str,
     pub(crate) parallelism: u32,
     pub(crate) input: NodeInput,
@@ -82,7 +82,7 @@ pub(crate) fn plan(
     name: &str,
     mode: Mode,
     schema: &SchemaRef,
-    parts: Vec<Part>,
+    parts: Vec<NodeDraft>,
     edges: Vec<(u32, u32, Partition)>,
 ) -> Plan {
     let nodes: Vec<Node> = (0..)

@@ -6,7 +6,7 @@ use conveyor_model::plan::{EventTime, Late, Mode, Partition, Plan};
 use conveyor_model::simulation;
 use conveyor_model::step::{Dedupe, OnFail, Op, Rule, Step};
 
-use crate::plan::{Part, parallelism, plan, source, step, table};
+use crate::plan::{NodeDraft, parallelism, plan, source, step, table};
 use crate::source::{Fate, Input, NAME, fate, schema};
 use crate::tale::Tale;
 use crate::target::Row;
@@ -48,15 +48,15 @@ impl Tale for Rows {
         let none = || conveyor_model::plan::NodeInput::Edges;
         let edges = || conveyor_model::plan::NodeOutput::Edges;
         let parts = vec![
-            Part { name: "in", parallelism: parallelism(2), input, steps: Vec::new(), output: edges() },
-            Part {
+            NodeDraft { name: "in", parallelism: parallelism(2), input, steps: Vec::new(), output: edges() },
+            NodeDraft {
                 name: "check",
                 parallelism: parallelism(2),
                 input: none(),
                 steps: steps(),
                 output: edges(),
             },
-            Part { name: "out", parallelism: parallelism(2), input: none(), steps: Vec::new(), output },
+            NodeDraft { name: "out", parallelism: parallelism(2), input: none(), steps: Vec::new(), output },
         ];
         let ways = vec![(0, 1, Partition::Hash(vec!["key".into()])), (1, 2, Partition::RoundRobin)];
         plan("rows", Mode::Job, &schema(), parts, ways)

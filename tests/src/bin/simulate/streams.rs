@@ -17,7 +17,7 @@ use conveyor_model::source::{
 use conveyor_model::step::{Dedupe, Op};
 use conveyor_model::{Epoch, Position, Positions, Result, SplitState, Watermark};
 
-use crate::plan::{Part, parallelism, plan, source, step, table};
+use crate::plan::{NodeDraft, parallelism, plan, source, step, table};
 use crate::source::{rows, schema};
 use crate::tale::Tale;
 use crate::target::Row;
@@ -120,7 +120,7 @@ impl Tale for Streams {
             idle_timeout_ms: self.idle_timeout_ms,
             late: Late::Keep,
         };
-        let reads = |name: &'static str, first: i64| Part {
+        let reads = |name: &'static str, first: i64| NodeDraft {
             name,
             parallelism: parallelism(3),
             input: source(name, NAME, first.into(), &schema(), Some(time.clone())),
@@ -140,8 +140,20 @@ impl Tale for Streams {
         let parts = vec![
             reads("a", 0),
             reads("b", SPLITS),
-            Part { name: "merge", parallelism: 1, input: NodeInput::Edges, steps, output: NodeOutput::Edges },
-            Part { name: "out", parallelism: 1, input: NodeInput::Edges, steps: Vec::new(), output: table() },
+            NodeDraft {
+                name: "merge",
+                parallelism: 1,
+                input: NodeInput::Edges,
+                steps,
+                output: NodeOutput::Edges,
+            },
+            NodeDraft {
+                name: "out",
+                parallelism: 1,
+                input: NodeInput::Edges,
+                steps: Vec::new(),
+                output: table(),
+            },
         ];
         let edges =
             vec![(0, 2, Partition::RoundRobin), (1, 2, Partition::RoundRobin), (2, 3, Partition::RoundRobin)];

@@ -3,7 +3,9 @@
 //! `writer` finds the rows that the table refuses and stages the others; `committer` writes an epoch and its ledger in one transaction.
 
 mod binary;
+mod checks;
 mod committer;
+mod direct;
 mod doubt;
 mod ledger;
 mod lines;

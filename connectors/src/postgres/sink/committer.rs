@@ -5,7 +5,6 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use async_trait::async_trait;
-use bytes::Bytes;
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::life::Holder;
@@ -14,14 +13,15 @@ use conveyor_model::sink::{Committer, Refused, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Kind, Result};
 
+use super::direct::Direct;
 use super::doubt::{self, Doubt};
 use super::ledger::Ledger;
-use super::lines::{Action, Lines};
+use super::lines::Action;
 use super::merge::{BATCH, apply, load};
 use super::span::Span;
 use super::target::Target;
-use super::{Settings, WriteMode, binary};
-use crate::postgres::connection::{Connection, CopyIn};
+use super::{Settings, WriteMode};
+use crate::postgres::connection::Connection;
 use crate::postgres::fault::Fault;
 use crate::postgres::rows::broken;
 use crate::postgres::server::Outage;
@@ -150,7 +150,7 @@ impl Publisher {
         target: &Target,
         staged: &[StagedRef],
     ) -> Result<bool, Fault> {
-        let mut direct = Direct { connection, target, open: None };
+        let mut direct = Direct::new(connection, target, None);
         for part in staged {
             for rows in self.staging.get(part).await? {
                 if !direct.send(&rows).await? {
@@ -159,48 +159,6 @@ impl Publisher {
             }
         }
         direct.finish().await.map(|()| true)
-    }
-}
-
-/// `COPY` into the table itself: binary as far as the batches allow it.
-struct Direct<'a> {
-    connection: &'a Connection,
-    target: &'a Target,
-    /// The running statement, and whether it is binary.
-    open: Option<(CopyIn<'a>, bool)>,
-}
-
-impl Direct<'_> {
-    /// Returns whether all rows could be sent.
-    async fn send(&mut self, rows: &RecordBatch) -> Result<bool, Fault> {
-        let (data, is_binary) = match binary::encode(self.target, rows) {
-            Some(data) => (data, true),
-            None => match Lines::new(self.target, rows, false)? {
-                lines if lines.refused.is_empty() => (lines.text, false),
-                _ => return Ok(false),
-            },
-        };
-        if let Some((copy, _)) = self.open.as_mut().filter(|(_, format)| *format == is_binary) {
-            return copy.send(data).await.map(|()| true);
-        }
-        self.finish().await?;
-        let (format, header) = if is_binary { ("binary", binary::HEADER) } else { ("text", &[][..]) };
-        let statement = format!(
-            "COPY {} ({}) FROM STDIN (FORMAT {format})",
-            self.target.table.name.sql(),
-            self.target.names()
-        );
-        let (copy, _) = self.open.insert((self.connection.copy(&statement).await?, is_binary));
-        copy.send(Bytes::from_static(header)).await?;
-        copy.send(data).await.map(|()| true)
-    }
-
-    async fn finish(&mut self) -> Result<(), Fault> {
-        let Some((mut copy, is_binary)) = self.open.take() else { return Ok(()) };
-        if is_binary {
-            copy.send(Bytes::from_static(binary::TRAILER)).await?;
-        }
-        copy.finish().await
     }
 }
 
@@ -224,12 +182,7 @@ async fn copy_new(connection: &Connection, target: &Target, rows: &RecordBatch) 
     if !plain || !span.is_new(connection, target).await? {
         return Ok(false);
     }
-    let copy = async {
-        let mut direct = Direct { connection, target, open: None };
-        let sent = direct.send(rows).await?;
-        direct.finish().await.map(|()| sent)
-    };
-    all_or_none(connection, copy).await
+    all_or_none(connection, Direct::new(connection, target, None).send_last(rows)).await
 }
 
 /// Writes rows through the temporary table, which this transaction may have `used` before.

@@ -23,10 +23,14 @@ pub(super) enum Doubt {
     Table,
 }
 
-/// Looks at a batch, a column at a time. Whether rows are in each other's way is not looked at.
+/// Looks at a batch, a column at a time. Whether rows are in each other's way is not looked at, and `CHECK` constraints are left to `checks`.
 pub(super) fn about(target: &Target, rows: &RecordBatch, actions: &[Action]) -> Doubt {
     let Target { rules, table, .. } = target;
-    if rules.checks || rules.rewrites || table.columns.iter().any(|c| c.generated || c.declared != c.base) {
+    if rules.needs_trial
+        || !target.rows_decide_checks()
+        || rules.rewrites
+        || table.columns.iter().any(|c| c.generated || c.declared != c.base)
+    {
         return Doubt::Table;
     }
     let (mut sure, mut indexed) = (!actions.contains(&Action::Unknown), 0_usize);

@@ -13,6 +13,7 @@ use crate::postgres::sql::{list, names, quoted};
 use crate::postgres::types::declaration;
 
 /// A table that takes rows of one schema.
+#[derive(Clone)]
 pub(super) struct Target {
     pub(super) table: Table,
     pub(super) mode: WriteMode,
@@ -29,10 +30,13 @@ pub(super) struct Target {
 }
 
 /// What else can make the table refuse a row, apart from its columns and unique indexes.
-#[derive(Debug, Default, PartialEq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 pub(super) struct Rules {
-    /// Checks, foreign keys, triggers, partitions, indexes of expressions, or an encoding that lacks characters.
-    pub(super) checks: bool,
+    /// Foreign keys, triggers, partitions, indexes of expressions, or an encoding that lacks characters.
+    pub(super) needs_trial: bool,
+    /// All `CHECK` constraints as one, and the numbers of the columns that they use.
+    pub(super) condition: Option<String>,
+    pub(super) checked: Vec<i16>,
     /// Rules or policies, which `COPY` does not apply.
     pub(super) rewrites: bool,
     pub(super) exclusion: bool,
@@ -45,8 +49,11 @@ pub(super) struct Rules {
 }
 
 const RULES: &str = "
-    SELECT relchecks > 0 OR relhastriggers OR relkind = 'p' OR relispartition OR current_setting('server_encoding') <> 'UTF8'
-            OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL)) AS checks,
+    SELECT relhastriggers OR relkind = 'p' OR relispartition OR current_setting('server_encoding') <> 'UTF8'
+            OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL)) AS needs_trial,
+        (SELECT string_agg('(' || pg_get_expr(conbin, conrelid) || ') IS NOT FALSE', ' AND ' ORDER BY conname)
+            FROM pg_constraint WHERE conrelid = c.oid AND contype = 'c') AS condition,
+        ARRAY(SELECT DISTINCT unnest(coalesce(conkey, '{0}')) FROM pg_constraint WHERE conrelid = c.oid AND contype = 'c' ORDER BY 1) AS checked,
         relhasrules OR relrowsecurity AS rewrites,
         EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisexclusion) AS exclusion,
         EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND confrelid = c.oid) AS references_itself,
@@ -95,6 +102,13 @@ impl Target {
         let is_ours = |name: &String| self.columns.iter().any(|(_, column)| column.name == *name);
         let counts = move |key: &Vec<String>| !same(key, &self.key) && key.iter().any(is_ours);
         self.table.indexes.iter().filter(move |index| index.key.as_ref().is_none_or(counts))
+    }
+
+    /// Whether its `CHECK` constraints use only columns that get the values of the rows.
+    pub(super) fn rows_decide_checks(&self) -> bool {
+        let is_ours =
+            |number: &i16| self.columns.iter().any(|(_, c)| c.number == *number && !c.always_identity);
+        self.rules.checked.iter().all(is_ours)
     }
 
     /// Whether it depends on other rows of the table if a row is taken.

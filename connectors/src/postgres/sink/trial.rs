@@ -10,6 +10,7 @@ use conveyor_model::Result;
 use conveyor_model::sink::Refused;
 
 use super::WriteMode;
+use super::checks::Checks;
 use super::merge::{BATCH, apply};
 use super::span::Span;
 use super::target::Target;
@@ -23,6 +24,7 @@ const STAGED: &str = "pg_temp.conveyor_staged";
 /// The temporary tables of one session, made for one state of the target.
 pub(super) struct Trial {
     pub(super) target: Target,
+    pub(super) checks: Option<Checks>,
     /// Queries for the staged rows that share a unique value with a row of the batch.
     collisions: Vec<String>,
     /// The table has a constraint for which there is no such query.
@@ -59,6 +61,7 @@ impl Trial {
             }
         }
         Ok(Self {
+            checks: Checks::new(connection, &target).await?,
             target,
             collisions,
             any_may_collide,

@@ -134,7 +134,12 @@ impl Writer {
     /// What may refuse these rows, and a session that can find out.
     async fn doubt(&mut self, rows: &RecordBatch) -> Result<(Doubt, Connection, Trial)> {
         let (connection, mut trial) = self.take_session().await?;
-        let doubt = doubt::about(&trial.target, rows, &Action::of(&trial.target, rows)?);
+        let mut doubt = doubt::about(&trial.target, rows, &Action::of(&trial.target, rows)?);
+        if let Some(checks) = trial.checks.as_ref().filter(|_| doubt != Doubt::Table)
+            && !checks.hold(&connection, rows).await?
+        {
+            doubt = Doubt::Table;
+        }
         let may_pass = doubt == Doubt::Nothing && self.recalled <= self.published;
         if !trial.target.rows_interact()
             || may_pass && trial.pass(&connection, rows, self.published..self.taken).await?

@@ -169,6 +169,32 @@ fn staged_rows_count_as_if_they_were_in_the_table() {
 }
 
 #[test]
+fn rows_that_meet_the_checks_need_no_trial_and_all_others_are_found() {
+    for mode in ["append", "upsert", "changes"] {
+        let db = Database::with(
+            "CREATE TABLE t (n serial, _change text, id int PRIMARY KEY CHECK (100 / id > 0), v text CHECK (v <> 'bad'), most int DEFAULT 50)",
+        );
+        let mut sink = Writing::new(db.settings(json!({"table": "t", "mode": mode})));
+        sink.write("insert 1 a, insert 2", &[]);
+        assert_eq!(db.sql("SELECT is_called FROM t_n_seq"), ["f"], "a trial would have used the sequence");
+        sink.write("insert 3 a, insert 4 bad", &[(1, "t_v_check")]);
+        sink.commit().unwrap();
+        sink.write("insert 0 a", &[(0, "division by zero")]);
+        sink.commit().unwrap();
+        // Of the rows alone, of a column that the server fills, of the whole row, of nothing.
+        for check in ["id < 50", "id < most", "t::text !~ '60'", "false"] {
+            db.sql(&format!(
+                "ALTER TABLE t DROP CONSTRAINT IF EXISTS late, ADD CONSTRAINT late CHECK ({check}) NOT VALID"
+            ));
+            sink.write("insert 60 a", &[(0, "late")]);
+            sink.commit().unwrap();
+        }
+        assert_eq!(db.sql("SELECT id FROM t ORDER BY id"), ["1", "2", "3"]);
+        assert_eq!(db.sql("SELECT count(*) FROM conveyor_ledger_refused"), ["0"]);
+    }
+}
+
+#[test]
 fn new_keys_need_no_trial_and_still_count_for_later_rows() {
     let db = Database::with(
         "CREATE TABLE t (n serial, _change text, id int PRIMARY KEY, v text); CREATE TABLE u (LIKE t INCLUDING ALL)",

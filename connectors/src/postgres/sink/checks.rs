@@ -1,0 +1,40 @@
+//! Asks the server whether a batch meets the table's `CHECK` constraints, without writing a row.
+//!
+//! The columns that they use are copied towards a temporary table that takes nothing, through a filter that only offenders pass.
+
+use arrow::array::RecordBatch;
+use conveyor_model::Result;
+
+use super::direct::Direct;
+use super::target::Target;
+use crate::postgres::connection::Connection;
+use crate::postgres::sql::TableName;
+
+/// The constraints of one state of the target, in one session.
+pub(super) struct Checks {
+    temporary: Target,
+    offends: String,
+}
+
+impl Checks {
+    /// `None` if there are none, or the rows alone do not decide them.
+    pub(super) async fn new(connection: &Connection, target: &Target) -> Result<Option<Self>> {
+        let Some(condition) = target.rules.condition.as_ref().filter(|_| target.rows_decide_checks()) else {
+            return Ok(None);
+        };
+        let mut temporary = target.clone();
+        temporary.table.name = TableName { schema: "pg_temp".into(), name: "conveyor_checked".into() };
+        temporary.columns.retain(|(_, column)| target.rules.checked.contains(&column.number));
+        let name = temporary.table.name.sql();
+        connection
+            .run(&format!("{}; ALTER TABLE {name} ADD CHECK (false)", temporary.temporary(&name)))
+            .await?;
+        Ok(Some(Self { temporary, offends: format!("NOT ({condition})") }))
+    }
+
+    /// Whether all rows surely meet them. Called outside of a transaction.
+    pub(super) async fn hold(&self, connection: &Connection, rows: &RecordBatch) -> Result<bool> {
+        let copy = Direct::new(connection, &self.temporary, Some(&self.offends));
+        copy.send_last(rows).await.or_else(|fault| fault.of_rows().map(|_| false))
+    }
+}

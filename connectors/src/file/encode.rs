@@ -1,5 +1,7 @@
 //! Encoders of a file sink: text with compression around it, Parquet, Arrow IPC and Avro.
 
+mod wide;
+
 use std::io::{self, Write};
 
 use arrow::array::RecordBatch;
@@ -17,6 +19,7 @@ use parquet::basic::{Compression as ParquetCodec, ZstdLevel};
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 
+use self::wide::WideEncoder;
 use super::decompress::{Compression, Packed};
 use super::parquet::intervals;
 use super::portable::{self, Fit, Form};
@@ -43,7 +46,7 @@ pub(crate) fn encoder(plan: &SinkPlan, header: bool) -> Result<Box<dyn Encoder>>
         Encoding::Text(format, compression) => text(format, *compression, header, schema),
         Encoding::Parquet(codec) => {
             let SinkConfig { max_row_group_rows, max_row_group_bytes, .. } = plan.config;
-            Ok(Box::new(ParquetEncoder::new(schema, *codec, max_row_group_rows, max_row_group_bytes)?))
+            ParquetEncoder::open(schema, *codec, max_row_group_rows, max_row_group_bytes)
         }
         Encoding::Ipc(codec) => Ok(Box::new(IpcEncoder::new(schema, *codec)?)),
         Encoding::Avro(codec) => Ok(Box::new(AvroEncoder::new(schema, *codec)?)),
@@ -266,7 +269,7 @@ struct ParquetEncoder {
 }
 
 impl ParquetEncoder {
-    fn new(schema: &SchemaRef, codec: Codec, rows: usize, bytes: u64) -> Result<Self> {
+    fn open(schema: &SchemaRef, codec: Codec, rows: usize, bytes: u64) -> Result<Box<dyn Encoder>> {
         let codec = match codec {
             Codec::Zstd => {
                 ParquetCodec::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL).map_err(|e| failed("Parquet", e))?)
@@ -277,13 +280,14 @@ impl ParquetEncoder {
         let fit = Fit::new(schema, Form::Parquet)?;
         let types = portable::arrow_schema(fit.schema());
         let row_group_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        let tables = fit.schema().flattened_fields().len() * TABLE_BYTES;
+        let is_wide =
+            fit.schema().flattened_fields().len() * TABLE_BYTES > row_group_bytes.saturating_mul(TABLES);
         let properties = WriterProperties::builder()
             .set_key_value_metadata(types.map(|(key, value)| vec![KeyValue::new(key, value)]))
             .set_compression(codec)
             .set_max_row_group_row_count(Some(rows.max(1)))
             .set_dictionary_page_size_limit(DICTIONARY_BYTES)
-            .set_dictionary_enabled(tables <= row_group_bytes.saturating_mul(TABLES))
+            .set_dictionary_enabled(!is_wide)
             .set_created_by("conveyor".to_owned())
             .build();
         let sink = Shared::default();
@@ -295,7 +299,11 @@ impl ParquetEncoder {
         }
         let writer = ArrowWriter::try_new_with_options(sink.clone(), fit.schema().clone(), options)
             .map_err(|e| unfit("Parquet", e))?;
-        Ok(Self { writer, fit, sink, row_group_bytes, empty_bytes: 0 })
+        if is_wide {
+            let wide = WideEncoder::new(writer, fit, sink, row_group_bytes);
+            return Ok(Box::new(wide.map_err(|e| unfit("Parquet", e))?));
+        }
+        Ok(Box::new(Self { writer, fit, sink, row_group_bytes, empty_bytes: 0 }))
     }
 
     /// Makes room for the row group that is about to be written: a buffer that grows by doubling would be there twice, and

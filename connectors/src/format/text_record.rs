@@ -17,6 +17,9 @@ use super::{DecodeOptions, Decoded, OVERLONG_KEPT, RejectedRecord};
 /// Bytes of rejected records after which a call returns, so that a file of nothing else stays within bounds.
 const REJECTED_BYTES: usize = 1 << 20;
 
+/// Most cells for which room is made in advance: of wide rows, one call's input holds far fewer than a batch may have.
+const RESERVED_CELLS: usize = 400_000;
+
 /// Bytes of input that one call looks at: places within it fit 31 bits.
 const MAX_INPUT: usize = i32::MAX as usize;
 
@@ -133,8 +136,9 @@ impl Records {
 
     /// Makes ready for a call.
     pub(super) fn begin(&mut self) {
+        let rows = self.batch_rows.min(RESERVED_CELLS / self.columns.len().max(1));
         for (_, column) in &mut self.columns {
-            column.reserve(self.batch_rows);
+            column.reserve(rows);
         }
         self.at.reserve(self.batch_rows);
     }

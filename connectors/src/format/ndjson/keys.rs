@@ -11,7 +11,7 @@ use super::super::unplanned::{self, Warner};
 /// The slot of a key that is not wanted.
 pub(super) const UNWANTED: usize = usize::MAX;
 
-/// Keys learned beyond which none is added: a file whose keys are never the same must not fill the memory.
+/// Most keys that are learned apart from the known ones: a file whose keys are never the same must not fill the memory.
 const MAX_LEARNED: usize = 1024;
 
 /// Longest text between two values that is learned.
@@ -115,7 +115,7 @@ impl Keys {
 
     /// Remembers that `text` stood at place `place`, and led to `slot`.
     pub(super) fn learn(&mut self, place: usize, text: &[u8], slot: usize) {
-        if text.len() > MAX_TEXT || place > self.steps.len() || place >= MAX_LEARNED {
+        if text.len() > MAX_TEXT || place > self.steps.len() || place >= self.slots.len() + MAX_LEARNED {
             return;
         }
         let step = Step::new(text, slot);

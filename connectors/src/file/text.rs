@@ -22,6 +22,9 @@ use crate::format::{DecodeOptions, Decoded, RejectedRecord, TextDecoder, TextFor
 /// Bytes that are looked at first for what the start of a file tells.
 const HEAD: u64 = 64 << 10;
 
+/// How much the room for a long line grows at a time. Reading stops at its end, so that the rest of the room is never touched.
+const LINE_GROWTH: usize = 8;
+
 enum Input {
     Plain(Chunks),
     Compressed(Blocking<Bytes>),
@@ -151,10 +154,11 @@ impl TextReader {
             self.input = bytes.slice(overlap - rest..);
             return Ok(());
         }
-        // A record that is not whole is looked at again when its end may be there, or when there is twice as much of it: so a byte costs
+        // A record that is not whole is looked at again when its end may be there, or when there is a multiple of it: so a byte costs
         // the same, however long its record is. One that is longer than allowed is known by its first bytes.
         let longest = usize::try_from(self.before.saturating_add(self.longest)).unwrap_or(usize::MAX);
-        let enough = (2 * rest).min(rest.max(longest) + 1);
+        let multiple = if self.decoder.is_line() { LINE_GROWTH } else { 2 };
+        let enough = (multiple * rest).min(rest.max(longest) + 1);
         let mut joined = BytesMut::with_capacity(enough + bytes.len());
         joined.extend_from_slice(&self.input);
         joined.extend_from_slice(&bytes[overlap..]);
@@ -275,7 +279,13 @@ impl TextReader {
                     self.longest = 0;
                     self.fill().await?;
                 }
-                None => self.fill().await?,
+                None => {
+                    if self.decoder.is_line() && memchr::memchr(b'\n', &self.input).is_none() {
+                        // All of it belongs to a line of an earlier split.
+                        self.advance(self.input.len().saturating_sub(1));
+                    }
+                    self.fill().await?;
+                }
             }
         }
         Ok(())

@@ -127,7 +127,7 @@ pub(crate) fn ends_with_returns(sample: &[u8]) -> bool {
 /// Whether JSON values are spread over lines, stand in an array or behind each other in one line, and not one a line.
 pub(crate) fn json_is_spread(sample: &[u8]) -> bool {
     let text = sample.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(sample).trim_ascii_start();
-    let first = text.split(|b| *b == b'\n').next().unwrap_or_default().trim_ascii();
+    let first = split_lines(text).next().unwrap_or_default().trim_ascii();
     let whole = |text: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(text);
     match first.first() {
         // One array a line is no record either way; an array that ends with its first line holds the records.
@@ -142,6 +142,12 @@ pub(crate) fn json_is_spread(sample: &[u8]) -> bool {
         }
         _ => false,
     }
+}
+
+/// What lies between line feeds. It is fast for lines of any length.
+pub(super) fn split_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let ends = memchr::memchr_iter(b'\n', text).chain([text.len()]);
+    ends.scan(0, |start, end| Some(&text[std::mem::replace(start, end + 1)..end]))
 }
 
 /// A record of the sample.

@@ -7,6 +7,7 @@ use conveyor_model::nested::{MAX_LEVELS, brackets};
 use conveyor_model::{Error, Result};
 
 use super::super::ndjson::{Json, JsonField};
+use super::super::shape::split_lines;
 use super::super::text_number::{NOT_FINITE, float, whole as whole_number};
 use super::super::text_write::shown;
 use super::{Common, Inferred, Members, Outliers, declare, notes, whole};
@@ -20,7 +21,7 @@ pub(in super::super) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldR
     let (mut records, mut skipped, mut deep) = (0, 0, None);
     let mut outliers = HashMap::<String, Outliers>::new();
     let mut broken = BTreeMap::<String, Broken>::new();
-    for line in whole(sample, complete).split(|b| *b == b'\n') {
+    for line in split_lines(whole(sample, complete)) {
         if line.trim_ascii().is_empty() {
             continue;
         }

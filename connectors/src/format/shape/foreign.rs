@@ -49,7 +49,7 @@ fn is_drawn(text: &[u8]) -> bool {
             && line.windows(2).any(|pair| pair == b"--" || pair == b"==")
             && line.iter().any(|b| matches!(b, b'+' | b'|'))
     };
-    text.split(|b| *b == b'\n').take(2).any(drawn)
+    super::split_lines(text).take(2).any(drawn)
 }
 
 /// How a file is compressed, by its first bytes: `gzip` or `zstd`.

@@ -4,7 +4,7 @@
 //! or after several starts add up to the whole, and nothing is read twice for it.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use conveyor_model::Result;
 use serde::{Deserialize, Serialize};
@@ -24,8 +24,13 @@ const PRIME: u64 = (1 << 61) - 1;
 const WEIGHT: u64 = 0x0b87_3593_cc9e_2d51;
 /// Bytes of a word.
 const WORD: usize = 8;
-/// Words that are weighed and added before their sum is reduced: as many as 128 bits hold.
-const BLOCK: usize = 8;
+/// Words that are weighed and added before their sum is reduced.
+const BLOCK: usize = 64;
+/// Weighed words whose sum 128 bits hold.
+const GROUP: usize = 8;
+/// What the words of a block weigh, and the first of the next.
+static WEIGHTS: LazyLock<[u64; BLOCK + 1]> =
+    LazyLock::new(|| std::array::from_fn(|number| plus(weight(number as u64), 0)));
 /// Bytes of a file that are read at a time.
 const PIECE: u64 = 4 << 20;
 /// Longest columnar file that is read apart from its rows. It comes from memory mostly.
@@ -83,17 +88,25 @@ fn word(bytes: &[u8], at: usize) -> u64 {
 fn sum_of_words(bytes: &[u8]) -> u64 {
     let (blocks, rest) = bytes.as_chunks::<{ WORD * BLOCK }>();
     let rest = rest.chunks(WORD).rev().fold(0, |sum, bytes| times(sum, WEIGHT) + word(bytes, 0));
-    let weights: [u64; BLOCK] = std::array::from_fn(|number| plus(weight(number as u64), 0));
-    let step = weight(BLOCK as u64);
-    // The rest lies behind the last block.
-    blocks.iter().rev().fold(reduced(rest), |behind, block| {
-        let words = block.as_chunks::<WORD>().0.iter().zip(&weights);
-        let sum: u128 =
-            words.map(|(word, weight)| u128::from(u64::from_le_bytes(*word)) * u128::from(*weight)).sum();
-        reduced(
-            times(behind, step) + (sum as u64 & PRIME) + ((sum >> 61) as u64 & PRIME) + (sum >> 122) as u64,
-        )
-    })
+    let (weights, mut sum, mut first) = (&*WEIGHTS, 0, 1);
+    for block in blocks {
+        sum = reduced(sum + times(sum_of_block(block, weights), first));
+        first = times(first, weights[BLOCK]);
+    }
+    reduced(sum + times(reduced(rest), first))
+}
+
+fn sum_of_block(block: &[u8; WORD * BLOCK], weights: &[u64; BLOCK + 1]) -> u64 {
+    let (mut sum, mut carries) = (0_u128, 0);
+    for (words, weights) in block.as_chunks::<{ WORD * GROUP }>().0.iter().zip(weights.as_chunks::<GROUP>().0)
+    {
+        let words = words.as_chunks::<WORD>().0.iter().zip(weights);
+        let group = words.map(|(word, weight)| u128::from(u64::from_le_bytes(*word)) * u128::from(*weight));
+        let (more, carry) = sum.overflowing_add(group.sum());
+        (sum, carries) = (more, carries + u64::from(carry));
+    }
+    // Modulo the prime, 2^61 is 1 and 2^128 is 64.
+    reduced((sum as u64 & PRIME) + ((sum >> 61) as u64 & PRIME) + (sum >> 122) as u64 + 64 * carries)
 }
 
 /// The sum of bytes that begin at `offset`.
@@ -349,7 +362,7 @@ mod tests {
 
     #[test]
     fn parts_add_up_to_the_whole_wherever_it_is_cut() {
-        let text = [text(800), vec![0xff; 200]].concat();
+        let text = [text(2800), vec![0xff; 2200]].concat();
         // As it is defined, byte by byte.
         let wanted = text.iter().enumerate().fold(0, |sum, (at, byte)| {
             plus(sum, times(reduced(u64::from(*byte) << (at % 8 * 8)), weight(at as u64 / 8)))

@@ -131,7 +131,10 @@ impl Tests {
             Cell::Escaped(span) => return self.hold_escaped(span.of(input)),
             _ => &[],
         };
-        Some(self.0.iter().all(|t| t.holds(cell, text)))
+        Some(match &self.0[..] {
+            [only] => only.holds(cell, text),
+            tests => tests.iter().all(|t| t.holds(cell, text)),
+        })
     }
 
     /// Whether all conditions are true for a text.

@@ -89,6 +89,27 @@ fn string_tail(text: &[u8], mut at: usize, mut escaped: bool, mut ascii: bool) -
     }
 }
 
+/// Whether the rest of an object, `from..end`, surely has no `key`, no escape, and no `}` before its last byte.
+///
+/// A key is suspected wherever two quotes have its length between them, and its first byte.
+#[inline(always)]
+pub(super) fn is_plain_rest(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool {
+    let Some(&initial) = key.first() else { return false };
+    let is = |chunk: [u8; 16], byte: u8| u8x16::new(chunk).simd_eq(u8x16::splat(byte));
+    let mut at = from;
+    while let (Some(here), Some(next), Some(behind)) =
+        (sixteen(text, at), sixteen(text, at + 1), sixteen(text, at + 1 + key.len()))
+    {
+        let suspect = is(here, b'"') & is(next, initial) & is(behind, b'"');
+        let stop = (suspect | is(here, b'\\') | is(here, b'}')).to_bitmask();
+        at += stop.trailing_zeros().min(16) as usize;
+        if stop != 0 || at >= end {
+            return at + 1 >= end;
+        }
+    }
+    false
+}
+
 /// Why a JSON value could not be skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SkipError {

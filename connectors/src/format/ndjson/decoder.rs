@@ -9,7 +9,7 @@ use super::super::text_column::{Cell, Column, Kind, Span, decimal, timely};
 use super::super::text_number::{NOT_FINITE, float, integer, single, whole};
 use super::super::text_record::Records;
 use super::super::text_scan::{
-    MAX_DEPTH, SkipError, blanks, byte, nested_end, string_end, unescape, value_end,
+    MAX_DEPTH, SkipError, blanks, byte, is_plain_rest, nested_end, string_end, unescape, value_end,
 };
 use super::super::{DecodeOptions, Decoded, TextDecoder};
 use super::keys::{Keys, UNWANTED};
@@ -225,6 +225,9 @@ impl Line {
             let tested = !wants.tests.is_empty();
             at = read_value(wants.kind, text, value, tested, cell)?;
             if tested && wants.tests.hold(cell, text) == Some(false) {
+                if is_plain_rest(text, (at, end), wants.name.as_bytes()) {
+                    return Ok(false);
+                }
                 self.again(text, (at, end), place);
                 if !matches!(self.cells[slot], Cell::Twice(_)) {
                     return ends(text, at).map(|()| false);
@@ -232,7 +235,10 @@ impl Line {
             }
             found += 1;
             if found == wanted {
-                match self.wants_most && at + 1 < end {
+                if at + 1 >= end {
+                    return Ok(true);
+                }
+                match self.wants_most {
                     true => self.find_again(text, at, place),
                     false => self.again(text, (at, end), place),
                 }

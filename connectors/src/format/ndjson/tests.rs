@@ -396,6 +396,24 @@ proptest! {
 }
 
 #[test]
+fn a_row_that_a_condition_drops_hides_no_second_value_at_any_distance() {
+    for (rest, code) in [
+        (r#","amount":9}"#, Some("json-key-twice")),
+        (r#","\u0061mount":9}"#, Some("json-key-twice")),
+        (r#"}{"id":9}"#, Some("json-syntax")),
+        (r#","around":{"amount":9}}"#, None),
+        ("}", None),
+    ] {
+        let line = |length| format!("{{\"amount\":1,\"name\":\"{}\"{rest}\n", "x".repeat(length));
+        let input: String = (0..50).map(line).collect();
+        let options = DecodeOptions { predicate: at_least(5.0), ..all(&flat()) };
+        let found = decode(&JSON, options, input.as_bytes(), &[input.len()]);
+        let codes: Vec<_> = found.codes().into_iter().map(|(code, ..)| code).collect();
+        assert_eq!(codes, code.map_or(vec![], |code| vec![code; 50]), "{rest}");
+    }
+}
+
+#[test]
 fn a_key_that_stands_there_twice_is_no_value() {
     let input = r#"{"id":1,"x":2,"id":1}
 {"id":2,"name":"\n","x":{"id":1}}

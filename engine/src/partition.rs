@@ -27,9 +27,8 @@ pub fn hash_key(key: &[u8]) -> u64 {
         hash = fold(hash ^ u64::from_le_bytes(*word));
     }
     if !rest.is_empty() {
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        hash = fold(hash ^ u64::from_le_bytes(last));
+        // Not through a buffer: loading what was just stored in smaller parts stalls the processor.
+        hash = fold(hash ^ rest.iter().rfold(0, |last, byte| last << 8 | u64::from(*byte)));
     }
     finish(hash)
 }

@@ -31,6 +31,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use conveyor_model::Result;
+use smallvec::SmallVec;
 
 use disk::{Folder, Run};
 use merge::{Merge, Pieces, Sorted};
@@ -44,6 +45,10 @@ use crate::partition::hash_key;
 
 /// Tables that the keys are spread over: what has to be done to one of them at once takes little time.
 pub const SHARDS: usize = 64;
+/// Keys that [`KeyedState::warm`] looks ahead.
+pub const WARM_KEYS: usize = 64;
+/// The tables of a smaller state stay in the processor's cache.
+const CACHED_BYTES: usize = 8 << 20;
 /// Files of one shard that are looked through for a key before some are joined.
 const RUNS: usize = 6;
 
@@ -81,6 +86,18 @@ impl KeyedState {
     pub fn get(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>> {
         let hash = hash_key(key);
         Ok(self.shards[shard_of(hash)].get(hash, key)?.flatten())
+    }
+
+    /// Says which keys come next; the first [`WARM_KEYS`] count. Their cache misses then overlap, so that a large state is about as fast
+    /// as a small one.
+    pub fn warm<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        if self.memory < CACHED_BYTES {
+            return;
+        }
+        let hashes: SmallVec<[u64; WARM_KEYS]> = keys.take(WARM_KEYS).map(hash_key).collect();
+        for hash in hashes {
+            self.shards[shard_of(hash)].table.warm(hash);
+        }
     }
 
     /// Gives a key a value.

@@ -22,7 +22,7 @@ use super::layout::{column_index, kernel, with_schema};
 use super::state::Snapshot;
 use crate::operator::{BuildContext, Emitter, Operator, StateCopy};
 use crate::partition::{KeyEncoder, hash_key, subtask_of};
-use crate::state::{Changes, KeyedState, Layout, SHARDS, is_part};
+use crate::state::{Changes, KeyedState, Layout, SHARDS, WARM_KEYS, is_part};
 
 /// Kind and version of the snapshot.
 const FORM: &str = "dedupe/1";
@@ -273,6 +273,9 @@ impl Operator for Dedupe {
         let mut failed = Failed::default();
         let mut pass = Vec::with_capacity(batch.num_rows());
         for (row, key) in keys.iter().enumerate() {
+            if row % WARM_KEYS == 0 {
+                self.seen.warm((row..keys.num_rows()).map(|row| keys.row(row).data()));
+            }
             if times.is_null(row) {
                 failed.add_row(row, || {
                     RowError::new("event-time-null", "a row without event time is in no window")

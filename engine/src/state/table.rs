@@ -92,6 +92,12 @@ impl Table {
         Some(self.record(*at))
     }
 
+    /// Brings the place of a key into the processor's cache.
+    #[inline]
+    pub(super) fn warm(&self, hash: u64) {
+        std::hint::black_box(self.newest.iter_hash(hash));
+    }
+
     /// Adds a record, which replaces that of before.
     pub(super) fn put(&mut self, hash: u64, key: &[u8], value: Option<&[u8]>) {
         if self.dead == 0 && self.newest.len() == self.newest.capacity() {

@@ -48,3 +48,23 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe { MiMalloc.dealloc(memory, layout) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// Runs itself once more, under a limit, and there asks for memory until there is none.
+    #[test]
+    fn a_refused_allocation_ends_with_a_sentence() {
+        if std::env::var_os("CONVEYOR_TEST_GREEDY").is_some() {
+            std::hint::black_box((0..64).map(|_| vec![1_u8; 32 << 20]).collect::<Vec<_>>());
+            return;
+        }
+        let mut limited = Command::new("prlimit");
+        limited.arg(format!("--data={}", 256 << 20)).arg(std::env::current_exe().unwrap());
+        let ended = limited.arg("a_refused_allocation").env("CONVEYOR_TEST_GREEDY", "1").output().unwrap();
+        assert_eq!((ended.status.code(), &*String::from_utf8_lossy(&ended.stderr)), (Some(1), SHORT));
+    }
+}

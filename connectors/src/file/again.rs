@@ -145,11 +145,12 @@ impl<'a> Free<'a> {
         let places = url.match_indices('/').filter(|_| !is_ours).map(|(at, _)| &url[at + 1..]);
         let mut found =
             places.filter_map(|place| self.by_place.get(place)).copied().find(|f| self.is_free(f));
-        if !is_ours && found.is_none() && is_there(url) {
-            return Ok(None);
-        }
         let is_same = |found: &&Found| found.known().version == version(at.size, at.modified_us);
         let by_node = self.by_node.get(&at.node).copied().filter(|found| self.is_free(found));
+        let is_linked = || by_node.is_some_and(|found| real_path(&found.url()) == real_path(url));
+        if !is_ours && found.is_none() && is_there(url) && !is_linked() {
+            return Ok(None);
+        }
         found = found.or(by_node.filter(is_same));
         if found.is_none() {
             let alike = self.by_last_name.get(last_name(url)).into_iter().flatten().copied();
@@ -181,4 +182,9 @@ impl<'a> Free<'a> {
 fn is_there(url: &str) -> bool {
     let path = url.strip_prefix("file://").map(unescape);
     path.is_none_or(|path| std::path::Path::new(&path).exists())
+}
+
+/// Where a local file lies, behind all links.
+fn real_path(url: &str) -> Option<std::path::PathBuf> {
+    std::fs::canonicalize(unescape(url.strip_prefix("file://")?)).ok()
 }

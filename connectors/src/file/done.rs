@@ -11,7 +11,7 @@ use super::listing::SourceFile;
 use super::past::{Past, Reach};
 use super::sketch::Known;
 use super::split::{Progress, url_of};
-use super::watch::{News, version};
+use super::watch::{Census, News, version};
 use crate::hash::hash;
 
 /// Files that a source remembers by name, all its subtasks together.
@@ -36,6 +36,13 @@ pub(crate) struct Done {
     before_us: i64,
     /// Every file that was changed before this is known.
     until_us: i64,
+    /// The folders for which that holds.
+    census: Option<Census>,
+    /// Named files that went away during the last stop, by the hashes of their URLs.
+    left_over_stop: BTreeSet<u64>,
+    /// When files were changed that are too new for `until_us`, by the hashes of their URLs. They stay named: their times would say that
+    /// they were not read.
+    newest: BTreeMap<u64, i64>,
 }
 
 impl Done {
@@ -62,7 +69,12 @@ impl Done {
             .map(|(id, state)| (Progress::read(id, state).map_or(0, |at| at.modified_us), id.clone()))
             .collect();
         named.sort_unstable();
-        named.iter().filter(|(_, id)| !listed.contains(&**id)).for_each(|(_, id)| mark_gone(id, positions));
+        for (_, id) in named.iter().filter(|(_, id)| !listed.contains(&**id)) {
+            if Progress::read(id, &positions[id]).is_ok_and(|at| !at.gone) {
+                self.left_over_stop.insert(hash(id));
+            }
+            mark_gone(id, positions);
+        }
         self.named = named.into_iter().map(|(_, id)| id).collect();
     }
 
@@ -87,9 +99,22 @@ impl Done {
     }
 
     /// Files that are to be read, all that were changed before `until_us`.
-    pub(crate) fn expect<'a>(&mut self, files: impl Iterator<Item = &'a SourceFile>, until_us: i64) {
+    pub(crate) fn expect<'a>(
+        &mut self,
+        files: impl Iterator<Item = &'a SourceFile>,
+        until_us: i64,
+        census: Census,
+    ) {
+        self.census = Some(census);
         self.until_us = self.until_us.max(until_us);
-        self.before_us = files.map(|file| file.changed_us).min().unwrap_or(self.until_us).min(self.until_us);
+        self.before_us = self.until_us;
+        self.newest.retain(|_, changed_us| *changed_us >= self.until_us);
+        for file in files {
+            self.before_us = self.before_us.min(file.changed_us);
+            if file.changed_us >= self.until_us {
+                self.newest.insert(hash(&*file.url), file.changed_us);
+            }
+        }
     }
 
     /// The positions that name no file; `next` is the next file to read.
@@ -100,25 +125,35 @@ impl Done {
         next: Option<&Arc<str>>,
     ) -> impl Iterator<Item = (String, SplitState)> {
         let before_us = if next.is_some() { self.before_us } else { self.until_us };
-        let reach = Reach { before_us, until_us: self.until_us, next: next.cloned() };
+        let reach =
+            Reach { before_us, until_us: self.until_us, next: next.cloned(), folders: self.census.clone() };
         self.kept.clone().into_iter().chain(self.past.state(paths, share, reach))
     }
 
     /// Forgets the names of the oldest files that `committed` has.
     pub(crate) fn fold(&mut self, positions: &mut Positions, committed: &Positions, parallelism: u32) {
         let keep = (NAMED / parallelism.max(1) as usize).max(NAMED_EACH);
-        while self.folds && self.named.len() > keep {
-            let Some(url) = self.named.front() else { return };
+        for _ in 0..self.named.len() {
+            let Some(url) = self.named.front().filter(|_| self.folds && self.named.len() > keep) else {
+                return;
+            };
+            if self.newest.contains_key(&hash(url)) {
+                self.named.rotate_left(1);
+                continue;
+            }
             if let Some(state) = positions.get(url).filter(|state| state.done) {
                 let Some(then) = committed.get(url).filter(|then| then.position == state.position) else {
                     return;
                 };
                 self.past.reach(then.event_time_max_us);
-                if let Ok(progress) = Progress::read(url, state)
-                    && !progress.gone
-                {
-                    let sum = progress.content.and_then(Content::whole);
-                    self.past.add(&known(url, &progress), sum.map(|sum| number_of(url, sum)));
+                let left = self.left_over_stop.remove(&hash(url));
+                match Progress::read(url, state) {
+                    Ok(progress) if !progress.gone => {
+                        let sum = progress.content.and_then(Content::whole);
+                        self.past.add(&known(url, &progress), sum.map(|sum| number_of(url, sum)));
+                    }
+                    Ok(progress) if left => self.past.leave_over_stop(&known(url, &progress)),
+                    _ => {}
                 }
                 positions.remove(url);
             }

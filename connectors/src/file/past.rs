@@ -10,6 +10,7 @@ use conveyor_model::{Position, SplitState};
 use serde::{Deserialize, Serialize};
 
 use super::sketch::{Known, Sketch};
+use super::watch::Census;
 
 /// Begins the ids of these positions. The first release takes it for a file that is gone, and says so instead of reading all files again.
 pub(crate) const ID: &str = "read-by-a-newer-version-of-conveyor#";
@@ -23,12 +24,20 @@ const GROUPS: usize = 2;
 pub(crate) struct Group {
     pub(crate) files: u64,
     pub(crate) sketch: Sketch,
+    /// They went away during the last stop.
+    pub(crate) over_stop: bool,
 }
 
 impl Group {
     pub(crate) fn add(&mut self, file: &Known) {
         self.sketch.add(file);
         self.files += 1;
+    }
+
+    pub(crate) fn extend(&mut self, other: &Self) {
+        self.sketch.extend(&other.sketch);
+        self.files += other.files;
+        self.over_stop |= other.over_stop;
     }
 
     /// Which of these files are among it.
@@ -75,6 +84,9 @@ pub(crate) struct Reach {
     pub(crate) until_us: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<Arc<str>>,
+    /// Nothing is read of other folders than these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) folders: Option<Census>,
 }
 
 /// As it is stored.
@@ -147,14 +159,21 @@ impl Past {
         self.leave(group);
     }
 
+    /// A file that went away during the last stop is named no more: it joins those that went with it.
+    pub(crate) fn leave_over_stop(&mut self, file: &Known) {
+        let mut one = Group { over_stop: true, ..Group::default() };
+        one.add(file);
+        match self.away.iter_mut().find(|group| group.over_stop) {
+            Some(group) => group.extend(&one),
+            None => self.leave(one),
+        }
+    }
+
     /// Remembers files that have gone away: the newest, and most.
     pub(crate) fn leave(&mut self, group: Group) {
-        match self.away.back_mut().filter(|last| last.files + group.files <= FEW) {
+        match self.away.back_mut().filter(|last| !group.over_stop && last.files + group.files <= FEW) {
             _ if group.files == 0 => {}
-            Some(last) => {
-                last.sketch.extend(&group.sketch);
-                last.files += group.files;
-            }
+            Some(last) => last.extend(&group),
             None => self.away.push_back(group),
         }
         if self.away.len() > GROUPS {
@@ -205,10 +224,9 @@ impl Past {
 impl Summary {
     /// What it was made of; `None` if it cannot be read.
     pub(crate) fn past(&self) -> Option<Past> {
-        let away = self
-            .away
-            .iter()
-            .map(|(files, sketch)| Some(Group { files: *files, sketch: Sketch::read(sketch)? }));
+        let away = self.away.iter().map(|(files, sketch)| {
+            Some(Group { files: *files, sketch: Sketch::read(sketch)?, over_stop: false })
+        });
         Some(Past {
             sketch: Sketch::read(&self.sketch)?,
             nodes: Sketch::read(&self.nodes)?,

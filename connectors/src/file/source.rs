@@ -139,7 +139,7 @@ impl FileSource {
         }
         let scope = Scope::new(&self.config, secrets)?;
         self.done.restore(&mut self.positions, &listed, |url| scope.names(url));
-        self.done.expect(self.queue.iter().map(|split| &*split.file), begin.until_us);
+        self.done.expect(self.queue.iter().map(|split| &*split.file), begin.until_us, begin.census);
         self.total_bytes = self.queue.iter().map(Split::bytes).sum();
         Ok(())
     }
@@ -173,7 +173,7 @@ impl FileSource {
                 }
             }
         }
-        self.done.expect(self.queue.iter().map(|split| &*split.file), news.until_us);
+        self.done.expect(self.queue.iter().map(|split| &*split.file), news.until_us, news.census);
         Ok(true)
     }
 

@@ -12,7 +12,7 @@ use super::content::twins;
 use super::past::{FEW, Group, ID, Past, Reach, Summary};
 use super::sketch::{Difference, Known, Sketch};
 use super::store::file_changed;
-use super::watch::{Found, Homes, Scope};
+use super::watch::{Found, Homes, Scope, births};
 use crate::hash::hash;
 
 /// What one subtask remembers.
@@ -117,59 +117,160 @@ impl Summaries {
 
     /// Which of the files that are there below `paths` were read.
     pub(crate) fn read(&self, paths: &[String], files: &[Found]) -> Told {
-        let of: Vec<&Entry> = self.of(paths).collect();
-        let Some(first) = of.first() else { return Told::Read(vec![false; files.len()], Vec::new()) };
-        let known: Vec<Known> = files.iter().map(|file| known_at(file, &first.homes)).collect();
-        let reach = Reaches(of.iter().map(|entry| &entry.summary).collect());
-        let times = files.iter().zip(&known);
-        let by_time: Vec<bool> = times.map(|(file, known)| reach.covers(file, known)).collect();
-        // What was given another name or other rights since, and no new content.
-        let touched: Vec<bool> = files
-            .iter()
-            .zip(&known)
-            .zip(&by_time)
-            .map(|((f, k), read)| *read || !reach.is_new(f, k))
-            .collect();
-        let sum = |part: fn(&Past) -> &Sketch| {
-            of.iter().fold(Sketch::default(), |mut all, entry| {
-                all.extend(part(&entry.past));
-                all
-            })
+        let Some(inquiry) = Inquiry::new(self.of(paths).collect(), files) else {
+            return Told::Read(vec![false; files.len()], Vec::new());
         };
-        let all = sum(|past| &past.sketch);
-        let guesses = [by_time.clone(), touched.clone(), vec![true; files.len()]];
-        let guesses = guesses.map(|guess| (sum_of(&known, &guess), guess));
-        for back in returned(&of) {
+        let by_nodes = || Some(Told::Read(inquiry.by_nodes()?, vec![inquiry.still_away(&[])]));
+        inquiry.by_names().or_else(by_nodes).unwrap_or_else(|| inquiry.by_times())
+    }
+
+    /// Which of these files were read when they lay below other `paths`, as far as their numbers on the disk tell.
+    pub(crate) fn moved_from(&self, paths: &[String], files: &[Found]) -> Vec<usize> {
+        let read = Inquiry::new(self.of(paths).collect(), files).and_then(|inquiry| inquiry.by_nodes());
+        read.into_iter().flatten().enumerate().filter_map(|(at, read)| read.then_some(at)).collect()
+    }
+
+    /// How many files are remembered below `paths`.
+    pub(crate) fn files(&self, paths: &[String]) -> u64 {
+        self.of(paths).map(|entry| entry.past.files).sum()
+    }
+}
+
+/// The files of today against the entries of one start.
+struct Inquiry<'a> {
+    of: Vec<&'a Entry>,
+    reach: Reaches<'a>,
+    files: &'a [Found],
+    known: Vec<Known>,
+    /// The files whose times and folders say that they were read.
+    by_time: Vec<bool>,
+    /// These, and those that were given another name or other rights since, and no new content.
+    touched: Vec<bool>,
+    /// By times alone: a folder may be new to this disk, or be back.
+    old: Vec<bool>,
+    every: Vec<bool>,
+}
+
+impl<'a> Inquiry<'a> {
+    /// `None` without entries.
+    fn new(of: Vec<&'a Entry>, files: &'a [Found]) -> Option<Self> {
+        let homes = &of.first()?.homes;
+        let known: Vec<Known> = files.iter().map(|file| known_at(file, homes)).collect();
+        let reach = Reaches(of.iter().map(|entry| &entry.summary).collect());
+        let (mut by_time, mut touched, mut old) = (Vec::new(), Vec::new(), Vec::new());
+        for ((file, known), folder) in files.iter().zip(&known).zip(births(files)) {
+            let census = reach.of(known).and_then(|reach| reach.folders.as_ref());
+            let is_old = reach.covers(file, known);
+            let is_read = is_old && !census.is_some_and(|census| census.lacks(folder));
+            by_time.push(is_read);
+            touched.push(is_read || !reach.is_new(file, known));
+            old.push(is_old);
+        }
+        Some(Self { of, reach, files, known, by_time, touched, old, every: vec![true; files.len()] })
+    }
+
+    /// Which files may be the read ones, the likeliest choice first.
+    fn guesses(&self) -> Vec<&Vec<bool>> {
+        let mut guesses = vec![&self.by_time, &self.touched, &self.old, &self.every];
+        guesses.dedup();
+        guesses
+    }
+
+    fn sum(&self, part: fn(&Past) -> &Sketch) -> Sketch {
+        self.of.iter().fold(Sketch::default(), |mut all, entry| {
+            all.extend(part(&entry.past));
+            all
+        })
+    }
+
+    fn away(&self) -> Vec<&Group> {
+        self.of.iter().flat_map(|entry| &entry.past.away).collect()
+    }
+
+    /// The most that went away at once before the stop, and is not `back`.
+    fn still_away(&self, back: &[&Group]) -> Group {
+        let is_away = |group: &&Group| !back.iter().any(|back| std::ptr::eq(*back, *group));
+        let largest = self
+            .of
+            .iter()
+            .filter_map(|entry| entry.past.away.iter().filter(is_away).max_by_key(|group| group.files));
+        largest.fold(Group::default(), |mut all, group| {
+            all.extend(group);
+            all
+        })
+    }
+
+    /// A guess as the sketch of the names corrects it; `None` if all are too wrong for that.
+    fn by_names(&self) -> Option<Told> {
+        let all = self.sum(|past| &past.sketch);
+        let guesses: Vec<_> =
+            self.guesses().into_iter().map(|guess| (sum_of(&self.known, guess), guess)).collect();
+        for back in returned(&self.of) {
             for (there, guess) in &guesses {
                 let mut rest = all.clone();
                 back.iter().for_each(|group| rest.extend(&group.sketch));
                 rest.less(there);
                 if let Some(difference) = rest.difference() {
-                    let away: Vec<&Group> = of.iter().flat_map(|entry| &entry.past.away).collect();
-                    return corrected(guess.clone(), files, &known, &difference, &away);
+                    let away = (&self.away()[..], self.still_away(&back));
+                    return Some(corrected(guess.to_vec(), self.files, &self.known, &difference, away));
                 }
             }
         }
-        if let Some(read) = by_nodes(&sum(|past| &past.nodes), &guesses[1..], files, &known, &reach) {
-            return Told::Read(read, Vec::new());
+        None
+    }
+
+    /// The same by the files' numbers on their disk, where many have other names.
+    fn by_nodes(&self) -> Option<Vec<bool>> {
+        let nodes: Vec<Known> = self.known.iter().map(Known::by_node).collect::<Option<_>>()?;
+        let (guess, difference) = self.guesses().into_iter().find_map(|guess| {
+            let mut rest = self.sum(|past| &past.nodes);
+            rest.less(&sum_of(&nodes, guess));
+            rest.difference().map(|difference| (guess, difference))
+        })?;
+        let numbers = |files: &[Known]| files.iter().map(|file| file.name).collect::<BTreeSet<_>>();
+        let (more, less) = (numbers(&difference.more), numbers(&difference.less));
+        let read = |(guess, node): (&bool, &Known)| {
+            *guess && !less.contains(&node.name) || more.contains(&node.name)
+        };
+        let mut read: Vec<bool> = guess.iter().zip(&nodes).map(read).collect();
+        note_returned(&mut read, &self.known, &self.away());
+        let unclear = |at: usize| !read[at] && self.reach.is_written(&self.files[at], &self.known[at]);
+        (!(0..read.len()).any(unclear)).then_some(read)
+    }
+
+    /// Where no sketch tells, mostly because many files were deleted, times are believed unless something speaks against them.
+    fn by_times(&self) -> Told {
+        let mut read = self.by_time.clone();
+        let remembered: u64 = self.of.iter().map(|entry| entry.past.files).sum();
+        let there = read.iter().filter(|read| **read).count() as u64;
+        let too_many = there > remembered + self.away().iter().map(|group| group.files).sum::<u64>() + FEW;
+        if let Some(at) = (0..read.len()).rfind(|at| read[*at] != self.touched[*at] || too_many && read[*at])
+        {
+            return Told::Unsure(BTreeSet::new(), Err(unclear(&self.files[at].url())));
         }
-        match files.iter().zip(by_time.iter().zip(&touched)).find(|(_, (read, touched))| read != touched) {
-            Some((file, _)) => Told::Unsure(BTreeSet::new(), Err(unclear(&file.url()))),
-            None => {
-                // The others may come back.
-                let known = of.iter().map(|entry| entry.past.files).sum::<u64>();
-                let new = by_time.iter().filter(|read| !**read).count() as u64;
-                let lost = known.saturating_sub(by_time.len() as u64 - new);
-                let mut sketch = all;
-                sketch.less(&guesses[0].0);
-                let gone = vec![Group { files: lost.max(1), sketch }];
-                // As many new ones may be the same, which were copied or compressed.
-                match new > 0 && new.abs_diff(lost) <= FEW {
-                    true => Told::Unsure(BTreeSet::new(), Ok((by_time, gone))),
-                    false => Told::Read(by_time, gone),
-                }
-            }
+        // The others may come back.
+        let (new, lost) = (read.len() as u64 - there, remembered.saturating_sub(there));
+        let mut sketch = self.sum(|past| &past.sketch);
+        sketch.less(&sum_of(&self.known, &read));
+        let gone = vec![self.still_away(&[]), Group { files: lost.max(1), sketch, over_stop: true }];
+        note_returned(&mut read, &self.known, &self.away());
+        // As many new ones may be the same, which were copied or compressed.
+        match new > 0 && new.abs_diff(lost) <= FEW {
+            true => Told::Unsure(BTreeSet::new(), Ok((read, gone))),
+            false => Told::Read(read, gone),
         }
+    }
+}
+
+/// Counts as read what had gone away and is back.
+fn note_returned(read: &mut [bool], known: &[Known], away: &[&Group]) {
+    // Each subtask may have a share of what went away together.
+    let mut all = Group::default();
+    away.iter().for_each(|group| all.extend(group));
+    for group in away.iter().copied().chain((away.len() > 1).then_some(&all)) {
+        let rest: Vec<usize> = (0..read.len()).filter(|at| !read[*at]).collect();
+        let back = group.has(&rest.iter().map(|at| known[*at]).collect::<Vec<_>>());
+        rest.iter().zip(back).for_each(|(at, back)| read[*at] |= back);
     }
 }
 
@@ -245,7 +346,7 @@ fn corrected(
     files: &[Found],
     known: &[Known],
     difference: &Difference,
-    away: &[&Group],
+    (away, still_away): (&[&Group], Group),
 ) -> Told {
     let mut versions: BTreeMap<u64, &Known> = difference.more.iter().map(|file| (file.name, file)).collect();
     let mut nodes: BTreeMap<(u64, u64), u64> = difference
@@ -275,44 +376,17 @@ fn corrected(
         let error = file_changed(&files[*at].url());
         return Told::Unsure(changed.into_keys().collect(), Err(error));
     }
-    for group in away {
-        let rest: Vec<usize> = (0..guess.len()).filter(|at| !guess[*at]).collect();
-        let back = group.has(&rest.iter().map(|at| known[*at]).collect::<Vec<_>>());
-        rest.iter().zip(back).for_each(|(at, back)| guess[*at] |= back);
-    }
-    let mut gone = Group::default();
+    note_returned(&mut guess, known, away);
+    let mut gone = Group { over_stop: true, ..Group::default() };
     versions.values().for_each(|file| gone.add(file));
     let is_twin = |at: &usize| twins(&files[*at].url()).iter().any(|name| versions.contains_key(name));
     let new = (0..guess.len()).filter(|at| !guess[*at] && !versions.is_empty());
     let packed: BTreeSet<u64> = new.filter(is_twin).map(|at| known[at].name).collect();
     if packed.is_empty() {
-        Told::Read(guess, vec![gone])
+        Told::Read(guess, vec![still_away, gone])
     } else {
-        Told::Unsure(packed, Ok((guess, vec![gone])))
+        Told::Unsure(packed, Ok((guess, vec![still_away, gone])))
     }
-}
-
-/// The same by the files' numbers on their disk, where many have other names. `None` if that does not tell either.
-fn by_nodes(
-    all: &Sketch,
-    guesses: &[(Sketch, Vec<bool>)],
-    files: &[Found],
-    known: &[Known],
-    reach: &Reaches,
-) -> Option<Vec<bool>> {
-    let nodes: Vec<Known> = known.iter().map(Known::by_node).collect::<Option<_>>()?;
-    let (guess, difference) = guesses.iter().find_map(|(_, guess)| {
-        let mut rest = all.clone();
-        rest.less(&sum_of(&nodes, guess));
-        rest.difference().map(|difference| (guess, difference))
-    })?;
-    let numbers = |files: &[Known]| files.iter().map(|file| file.name).collect::<BTreeSet<_>>();
-    let (more, less) = (numbers(&difference.more), numbers(&difference.less));
-    let read =
-        |(guess, node): (&bool, &Known)| *guess && !less.contains(&node.name) || more.contains(&node.name);
-    let read: Vec<bool> = guess.iter().zip(&nodes).map(read).collect();
-    let unclear = |((file, known), read): ((&Found, &Known), &bool)| !read && reach.is_written(file, known);
-    (!files.iter().zip(known).zip(&read).any(unclear)).then_some(read)
 }
 
 /// Nothing tells whether a file was read.

@@ -4,6 +4,7 @@
 //! The first listing tells files that were read from new ones, see [`past`](super::past). In streaming mode a task goes on looking, and
 //! tells each subtask what concerns it.
 
+mod census;
 mod first;
 mod folder;
 mod local;
@@ -26,6 +27,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+pub(crate) use self::census::{Census, births};
 use self::first::First;
 use self::folder::Entry;
 pub(crate) use self::folder::version;
@@ -145,6 +147,8 @@ pub(crate) struct News {
     pub(crate) changed: Vec<Arc<SourceFile>>,
     /// Every file that was changed before this was told, in microseconds since 1970.
     pub(crate) until_us: i64,
+    /// The folders for which that holds.
+    pub(crate) census: Census,
 }
 
 impl News {
@@ -196,6 +200,8 @@ pub(crate) struct Begin {
     pub(crate) kept: Positions,
     /// Every file that was changed before this is among them.
     pub(crate) until_us: i64,
+    /// The folders for which that holds.
+    pub(crate) census: Census,
 }
 
 static ALL: LazyLock<Mutex<Vec<Weak<Watch>>>> = LazyLock::new(Mutex::default);
@@ -257,7 +263,7 @@ impl Watch {
         let kept = if context.subtask == 0 { first.kept.clone() } else { Positions::new() };
         let past = first.pasts.get(context.subtask as usize).cloned().unwrap_or_default();
         let (files, named) = (first.files.clone(), first.named.clone());
-        Ok(Begin { files, named, past, kept, until_us: first.until_us })
+        Ok(Begin { files, named, past, kept, until_us: first.until_us, census: first.census.clone() })
     }
 
     /// All have joined who will: what was listed is forgotten, and a streaming source goes on looking.

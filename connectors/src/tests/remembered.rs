@@ -194,6 +194,83 @@ async fn other_paths_leave_what_was_read_as_it_is() {
     }
 }
 
+/// Runs a job from these positions on, and returns what it reads.
+async fn job(path: &Path, positions: &mut Positions) -> Vec<usize> {
+    let config = json!({"path": text(path), "format": "ndjson"});
+    let mut source = start(&config, Mode::Job, positions.clone()).await.unwrap();
+    let seen = read(&mut *source, 0).await.unwrap();
+    *positions = source.positions();
+    ids(seen)
+}
+
+fn fill(folder: &Path, ids: std::ops::Range<usize>) {
+    fs::create_dir_all(folder).unwrap();
+    ids.rev().for_each(|id| write(&folder.join(format!("{id:04}.ndjson")), id));
+    // What follows gets a later time.
+    std::thread::sleep(Duration::from_millis(50));
+}
+
+#[tokio::test]
+async fn a_folder_of_older_files_that_is_moved_in_during_a_stop_is_read() {
+    for (new, deleted) in [(200, 0..0), (5, 0..600), (200, 100..300)] {
+        let (dir, input, _) = folder(0);
+        fill(&dir.path().join("late"), 1000..1000 + new);
+        fill(&input.join("first"), 0..600);
+        let mut positions = Positions::new();
+        assert_eq!(job(&input, &mut positions).await.len(), 600);
+        deleted.for_each(|id| fs::remove_file(input.join(format!("first/{id:04}.ndjson"))).unwrap());
+        fs::rename(dir.path().join("late"), input.join("late")).unwrap();
+        assert_eq!(job(&input, &mut positions).await, Vec::from_iter(1000..1000 + new));
+        assert!(job(&input, &mut positions).await.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn deleting_many_files_during_a_stop_brings_no_other_one_again() {
+    for pause_ms in [0, 50] {
+        let (dir, input, _) = folder(0);
+        fill(&input, 1..600);
+        // The newest file comes by a rename, and is read first.
+        write(&dir.path().join("new"), 0);
+        fs::rename(dir.path().join("new"), input.join("0000.ndjson")).unwrap();
+        std::thread::sleep(Duration::from_millis(pause_ms));
+        let mut positions = Positions::new();
+        assert_eq!(job(&input, &mut positions).await.len(), 600);
+        (100..300).for_each(|id| fs::remove_file(input.join(format!("{id:04}.ndjson"))).unwrap());
+        assert!(job(&input, &mut positions).await.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn the_path_may_follow_its_folder_to_another_name_or_a_link() {
+    let (dir, input, _) = folder(2 * MANY);
+    let (renamed, link) = (dir.path().join("renamed"), dir.path().join("link"));
+    let mut positions = Positions::new();
+    job(&input, &mut positions).await;
+    fs::rename(&input, &renamed).unwrap();
+    write(&renamed.join("new.ndjson"), 1000);
+    assert_eq!(job(&renamed, &mut positions).await, [1000]);
+    std::os::unix::fs::symlink(&renamed, &link).unwrap();
+    for path in [&renamed, &link, &link, &renamed] {
+        assert!(job(path, &mut positions).await.is_empty(), "{}", path.display());
+    }
+}
+
+#[tokio::test]
+async fn files_that_are_away_over_several_starts_are_known_when_all_are_back() {
+    let (dir, input, _) = folder(MANY);
+    let (away, mut positions) = (dir.path().join("away"), Positions::new());
+    job(&input, &mut positions).await;
+    fs::rename(&input, &away).unwrap();
+    fill(&input, 1000..1010);
+    assert_eq!(job(&input, &mut positions).await.len(), 10);
+    assert!(job(&input, &mut positions).await.is_empty());
+    for file in fs::read_dir(away).unwrap().flatten() {
+        fs::rename(file.path(), input.join(file.file_name())).unwrap();
+    }
+    assert!(job(&input, &mut positions).await.is_empty());
+}
+
 /// A folder and what happens in it; every number stands in one file.
 struct World {
     input: PathBuf,

@@ -21,7 +21,7 @@ use super::super::summaries::{Summaries, Told, unclear};
 use super::local::Local;
 use super::memory::Memory;
 use super::round::Round;
-use super::{Found, version};
+use super::{Census, Found, version};
 use crate::hash::hash;
 
 /// Files that are read at once, where only their contents tell whether they were read before.
@@ -38,6 +38,7 @@ pub(super) struct First {
     pub(super) pasts: Vec<Past>,
     pub(super) kept: Positions,
     pub(super) until_us: i64,
+    pub(super) census: Census,
     pub(super) round: Mutex<Option<Round>>,
 }
 
@@ -97,8 +98,8 @@ impl Round {
             }
         }
         let files = self.ripe(wanted, &begun).await?;
-        let until_us = self.until_us();
-        Ok(First { files, named, pasts, kept: before.kept, until_us, round: Mutex::new(Some(self)) })
+        let (until_us, census) = (self.until_us(), self.census());
+        Ok(First { files, named, pasts, kept: before.kept, until_us, census, round: Mutex::new(Some(self)) })
     }
 
     /// Notes what stands in files that were read to their end.
@@ -152,6 +153,13 @@ impl Round {
         let others: Vec<&[String]> =
             summaries.paths().into_iter().filter(|paths| **paths != *self.paths).collect();
         for paths in others {
+            let moved = summaries.moved_from(paths, files);
+            for at in &moved {
+                before.contents.1 += u64::from(!std::mem::replace(&mut before.read[*at], true));
+            }
+            if moved.len() as u64 >= summaries.files(paths).max(1) {
+                continue;
+            }
             let config = self.config.at(paths);
             let mut there = Self::new(&self.context, &config, secrets, Arc::default())?;
             let (mut changes, error) = there.look().await;

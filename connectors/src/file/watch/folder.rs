@@ -12,6 +12,7 @@ use object_store::path::Path;
 use super::super::listing::SourceFile;
 use super::super::sketch::Known;
 use super::super::store::{Store, io_error, store_error};
+use super::census::Birth;
 use crate::hash::hash;
 
 /// The system's number for links that lead in a circle.
@@ -42,6 +43,7 @@ pub(super) struct Stamp {
     pub(super) node: (u64, u64),
     /// It is a folder, not a file.
     pub(super) folder: bool,
+    pub(super) birth: Birth,
     modified: (i64, i64),
     changed: (i64, i64),
 }
@@ -55,7 +57,9 @@ pub(super) struct Content {
 
 impl Stamp {
     fn of(data: &Metadata) -> Self {
+        let entry = Entry::of("", data);
         Self {
+            birth: (entry.born_us, entry.node() as u32),
             node: (data.dev(), data.ino()),
             folder: data.is_dir(),
             modified: (data.mtime(), data.mtime_nsec()),

@@ -8,6 +8,7 @@ use conveyor_model::Result;
 
 use super::super::sketch::Known;
 use super::super::store::{Location, Store, io_error};
+use super::census::Birth;
 use super::folder::{self, Content, Entry, Stamp};
 use super::notes::{Heard, Notes};
 use super::shape::Shape;
@@ -177,6 +178,11 @@ impl Local {
     pub(super) fn by_node(&self) -> impl Iterator<Item = ((u32, u64), u64)> {
         let files = self.folders.values().flat_map(|folder| &folder.files);
         files.filter(|(_, (_, node))| *node != 0).map(|(name, (version, node))| ((*node, *version), *name))
+    }
+
+    /// The folders that are there.
+    pub(super) fn births(&self) -> impl Iterator<Item = Birth> {
+        self.folders.values().map(|folder| folder.stamp.birth)
     }
 
     /// A file was told: from here on only its changes are.

@@ -17,6 +17,7 @@ use super::super::listing::SourceFile;
 use super::super::quiescence::Settling;
 use super::super::sketch::Known;
 use super::super::store::{Location, file_changed};
+use super::census::Census;
 use super::local::Local;
 use super::memory::Memory;
 use super::remote::Remote;
@@ -199,7 +200,9 @@ impl Round {
         changes.come.sort_unstable_by_key(|found| found.known.name);
         changes.come.dedup_by_key(|found| found.known.name);
         let newest = changes.come.iter().map(|found| found.times().1).max();
-        self.newest_us = self.newest_us.max(newest.unwrap_or(0));
+        let clock = &self.context.clock;
+        let looked_us = clock.wall_us() - clock.monotonic_us().saturating_sub(began_us) as i64;
+        self.newest_us = self.newest_us.max(newest.map_or(0, |newest| known_until(newest, looked_us)));
         (changes, error)
     }
 
@@ -346,12 +349,16 @@ impl Round {
         young.map_or(self.newest_us, |young| young.min(self.newest_us)).max(1)
     }
 
+    pub(super) fn census(&self) -> Census {
+        Census::of(self.locals.iter().flat_map(Local::births))
+    }
+
     /// Leaves each subtask what concerns it.
     fn announce(&mut self, told: &Told) {
         if told.is_empty() {
             return;
         }
-        let until_us = self.until_us();
+        let (until_us, census) = (self.until_us(), self.census());
         let parallelism = u64::from(self.context.parallelism.max(1));
         let in_pieces = |file: &SourceFile| !self.context.ordered && file.size > self.config.range_bytes;
         let mut unread = Vec::new();
@@ -385,7 +392,7 @@ impl Round {
             );
             news.changed.extend(told.changed.iter().filter(|file| own(file) || held(file)).cloned());
             if before != news.len() || !unread.is_empty() {
-                news.until_us = until_us;
+                (news.until_us, news.census) = (until_us, census.clone());
             }
         }
         unread.into_iter().for_each(|name| self.memory.was_unread(name));
@@ -394,6 +401,12 @@ impl Round {
         }
         self.desk.bell.notify_waiters();
     }
+}
+
+/// The time before which a look has seen all changes. That includes its `newest` one once no other file can get the same time.
+fn known_until(newest_us: i64, looked_us: i64) -> i64 {
+    let tick_us = if newest_us % 1_000_000 == 0 { 2_000_000 } else { 20_000 };
+    newest_us + i64::from(looked_us - newest_us > tick_us)
 }
 
 /// What a look has to tell.

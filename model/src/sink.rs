@@ -86,6 +86,14 @@ pub trait Committer: Send {
         Ok(None)
     }
 
+    /// The life of the pipeline that has claimed the target; `None` if none has, or it cannot tell. Changes nothing.
+    ///
+    /// # Errors
+    /// As for [`Committer::ledger`].
+    async fn owner(&mut self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Takes the target for a start of a pipeline. Called at each start, after [`Committer::ledger`] and before anything is written or
     /// deleted; the same start may call it again. A target that keeps a ledger notes beside it whose it is if nobody's is there yet, and
     /// refuses the pipelines of other logs: those of another life, and copies, which have made other starts. A committer that is

@@ -100,6 +100,25 @@ impl Targets<'_> {
         }
     }
 
+    /// Refuses targets that another log has written: what is a dead letter by this state may be a row there. A target that does not answer
+    /// refuses nothing.
+    ///
+    /// # Errors
+    /// `target-taken`.
+    pub async fn take_replay(&self, plan: &Plan, state: &PipelineState) -> Result<()> {
+        for (node, sink) in sinks(plan) {
+            let Ok(mut committer) = self.open(plan, (node, sink), state).await else { continue };
+            let is_foreign = committer.owner().await.ok().flatten().is_some_and(|life| life != state.life);
+            if is_foreign || committer.ledger().await.is_ok_and(|epoch| epoch > state.newest_published()) {
+                let why = "another data directory, or a newer copy of this one, has written to the target";
+                return Err(Error::new(Kind::Fenced, "target-taken", why)
+                    .at(&sink.name)
+                    .help("nothing was replayed: use the data directory that writes there, or give the sink another target"));
+            }
+        }
+        Ok(())
+    }
+
     /// The newest epoch that the ledger of each target names, and where it lies, with the name of the sink's node. Targets without a ledger, or
     /// that do not answer, are left out.
     pub async fn ledgers(&self, plan: &Plan, state: &PipelineState) -> Vec<(String, Epoch, Option<String>)> {

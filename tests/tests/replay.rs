@@ -213,3 +213,17 @@ fn an_interrupted_replay_ends_wherever_its_data_directory_is_and_whatever_the_ma
     assert!(ok && said.contains("interrupted") && said.contains("no dead letter to replay"), "{said}");
     assert_eq!(rows_in(&out.path().join("out")), all());
 }
+
+#[test]
+fn letters_are_not_replayed_into_the_target_of_another_data_directory() {
+    let out = tempfile::tempdir().expect("a temporary folder");
+    some_letters(out.path());
+    let manifest = job(out.path(), 99, "second");
+    let other = out.path().join("other/job.yaml");
+    std::fs::create_dir(out.path().join("other")).expect("a folder");
+    std::fs::copy(&manifest, &other).expect("the manifest can be copied");
+    examples::run(&other).expect("it runs");
+    let (ok, _, said) = dlq(&manifest, &["replay", "-f", manifest.to_str().expect("a text path")], None);
+    assert!(!ok && said.contains("target-taken"), "{said}");
+    assert_eq!(rows_in(&out.path().join("second")), all());
+}

@@ -10,10 +10,12 @@ use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use arrow::datatypes::{Int64Type, SchemaRef};
+use conveyor_engine::SystemClock;
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::Plan;
-use conveyor_model::{Epoch, Error, Life, PipelineId, Result};
+use conveyor_model::{Clock, Epoch, Error, Life, PipelineId, Result};
+use conveyor_router::targets::Targets;
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{DeadLetterFile, Era, LetterKey, retype, schema};
 
@@ -114,6 +116,11 @@ pub(super) async fn run(
     for compiled in &loaded.compiled {
         let plan = &compiled.plan;
         let (state, _) = node.current(&plan.pipeline).await?;
+        if state.committed.is_some() && !wanted.dry_run {
+            let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+            let targets = Targets { registry: &registry, clock: &clock };
+            targets.take_replay(plan, &state).await.map_err(|e| e.in_pipeline(&plan.pipeline))?;
+        }
         let own = Era::own(&Life::from(&state), state.forgotten.unwrap_or(Epoch(0)));
         let committed = state.committed.map(|c| c.manifest);
         let replay = Replay { global, node: &node, data, plan, registry: &registry, committed, own };
@@ -160,7 +167,7 @@ fn beside_a_run(error: Error) -> Error {
             Error::new(error.kind(), "data-dir-locked", "a replay cannot run while another process uses its data directory")
                 .because(error.message().to_owned())
                 .in_split(error.place().split.clone().unwrap_or_default())
-                .help("drain that run (Ctrl-C or SIGTERM), replay, and start it again: it goes on where it was; `--dry-run` works meanwhile")
+                .help("wait if it is another replay; drain a run (Ctrl-C or SIGTERM), replay, and start it again: it goes on where it was; `--dry-run` works meanwhile")
         }
         _ => error,
     }

@@ -55,7 +55,7 @@ impl Entry {
             format!("the current manifest has no step `{operator}` that rows could re-enter at"),
         )
         .in_pipeline(&plan.pipeline)
-        .help("replay under a manifest that still has it, or purge these letters"))
+        .help(format!("if the step was edited or renamed, give it `name: {operator}`; else replay under a manifest that still has it, or purge these letters")))
     }
 }
 

@@ -426,6 +426,10 @@ impl Committer for FileCommitter {
         self.held().await.map(Some).map_err(|e| e.at(&self.context.name))
     }
 
+    async fn owner(&mut self) -> Result<Option<String>> {
+        self.ledger.owner().await
+    }
+
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         self.ledger.claim(by).await.map_err(|e| e.at(&self.context.name))
     }

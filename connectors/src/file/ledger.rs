@@ -237,6 +237,18 @@ impl Ledger {
         Ok(())
     }
 
+    /// The life that has taken the target.
+    ///
+    /// # Errors
+    /// When the target cannot be read.
+    pub(crate) async fn owner(&self) -> Result<Option<String>> {
+        let name = self.layout.owned();
+        if !self.target.exists(&name).await? {
+            return Ok(None);
+        }
+        Ok(Some(self.read::<Owner>(&name).await?.life))
+    }
+
     /// Notes a start. Copies of one log count alike, and would stage their objects under the same names.
     async fn start(&self, by: &Holder) -> Result<()> {
         let folder = self.layout.starts();

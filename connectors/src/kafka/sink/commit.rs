@@ -147,6 +147,12 @@ impl Committer for Transactions {
         Some(self.ledger.place())
     }
 
+    async fn owner(&mut self) -> Result<Option<String>> {
+        let noted = briefly(|| self.ledger.read()).await?.unwrap_or_default();
+        let is_free = noted.entry.life.is_empty() || is_gone(&noted, &self.topic_id().await?);
+        Ok((!is_free).then_some(noted.entry.life))
+    }
+
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         // Brokers that a start cannot reach are reported at once: an edit may have brought their new address.
         briefly(|| self.target.client.topic(&self.ledger.topic)).await?;

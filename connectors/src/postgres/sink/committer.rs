@@ -223,6 +223,13 @@ impl Committer for Publisher {
         Some(format!("{}, table {}", self.settings.server.place, self.ledger.table))
     }
 
+    async fn owner(&mut self) -> Result<Option<String>> {
+        let connection = self.take_connection().await?;
+        let life = self.ledger.read(&connection).await?.life;
+        self.connection = Some(connection);
+        Ok(Some(life).filter(|life| !life.is_empty()))
+    }
+
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         let connection = self.take_connection().await?;
         let claimed = self.ledger.begin(&connection).await?.claimed(by, &self.ledger.release());

@@ -40,11 +40,27 @@ pub fn readable(batch: &RecordBatch) -> RecordBatch {
         .expect("each column has as many rows as before, and the type that its field says")
 }
 
+/// The bytes that a person means who was shown `before` and has made `now` of it. Hex may be edited, or replaced by text.
+pub fn edited<'a>(before: &[u8], now: &'a str) -> Cow<'a, [u8]> {
+    let (pairs, odd) = now.as_bytes().as_chunks::<2>();
+    let digit = |letter: u8| char::from(letter).to_digit(16);
+    let bytes = pairs.iter().map(|[high, low]| Some((digit(*high)? << 4 | digit(*low)?) as u8));
+    let is_hex = odd.is_empty() && std::str::from_utf8(before).is_err();
+    bytes.collect::<Option<Vec<u8>>>().filter(|_| is_hex).map_or(now.as_bytes().into(), Cow::Owned)
+}
+
 #[cfg(test)]
 mod tests {
     use arrow::array::BinaryArray;
 
     use super::*;
+
+    #[test]
+    fn an_edit_is_read_as_it_was_shown() {
+        assert_eq!(*edited(b"\x00\xff", "01fF"), *b"\x01\xff");
+        assert_eq!(*edited(b"K\xf6ln", "Köln"), *"Köln".as_bytes());
+        assert_eq!(*edited(b"12x4", "1234"), *b"1234");
+    }
 
     #[test]
     fn bytes_are_text_where_they_are_and_hex_otherwise() {

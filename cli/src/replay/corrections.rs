@@ -11,7 +11,7 @@ use conveyor_store::dlq::schema::{ATTEMPTS, OPERATOR_ID, POSITION, RAW, ROW_INDE
 use conveyor_store::dlq::{LetterId, LetterKey, retype};
 use serde_json::Value;
 
-use crate::output::readable::shown;
+use crate::output::readable::edited;
 
 /// What a file says of letters: only these are replayed, as they stand there.
 #[derive(Debug)]
@@ -112,9 +112,8 @@ impl Corrections {
         let records: BinaryArray = (0..ids.len())
             .map(|row| {
                 let before = raw.is_valid(row).then(|| raw.value(row))?;
-                // What is not text is shown as hex, and goes on as it was.
-                let now = corrected(row).and_then(|c| c.raw.as_deref()).filter(|now| *now != shown(before));
-                Some(now.map_or(before, str::as_bytes))
+                let now = corrected(row).and_then(|c| c.raw.as_deref());
+                Some(now.map_or(before.into(), |now| edited(before, now)))
             })
             .collect();
         let typed: StringViewArray = (0..ids.len())

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use mimalloc::MiMalloc;
 
 /// A larger request may come from a damaged file, and its caller may be ready for a refusal.
-const ORDINARY_BYTES: usize = 64 << 20;
+const ORDINARY_BYTES: usize = 512 << 20;
 /// Fixed, because nothing can be allocated for it.
 const SHORT: &str = "error: there is too little memory: the system gives no more [memory-short]; raise `ulimit -d` or `ulimit -v`, or lower \
                      `--parallelism`; a pipeline goes on from its last committed epoch when it is run again\n";

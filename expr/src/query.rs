@@ -3,9 +3,11 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-use arrow::array::RecordBatch;
+use arrow::array::{RecordBatch, UInt64Array};
+use arrow::compute::take_record_batch;
 use arrow_schema::{Schema, SchemaRef};
-use conveyor_model::{Error, Kind};
+use conveyor_model::batch::BATCH_ROWS;
+use conveyor_model::{Error, Kind, credit};
 use datafusion::catalog::streaming::StreamingTable;
 use datafusion::common::DataFusionError;
 use datafusion::execution::context::SQLOptions;
@@ -14,9 +16,12 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{SessionConfig, SessionContext};
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use crate::error::ExprError;
+
+/// Bytes of the batches that operators make, judged by the first rows. A sort on disk holds some of each of its files.
+const BATCH_BYTES: usize = 2 << 20;
 
 /// Rows as they come.
 type Rows = BoxStream<'static, Result<RecordBatch, Error>>;
@@ -38,12 +43,28 @@ pub async fn query(
     let columns = Schema::new(columns);
     let planning = |e: DataFusionError| ExprError::planning(&e, sql, &columns);
 
-    let mut config = SessionConfig::new().with_target_partitions(1).with_information_schema(false);
+    let (mut batch_rows, mut opened) = (BATCH_ROWS, Vec::new());
+    for (name, schema, mut rows) in tables {
+        let first = rows.next().await;
+        if let Some(Ok(first)) = &first
+            && first.num_rows() > 0
+        {
+            let row_bytes = (credit::cost(first) as usize).div_ceil(first.num_rows());
+            batch_rows = batch_rows.min(BATCH_BYTES.div_ceil(row_bytes));
+        }
+        let rest = first.is_some().then_some(rows);
+        opened.push((name, schema, stream::iter(first).chain(stream::iter(rest).flatten()).boxed()));
+    }
+    let mut config = SessionConfig::new()
+        .with_batch_size(batch_rows)
+        .with_target_partitions(1)
+        .with_information_schema(false);
     config.options_mut().sql_parser.enable_ident_normalization = false;
     let runtime =
         RuntimeEnvBuilder::new().with_memory_limit(memory_limit_bytes, 1.0).build_arc().map_err(planning)?;
     let context = SessionContext::new_with_config_rt(config, runtime);
-    for (name, schema, rows) in tables {
+    for (name, schema, rows) in opened {
+        let rows = rows.map_ok(move |rows| stream::iter(pieces(rows, batch_rows))).try_flatten().boxed();
         let once =
             Arc::new(Once { name: name.clone(), schema: Arc::clone(&schema), rows: Mutex::new(Some(rows)) });
         let table = StreamingTable::try_new(schema, vec![once]).map_err(planning)?;
@@ -63,6 +84,20 @@ pub async fn query(
     let stream = frame.execute_stream().await.map_err(planning)?;
     let schema = stream.schema();
     Ok((schema, stream.map(move |rows| rows.map_err(|e| running(e, memory_limit_bytes))).boxed()))
+}
+
+/// Batches of at most `most` rows with texts of their own: a sort counts all of a buffer for each batch that points into it.
+fn pieces(rows: RecordBatch, most: usize) -> impl Iterator<Item = Result<RecordBatch, Error>> {
+    (0..rows.num_rows()).step_by(most).map(move |from| {
+        if rows.num_rows() <= most {
+            return Ok(rows.clone());
+        }
+        let failed = |e| Error::runtime("query-failed", "the query failed").because(e);
+        let places: UInt64Array = (from as u64..rows.num_rows().min(from + most) as u64).collect();
+        let (schema, columns, _) = take_record_batch(&rows, &places).map_err(failed)?.into_parts();
+        let own = columns.into_iter().map(|column| credit::compact(&column, &|_, _| true).unwrap_or(column));
+        RecordBatch::try_new(schema, own.collect()).map_err(failed)
+    })
 }
 
 /// The error of a running query; one of our own that came through DataFusion comes out as it was.

@@ -302,6 +302,17 @@ fn dead_letters_are_queried_shown_and_replayed_in_bounded_memory() {
 }
 
 #[test]
+fn large_letters_are_sorted_on_disk() {
+    let case = Case::new();
+    let steps =
+        r#"steps: [{compute: {k: "concat(repeat('x', 200000), id)"}}, {validate: {rules: {r: k = ''}}}]"#;
+    case.pipeline("p", "generator: {rows: 1500}", &format!("{steps}\n  sink: {{blackhole: {{}}}}"));
+    case.succeeds(&["run"], Some("p"));
+    let sorted = "SELECT position FROM dead_letters ORDER BY row_json";
+    assert_eq!(case.succeeds(&["dlq", "query", sorted, "-o", "ndjson"], None).stdout.lines().count(), 1500);
+}
+
+#[test]
 fn too_little_memory_is_said_in_a_sentence() {
     let case = Case::new();
     case.pipeline("p", "generator: {rows: 1000}", "sink: {blackhole: {}}");

@@ -39,10 +39,29 @@ const OVER_ELEMENTS: &[&str] = &[
 /// Mends an expression whose parts have their types, before it is simplified.
 pub(crate) fn mend(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     let one = |node| {
-        let node = cast(ordered(node, schema)?, schema)?;
+        let node = cast(ordered(sets_apart(node), schema)?, schema)?;
         Ok(Transformed::yes(lists::by_row(digits::checked(node, schema))))
     };
     logical.transform_up(one).data()
+}
+
+/// Two lists of one value that have nothing in common are simplified to true or false, also for null. A chain of `=` or `<>` becomes a list.
+fn sets_apart(node: Logical) -> Logical {
+    fn may_be_list(expr: &Logical, within: Operator) -> bool {
+        match expr {
+            Logical::InList(_) | Logical::Not(_) => true,
+            Logical::BinaryExpr(binary) => binary.op.is_logic_operator() && binary.op != within,
+            _ => false,
+        }
+    }
+    let Logical::BinaryExpr(mut binary) = node else { return node };
+    if binary.op.is_logic_operator()
+        && may_be_list(&binary.right, binary.op)
+        && !binary.left.column_refs().is_disjoint(&binary.right.column_refs())
+    {
+        binary.right = Box::new(fence::around(*binary.right));
+    }
+    Logical::BinaryExpr(binary)
 }
 
 /// Floats are compared by their bits: see [`crate::order`].

@@ -14,6 +14,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Between, InList, ScalarFunction};
 use datafusion::logical_expr::simplify::SimplifyContext;
+use datafusion::logical_expr::utils::{conjunction, disjunction};
 use datafusion::logical_expr::{
     BinaryExpr, Case, Cast, Expr as Logical, ExprSchemable, Operator, binary_expr,
 };
@@ -27,6 +28,8 @@ use crate::times;
 
 /// The type that DataFusion gives to a float that is united with a decimal.
 const UNITED: DataType = DataType::Decimal128(30, 15);
+/// Most tuples, and members of one, that become a chain of comparisons.
+const TUPLES: usize = 32;
 /// Functions whose arguments get one type, beside those of lists.
 const UNITING: &[&str] = &["coalesce", "greatest", "least", "make_array", "nullif", "nvl", "nvl2"];
 
@@ -94,6 +97,7 @@ impl Numbers {
     pub(crate) fn settle(&self, logical: Logical, schema: &Arc<DFSchema>) -> Result<Logical> {
         let context = SimplifyContext::builder().with_schema(Arc::clone(schema)).build();
         let settling = Settling { numbers: self, schema, simplifier: ExprSimplifier::new(context) };
+        let logical = logical.transform_up(|node| Ok(settling.by_members(node))).data()?;
         let settled = logical.transform_up(|node| settling.node(node)).data()?;
         Ok(settling.float(settled))
     }
@@ -122,6 +126,14 @@ impl Settling<'_> {
             Logical::ScalarFunction(ScalarFunction { func, args }) if unites(func.name()) => {
                 Logical::ScalarFunction(ScalarFunction { args: self.unite(args), func })
             }
+            Logical::ScalarFunction(mut call) if call.func.name() == "round" => {
+                if let Some(digits) = call.args.get_mut(1)
+                    && let Some(constant) = self.small_constant(digits)
+                {
+                    *digits = constant;
+                }
+                Logical::ScalarFunction(call)
+            }
             Logical::Cast(mut cast) if cast.field.data_type().is_decimal() => {
                 cast.expr = self.number(&cast.expr).map_or(cast.expr, |number| Box::new(number.decimal()));
                 Logical::Cast(cast)
@@ -129,6 +141,51 @@ impl Settling<'_> {
             other => other,
         };
         Ok(Transformed::yes(node.map_children(|child| Ok(Transformed::yes(self.float(child)))).data()?))
+    }
+
+    /// Arithmetic of integers as a 32-bit literal. Only with such digits does `round` tell the type that it has in the end.
+    fn small_constant(&self, expr: &Logical) -> Option<Logical> {
+        let is_other = |node: &Logical| {
+            Ok(integer(node).is_none()
+                && !matches!(node, Logical::Negative(_) | Logical::BinaryExpr(_) | Logical::Cast(_)))
+        };
+        if expr.exists(is_other).ok()? || !self.type_of(expr).is_integer() {
+            return None;
+        }
+        let narrow =
+            self.simplifier.coerce(self.widened(expr.clone(), Some(&DataType::Int32)), self.schema).ok()?;
+        self.simplifier.simplify(narrow).ok().filter(|constant| constant.as_literal().is_some())
+    }
+
+    /// `(a, b) = (1.5, 2)` and `(a, b) IN (…)` member by member, so that each number meets its column.
+    fn by_members(&self, node: Logical) -> Transformed<Logical> {
+        let (left, others, negated) = match &node {
+            Logical::BinaryExpr(BinaryExpr { left, op: op @ (Operator::Eq | Operator::NotEq), right }) => {
+                (left, std::slice::from_ref(&**right), *op == Operator::NotEq)
+            }
+            Logical::InList(InList { expr, list, negated }) if list.len() <= TUPLES => {
+                (expr, &list[..], *negated)
+            }
+            _ => return Transformed::no(node),
+        };
+        if !others
+            .iter()
+            .chain([&**left])
+            .filter_map(members)
+            .flatten()
+            .any(|member| self.number(member).is_some())
+        {
+            return Transformed::no(node);
+        }
+        let equal = |other| {
+            let (left, right) =
+                members(left).zip(members(other)).filter(|(left, right)| left.len() == right.len())?;
+            conjunction(left.iter().zip(right).map(|(left, right)| left.clone().eq(right.clone())))
+        };
+        match others.iter().map(equal).collect::<Option<Vec<_>>>().and_then(disjunction) {
+            Some(any) => Transformed::yes(if negated { Logical::Not(Box::new(any)) } else { any }),
+            None => Transformed::no(node),
+        }
     }
 
     /// The number that an expression is, if it is nothing else.
@@ -319,6 +376,15 @@ impl Settling<'_> {
 pub(crate) fn compares(op: Operator) -> bool {
     use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
     matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom)
+}
+
+/// The members of a short tuple of columns and constants: these can be repeated at no cost.
+fn members(expr: &Logical) -> Option<&[Logical]> {
+    let Logical::ScalarFunction(ScalarFunction { func, args }) = expr else { return None };
+    let is_leaf =
+        |arg: &Logical| matches!(arg, Logical::Column(_) | Logical::Literal(..) | Logical::Placeholder(_));
+    let is_plain = |arg: &Logical| is_leaf(if let Logical::Negative(inner) = arg { inner } else { arg });
+    (func.name() == "struct" && args.len() <= TUPLES && args.iter().all(is_plain)).then_some(args)
 }
 
 fn unites(function: &str) -> bool {

@@ -377,3 +377,29 @@ fn a_decimal_of_many_digits_becomes_the_nearest_float() {
     assert_eq!(told("CAST(coalesce(d, 1234567.89) AS DOUBLE)"), "17.69 17.68 -0.05 1234567.89");
     assert_eq!(told("CAST(d AS DECIMAL(38, 30)) = g"), "true true true null");
 }
+
+#[test]
+fn rounded_decimals_and_tuples_are_compared_exactly() {
+    check(&[
+        ("round(d, 2) > 10", "true true false null"),
+        ("round(d, 2) = d", "true true true null"),
+        ("round(d, 1) = 17.7", "true true false null"),
+        ("round(d, 3 - 2) IN (17.7, 3)", "true true false null"),
+        ("round(d, -1) BETWEEN 20 AND 20.5", "true true false null"),
+        ("round(d, k) = 18", "false true false null"),
+        ("coalesce(round(d, 1), d) = 17.7", "true true false null"),
+        ("(d, k) = (17.69, 1)", "true false false null"),
+        ("(k, d) NOT IN ((1, 17.69), (2, -0.05))", "false true false null"),
+    ]);
+}
+
+#[test]
+fn null_is_in_no_list_however_lists_are_joined() {
+    check(&[
+        ("k NOT IN (1, 2) OR k NOT IN (3, 4)", "true true true null"),
+        ("NOT (k IN (1, 2) AND k IN (3, 4))", "true true true null"),
+        ("k IN (1, 2, 3, 4) AND k NOT IN (1, 2, 3, 4, 5)", "false false false null"),
+        ("(k = 1 OR k = 2) AND (k = 3 OR k = 4)", "false false false null"),
+        ("k = 1 AND k = 2", "false false false null"),
+    ]);
+}

@@ -90,20 +90,20 @@ impl Columns {
         }
     }
 
-    /// Warns of what the file has and the plan has not.
     fn compare(&self, file: &Schema) {
-        self.compared.call_once(|| {
-            let (warner, found) = (Warner::of(&self.planned), places(file));
-            let planned: HashSet<&str> = unplanned::names(&self.planned).collect();
-            unplanned::names(file)
-                .filter(|name| !planned.contains(name))
-                .for_each(|name| warner.column(name));
-            for field in &self.needed {
-                if let Some(at) = found.get(field.name().as_str()) {
-                    inside::unplanned(file.field(*at).data_type(), field.data_type(), field.name(), warner);
-                }
+        self.compared.call_once(|| self.warn_of_unplanned(file));
+    }
+
+    /// Warns of what the data has and the plan has not. The first schema that is read needs no call.
+    pub(crate) fn warn_of_unplanned(&self, file: &Schema) {
+        let (warner, found) = (Warner::of(&self.planned), places(file));
+        let planned: HashSet<&str> = unplanned::names(&self.planned).collect();
+        unplanned::names(file).filter(|name| !planned.contains(name)).for_each(|name| warner.column(name));
+        for field in &self.needed {
+            if let Some(at) = found.get(field.name().as_str()) {
+                inside::unplanned(file.field(*at).data_type(), field.data_type(), field.name(), warner);
             }
-        });
+        }
     }
 
     /// Indices of the file's top-level columns to decode, ascending.

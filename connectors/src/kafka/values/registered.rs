@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::{Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::origin::RowIds;
@@ -46,8 +46,26 @@ impl WriterSchema {
             Self::Avro(schema) => schema.columns(),
             Self::Protobuf(schema) => protobuf_schema::columns(&schema.named(message)?),
         };
-        canonical_schema(&found).map_err(|e| e.message().to_owned())
+        let found = canonical_schema(&found).map_err(|e| e.message().to_owned())?;
+        Ok(Schema::new(found.fields().iter().map(|field| with_optional_members(field)).collect::<Vec<_>>()))
     }
+}
+
+/// Another version of the schema may lack any member of a record.
+fn with_optional_members(field: &Field) -> Field {
+    let members = |of: &Fields, optional: bool| {
+        let member = |one: &Field| with_optional_members(one).with_nullable(optional || one.is_nullable());
+        DataType::Struct(of.iter().map(|one| member(one)).collect())
+    };
+    let kind = match field.data_type() {
+        DataType::Struct(fields) => members(fields, true),
+        DataType::List(item) => DataType::List(with_optional_members(item).into()),
+        DataType::Map(entries, sorted) if let DataType::Struct(pair) = entries.data_type() => {
+            DataType::Map(Field::clone(entries).with_data_type(members(pair, false)).into(), *sorted)
+        }
+        other => other.clone(),
+    };
+    field.clone().with_data_type(kind)
 }
 
 pub(in crate::kafka) struct SchemaReader {
@@ -128,13 +146,12 @@ impl SchemaReader {
         let unusable = |why: &str| {
             RowError::new("schema-unusable", format!("the schema with the id {id} cannot be used: {why}"))
         };
-        let related = |found: SchemaRef| match found
-            .fields()
-            .iter()
-            .any(|field| self.planned.fields().find(field.name()).is_some())
-        {
-            true => Ok(()),
-            false => Err(unusable("none of its fields is a column of the source")),
+        let related = |found: SchemaRef| {
+            if !found.fields().iter().any(|field| self.planned.fields().find(field.name()).is_some()) {
+                return Err(unusable("none of its fields is a column of the source"));
+            }
+            self.columns.warn_of_unplanned(&found);
+            Ok(())
         };
         match self.schemas.get(&id) {
             None => {

@@ -62,7 +62,7 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
         | E::UnknownProducerId
         | E::OutOfOrderSequenceNumber => {
             Error::new(Kind::Unavailable, "kafka-producer-ended", format!("Kafka has ended the producer that was to {action}"))
-                .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties` or shorten the checkpoint interval")
+                .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties`: one transaction must take a whole epoch")
         }
         E::MessageTooLarge | E::RecordListTooLarge | E::InvalidRecord | E::InvalidTimestamp => {
             Error::new(Kind::Unavailable, "kafka-records-refused", format!("the topic's settings do not allow to {action}"))

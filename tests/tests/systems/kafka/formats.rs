@@ -32,6 +32,7 @@ fn values_have_registered_schemas() {
         &Servers { peer, url: registry.url(), registry: registry.into() },
         cases![
             avro_is_read_by_the_schema_of_each_record,
+            versions_of_a_schema_may_have_more_and_fewer_fields,
             protobuf_is_read_with_all_kinds_of_fields,
             others_read_what_is_written,
             a_registry_that_is_away_makes_no_letters,
@@ -92,6 +93,27 @@ fn avro_is_read_by_the_schema_of_each_record(servers @ Servers { peer, .. }: &Se
         [&servers.format("avro").replace("/apis/ccompat/v6", ""), "", ""],
     ));
     assert_says(&rig.refused(&["doctor", MANIFEST]), "does not answer as a schema registry");
+}
+
+fn versions_of_a_schema_may_have_more_and_fewer_fields(servers @ Servers { peer, .. }: &Servers) {
+    let int = |name: &str| json!({"name": name, "type": "int", "default": 7});
+    let at =
+        |fields: Value| json!({"name": "at", "type": {"type": "record", "name": "At", "fields": fields}});
+    let versions = [
+        order(json!([int("n"), at(json!([int("x")]))])),
+        order(json!([int("n"), at(json!([int("x")])), int("passing")])),
+        order(json!([int("n"), at(json!([int("x"), int("y")]))])),
+    ];
+    let records = versions.iter().zip(0..).map(|(schema, n)| {
+        let id = servers.register("versions-value", json!({"schema": schema.to_string()}));
+        peer.call(json!(["avro", id, schema, {"n": n, "at": {"x": 1, "y": 2}, "passing": 3}]))
+    });
+    peer.create("versions", 1);
+    peer.produce("versions", records.collect());
+    let rig = rig(&copy(peer, "job", "versions", [&servers.format("avro"), "", ""]));
+    assert_says(&rig.ok(&["run", MANIFEST]).stderr, "`passing` is in the data but not in the plan");
+    let rows = [(0, None), (1, None), (2, Some(2))].map(|(n, y)| json!({"n": n, "at": {"x": 1, "y": y}}));
+    assert_eq!(peer.rows("versions-out"), rows);
 }
 
 const PROTO: &str = r#"syntax = "proto3";

@@ -1,5 +1,6 @@
 //! Records in the order of their keys, from several places at once: of equal keys the newest counts.
 
+use bytes::Bytes;
 use conveyor_model::Result;
 
 use super::table::{Record, records};
@@ -83,7 +84,7 @@ impl<S: Sorted> Sorted for Merge<S> {
 
 /// Pieces of a log, sorted.
 pub(super) struct Pieces {
-    pieces: Vec<Vec<u8>>,
+    pieces: Vec<Bytes>,
     /// Piece and byte of each record.
     order: Vec<(u32, u32)>,
     next: usize,
@@ -91,7 +92,7 @@ pub(super) struct Pieces {
 
 impl Pieces {
     /// Sorts the records of these pieces, of which later ones replace earlier ones.
-    pub(super) fn new(pieces: Vec<Vec<u8>>) -> Self {
+    pub(super) fn new(pieces: Vec<Bytes>) -> Self {
         let shared = shared_bytes(&pieces);
         // Most comparisons end at the heads, without a look into the log, which is larger than the processor's cache.
         let mut order = Vec::new();
@@ -108,7 +109,7 @@ impl Pieces {
 }
 
 /// How many bytes all keys begin with.
-fn shared_bytes(pieces: &[Vec<u8>]) -> usize {
+fn shared_bytes(pieces: &[Bytes]) -> usize {
     let keys = pieces.iter().flat_map(|piece| records(piece)).map(|(_, record)| record.key);
     keys.reduce(|shared, key| &shared[..shared.iter().zip(key).take_while(|(a, b)| a == b).count()])
         .map_or(0, <[u8]>::len)
@@ -119,7 +120,7 @@ fn head(key: &[u8]) -> u64 {
     (0..8).fold(0, |head, at| head << 8 | u64::from(key.get(at).copied().unwrap_or(0)))
 }
 
-fn record(pieces: &[Vec<u8>], (piece, at): (u32, u32)) -> Record<'_> {
+fn record(pieces: &[Bytes], (piece, at): (u32, u32)) -> Record<'_> {
     Record::read(&pieces[piece as usize][at as usize..])
 }
 
@@ -160,7 +161,7 @@ mod tests {
                     write_record(&key, Some(&[value]), &mut piece);
                     wanted.insert(key, value);
                 }
-                places.insert(0, Pieces::new(vec![piece]));
+                places.insert(0, Pieces::new(vec![piece.into()]));
             }
             let mut merge = Merge::new(places);
             for (key, value) in wanted {

@@ -136,7 +136,7 @@ fn gather<S: Sorted>(
 }
 
 /// Changes in memory, and those that went to disk.
-type Raw = (Vec<Vec<u8>>, Vec<Arc<Run>>);
+type Raw = (Vec<Bytes>, Vec<Arc<Run>>);
 
 /// What has changed since a checkpoint, to be written down beside the rows that come next.
 pub struct Changes {
@@ -155,7 +155,7 @@ impl Changes {
         layout: Arc<Layout>,
         facts: HashMap<String, String>,
         keep: Keep,
-        pieces: Vec<Vec<u8>>,
+        pieces: Vec<Bytes>,
         runs: Vec<Arc<Run>>,
     ) -> Self {
         let size =

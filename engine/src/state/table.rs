@@ -1,8 +1,11 @@
 //! Keys in memory: a log of records, and a table that says where the newest record of each key stands.
 //!
 //! A record costs its bytes, two lengths and up to three bytes of padding; the table has five bytes for each place, more than
-//! half of which are taken. What was added last stands at the end of the log, so that a checkpoint copies it and nothing else.
+//! half of which are taken. What was added last stands at the end of the log, so that a checkpoint takes it and nothing else.
 
+use std::ops::Deref;
+
+use bytes::Bytes;
 use hashbrown::HashTable;
 
 use super::varint;
@@ -68,10 +71,37 @@ pub(super) fn records(piece: &[u8]) -> impl Iterator<Item = (usize, Record<'_>)>
     })
 }
 
+/// A piece of the log. One that is full is shared with checkpoints, not copied.
+enum Chunk {
+    Open(Vec<u8>),
+    Full(Bytes),
+}
+
+impl Deref for Chunk {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Open(bytes) => bytes,
+            Self::Full(bytes) => bytes,
+        }
+    }
+}
+
+impl Chunk {
+    fn rest(&self, from: usize) -> Bytes {
+        match self {
+            Self::Open(bytes) => Bytes::copy_from_slice(&bytes[from..]),
+            Self::Full(bytes) => bytes.slice(from..),
+        }
+    }
+}
+
 /// A log with its table.
 #[derive(Default)]
 pub(super) struct Table {
-    chunks: Vec<Vec<u8>>,
+    chunks: Vec<Chunk>,
     newest: HashTable<At>,
     /// Bytes of the log.
     bytes: usize,
@@ -128,11 +158,16 @@ impl Table {
     fn append(&mut self, key: &[u8], value: Option<&[u8]>) -> At {
         let most = key.len() + value.map_or(0, <[u8]>::len) + 2 * varint::MOST + UNIT;
         if self.chunks.last().is_none_or(|last| last.len() + most > CHUNK) {
-            self.chunks.push(Vec::new());
+            if let Some(Chunk::Open(full)) = self.chunks.pop() {
+                self.chunks.push(Chunk::Full(full.into()));
+            }
+            self.chunks.push(Chunk::Open(Vec::new()));
         }
         let number = self.chunks.len() - 1;
-        let chunk = &mut self.chunks[number];
+        let Chunk::Open(chunk) = &mut self.chunks[number] else { unreachable!("the last chunk is open") };
         let start = chunk.len();
+        // By itself it would double to nearly twice a chunk.
+        chunk.reserve_exact((start + most).next_power_of_two().min(CHUNK).max(most) - start);
         write_record(key, value, chunk);
         self.bytes += chunk.len() - start;
         u32::try_from(number).ok().and_then(|n| n.checked_mul(PLACES)).expect("a table has less than 16 GiB")
@@ -155,13 +190,13 @@ impl Table {
         self.saved = self.chunks.last().map_or((0, 0), |last| (self.chunks.len() - 1, last.len()));
     }
 
-    /// Copies of what is not saved, in the order in which it came; it is saved from then on.
-    pub(super) fn changes(&mut self, out: &mut Vec<Vec<u8>>) {
+    /// What is not saved, in the order in which it came; it is saved from then on.
+    pub(super) fn changes(&mut self, out: &mut Vec<Bytes>) {
         let (first, byte) = self.saved;
         for (number, chunk) in self.chunks.iter().enumerate().skip(first) {
-            let piece = if number == first { &chunk[byte..] } else { &chunk[..] };
+            let piece = chunk.rest(if number == first { byte } else { 0 });
             if !piece.is_empty() {
-                out.push(piece.to_vec());
+                out.push(piece);
             }
         }
         self.save();
@@ -173,8 +208,8 @@ impl Table {
     }
 
     /// The whole log, which is empty from then on.
-    pub(super) fn take(&mut self) -> Vec<Vec<u8>> {
-        std::mem::take(self).chunks
+    pub(super) fn take(&mut self) -> Vec<Bytes> {
+        std::mem::take(self).chunks.iter().map(|chunk| chunk.rest(0)).collect()
     }
 
     /// Forgets the keys whose value is not to be kept; `removed` says that it has to go on telling which keys were removed.
@@ -220,7 +255,7 @@ fn place(at: At) -> (usize, usize) {
     ((at / PLACES) as usize, (at % PLACES) as usize * UNIT)
 }
 
-fn record(chunks: &[Vec<u8>], at: At) -> Record<'_> {
+fn record(chunks: &[Chunk], at: At) -> Record<'_> {
     let (chunk, byte) = place(at);
     Record::read(&chunks[chunk][byte..])
 }

@@ -18,6 +18,10 @@ use crate::metrics::ChannelMetrics;
 use crate::operator::{Failed, StepInfo};
 use crate::partition::{KeyEncoder, subtask_of};
 
+/// For each of its columns in this range a piece may have [`COLUMN_BYTES`], however small the window is: 2 MiB at most.
+const WIDE: std::ops::Range<usize> = 100..8292;
+const COLUMN_BYTES: u64 = 256;
+
 /// What became of the rows of one batch.
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
@@ -160,11 +164,12 @@ impl OutEdge {
         Ok(())
     }
 
-    /// Sends rows to one channel, in pieces of at most half its window.
+    /// Sends rows to one channel, in pieces of at most half its window, unless the heads of their arrays would outweigh them.
     async fn send_part(&mut self, to: usize, batch: Batch) -> Result<()> {
         let channel = &mut self.channels[to];
         let rows = batch.num_rows();
-        let pieces = cost(&batch).div_ceil(half(channel.outlet.window()));
+        let least = batch.rows().num_columns().min(WIDE.end).saturating_sub(WIDE.start) as u64 * COLUMN_BYTES;
+        let pieces = cost(&batch).div_ceil(half(channel.outlet.window()).max(least));
         let pieces = usize::try_from(pieces).unwrap_or(rows).clamp(1, rows.max(1));
         let step = rows.div_ceil(pieces).max(1);
         for at in (0..rows).step_by(step) {

@@ -36,6 +36,7 @@ pub(super) fn of_rows(array: &dyn Array) -> u64 {
         DataType::Union(_, UnionMode::Dense) => 5 * rows,
         DataType::FixedSizeList(..) | DataType::Struct(_) | DataType::RunEndEncoded(..) => 0,
         DataType::Dictionary(..) => return of_rows(array.as_any_dictionary().keys()),
+        plain if let Some(width) = plain.primitive_width() => width as u64 * rows,
         _ => {
             let data = array.to_data();
             return data.get_slice_memory_size().unwrap_or_else(|_| array.get_array_memory_size()) as u64;

@@ -109,12 +109,11 @@ pub fn brackets(bytes: &[u8]) -> usize {
 /// Place of the quote that ends the string which begins at `at`, or the end of the text.
 fn string_end(bytes: &[u8], mut at: usize) -> usize {
     at += 1;
-    while let Some(byte) = bytes.get(at) {
-        match byte {
-            b'"' => return at,
-            b'\\' => at += 2,
-            _ => at += 1,
+    while let Some(ahead) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        if bytes[at + ahead] == b'"' {
+            return at + ahead;
         }
+        at += ahead + 2;
     }
     bytes.len()
 }

@@ -129,6 +129,11 @@ pub fn io_error(error: std::io::Error, url: &str) -> Error {
             Error::new(Kind::Exhausted, "disk-full", "there is no room left to write")
                 .help("free space and start again: nothing half-written is visible")
         }
+        // EMFILE
+        _ if error.raw_os_error() == Some(24) => {
+            Error::runtime("io-failed", "the process may open no more files")
+                .help("raise `ulimit -n`, or lower `parallelism`")
+        }
         _ => Error::runtime("io-failed", "a local file could not be read or written")
             .help("check the disk that the path is on"),
     };

@@ -1,5 +1,7 @@
 //! Which value of which file makes a column text that is something else in all other files.
 
+use std::collections::HashSet;
+
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
 use bytes::Bytes;
 use conveyor_model::predicate::Predicate;
@@ -12,12 +14,21 @@ use crate::format::DecodeOptions;
 /// Says so of each such column, with the remedy.
 pub(super) fn texts(schema: &Schema, declared: &[FieldRef], files: &[Columns]) -> Vec<String> {
     let texts = schema.fields().iter().filter(|field| *field.data_type() == DataType::Utf8View);
+    let typed = files.iter().flat_map(|file| {
+        file.schema.fields().iter().filter(|field| *field.data_type() != DataType::Utf8View)
+    });
+    let typed: HashSet<String> = typed.map(|field| folded(field.name())).collect();
+    let texts = texts.filter(|field| typed.contains(&folded(field.name())));
     let open = texts.filter(|field| !declared.iter().any(|declared| alike(declared.name(), field.name())));
     open.filter_map(|field| text(field.name(), files)).collect()
 }
 
 fn alike(a: &str, b: &str) -> bool {
-    a.trim().to_lowercase() == b.trim().to_lowercase()
+    folded(a) == folded(b)
+}
+
+fn folded(name: &str) -> String {
+    name.trim().to_lowercase()
 }
 
 fn column<'a>(file: &'a Columns, name: &str) -> Option<&'a Field> {

@@ -338,11 +338,11 @@ async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Resu
     // One record of the first file is looked at, however long it may be.
     let longest = if most < LONGEST { LONGEST } else { most.max(config.max_record_bytes.saturating_add(1)) };
     if compression == Compression::None {
-        let mut most = most;
+        let (mut most, mut bytes) = (most, Vec::new());
         loop {
-            let bytes = chunks::get(file, 0..file.size.min(most), true).await?;
+            bytes.extend_from_slice(&chunks::get(file, bytes.len() as u64..file.size.min(most), true).await?);
             if file.size <= most || most >= longest || holds_record(&bytes) {
-                return Ok(Start { bytes: bytes.to_vec(), complete: file.size <= most });
+                return Ok(Start { bytes, complete: file.size <= most });
             }
             most = (2 * most).min(longest);
         }

@@ -22,9 +22,6 @@ use crate::format::{DecodeOptions, Decoded, RejectedRecord, TextDecoder, TextFor
 /// Bytes that are looked at first for what the start of a file tells.
 const HEAD: u64 = 64 << 10;
 
-/// How much the room for a long line grows at a time. Reading stops at its end, so that the rest of the room is never touched.
-const LINE_GROWTH: usize = 8;
-
 enum Input {
     Plain(Chunks),
     Compressed(Blocking<Bytes>),
@@ -154,12 +151,12 @@ impl TextReader {
             self.input = bytes.slice(overlap - rest..);
             return Ok(());
         }
-        // A record that is not whole is looked at again when its end may be there, or when there is a multiple of it: so a byte costs
+        // A line that is not whole is looked at again when its end is there, another record when there is twice as much of it: so a byte costs
         // the same, however long its record is. One that is longer than allowed is known by its first bytes.
         let longest = usize::try_from(self.before.saturating_add(self.longest)).unwrap_or(usize::MAX);
-        let multiple = if self.decoder.is_line() { LINE_GROWTH } else { 2 };
-        let enough = (multiple * rest).min(rest.max(longest) + 1);
-        let mut joined = BytesMut::with_capacity(enough + bytes.len());
+        let too_long = rest.max(longest).saturating_add(1);
+        let enough = if self.decoder.is_line() { too_long } else { too_long.min(2 * rest) };
+        let mut joined = BytesMut::with_capacity(enough.min(2 * rest) + bytes.len());
         joined.extend_from_slice(&self.input);
         joined.extend_from_slice(&bytes[overlap..]);
         let mut seen = rest;
@@ -324,7 +321,7 @@ impl TextReader {
             false => Ok(()),
             true => Err(Error::bad_input(
                 "csv-long-record",
-                "a record with line ends in it is longer than can be cut into pieces",
+                "a record with line ends in it is longer than 256 KiB, the most in a file that is read in pieces",
             )
             .in_split(&self.split.file.url)
             .at_position(format!("byte {}", self.offset))

@@ -72,9 +72,34 @@ pub(in super::super) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldR
     let warnings = texts.filter_map(|(name, _)| Some((name.clone(), outliers.get(name)?.warning(name)?)));
     let warnings = warnings.filter(|(name, _)| !declared.iter().any(|d| d.name() == name));
     let broken = broken.iter().filter_map(|(name, broken)| Some((name.clone(), broken.warning(name)?)));
-    let warnings = warnings.chain(broken).chain(columns_as_records(records, &members)).collect();
+    let maps = members
+        .types
+        .iter()
+        .filter_map(keys_as_data)
+        .filter(|(name, _)| !declared.iter().any(|d| d.name() == name));
+    let warnings = warnings.chain(broken).chain(maps).chain(columns_as_records(records, &members)).collect();
     let schema = declare(members.fields(), declared, true)?;
     Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty })
+}
+
+/// Says that a column has an object with so many members that its keys are probably data.
+fn keys_as_data((name, common): &(String, Common)) -> Option<(String, String)> {
+    const MANY: usize = 1000;
+    fn widest(common: &Common) -> usize {
+        match common {
+            Common::List(item) => widest(item),
+            Common::Struct(members) => {
+                members.types.iter().map(|(_, one)| widest(one)).fold(members.types.len(), usize::max)
+            }
+            _ => 0,
+        }
+    }
+    let keys = Some(widest(common)).filter(|keys| *keys > MANY)?;
+    let message = format!(
+        "`{name}` has an object with {keys} different keys, and each row takes time and memory for all of them; if the keys are data, say \
+         `schema: {{{name}: string}}`, which keeps the JSON as text"
+    );
+    Some((name.clone(), message))
 }
 
 /// Says that the one record of a file is a table by columns, as pandas writes it unless it is told otherwise.

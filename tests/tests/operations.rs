@@ -107,7 +107,7 @@ fn routers_come_and_go_and_a_lost_disk_comes_back_as_a_new_router() {
     let (mut fourth, address) = cluster.spare_router(4, copy.folder.path()).expect("a router");
     fourth.start().expect("it starts");
     let dry = ["cluster", "add", "4", &address, "--validate-only"];
-    cluster.run(&dry).expect("it could be added");
+    cluster.wait("the fourth router to listen", |c| c.run(&dry).ok()).expect("it could be added");
     assert_eq!(members(&cluster), Some(voters(&[1, 2, 3])));
     cluster
         .wait("the fourth router", |c| c.run(&["cluster", "add", "4", &address]).ok())

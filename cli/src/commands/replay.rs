@@ -167,7 +167,7 @@ fn beside_a_run(error: Error) -> Error {
             Error::new(error.kind(), "data-dir-locked", "a replay cannot run while another process uses its data directory")
                 .because(error.message().to_owned())
                 .in_split(error.place().split.clone().unwrap_or_default())
-                .help("wait if it is another replay; drain a run (Ctrl-C or SIGTERM), replay, and start it again: it goes on where it was; `--dry-run` works meanwhile")
+                .help("wait if it is another replay; else drain that run (Ctrl-C or SIGTERM), replay, and start it again: it goes on where it was; `--dry-run` works meanwhile")
         }
         _ => error,
     }

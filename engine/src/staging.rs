@@ -11,6 +11,7 @@ use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamDecoder;
 use arrow::ipc::writer::StreamWriter;
 use async_trait::async_trait;
+use conveyor_model::credit::column_cost;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::Staging;
 use conveyor_model::state::{StateRef, StateStore};
@@ -81,9 +82,8 @@ fn written(rows: &[RecordBatch]) -> Result<Vec<u8>, ArrowError> {
         return Err(ArrowError::InvalidArgumentError("there are no rows".to_owned()));
     };
     let columns = rows.iter().flat_map(RecordBatch::columns);
-    let room: usize =
-        columns.map(|c| c.to_data().get_slice_memory_size().unwrap_or(0) + c.len() / 8 + 1024).sum();
-    let mut writer = StreamWriter::try_new(Vec::with_capacity(room), first.schema_ref())?;
+    let room: usize = columns.map(|c| column_cost(c) as usize + c.len() / 8 + 1024).sum();
+    let mut writer = StreamWriter::try_new(Vec::with_capacity(room + room / 64), first.schema_ref())?;
     rows.iter().try_for_each(|batch| writer.write(batch))?;
     writer.into_inner()
 }

@@ -286,8 +286,13 @@ impl Source for Reader {
             }
             state.position = Position((from + times.len()).into());
             let text: std::sync::Arc<str> = name(*split).into();
-            // The last row of a burst repeats the key of the one before it.
-            let key = |id: i64| split * 1_000_000 + if id % ROWS == ROWS - 1 { id - 1 } else { id };
+            let feed = with(|world| world.feed[split].clone());
+            let key = |id: i64| {
+                // Rows that only say that time goes on share a time and a key: however long they come, they stay within `max_keys`.
+                let id = feed.partition_point(|time| *time < feed[id as usize]) as i64;
+                // The last row of a burst repeats the key of the one before it.
+                split * 1_000_000 + if id % ROWS == ROWS - 1 { id - 1 } else { id }
+            };
             let batch = rows(&self.name, &text, *split, from as i64, &times, &key)?;
             let bytes = 32 * times.len() as u64;
             return Ok(Read::Rows(SourceRows { batch, split: text, rejected: Vec::new(), pruned: 0, bytes }));

@@ -48,7 +48,8 @@ impl Staging for Rows {
     async fn put(&self, rows: &[RecordBatch]) -> Result<StagedRef> {
         let bytes =
             written(rows).map_err(|e| Error::runtime("staged-rows", "rows cannot be staged").because(e))?;
-        let object = self.store.put(&self.pipeline, self.incarnation, self.task, MARK, bytes.into()).await?;
+        let object =
+            self.store.put_rows(&self.pipeline, self.incarnation, self.task, MARK, bytes.into()).await?;
         let name = serde_json::to_string(&object)
             .map_err(|e| Error::runtime("staged-rows", "a reference cannot be written").because(e))?;
         let count = rows.iter().map(|batch| batch.num_rows() as u64).sum();

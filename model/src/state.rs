@@ -12,7 +12,7 @@ use crate::{Incarnation, PipelineId, Result, TaskId};
 pub struct StateRef {
     /// Object key.
     pub key: String,
-    /// SHA-256 in hex.
+    /// SHA-256 in hex; after [`StateStore::put_rows`] it may be another checksum behind its name, as `crc32:0a1b2c3d`.
     pub sha256: String,
     /// Length in bytes.
     pub bytes: u64,
@@ -33,6 +33,21 @@ pub trait StateStore: Send + Sync {
         step: &str,
         snapshot: Bytes,
     ) -> Result<StateRef>;
+
+    /// The same for rows that wait for their commit. All data of a sink passes through here, so a faster checksum may guard it.
+    ///
+    /// # Errors
+    /// If the store does not take them.
+    async fn put_rows(
+        &self,
+        pipeline: &PipelineId,
+        incarnation: Incarnation,
+        task: TaskId,
+        step: &str,
+        rows: Bytes,
+    ) -> Result<StateRef> {
+        self.put(pipeline, incarnation, task, step, rows).await
+    }
 
     /// Reads a snapshot and checks its hash and length.
     ///

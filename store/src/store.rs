@@ -17,6 +17,9 @@ use sha2::{Digest, Sha256};
 use crate::objects::{self, Objects};
 use crate::{clean, holder, paths};
 
+/// What stands before a checksum that is no SHA-256.
+const CRC32: &str = "crc32:";
+
 /// Orders the uploads of this process; a task of one incarnation lives in one process.
 static UPLOADS: AtomicU64 = AtomicU64::new(1);
 
@@ -135,6 +138,24 @@ impl Store {
         }
     }
 
+    /// Writes an object of a task under a new name.
+    async fn upload(
+        &self,
+        pipeline: &PipelineId,
+        (incarnation, task, step): (Incarnation, TaskId, &str),
+        checksum: String,
+        bytes: Bytes,
+    ) -> Result<StateRef> {
+        let sequence = UPLOADS.fetch_add(1, Ordering::Relaxed);
+        let random = uuid::Uuid::new_v4().simple().to_string();
+        let key = paths::state(pipeline, incarnation, task, step, sequence, &random);
+        let reference = StateRef { key, sha256: checksum, bytes: bytes.len() as u64 };
+        objects::create_same(self.objects.as_ref(), &reference.key, bytes)
+            .await
+            .map_err(|e| e.in_pipeline(pipeline))?;
+        Ok(reference)
+    }
+
     /// Reads an object and checks it against what its reference says.
     async fn verified(&self, what: &str, key: &str, hash: &str, length: Option<u64>) -> Result<Bytes> {
         let Some(bytes) = self.objects.get(key).await? else {
@@ -144,7 +165,8 @@ impl Store {
                 format!("a {what} that is still needed is gone"),
             ));
         };
-        if length.is_some_and(|l| l != bytes.len() as u64) || sha256(&bytes) != hash {
+        let checksum = if hash.starts_with(CRC32) { crc32 } else { sha256 };
+        if length.is_some_and(|l| l != bytes.len() as u64) || checksum(&bytes) != hash {
             return Err(self.corrupt("hash-mismatch", key, format!("a {what} is not what was written")));
         }
         Ok(bytes)
@@ -231,14 +253,18 @@ impl StateStore for Store {
         step: &str,
         snapshot: Bytes,
     ) -> Result<StateRef> {
-        let sequence = UPLOADS.fetch_add(1, Ordering::Relaxed);
-        let random = uuid::Uuid::new_v4().simple().to_string();
-        let key = paths::state(pipeline, incarnation, task, step, sequence, &random);
-        let reference = StateRef { key, sha256: sha256(&snapshot), bytes: snapshot.len() as u64 };
-        objects::create_same(self.objects.as_ref(), &reference.key, snapshot)
-            .await
-            .map_err(|e| e.in_pipeline(pipeline))?;
-        Ok(reference)
+        self.upload(pipeline, (incarnation, task, step), sha256(&snapshot), snapshot).await
+    }
+
+    async fn put_rows(
+        &self,
+        pipeline: &PipelineId,
+        incarnation: Incarnation,
+        task: TaskId,
+        step: &str,
+        rows: Bytes,
+    ) -> Result<StateRef> {
+        self.upload(pipeline, (incarnation, task, step), crc32(&rows), rows).await
     }
 
     async fn get(&self, reference: &StateRef) -> Result<Bytes> {
@@ -248,6 +274,10 @@ impl StateStore for Store {
 
 pub(crate) fn to_json(what: &str, value: &impl serde::Serialize) -> Result<Bytes> {
     nested::to_json(what, value).map(Bytes::from)
+}
+
+fn crc32(bytes: &[u8]) -> String {
+    format!("{CRC32}{:08x}", crc32fast::hash(bytes))
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> String {

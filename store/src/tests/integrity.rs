@@ -16,7 +16,11 @@ async fn any_flipped_bit_and_any_truncation_is_found() {
         .put(&pipeline(), Incarnation(1), task(0), "s", Bytes::from(vec![7; 40]))
         .await
         .expect("written");
-    for key in [&manifest_ref.key, &plan_ref.key, &state.key] {
+    let rows =
+        store.put_rows(&pipeline(), Incarnation(1), task(0), "r", "123456789".into()).await.expect("written");
+    assert_eq!(rows.sha256, "crc32:cbf43926", "the check value of CRC-32");
+    assert_eq!(StateStore::get(&store, &rows).await.expect("read"), "123456789");
+    for key in [&manifest_ref.key, &plan_ref.key, &state.key, &rows.key] {
         let path = dir.path().join(key);
         let whole = std::fs::read(&path).expect("there");
         for at in 0..whole.len() {
@@ -32,7 +36,9 @@ async fn any_flipped_bit_and_any_truncation_is_found() {
             } else if *key == plan_ref.key {
                 store.get_plan(&plan_ref).await.expect_err("damaged")
             } else {
-                StateStore::get(&store, &state).await.expect_err("damaged")
+                StateStore::get(&store, if *key == rows.key { &rows } else { &state })
+                    .await
+                    .expect_err("damaged")
             };
             assert_eq!((error.kind(), error.code()), (Kind::Corrupt, "hash-mismatch"));
             assert!(error.to_string().contains(key.as_str()), "{error}");

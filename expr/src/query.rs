@@ -3,8 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-use arrow::array::{RecordBatch, UInt64Array};
-use arrow::compute::take_record_batch;
+use arrow::array::RecordBatch;
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::{Error, Kind, credit};
@@ -93,10 +92,7 @@ fn pieces(rows: RecordBatch, most: usize) -> impl Iterator<Item = Result<RecordB
             return Ok(rows.clone());
         }
         let failed = |e| Error::runtime("query-failed", "the query failed").because(e);
-        let places: UInt64Array = (from as u64..rows.num_rows().min(from + most) as u64).collect();
-        let (schema, columns, _) = take_record_batch(&rows, &places).map_err(failed)?.into_parts();
-        let own = columns.into_iter().map(|column| credit::compact(&column, &|_, _| true).unwrap_or(column));
-        RecordBatch::try_new(schema, own.collect()).map_err(failed)
+        credit::detached(&rows, from..rows.num_rows().min(from + most)).map_err(failed)
     })
 }
 

@@ -9,7 +9,7 @@ mod used;
 
 use std::time::Duration;
 
-pub use compact::{Held, TooMuch, compact};
+pub use compact::{Held, TooMuch, compact, detached};
 pub use cost::{column_cost, cost};
 
 /// Largest window of one channel, in bytes.

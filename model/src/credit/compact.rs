@@ -3,16 +3,19 @@
 //! A view keeps every buffer that it points into, and a slice or a selection of nested rows may keep whole children: a few rows then hold,
 //! and send, far more than they cost.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::ByteViewType;
 use arrow_array::{
-    Array, ArrayRef, GenericByteViewArray, OffsetSizeTrait, UnionArray, make_array, new_empty_array,
+    Array, ArrayRef, GenericByteViewArray, OffsetSizeTrait, RecordBatch, UInt64Array, UnionArray, make_array,
+    new_empty_array,
 };
 use arrow_buffer::Buffer;
 use arrow_data::MAX_INLINE_VIEW_LEN;
-use arrow_schema::DataType;
+use arrow_schema::{ArrowError, DataType};
+use arrow_select::take::take_record_batch;
 
 use super::cost::{of_rows, of_used};
 use super::used::{Runs, Used, children, covered};
@@ -63,6 +66,17 @@ pub fn compact(array: &ArrayRef, too_much: TooMuch<'_>) -> Option<ArrayRef> {
         DataType::Union(..) => union(array.as_union(), too_much),
         _ => None,
     }
+}
+
+/// A copy of some rows that shares no buffer with their batch.
+///
+/// # Errors
+/// If a column cannot be copied.
+pub fn detached(rows: &RecordBatch, which: Range<usize>) -> Result<RecordBatch, ArrowError> {
+    let places: UInt64Array = (which.start as u64..which.end as u64).collect();
+    let (schema, columns, _) = take_record_batch(rows, &places)?.into_parts();
+    let own = columns.into_iter().map(|column| compact(&column, &|_, _| true).unwrap_or(column));
+    RecordBatch::try_new(schema, own.collect())
 }
 
 /// Whether arrays of a type can keep more than they cost; all others are cut where they are written.

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, UInt64Array};
-use arrow::compute::{concat_batches, take_record_batch};
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
 use arrow::datatypes::Schema;
 use conveyor_model::Result;
 use conveyor_model::credit;
@@ -117,10 +117,7 @@ fn weighed(rows: RecordBatch) -> Result<(RecordBatch, usize), ParquetError> {
     if kept / 2 <= bytes {
         return Ok((rows, bytes));
     }
-    let copy = take_record_batch(&rows, &(0..rows.num_rows() as u64).collect::<UInt64Array>())?;
-    let (schema, columns, _) = copy.into_parts();
-    let columns = columns.into_iter().map(|column| credit::compact(&column, &|_, _| true).unwrap_or(column));
-    Ok((RecordBatch::try_new(schema, columns.collect())?, bytes))
+    Ok((credit::detached(&rows, 0..rows.num_rows())?, bytes))
 }
 
 impl Encoder for WideEncoder {

@@ -1,7 +1,8 @@
 //! What a run says at its end.
 
 use conveyor_engine::{COUNTED_EXACTLY, NodeSnapshot, NodeSummary, Summary};
-use conveyor_model::plan::Plan;
+use conveyor_model::connector::Registry;
+use conveyor_model::plan::{Node, NodeOutput, Plan};
 use conveyor_model::source::SetAside;
 use conveyor_model::{Error, PipelineId, RowCounters};
 use serde_json::json;
@@ -40,6 +41,16 @@ pub fn text(plan: &Plan, summary: &Summary) -> String {
     let rate = if seconds > 0.0 { read as f64 / seconds } else { 0.0 };
     out.push_str(&format!("\n  {} rows/s read", human(rate)));
     out
+}
+
+/// Where the sinks write, as further lines of [`text`].
+pub fn destinations(plan: &Plan, registry: &Registry) -> String {
+    let line = |node: &Node| {
+        let NodeOutput::Sink(sink) = &node.output else { return None };
+        let place = registry.sinks.get(sink.connector.as_str())?.destination(&sink.config)?;
+        Some(format!("\n  {} writes to {place}", node.name))
+    };
+    plan.nodes.iter().filter_map(line).collect()
 }
 
 /// Which rows no sink has taken, and by which conditions.

@@ -279,6 +279,11 @@ pub trait SinkConnector: Send + Sync {
         released::target(config)
     }
 
+    /// Where people find the rows, in a few words and without secrets.
+    fn destination(&self, _config: &serde_json::Value) -> Option<String> {
+        None
+    }
+
     /// Whether another value of this setting makes other rows of the same data. It does not where the setting says where or how fast
     /// rows are written.
     fn alters_rows(&self, _setting: &str) -> bool {

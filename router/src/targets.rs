@@ -1,5 +1,6 @@
 //! What the targets of a pipeline say of it before it runs. Nothing is changed there.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use conveyor_model::connector::Registry;
@@ -148,6 +149,34 @@ impl Targets<'_> {
         }
         all
     }
+
+    /// Rows that a reset writes a second time, each with what can be done. `old` is the plan that has run so far.
+    pub async fn doubled(
+        &self,
+        plan: &Plan,
+        old: Option<&Plan>,
+        state: &PipelineState,
+    ) -> Vec<(String, String)> {
+        let now = self.holdings(plan, state).await;
+        let mut all: Vec<_> =
+            now.iter().filter_map(|(_, held)| Some((stays(held)?, REPLACE.to_owned()))).collect();
+        let Some(old) = old else { return all };
+        for (node, held) in self.holdings(old, state).await {
+            let there: Vec<_> = now
+                .iter()
+                .filter(|(_, new)| new.place == held.place && !Path::new(&new.place).is_file())
+                .collect();
+            let is_renamed = !there.is_empty() && there.iter().all(|(name, _)| *name != node);
+            if let Some(why) = stays(&Holdings { replaced: false, ..held }).filter(|_| is_renamed) {
+                let help = format!(
+                    "the sink was called `{node}` then, and `existing: replace` takes away only what a sink of the same name has written: \
+                     move the older files away"
+                );
+                all.push((why, help));
+            }
+        }
+        all
+    }
 }
 
 fn sinks(plan: &Plan) -> impl Iterator<Item = (&Node, &SinkPlan)> {
@@ -158,7 +187,7 @@ fn sinks(plan: &Plan) -> impl Iterator<Item = (&Node, &SinkPlan)> {
 }
 
 /// What a reset means for a target that keeps what it has: its rows stand there twice then.
-pub fn stays(held: &Holdings) -> Option<String> {
+fn stays(held: &Holdings) -> Option<String> {
     (held.rows > 0 && !held.replaced).then(|| {
         format!(
             "{} keeps {} rows that this pipeline has written, and all of them are written again next to them",
@@ -168,7 +197,7 @@ pub fn stays(held: &Holdings) -> Option<String> {
 }
 
 /// What can be done about that.
-pub const REPLACE: &str =
+const REPLACE: &str =
     "`existing: replace` on the sink lets the old ones go once the new ones are there; or move them away";
 
 /// What an edit means for the rows that were read before it, and what can be done; nothing if there are none, or the edit does not touch them.

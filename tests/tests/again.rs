@@ -216,6 +216,7 @@ fn a_folder_is_replaced_file_by_file_and_others_stay_also_when_the_run_is_killed
     assert_eq!(below(&all), [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 99]);
     let said = folder.said(PARTS, &REPLACED.replace("name: all", "name: other"), &["--reset"]);
     assert!(said.contains("keeps 12 rows") && said.contains("was called `all`"), "{said}");
+    assert!(said.lines().any(|line| line.contains(" writes to ") && line.contains("out")), "{said}");
 }
 
 #[test]

@@ -64,7 +64,15 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
     for one in accepted {
         let (plan, version, outputs) = one.register(&node, global.quiet).await?;
         let metrics = Arc::new(Metrics::new(&plan));
-        running.push(PipelineRun { plan: Arc::new(plan), version, metrics, room: room.clone(), outputs });
+        let destinations = summary::destinations(&plan, registry);
+        running.push(PipelineRun {
+            plan: Arc::new(plan),
+            version,
+            metrics,
+            room: room.clone(),
+            outputs,
+            destinations,
+        });
     }
     let all: Vec<_> = running.iter().map(|r| (r.plan.pipeline.clone(), r.metrics.clone())).collect();
     if let Some(address) = args.metrics {
@@ -92,6 +100,7 @@ struct PipelineRun {
     room: Room,
     /// Outputs of the last run of which something is gone.
     outputs: Vec<Output>,
+    destinations: String,
 }
 
 impl PipelineRun {
@@ -193,7 +202,7 @@ fn conclude(
                 if args.output != Format::Text {
                     documents.push(summary::json(id, &done));
                 } else if !global.quiet {
-                    talk(summary::text(&one.plan, &done));
+                    talk(summary::text(&one.plan, &done) + &one.destinations);
                 }
                 let aside = summary::aside(&one.metrics.snapshot().nodes);
                 aside.iter().filter(|_| !global.quiet).for_each(talk);

@@ -70,6 +70,11 @@ impl SinkConnector for FileSinkConnector {
         crate::settings::newer("sink file", config)
     }
 
+    fn destination(&self, config: &serde_json::Value) -> Option<String> {
+        // A query may hold a token.
+        config["path"].as_str()?.split('?').next().map(str::to_owned)
+    }
+
     fn target(&self, config: &serde_json::Value) -> serde_json::Value {
         edit::target(config)
     }

@@ -45,9 +45,13 @@ impl Control {
         planned: &PlanProposal,
         state: &PipelineState,
     ) -> Vec<(&'static str, String, String)> {
-        let held = self.targets().holdings(&planned.plan, state).await;
-        let stay = held.iter().filter_map(|(_, held)| targets::stays(held));
-        stay.map(|why| ("rows-stay", why, targets::REPLACE.to_owned())).collect()
+        // A reset is also the way out of a plan that cannot be read.
+        let old = match &state.plan {
+            Some(reference) => self.0.store.get_plan(reference).await.ok(),
+            None => None,
+        };
+        let doubled = self.targets().doubled(&planned.plan, old.as_ref(), state).await;
+        doubled.into_iter().map(|(why, help)| ("rows-stay", why, help)).collect()
     }
 
     /// Rows that went through the version before.

@@ -1,6 +1,5 @@
 //! Whether plans can take over from what ran before, and what that means for rows: all is looked at and said before anything is changed.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use conveyor_engine::{Summary, SystemClock};
@@ -58,7 +57,8 @@ impl Accepted {
             Some(_) if args.reset => {
                 targets.take_reset(&accepted.plan, &state).await.map_err(|e| e.in_pipeline(&id))?;
                 accepted.reset = true;
-                accepted.doubles(&targets, old.as_ref(), &state).await;
+                let doubled = targets.doubled(&accepted.plan, old.as_ref(), &state).await;
+                accepted.said.extend(doubled.iter().map(|(why, help)| format!("warning: {why}\n  {help}")));
             }
             Some(committed) => {
                 let manifest = node.store.read(&id, &committed.manifest).await?;
@@ -77,28 +77,6 @@ impl Accepted {
             None => {}
         }
         Ok(accepted)
-    }
-
-    /// Says which rows a reset writes a second time.
-    async fn doubles(&mut self, targets: &Targets<'_>, old: Option<&Plan>, state: &PipelineState) {
-        let now = targets.holdings(&self.plan, state).await;
-        for why in now.iter().filter_map(|(_, held)| targets::stays(held)) {
-            self.said.push(format!("warning: {why}\n  {}", targets::REPLACE));
-        }
-        let Some(old) = old else { return };
-        for (node, held) in targets.holdings(old, state).await {
-            let there: Vec<_> = now
-                .iter()
-                .filter(|(_, new)| new.place == held.place && !Path::new(&new.place).is_file())
-                .collect();
-            let is_renamed = !there.is_empty() && there.iter().all(|(name, _)| *name != node);
-            if let Some(why) = targets::stays(&Holdings { replaced: false, ..held }).filter(|_| is_renamed) {
-                self.said.push(format!(
-                    "warning: {why}\n  the sink was called `{node}` then, and `existing: replace` takes away only what a sink of the same \
-                     name has written: move the older files away"
-                ));
-            }
-        }
     }
 
     /// Says what an edit means for rows that were read before it.

@@ -3,6 +3,7 @@
 //! `writer` finds the rows that the table refuses and stages the others; `committer` writes an epoch and its ledger in one transaction.
 
 mod binary;
+mod bounds;
 mod checks;
 mod committer;
 mod direct;
@@ -202,6 +203,10 @@ impl SinkConnector for PostgresSink {
 
     fn is_serial(&self, _config: &Value) -> bool {
         true
+    }
+
+    fn destination(&self, config: &Value) -> Option<String> {
+        Some(format!("the table {}", config["table"].as_str()?))
     }
 
     fn target(&self, config: &Value) -> Value {

@@ -5,6 +5,7 @@
 use arrow::array::RecordBatch;
 use conveyor_model::Result;
 
+use super::bounds::{are_bounds, extremes};
 use super::direct::Direct;
 use super::target::Target;
 use crate::postgres::connection::Connection;
@@ -14,6 +15,7 @@ use crate::postgres::sql::TableName;
 pub(super) struct Checks {
     temporary: Target,
     offends: String,
+    are_bounds: bool,
 }
 
 impl Checks {
@@ -29,12 +31,13 @@ impl Checks {
         connection
             .run(&format!("{}; ALTER TABLE {name} ADD CHECK (false)", temporary.temporary(&name)))
             .await?;
-        Ok(Some(Self { temporary, offends: format!("NOT ({condition})") }))
+        Ok(Some(Self { temporary, offends: format!("NOT ({condition})"), are_bounds: are_bounds(condition) }))
     }
 
     /// Whether all rows surely meet them. Called outside of a transaction.
     pub(super) async fn hold(&self, connection: &Connection, rows: &RecordBatch) -> Result<bool> {
         let copy = Direct::new(connection, &self.temporary, Some(&self.offends));
-        copy.send_last(rows).await.or_else(|fault| fault.of_rows().map(|_| false))
+        let few = self.are_bounds.then(|| extremes(&self.temporary, rows)).flatten();
+        copy.send_last(few.as_ref().unwrap_or(rows)).await.or_else(|fault| fault.of_rows().map(|_| false))
     }
 }

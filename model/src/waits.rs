@@ -80,6 +80,12 @@ impl Waiting {
         Waits::default().place()
     }
 
+    /// A further place of the same node, for a wait that begins and ends independently.
+    #[must_use]
+    pub fn another(&self) -> Self {
+        self.all.place()
+    }
+
     /// It waits for this. Said again with another reason, it still waits since the first time.
     pub fn begin(&self, why: impl fmt::Display) {
         let (why, now_us) = (why.to_string(), self.all.clock_us());

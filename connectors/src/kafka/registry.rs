@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::config::{invalid, reveal};
+use super::values::renumbered;
 use crate::tls::Tls;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -56,6 +57,19 @@ struct Reference {
     version: i64,
 }
 
+#[derive(Deserialize)]
+struct Id {
+    id: u32,
+}
+
+fn incompatible(subject: &str) -> Error {
+    Error::bad_input(
+        "registry-incompatible",
+        format!("the subject `{subject}` does not take the schema of these rows"),
+    )
+    .help("keep the columns' types, change the subject's compatibility, or name another `registry.subject`")
+}
+
 pub(super) struct Registry {
     config: RegistryConfig,
     url: Url,
@@ -88,17 +102,45 @@ impl Registry {
 
     /// The id of a schema under a subject. It is looked up first, which needs no right to write.
     pub(super) async fn register(&self, subject: &str, kind: &str, schema: &str) -> Result<u32> {
-        #[derive(Deserialize)]
-        struct Id {
-            id: u32,
-        }
         let body = json!({"schema": schema, "schemaType": kind});
-        for path in [&["subjects", subject][..], &["subjects", subject, "versions"]] {
-            if let Some(Id { id }) = self.ask(path, Some(&body)).await? {
-                return Ok(id);
-            }
+        if let Some(Id { id }) = self.ask(&["subjects", subject], Some(&body)).await? {
+            return Ok(id);
         }
-        Err(self.strange("it does not find a schema that is being registered"))
+        self.check_numbers(subject, kind, schema).await?;
+        let registered = self.ask(&["subjects", subject, "versions"], Some(&body)).await?;
+        registered
+            .map(|Id { id }| id)
+            .ok_or_else(|| self.strange("it does not find a schema that is being registered"))
+    }
+
+    /// Fails if the subject's newest version rules out this schema. Registers nothing.
+    pub(super) async fn check(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
+        let body = json!({"schema": schema, "schemaType": kind});
+        if self.latest(subject).await?.is_none()
+            || self.ask::<Id>(&["subjects", subject], Some(&body)).await?.is_some()
+        {
+            return Ok(());
+        }
+        self.check_numbers(subject, kind, schema).await?;
+        match self
+            .ask::<Value>(&["compatibility", "subjects", subject, "versions", "latest"], Some(&body))
+            .await?
+        {
+            Some(verdict) if verdict["is_compatible"] == false => Err(incompatible(subject)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Registries accept a Protobuf field under another number, but consumers would read it as another field.
+    async fn check_numbers(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
+        let newest = if kind == "PROTOBUF" { self.latest(subject).await? } else { None };
+        let ours = Registered { schema: schema.to_owned(), ..Registered::default() };
+        match newest.and_then(|newest| renumbered(&newest, &ours)) {
+            Some(why) => Err(incompatible(subject).because(why).help(
+                "keep the order of the columns with `select`, and one that is gone as null; add new ones at the end. Or name another `registry.subject`",
+            )),
+            None => Ok(()),
+        }
     }
 
     async fn whole(&self, path: &[&str]) -> Result<Option<Registered>> {
@@ -131,13 +173,16 @@ impl Registry {
         match status {
             404 if matches!(answer["error_code"].as_u64(), Some(40400..=40499)) => Ok(None),
             // Credentials expire and are renewed.
-            401 | 403 => Err(Error::new(Kind::Unavailable, "registry-denied", format!("the schema registry {} denies access", self.url))
-                .because(said)
-                .help("check `username` and `password` under `registry`, and their rights")),
+            401 | 403 => Err(Error::new(
+                Kind::Unavailable,
+                "registry-denied",
+                format!("the schema registry {} denies access", self.url),
+            )
+            .because(said)
+            .help("check `username` and `password` under `registry`, and their rights")),
             409 | 422 if body.is_some() => {
-                Err(Error::bad_input("registry-incompatible", format!("the subject `{}` does not take the schema of these rows", path[1]))
-                    .because(said)
-                    .help("keep the columns' types, change the subject's compatibility, or name another `registry.subject`"))
+                let subject = path.iter().skip_while(|part| **part != "subjects").nth(1);
+                Err(incompatible(subject.unwrap_or(&"")).because(said))
             }
             408 | 429 | 500.. => Err(self.away().because(said)),
             _ => Err(self.strange(&said)),

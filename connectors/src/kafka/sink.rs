@@ -51,6 +51,10 @@ impl SinkConnector for KafkaSink {
         config["key"].as_str().or(config["partitionColumn"].as_str()).map(str::to_owned).into_iter().collect()
     }
 
+    fn destination(&self, config: &Value) -> Option<String> {
+        Some(format!("the topic {}", config["topic"].as_str()?))
+    }
+
     fn target(&self, config: &Value) -> Value {
         let ledger =
             SinkConfig::parse(config).ok().map(|config| json!([config.ledger_topic(), config.prefix()]));
@@ -113,7 +117,11 @@ impl SinkConnector for KafkaSink {
             seen.push("idempotent producer".to_owned());
         }
         if let Some(registry) = config.registry.as_ref().map(Registry::new).transpose()? {
-            registry.latest(&registry.subject(config.topic.as_deref().unwrap_or_default())).await?;
+            let subject = registry.subject(config.topic.as_deref().unwrap_or_default());
+            match layout::Layout::new(config, &request.schema)?.schema() {
+                Some((kind, text)) => registry.check(&subject, kind, &text).await?,
+                None => drop(registry.latest(&subject).await?),
+            }
             seen.push("the registry answers".to_owned());
         }
         Ok(Probe { seen })

@@ -15,6 +15,7 @@ use arrow::error::ArrowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 
+pub(super) use self::protobuf_schema::renumbered;
 pub(super) use json::{JsonReader, json_line};
 pub(super) use registered::{SchemaReader, WriterSchema};
 pub(super) use write::{Encoded, ValueWriter};

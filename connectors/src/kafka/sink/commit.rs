@@ -162,6 +162,7 @@ impl Committer for Transactions {
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {
+        self.target.client.tell(&waiting);
         self.patience.tell(waiting);
     }
 

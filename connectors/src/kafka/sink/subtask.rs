@@ -255,6 +255,7 @@ impl Sink for Subtask {
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {
+        self.target.client.tell(&waiting);
         self.patience.tell(waiting);
     }
 }

@@ -216,6 +216,9 @@ impl Source for Subtask {
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {
+        if let Some((partitions, _)) = &self.unstarted {
+            partitions.client.tell(&waiting);
+        }
         self.patience.tell(waiting);
     }
 

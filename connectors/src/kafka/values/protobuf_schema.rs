@@ -67,6 +67,25 @@ impl ProtoSchema {
     }
 }
 
+/// Names a field that the first messages of two schemas have under different numbers.
+pub(in crate::kafka) fn renumbered(before: &Registered, now: &Registered) -> Option<String> {
+    fn among(before: &[MessageField], now: &[MessageField]) -> Option<String> {
+        let before: BTreeMap<_, _> = before.iter().map(|old| (old.descriptor.name(), old)).collect();
+        now.iter().find_map(|new| {
+            let name = new.descriptor.name();
+            let old = before.get(name)?;
+            match (old.descriptor.number(), new.descriptor.number()) {
+                (was, is) if was == is => among(&old.members, &new.members),
+                (was, is) => Some(format!(
+                    "`{name}` is field {was} in its newest version, and would become field {is}"
+                )),
+            }
+        })
+    }
+    let fields = |schema| ProtoSchema::parse(schema).ok()?.at(&[]).ok();
+    among(&fields(before)?, &fields(now)?)
+}
+
 /// Takes apart what follows a schema id: the indices of the message within its schema, and the message.
 pub(super) fn split_path(mut value: &[u8]) -> Option<(&[u8], &[u8])> {
     let count = usize::try_from(signed(&mut value)?).ok()?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Result};
 use krafka::__private::network::{BrokerConnection, ConnectionConfig};
 use krafka::__private::protocol::{
@@ -15,6 +16,9 @@ use parking_lot::Mutex;
 
 use super::errors::{broken, check, unanswered};
 use crate::kafka::config::{Connection, Mechanism, reveal};
+
+/// How long a broker may be silent before the status says so.
+const SILENCE: Duration = Duration::from_secs(5);
 
 /// A request's kind, with its oldest and newest version that may be used.
 pub(super) type Api = (ApiKey, i16, i16);
@@ -39,12 +43,32 @@ struct Known {
     brokers: BTreeMap<i32, String>,
     /// Who has last answered a request that any broker can answer.
     answered: Option<String>,
+    waiting: Option<Waiting>,
 }
 
 impl Client {
     /// Not connected yet.
     pub(crate) fn new(settings: &Connection) -> Arc<Self> {
         Arc::new(Self { settings: settings.clone(), known: Mutex::default() })
+    }
+
+    /// From now on a silent broker is reported long before its request times out.
+    pub(crate) fn tell(&self, waiting: &Waiting) {
+        self.known.lock().waiting = Some(waiting.another());
+    }
+
+    /// Awaits an answer that a broker may rightly hold back for `held_ms`.
+    async fn watched<T>(&self, address: &str, held_ms: u64, answer: impl Future<Output = T>) -> T {
+        let mut answer = std::pin::pin!(answer);
+        if let Ok(answer) = tokio::time::timeout(SILENCE + Duration::from_millis(held_ms), &mut answer).await
+        {
+            return answer;
+        }
+        let waiting = self.known.lock().waiting.as_ref().map_or_else(Waiting::unseen, Waiting::another);
+        waiting.begin(format_args!(
+            "the broker {address} is silent; it has until `request.timeout.ms` to answer"
+        ));
+        answer.await
     }
 
     /// Number of brokers that the cluster has last named.
@@ -123,7 +147,7 @@ impl Client {
         write: impl FnOnce(i16, &mut BytesMut) -> krafka::Result<()>,
     ) -> Result<A> {
         let name = (address.to_owned(), key == ApiKey::Fetch);
-        let connection = self.connection(&name).await?;
+        let connection = self.watched(address, 0, Box::pin(self.connection(&name))).await?;
         let version = connection.negotiate_api_version(key, newest, oldest).ok_or_else(|| {
             let why = format!(
                 "the broker {address} has none of the versions {oldest} to {newest} of the request {key:?}"
@@ -131,7 +155,9 @@ impl Client {
             Error::bad_input("kafka-version", why)
                 .help("use Kafka 2.5 or newer, and name brokers, not controllers")
         })?;
-        let answer = connection.send_request(key, version, |out| write(version, out)).await;
+        let held_ms = if key == ApiKey::Fetch { self.settings.properties.fetch_wait_ms } else { 0 };
+        let request = Box::pin(connection.send_request(key, version, |out| write(version, out)));
+        let answer = self.watched(address, held_ms, request).await;
         answer.and_then(|mut bytes| A::decode_versioned(version, &mut bytes)).map_err(|error| {
             self.known.lock().connections.remove(&name);
             broken(address, error, true)

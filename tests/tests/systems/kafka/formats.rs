@@ -35,6 +35,7 @@ fn values_have_registered_schemas() {
             versions_of_a_schema_may_have_more_and_fewer_fields,
             protobuf_is_read_with_all_kinds_of_fields,
             others_read_what_is_written,
+            a_protobuf_field_keeps_its_number,
             a_registry_that_is_away_makes_no_letters,
         ],
     );
@@ -166,6 +167,30 @@ fn others_read_what_is_written(servers @ Servers { peer, url, .. }: &Servers) {
         assert_eq!(peer.call(json!(["decoded", url, format!("{topic}-out")])), rows);
         assert_eq!(codes(&rig), letters);
     }
+}
+
+fn a_protobuf_field_keeps_its_number(servers @ Servers { peer, url, .. }: &Servers) {
+    let with = |columns: &str| {
+        copy(peer, "job", "numbered", ["", &servers.format("protobuf"), ""])
+            + &format!("steps: [{{select: [{columns}]}}]\n")
+    };
+    let send = || peer.produce("numbered", json!([record(json!({"a": "x", "b": "y", "c": "z"}))]));
+    peer.create("numbered", 1);
+    send();
+    let rig = job(&with("a, b"));
+    send();
+    rig.manifest(&with("b, c"));
+    for verb in ["doctor", "run"] {
+        assert_says(
+            &rig.refused(&[verb, MANIFEST]),
+            "`b` is field 2 in its newest version, and would become field 1",
+        );
+    }
+    rig.manifest(&with("a, b, c"));
+    rig.ok(&["doctor", MANIFEST]);
+    rig.ok(&["run", MANIFEST]);
+    let rows = json!([{"a": "x", "b": "y"}, {"a": "x", "b": "y", "c": "z"}]);
+    assert_eq!(peer.call(json!(["decoded", url, "numbered-out"])), rows);
 }
 
 fn a_registry_that_is_away_makes_no_letters(servers @ Servers { peer, registry, .. }: &Servers) {

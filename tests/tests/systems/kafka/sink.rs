@@ -36,6 +36,7 @@ fn topics_are_written() {
             the_ledger_outlasts_compaction_and_the_transactions_of_others,
         ],
     );
+    a_frozen_broker_is_named_before_its_request_times_out(&peer, &broker);
     a_transaction_outlasts_a_killed_broker(&peer, &mut broker);
 }
 
@@ -308,6 +309,31 @@ fn the_ledger_outlasts_compaction_and_the_transactions_of_others(peer: &Peer) {
         }
     });
     assert_each_once(peer.numbers("kept"), 200);
+}
+
+fn a_frozen_broker_is_named_before_its_request_times_out(peer: &Peer, broker: &Service) {
+    let (sink, waits) = (Driven::new(peer, "frozen"), Waits::default());
+    let signal = |name: &str| {
+        let sent =
+            std::process::Command::new("kill").args([name, &broker.process().unwrap().to_string()]).status();
+        assert!(sent.unwrap().success());
+    };
+    runtime().block_on(async {
+        let (staged, mut committer) = (sink.stage(1).await, sink.committer(1).await);
+        committer.set_waiting(waits.place());
+        signal("-STOP");
+        let first_reason = async {
+            while waits.longest().is_none() {
+                tokio::task::yield_now().await;
+            }
+            signal("-CONT");
+            Ok(waits.longest().unwrap().why)
+        };
+        let ((), why) = tokio::try_join!(committer.commit(Epoch(1), &staged, false), first_reason).unwrap();
+        assert_says(&why, "is silent");
+        assert_eq!(waits.longest(), None);
+    });
+    assert_each_once(peer.numbers("frozen"), 100);
 }
 
 fn a_transaction_outlasts_a_killed_broker(peer: &Peer, broker: &mut Service) {

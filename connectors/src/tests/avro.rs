@@ -248,6 +248,15 @@ fn blocks_that_are_small_each_and_large_together_are_refused() {
 }
 
 #[test]
+fn columns_that_are_written_out_are_read_however_many_they_are() {
+    let fields: Vec<_> = (0..9000).map(|n| format!(r#"{{"name":"c{n}","type":["null","long"]}}"#)).collect();
+    let values: Vec<i64> = (0..9000).flat_map(|n| [1, n]).collect();
+    let (rows, error) = read(&file(&fields.join(","), 1, &longs(&values)));
+    assert!(error.is_none(), "{error:?}");
+    assert!(rows.len() == 1 && rows[0].ends_with("c8999=8999"));
+}
+
+#[test]
 fn schemas_that_cannot_be_used_are_refused() {
     // Twenty types, each made of two of the one before.
     let mut bomb =

@@ -12,6 +12,9 @@ use serde_json::Value;
 
 /// Most types in a schema, each use of a named type counted anew, for the decoder expands them.
 const MAX_TYPES: u64 = 16_384;
+/// Bytes that a type takes at least where it is written out. A long schema may have as many types as it could spell, so that all columns
+/// that can be written can be read.
+const TYPE_BYTES: u64 = 6;
 /// Deepest nesting of types.
 const MAX_DEPTH: u32 = 64;
 /// What an item without bytes costs at least, so that a few bytes cannot stand for billions of them.
@@ -52,16 +55,13 @@ impl Shape {
         Arc::new(Self { kind, types: 1, depth: 1, null_bytes, empty })
     }
 
-    fn of(kind: Kind) -> Result<Arc<Self>, String> {
+    fn of(kind: Kind) -> Arc<Self> {
         let parts = match &kind {
             Kind::Array(item) | Kind::Map(item) => std::slice::from_ref(item),
             Kind::Record(parts) | Kind::Union(parts) => parts,
             _ => &[],
         };
         let types = parts.iter().fold(1, |sum: u64, p| sum.saturating_add(p.types));
-        if types > MAX_TYPES {
-            return Err(format!("its schema has more than {MAX_TYPES} types"));
-        }
         let depth = 1 + parts.iter().map(|p| p.depth).max().unwrap_or(0);
         let of_parts = parts.iter().fold(0, |sum: u64, p| sum.saturating_add(p.null_bytes));
         let (null_bytes, empty) = match kind {
@@ -69,7 +69,7 @@ impl Shape {
             Kind::Union(_) => (of_parts.saturating_add(5), false),
             _ => (8, false),
         };
-        Ok(Arc::new(Self { kind, types, depth, null_bytes, empty }))
+        Arc::new(Self { kind, types, depth, null_bytes, empty })
     }
 
     /// The shape of a schema's records.
@@ -80,7 +80,9 @@ impl Shape {
         let value: Value =
             conveyor_model::nested::from_json(schema).map_err(|e| format!("it is not JSON: {e}"))?;
         let shape = Names::default().parse(&value, "", 0)?;
+        let most = MAX_TYPES.max(schema.len() as u64 / TYPE_BYTES);
         match shape.kind {
+            _ if shape.types > most => Err(format!("its schema has more than {most} types")),
             Kind::Record(_) => Ok(shape),
             _ => Err("it is not that of a record".to_owned()),
         }
@@ -244,7 +246,7 @@ impl Names {
             Value::String(name) => self.named(name, namespace),
             Value::Array(branches) => {
                 let branches = branches.iter().map(|b| self.parse(b, namespace, depth + 1));
-                Shape::of(Kind::Union(branches.collect::<Result<_, _>>()?))
+                Ok(Shape::of(Kind::Union(branches.collect::<Result<_, _>>()?)))
             }
             Value::Object(object) => {
                 let kind = object.get("type").ok_or("a type is missing")?;
@@ -289,15 +291,17 @@ impl Names {
         let list = |name| part(name)?.as_array().ok_or_else(|| format!("`{name}` is not a list"));
         let own = object.get("namespace").and_then(Value::as_str).unwrap_or(namespace);
         let shape = match kind {
-            "array" => return Shape::of(Kind::Array(self.parse(part("items")?, namespace, depth + 1)?)),
-            "map" => return Shape::of(Kind::Map(self.parse(part("values")?, namespace, depth + 1)?)),
+            "array" => {
+                return Ok(Shape::of(Kind::Array(self.parse(part("items")?, namespace, depth + 1)?)));
+            }
+            "map" => return Ok(Shape::of(Kind::Map(self.parse(part("values")?, namespace, depth + 1)?))),
             "record" => {
                 let mut fields = Vec::new();
                 for field in list("fields")? {
                     let schema = field.get("type").ok_or("a field has no type")?;
                     fields.push(self.parse(schema, own, depth + 1)?);
                 }
-                Shape::of(Kind::Record(fields))?
+                Shape::of(Kind::Record(fields))
             }
             "enum" => Shape::leaf(Kind::Enum(list("symbols")?.len() as u64), 4),
             "fixed" => {

@@ -7,6 +7,9 @@ use mimalloc::MiMalloc;
 
 /// A larger request may come from a damaged file, and its caller may be ready for a refusal.
 const ORDINARY_BYTES: usize = 512 << 20;
+/// A block of this size gets huge pages: in small ones, the page faults for a long record cost more than reading it.
+#[cfg(target_os = "linux")]
+const LARGE_BYTES: usize = 8 << 20;
 /// Fixed, because nothing can be allocated for it.
 const SHORT: &str = "error: there is too little memory: the system gives no more [memory-short]; raise `ulimit -d` or `ulimit -v`, or lower \
                      `--parallelism`; a pipeline goes on from its last committed epoch when it is run again\n";
@@ -18,8 +21,26 @@ fn granted(memory: *mut u8, bytes: usize) -> *mut u8 {
     if memory.is_null() && bytes <= ORDINARY_BYTES {
         end();
     }
+    advise(memory, bytes, true);
     memory
 }
+
+/// Asks for huge pages within a large block, or takes that back before small blocks get its place. The system may refuse.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "the standard library has no `madvise`")]
+#[inline]
+fn advise(memory: *mut u8, bytes: usize, huge: bool) {
+    const PAGE: usize = 2 << 20;
+    if bytes >= LARGE_BYTES && !memory.is_null() {
+        let before = memory.align_offset(PAGE);
+        let advice = if huge { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
+        // SAFETY: the range lies within the block, and neither advice changes what it holds.
+        unsafe { libc::madvise(memory.add(before).cast(), (bytes - before) / PAGE * PAGE, advice) };
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn advise(_memory: *mut u8, _bytes: usize, _huge: bool) {}
 
 #[cold]
 fn end() -> ! {
@@ -41,10 +62,12 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        advise(memory, layout.size(), false);
         granted(unsafe { MiMalloc.realloc(memory, layout, bytes) }, bytes)
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        advise(memory, layout.size(), false);
         unsafe { MiMalloc.dealloc(memory, layout) }
     }
 }

@@ -132,6 +132,24 @@ def columns(bench: Bench, scale: float) -> str:
     return table(f"Columns, {cells:,} cells each time", head, rows)
 
 
+def members(bench: Bench, scale: float) -> str:
+    """Members of a JSON object, the same number of values each time."""
+    rows: list[Row] = []
+    values = int(2_000_000 * scale)
+    manifest = bench.pipeline("members", "source: {file: {path: in.ndjson}}\nsink: {file: {path: out/, format: ndjson}}")
+    for width in (50, 500, 5_000):
+        found = []
+        for shift in (0, width):
+            with open(bench.path("in.ndjson"), "w") as out:
+                for row in range(values // width):
+                    out.write(json.dumps({"o": {f"k{row * shift + at}": row + at for at in range(width)}}) + "\n")
+            bench.clear("data", "out")
+            found.append(str(bench.run(manifest)))
+        rows.append([f"{width:,}", *found])
+        say(" ".join(rows[-1]))
+    return table(f"Members of a JSON object, {values:,} values each time", ["members", "the same keys", "new keys in each row"], rows)
+
+
 def steps(bench: Bench, scale: float) -> str:
     """Steps and sinks of one pipeline."""
     rows: list[Row] = []
@@ -214,16 +232,18 @@ def records(bench: Bench, scale: float) -> str:
     """Length of the records."""
     rows: list[Row] = []
     for length in (1_000, 100_000, 1_000_000, 5_000_000, 20_000_000, 60_000_000):
-        _lines(bench.path("in.ndjson"), int(240_000_000 * scale), length)
         row = [f"{length:,}"]
-        for form in ("ndjson", "lines"):
-            bench.clear("data")
-            row.append(str(bench.run(bench.pipeline("long", f"""
+        for size in (240_000_000, 2_400_000_000):
+            _lines(bench.path("in.ndjson"), int(size * scale), length)
+            for form in ("ndjson", "lines"):
+                bench.clear("data")
+                row.append(str(bench.run(bench.pipeline("long", f"""
 source: {{file: {{path: in.ndjson, format: {form}, maxRecordBytes: 100MiB}}}}
 sink: {{blackhole: {{}}}}"""))))
         rows.append(row)
         say(" ".join(row))
-    return table(f"Length of the records, {240 * scale:g} MB each time", ["bytes", "NDJSON", "lines"], rows)
+    head = [f"{size * scale:,g} MB of {form}" for size in (240, 2400) for form in ("NDJSON", "lines")]
+    return table("Length of the records", ["bytes", *head], rows)
 
 
 def letters(bench: Bench, scale: float) -> str:
@@ -312,4 +332,4 @@ def caps(bench: Bench, scale: float) -> str:
 
 
 # `records` is last: it makes this process large, and the peak memory of a child begins at that of its parent.
-ALL = [inputs, files, month, removed, columns, steps, partitions, keys, lookups, epochs, letters, pipelines, caps, records]
+ALL = [inputs, files, month, removed, columns, members, steps, partitions, keys, lookups, epochs, letters, pipelines, caps, records]

@@ -28,7 +28,6 @@ pub mod csv;
 pub mod infer;
 pub mod lines;
 pub mod ndjson;
-#[cfg(feature = "file")]
 pub(crate) mod shape;
 mod text_column;
 mod text_date;
@@ -39,8 +38,8 @@ mod text_scan;
 #[cfg(test)]
 mod text_testing;
 mod text_time;
+mod text_views;
 mod text_write;
-#[cfg(feature = "file")]
 mod typed;
 pub(crate) mod unplanned;
 
@@ -57,7 +56,6 @@ use conveyor_model::{Error, Result};
 pub use csv::{CsvOptions, Multiline};
 pub use infer::Inferred;
 pub use text_date::DateOrder;
-#[cfg(feature = "file")]
 pub(crate) use text_record::places;
 pub(crate) use typed::typed;
 

@@ -13,6 +13,7 @@ pub mod console;
 pub mod file;
 #[cfg(feature = "flight")]
 pub mod flight;
+#[cfg_attr(not(feature = "file"), allow(dead_code, unused_imports, reason = "only files use all of it"))]
 pub mod format;
 #[cfg(feature = "generator")]
 pub mod generator;

@@ -71,3 +71,20 @@ pub fn type_name(data_type: &DataType) -> String {
         other => other.to_string(),
     }
 }
+
+/// The type of a map from text to such values.
+pub fn map_of(values: DataType) -> DataType {
+    let pair = vec![Field::new("key", DataType::Utf8View, false), Field::new("value", values, true)];
+    DataType::Map(Arc::new(Field::new_struct("entries", pair, false)), false)
+}
+
+/// The type of the values, if this is a map from text.
+pub fn map_values(map: &DataType) -> Option<&DataType> {
+    let DataType::Map(entries, _) = map else { return None };
+    match entries.data_type() {
+        DataType::Struct(pair) if pair.len() == 2 && pair[0].data_type().is_string() => {
+            Some(pair[1].data_type())
+        }
+        _ => None,
+    }
+}

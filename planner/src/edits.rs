@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conveyor_model::columns::Columns;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Node, NodeInput, NodeOutput, Plan, SinkPlan};
 use conveyor_model::step::Step;
@@ -79,8 +80,9 @@ fn sources(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
         if !changed.is_empty() {
             found.push(format!("the source {name} has another {}", changed.join(", ")));
         }
+        let columns = Columns::of(&new.full_schema);
         for field in old.full_schema.fields() {
-            if let Ok(now) = new.full_schema.field_with_name(field.name())
+            if let Some(now) = columns.get(field.name())
                 && now.data_type() != field.data_type()
             {
                 let (was, is) = (type_name(field.data_type()), type_name(now.data_type()));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow_schema::{FieldRef, Schema};
+use conveyor_model::columns::Columns;
 use conveyor_model::plan::{NodeInput, Plan, SourcePlan};
 use conveyor_model::source::{DiscoverRequest, Examined, SourceConnector};
 use serde_json::Value;
@@ -27,8 +28,9 @@ pub fn keep(plan: &Plan, connector: &dyn SourceConnector, request: &DiscoverRequ
 
 fn keep_of(before: &SourcePlan, found: &mut Examined) {
     let now = found.discovered.schema.clone();
+    let (had, has) = (Columns::of(&before.full_schema), Columns::of(&now));
     for field in before.full_schema.fields() {
-        if let Ok(today) = now.field_with_name(field.name())
+        if let Some(today) = has.get(field.name())
             && today.data_type() != field.data_type()
         {
             let (name, kept, other) =
@@ -39,7 +41,7 @@ fn keep_of(before: &SourcePlan, found: &mut Examined) {
             ));
         }
     }
-    let new = now.fields().iter().filter(|field| before.full_schema.field_with_name(field.name()).is_err());
+    let new = now.fields().iter().filter(|field| !had.has(field.name()));
     let fields: Vec<FieldRef> = before.full_schema.fields().iter().chain(new).cloned().collect();
     found.discovered.schema = Arc::new(Schema::new(fields));
     found.config.clone_from(&before.config);
@@ -48,9 +50,11 @@ fn keep_of(before: &SourcePlan, found: &mut Examined) {
 /// Whether the source had these settings and declared columns.
 fn is_same(before: &SourcePlan, request: &DiscoverRequest, finds: &[&str]) -> bool {
     let (Value::Object(had), Value::Object(asked)) = (&before.config, &request.config) else { return false };
-    let declared = request.declared.iter().all(|field| {
-        before.full_schema.field_with_name(field.name()).is_ok_and(|had| had.data_type() == field.data_type())
-    });
+    let columns = Columns::of(&before.full_schema);
+    let declared = request
+        .declared
+        .iter()
+        .all(|field| columns.get(field.name()).is_some_and(|had| had.data_type() == field.data_type()));
     declared
         && asked.iter().all(|(name, value)| had.get(name) == Some(value))
         && had.keys().all(|name| asked.contains_key(name) || finds.contains(&name.as_str()))

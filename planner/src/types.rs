@@ -2,11 +2,12 @@
 //!
 //! `bool`, `int8`..`int64`, `uint8`..`uint64`, `float32`, `float64`, `string`, `binary`, `date`, `timestamp`
 //! (microseconds, UTC), `timestamp_local` (microseconds, no zone), `time`, `decimal(p, s)`, `list<T>`,
-//! `struct<a: T, b: U>`.
+//! `map<string, T>`, `struct<a: T, b: U>`.
 
 use std::sync::Arc;
 
 use arrow_schema::{DECIMAL128_MAX_PRECISION, DataType, Field, Fields, Schema, TimeUnit};
+use conveyor_model::types::map_of;
 pub use conveyor_model::types::type_name;
 
 /// Deepest nesting of lists and structs in a type name.
@@ -89,6 +90,7 @@ impl<'a> Reader<'a> {
                 self.expect('>')?;
                 return Ok(DataType::List(Arc::new(Field::new("item", item, true))));
             }
+            "map" => return self.map(depth),
             "struct" => return self.structure(depth),
             _ => return Err(unknown(word)),
         };
@@ -109,6 +111,17 @@ impl<'a> Reader<'a> {
                 "decimal(p, s) takes a precision of 1 to {DECIMAL128_MAX_PRECISION} and a scale of 0 to that"
             )),
         }
+    }
+
+    fn map(&mut self, depth: usize) -> Result<DataType, String> {
+        self.expect('<')?;
+        if self.any(depth + 1)? != DataType::Utf8View {
+            return Err("the keys of a map are text: write `map<string, T>`".to_owned());
+        }
+        self.expect(',')?;
+        let values = self.any(depth + 1)?;
+        self.expect('>')?;
+        Ok(map_of(values))
     }
 
     fn structure(&mut self, depth: usize) -> Result<DataType, String> {
@@ -173,7 +186,7 @@ impl<'a> Reader<'a> {
 }
 
 fn unknown(word: &str) -> String {
-    let known = SIMPLE_TYPES.iter().copied().chain(["decimal", "list", "struct"]);
+    let known = SIMPLE_TYPES.iter().copied().chain(["decimal", "list", "map", "struct"]);
     let meant = match word.to_ascii_lowercase().as_str() {
         "int" | "integer" | "bigint" | "long" => "int64",
         "smallint" | "short" => "int16",
@@ -192,7 +205,7 @@ fn unknown(word: &str) -> String {
         Some(near) => format!("there is no type `{word}`; did you mean `{near}`?"),
         None => {
             format!(
-                "there is no type `{word}`; types: {}, decimal(p, s), list<T>, struct<a: T>",
+                "there is no type `{word}`; types: {}, decimal(p, s), list<T>, map<string, T>, struct<a: T>",
                 SIMPLE_TYPES.join(", ")
             )
         }
@@ -207,7 +220,12 @@ mod tests {
 
     #[test]
     fn names_round_trip() {
-        let nested = ["decimal(10, 2)", "list<string>", "struct<a: int64, b: list<struct<c: date>>>"];
+        let nested = [
+            "decimal(10, 2)",
+            "list<string>",
+            "map<string, list<date>>",
+            "struct<a: int64, b: list<struct<c: date>>>",
+        ];
         for name in SIMPLE_TYPES.iter().chain(&nested) {
             let parsed = parse_type(name).expect(name);
             assert_eq!(type_name(&parsed), *name);

@@ -53,6 +53,14 @@ impl Spares {
     }
 }
 
+/// Makes room for `more` bytes of a record of about `longest` at most. It grows in few steps, because each one copies all of it, and room
+/// that is never written takes no memory.
+pub(crate) fn make_room(record: &mut Vec<u8>, more: usize, longest: usize) {
+    if record.capacity() - record.len() < more {
+        record.reserve_exact((15 * record.len()).min(longest.saturating_sub(record.len())) + more);
+    }
+}
+
 struct Lent {
     buffer: Vec<u8>,
     to: Arc<Spares>,

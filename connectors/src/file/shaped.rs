@@ -8,6 +8,7 @@ use bytes::Bytes;
 use conveyor_model::{Error, Result};
 use serde_json::Value;
 
+use super::buffer_pool::make_room;
 use super::chunks;
 use super::config::{FileFormat, SourceConfig};
 use super::decompress::{Compression, Packed, decompress};
@@ -330,6 +331,13 @@ pub(crate) fn holds_record(sample: &[u8]) -> bool {
     memchr::memchr_iter(b'\n', text).nth(usize::from(!text.starts_with(b"{"))).is_some()
 }
 
+/// Adds a piece to a file's start. Returns whether it has a line end, and a whole record is there.
+fn append(start: &mut Vec<u8>, piece: &[u8], longest: u64) -> bool {
+    make_room(start, piece.len(), usize::try_from(longest).unwrap_or(usize::MAX));
+    start.extend_from_slice(piece);
+    memchr::memchr(b'\n', piece).is_some() && holds_record(start)
+}
+
 /// The first bytes of a file's text.
 async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Result<Start> {
     let FileFormat::Text(_, compression) = file.format(config)? else {
@@ -340,24 +348,24 @@ async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Resu
     if compression == Compression::None {
         let (mut most, mut bytes) = (most, Vec::new());
         loop {
-            bytes.extend_from_slice(&chunks::get(file, bytes.len() as u64..file.size.min(most), true).await?);
-            if file.size <= most || most >= longest || holds_record(&bytes) {
+            let piece = chunks::get(file, bytes.len() as u64..file.size.min(most), true).await?;
+            if append(&mut bytes, &piece, longest.min(file.size)) || file.size <= most || most >= longest {
                 return Ok(Start { bytes, complete: file.size <= most });
             }
-            most = (2 * most).min(longest);
+            most = (most + most.min(LONGEST)).min(longest);
         }
     }
     let mut stream = decompress(file, compression, config.limits());
-    let mut bytes = Vec::new();
+    let (mut bytes, mut has_record) = (Vec::new(), false);
     while let Some(piece) = stream.next().await {
         match piece {
-            Ok(piece) => bytes.extend_from_slice(&piece),
+            Ok(piece) => has_record |= append(&mut bytes, &piece, longest),
             // What came before the damage is a sample too; reading the file will tell of the damage.
             Err(_) if !bytes.is_empty() => return Ok(Start { bytes, complete: false }),
             Err(e) => return Err(e),
         }
         let length = bytes.len() as u64;
-        if length >= longest || length >= most && holds_record(&bytes) {
+        if length >= longest || length >= most && has_record {
             return Ok(Start { bytes, complete: false });
         }
     }

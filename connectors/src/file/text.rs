@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use conveyor_model::origin::RowIds;
 use conveyor_model::{Error, Result};
 
 use super::blocking::Blocking;
+use super::buffer_pool::make_room;
 use super::chunks::Chunks;
 use super::config::SourceConfig;
 use super::content::Content;
@@ -156,16 +157,17 @@ impl TextReader {
         let longest = usize::try_from(self.before.saturating_add(self.longest)).unwrap_or(usize::MAX);
         let too_long = rest.max(longest).saturating_add(1);
         let enough = if self.decoder.is_line() { too_long } else { too_long.min(2 * rest) };
-        let mut joined = BytesMut::with_capacity(enough.min(2 * rest) + bytes.len());
+        let mut joined = Vec::with_capacity(enough.min(2 * rest) + bytes.len());
         joined.extend_from_slice(&self.input);
         joined.extend_from_slice(&bytes[overlap..]);
         let mut seen = rest;
         while joined.len() < enough && !self.may_end(&joined, seen) {
             let Some((bytes, overlap)) = self.more().await? else { break };
             seen = joined.len();
+            make_room(&mut joined, bytes.len(), enough);
             joined.extend_from_slice(&bytes[overlap..]);
         }
-        self.input = joined.freeze();
+        self.input = joined.into();
         Ok(())
     }
 
@@ -395,6 +397,7 @@ impl SplitReader for TextReader {
             }
             let mut part = self.input.slice(..limit);
             if limit < self.input.len()
+                && !self.decoder.is_line()
                 && let Some(end) = self.first_end().filter(|end| *end > limit)
             {
                 self.check_reach()?;

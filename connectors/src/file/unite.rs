@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
-use conveyor_model::types::type_name;
+use conveyor_model::types::{map_of, map_values, type_name};
 use conveyor_model::{Error, Result};
 
 /// Columns in the order in which they were first seen, each of a type that takes the values of all files.
@@ -163,7 +163,7 @@ fn digits(kind: &DataType) -> Option<u8> {
 /// The narrowest type that takes the values of both without losing any; `None` if there is none.
 pub(crate) fn common(a: &DataType, b: &DataType) -> Option<DataType> {
     use DataType::{
-        Date32, Decimal128, Float32, Float64, Int64, List, Null, Struct, Timestamp, UInt64, Utf8View,
+        Date32, Decimal128, Float32, Float64, Int64, List, Map, Null, Struct, Timestamp, UInt64, Utf8View,
     };
     if a == b {
         return Some(a.clone());
@@ -207,9 +207,19 @@ pub(crate) fn common(a: &DataType, b: &DataType) -> Option<DataType> {
             List(Arc::new(alike(a, b).with_data_type(item)))
         }
         (Struct(a), Struct(b)) => Struct(members(a, b)?),
+        // A small sample of an object whose keys are data looks like a struct.
+        (map @ Map(..), Struct(fields)) | (Struct(fields), map @ Map(..)) => map_of(
+            fields.iter().try_fold(json_values(map)?.clone(), |all, one| common(&all, one.data_type()))?,
+        ),
+        (Map(..), Map(..)) => map_of(common(json_values(a)?, json_values(b)?)?),
         (Utf8View, other) | (other, Utf8View) if !other.is_nested() && !other.is_binary() => Utf8View,
         _ => return None,
     })
+}
+
+/// The values of a map as it is inferred from JSON. Those of other formats are not widened.
+fn json_values(map: &DataType) -> Option<&DataType> {
+    map_values(map).filter(|values| map_of((*values).clone()) == *map)
 }
 
 /// The first field, which may be null, with what is said of the meaning of both: text of one file may be a UUID, and of another anything.
@@ -220,8 +230,9 @@ fn alike(a: &Field, b: &Field) -> Field {
 
 fn members(a: &Fields, b: &Fields) -> Option<Fields> {
     let mut all: Vec<Field> = a.iter().map(|f| f.as_ref().clone().with_nullable(true)).collect();
+    let places: HashMap<_, _> = a.iter().map(|field| field.name()).zip(0..).collect();
     for field in b {
-        match all.iter_mut().find(|known| known.name() == field.name()) {
+        match places.get(field.name()).map(|at: &usize| &mut all[*at]) {
             Some(known) => {
                 let kind = common(known.data_type(), field.data_type())?;
                 *known = alike(known, field).with_data_type(kind);

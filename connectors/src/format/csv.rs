@@ -35,7 +35,6 @@ mod tests;
 #[cfg(test)]
 mod whole;
 
-#[cfg(feature = "file")]
 pub(super) use cell::cell;
 pub use decoder::Decoder;
 pub(super) use decoder::is_blank;
@@ -44,7 +43,6 @@ pub(super) use fields::{Fields, unquote};
 pub(super) use layout::unnamed;
 pub(super) use lines::{Ending, ending, skip_lines, strip};
 pub(super) use numerals::may_be_thousands;
-#[cfg(feature = "file")]
 pub(super) use numerals::{marks, ungrouped};
 
 use super::DateOrder;

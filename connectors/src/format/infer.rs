@@ -13,10 +13,9 @@ mod tests;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
-use conveyor_model::types::type_name;
+use conveyor_model::types::{map_of, type_name};
 use conveyor_model::{Error, Result};
 
-#[cfg(feature = "file")]
 pub(super) use csv::Lines;
 pub(super) use csv::{csv, header_names, values};
 pub(super) use json::ndjson;
@@ -26,6 +25,9 @@ use super::text_column::Kind;
 use super::text_number::number_end;
 use super::text_time::{has_zone, timestamp};
 use super::text_write::shown;
+
+/// Keys of an object beyond which they are probably data.
+const MANY_KEYS: usize = 1000;
 
 /// Values of a column that keep it from having a type.
 #[derive(Debug, Clone, Default)]
@@ -177,6 +179,9 @@ enum Common {
 struct Members {
     names: std::collections::HashMap<String, usize>,
     types: Vec<(String, Common)>,
+    /// How many further objects were added to the first, and how many of their members were known by then.
+    merged: usize,
+    repeats: usize,
 }
 
 impl Members {
@@ -184,6 +189,7 @@ impl Members {
     fn add(&mut self, name: &str, common: Common) {
         match self.names.get(name) {
             Some(&at) => {
+                self.repeats += 1;
                 let known = &mut self.types[at].1;
                 *known = std::mem::replace(known, Common::Nothing).and(common);
             }
@@ -232,6 +238,7 @@ impl Common {
             }
             (Common::List(a), Common::List(b)) => Common::List(Box::new(a.and(*b))),
             (Common::Struct(mut a), Common::Struct(b)) => {
+                (a.merged, a.repeats) = (a.merged + b.merged + 1, a.repeats + b.repeats);
                 b.types.into_iter().for_each(|(name, common)| a.add(&name, common));
                 Common::Struct(a)
             }
@@ -258,12 +265,25 @@ impl Common {
             Common::List(item) => DataType::List(Arc::new(Field::new("item", item.data_type(), true))),
             // Arrow files cannot hold a struct without members.
             Common::Struct(members) if members.types.is_empty() => DataType::Utf8View,
-            Common::Struct(members) => DataType::Struct(members.fields()),
+            Common::Struct(members) => match members.map_values() {
+                Some(values) => map_of(values.data_type()),
+                None => DataType::Struct(members.fields()),
+            },
         }
     }
 }
 
 impl Members {
+    /// What all values have in common, if the keys are data: there are many, and most objects bring new ones. A struct would lose all
+    /// keys behind the sample.
+    fn map_values(&self) -> Option<Common> {
+        let keys = self.types.len();
+        if keys <= MANY_KEYS || self.merged < 10 || self.repeats >= keys {
+            return None;
+        }
+        Some(self.types.iter().map(|(_, common)| common.clone()).fold(Common::Nothing, Common::and))
+    }
+
     /// Members without a value.
     fn empty(&self) -> Vec<String> {
         self.types

@@ -83,7 +83,7 @@ impl TextDecoder for Decoder {
         let text: &[u8] = &input;
         let mut at = if offset == 0 && text.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 };
         let mut overlong = false;
-        self.records.begin();
+        self.records.begin(&input);
         while at < text.len() && !self.records.full() {
             let position = offset + at as u64;
             let (end, next) = match memchr::memchr(b'\n', &text[at..]) {

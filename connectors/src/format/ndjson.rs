@@ -25,6 +25,7 @@
 mod decoder;
 mod encoder;
 mod keys;
+mod members;
 mod nested;
 mod resolve;
 mod spread;
@@ -37,6 +38,7 @@ pub use decoder::Decoder;
 pub use encoder::Encoder;
 #[cfg(feature = "file")]
 pub(crate) use encoder::record;
+pub(super) use members::MemberIndex;
 pub(super) use nested::{nested_array, readable, value_in_text};
 pub(crate) use spread::{Spread, is_list};
 pub(super) use tree::{Json, JsonField};

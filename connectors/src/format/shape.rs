@@ -121,7 +121,7 @@ pub(crate) fn is_utf8_after_all(label: &str, sample: &[u8]) -> bool {
 
 /// Whether lines end with a carriage return alone.
 pub(crate) fn ends_with_returns(sample: &[u8]) -> bool {
-    !sample.contains(&b'\n') && sample.contains(&b'\r')
+    memchr::memchr(b'\n', sample).is_none() && sample.contains(&b'\r')
 }
 
 /// Whether JSON values are spread over lines, stand in an array or behind each other in one line, and not one a line.

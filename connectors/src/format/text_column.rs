@@ -4,18 +4,19 @@ use std::sync::Arc;
 
 use arrow::array::{
     Array, ArrayRef, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array, NullBufferBuilder,
-    StringViewArray, Time64MicrosecondArray, Time64NanosecondArray, TimestampMicrosecondArray,
-    TimestampMillisecondArray, TimestampNanosecondArray, TimestampSecondArray, UInt64Array,
+    Time64MicrosecondArray, Time64NanosecondArray, TimestampMicrosecondArray, TimestampMillisecondArray,
+    TimestampNanosecondArray, TimestampSecondArray, UInt64Array,
 };
-use arrow::buffer::{Buffer, NullBuffer, ScalarBuffer};
+use arrow::buffer::{NullBuffer, ScalarBuffer};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, TimeUnit};
+use bytes::Bytes;
 use conveyor_model::{Error, Result};
 
 use super::ndjson::Json;
 use super::text_number::{Misfit, number_end, scaled};
-use super::text_scan::sixteen;
 use super::text_time;
+use super::text_views::Texts;
 
 /// How the text of a column is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +96,7 @@ impl Kind {
 
 /// One value of the row at hand.
 #[derive(Debug, Clone, Copy, PartialEq)]
+#[repr(u8)]
 pub(super) enum Cell {
     /// Not seen yet; null if it stays so.
     Missing,
@@ -175,6 +177,7 @@ pub(super) fn decimal(token: &[u8], precision: u8, scale: i8) -> Result<i128, Mi
 
 /// Values of one column, in the widest form of its kind.
 #[derive(Debug)]
+#[repr(u8)]
 enum Values {
     Bool(Vec<bool>),
     Int(Vec<i64>),
@@ -184,116 +187,12 @@ enum Values {
     Other(Vec<Option<Json>>),
 }
 
-/// Texts of one column, copied out of the input: a batch that pointed into it would keep all of it in memory for the few
-/// bytes that are wanted, and the input could not be read into again.
-#[derive(Debug, Default)]
-struct Texts {
-    views: Vec<u128>,
-    /// The texts that are too long for their view.
-    bytes: Vec<u8>,
-}
-
-impl Texts {
-    /// Appends text, all of which is UTF-8.
-    #[inline(always)]
-    fn push(&mut self, text: &[u8]) {
-        if text.len() > INLINE {
-            let start = self.bytes.len();
-            self.bytes.extend_from_slice(text);
-            self.views.push(long_view(text, start));
-        } else {
-            self.views.push(short_view(text, 0, text.len()));
-        }
-    }
-
-    /// The same for text that stands in `input`, where a short one can be taken with what is behind it.
-    #[inline(always)]
-    fn push_span(&mut self, input: &[u8], span: Span) {
-        let len = span.len as usize;
-        if len > INLINE {
-            return self.push(span.of(input));
-        }
-        self.views.push(short_view(input, span.start as usize, len));
-    }
-
-    /// Appends what `write` appends to the bytes, if it succeeds.
-    fn push_with<E>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Result<(), E> {
-        let start = self.bytes.len();
-        if let Err(error) = write(&mut self.bytes) {
-            self.bytes.truncate(start);
-            return Err(error);
-        }
-        let text = &self.bytes[start..];
-        if text.len() > INLINE {
-            self.views.push(long_view(text, start));
-        } else {
-            self.views.push(short_view(text, 0, text.len()));
-            self.bytes.truncate(start);
-        }
-        Ok(())
-    }
-
-    /// The array of the texts; none is left, and there is room for about as many bytes.
-    fn finish(&mut self, nulls: Option<NullBuffer>) -> Result<StringViewArray> {
-        let (views, bytes) = (std::mem::take(&mut self.views), std::mem::take(&mut self.bytes));
-        self.bytes = Vec::with_capacity((bytes.len() + bytes.len() / 8).max(bytes.capacity() / 2));
-        assert!(
-            u32::try_from(bytes.len()).is_ok(),
-            "a batch has no more text than its input, which is cut to 31 bits"
-        );
-        let buffers = if bytes.is_empty() { vec![] } else { vec![Buffer::from_vec(bytes)] };
-        text_array(views.into(), buffers, nulls)
-    }
-}
-
-/// The array of views that [`Texts`] made. Arrow's own check of every text costs as much as a tenth of reading and writing
-/// the row; debug builds do it nevertheless, so that tests would see a broken promise.
-#[allow(unsafe_code)]
-fn text_array(
-    views: ScalarBuffer<u128>,
-    buffers: Vec<Buffer>,
-    nulls: Option<NullBuffer>,
-) -> Result<StringViewArray> {
-    if cfg!(debug_assertions) {
-        return StringViewArray::try_new(views, buffers, nulls).map_err(broken_invariant);
-    }
-    // SAFETY: `Texts` makes each view from a slice that it has just put at that place of the only buffer, which afterwards
-    // only grows, or from the text itself with zeros behind it. Decoders push nothing that they have not found to be
-    // ASCII or checked as UTF-8. Nulls are as many as views: `Column` appends to both.
-    Ok(unsafe { StringViewArray::new_unchecked(views, buffers, nulls) })
-}
-
 /// A column being built.
 #[derive(Debug)]
 pub(super) struct Column {
     data_type: DataType,
     values: Values,
     nulls: NullBufferBuilder,
-}
-
-/// Longest text that stands in its view.
-const INLINE: usize = 12;
-
-/// The view of a text of at most [`INLINE`] bytes at `at` of `data`.
-#[inline(always)]
-fn short_view(data: &[u8], at: usize, len: usize) -> u128 {
-    let bytes = match sixteen(data, at) {
-        Some(chunk) => u128::from_le_bytes(chunk),
-        None => {
-            let mut chunk = [0; 16];
-            chunk[..len].copy_from_slice(&data[at..at + len]);
-            u128::from_le_bytes(chunk)
-        }
-    };
-    let kept = bytes & ((1u128 << (8 * len)) - 1);
-    len as u128 | kept << 32
-}
-
-/// The view of a longer text, which starts at `start` of the column's bytes; 32 bits hold both (see [`Texts::finish`]).
-#[inline(always)]
-fn long_view(text: &[u8], start: usize) -> u128 {
-    let prefix = u32::from_le_bytes([text[0], text[1], text[2], text[3]]);
-    text.len() as u128 | u128::from(prefix) << 32 | (start as u128) << 96
 }
 
 impl Column {
@@ -319,8 +218,15 @@ impl Column {
             Values::Int(v) => v.reserve(rows),
             Values::Wide(v) => v.reserve(rows),
             Values::Float(v) => v.reserve(rows),
-            Values::Text(v) => v.views.reserve(rows),
+            Values::Text(v) => v.reserve(rows),
             Values::Other(v) => v.reserve(rows),
+        }
+    }
+
+    /// Lets a text that makes up most of `input` stay where it is, until [`Column::finish`].
+    pub(super) fn share(&mut self, input: &Bytes) {
+        if let Values::Text(texts) = &mut self.values {
+            texts.share(input);
         }
     }
 
@@ -331,7 +237,7 @@ impl Column {
             Values::Int(v) => v.truncate(rows),
             Values::Wide(v) => v.truncate(rows),
             Values::Float(v) => v.truncate(rows),
-            Values::Text(v) => v.views.truncate(rows),
+            Values::Text(v) => v.truncate(rows),
             Values::Other(v) => v.truncate(rows),
         }
         if self.nulls.len() > rows {
@@ -346,7 +252,7 @@ impl Column {
             Values::Int(v) => v.push(0),
             Values::Wide(v) => v.push(0),
             Values::Float(v) => v.push(0.0),
-            Values::Text(v) => v.views.push(0),
+            Values::Text(v) => v.push(b""),
             Values::Other(v) => v.push(None),
         }
         self.nulls.append_null();
@@ -359,6 +265,15 @@ impl Column {
             (Values::Int(v), Cell::Int(x)) => v.push(*x),
             (Values::Float(v), Cell::Float(x)) => v.push(*x),
             (Values::Text(v), Cell::Text(span)) => v.push_span(input, *span),
+            _ => return self.push_rarer(cell),
+        }
+        self.nulls.append_non_null();
+        true
+    }
+
+    #[inline(never)]
+    fn push_rarer(&mut self, cell: &Cell) -> bool {
+        match (&mut self.values, cell) {
             (Values::Bool(v), Cell::Bool(x)) => v.push(*x),
             (Values::Wide(v), Cell::Wide(x)) => v.push(*x),
             (_, Cell::Missing | Cell::Null) => {
@@ -425,7 +340,7 @@ impl Column {
     }
 }
 
-fn broken_invariant(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+pub(super) fn broken_invariant(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
     Error::runtime("decode-column", "a column could not be built from its values").because(error)
 }
 

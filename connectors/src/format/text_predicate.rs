@@ -27,7 +27,8 @@ enum Constant {
 /// One condition.
 #[derive(Debug, Clone)]
 enum Test {
-    Compare(Comparison, Constant),
+    /// Whether it holds for a value that is less, equal, greater.
+    Compare([bool; 3], Constant),
     In(Vec<Constant>),
     Null(bool),
 }
@@ -78,19 +79,24 @@ impl Constant {
     }
 }
 
+fn orders(op: Comparison) -> [bool; 3] {
+    [Ordering::Less, Ordering::Equal, Ordering::Greater].map(match op {
+        Comparison::Eq => Ordering::is_eq,
+        Comparison::NotEq => Ordering::is_ne,
+        Comparison::Lt => Ordering::is_lt,
+        Comparison::LtEq => Ordering::is_le,
+        Comparison::Gt => Ordering::is_gt,
+        Comparison::GtEq => Ordering::is_ge,
+    })
+}
+
 impl Test {
     #[inline(always)]
     fn holds(&self, cell: &Cell, text: &[u8]) -> bool {
         match self {
-            Test::Compare(op, constant) => match (constant.order(cell, text), op) {
-                (None, _) => false,
-                (Some(order), Comparison::Eq) => order.is_eq(),
-                (Some(order), Comparison::NotEq) => order.is_ne(),
-                (Some(order), Comparison::Lt) => order.is_lt(),
-                (Some(order), Comparison::LtEq) => order.is_le(),
-                (Some(order), Comparison::Gt) => order.is_gt(),
-                (Some(order), Comparison::GtEq) => order.is_ge(),
-            },
+            Test::Compare(orders, constant) => {
+                constant.order(cell, text).is_some_and(|order| orders[(order as i8 + 1) as usize])
+            }
             Test::In(constants) => constants.iter().any(|c| c.order(cell, text) == Some(Ordering::Equal)),
             Test::Null(negated) => matches!(cell, Cell::Null | Cell::Missing) != *negated,
         }
@@ -105,7 +111,7 @@ impl Tests {
     pub(super) fn add(&mut self, condition: &Condition, kind: Kind) -> Result<()> {
         self.0.push(match condition {
             Condition::Compare { column, op, value } => {
-                Test::Compare(*op, Constant::new(value, kind, column)?)
+                Test::Compare(orders(*op), Constant::new(value, kind, column)?)
             }
             Condition::In { column, values } => {
                 let constants: Result<_> = values.iter().map(|v| Constant::new(v, kind, column)).collect();
@@ -125,6 +131,15 @@ impl Tests {
     /// Whether all conditions are true for a cell; `None` if the cell holds no value of its column.
     #[inline(always)]
     pub(super) fn hold(&self, cell: &Cell, input: &[u8]) -> Option<bool> {
+        match (&self.0[..], cell) {
+            ([only @ Test::Compare(_, Constant::Int(_))], Cell::Int(_)) => Some(only.holds(cell, &[])),
+            ([only @ Test::Compare(_, Constant::Float(_))], Cell::Float(_)) => Some(only.holds(cell, &[])),
+            _ => self.hold_any(cell, input),
+        }
+    }
+
+    #[inline(never)]
+    fn hold_any(&self, cell: &Cell, input: &[u8]) -> Option<bool> {
         let text = match cell {
             Cell::Bad(_) | Cell::Twice(_) => return None,
             Cell::Text(span) => span.of(input),

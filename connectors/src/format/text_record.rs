@@ -9,6 +9,7 @@ use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Result};
 
+use super::ndjson::MemberIndex;
 use super::text_column::{Cell, Column, Kind, Span};
 use super::text_predicate::Tests;
 use super::unplanned::Warner;
@@ -19,6 +20,9 @@ const REJECTED_BYTES: usize = 1 << 20;
 
 /// Most cells for which room is made in advance: of wide rows, one call's input holds far fewer than a batch may have.
 const RESERVED_CELLS: usize = 400_000;
+
+/// Most cells of a batch. Records that leave out most of many keys are short, and their rows are not.
+const BATCH_CELLS: usize = 4 << 20;
 
 /// Bytes of input that one call looks at: places within it fit 31 bits.
 const MAX_INPUT: usize = i32::MAX as usize;
@@ -36,6 +40,8 @@ pub(super) struct Slot {
     pub(super) kind: Kind,
     /// The conditions on it.
     pub(super) tests: Tests,
+    /// Where its members are, if it is nested.
+    pub(super) members: MemberIndex,
     /// For members that its type lacks.
     pub(super) warner: Warner,
 }
@@ -52,6 +58,8 @@ pub(super) struct Records {
     pub(super) filtered: bool,
     /// Rows per batch.
     batch_rows: usize,
+    /// Rows that make [`BATCH_CELLS`].
+    most_rows: usize,
     /// Longest record.
     pub(super) max_record_bytes: usize,
     at: Vec<u64>,
@@ -89,8 +97,16 @@ impl Records {
             }
             known.insert(index, slots.len());
             let data_type = full.field(index).data_type().clone();
-            let kind = Kind::of(&data_type);
-            slots.push(Slot { name: name.into(), index, data_type, kind, tests: Tests::default(), warner });
+            let (kind, members) = (Kind::of(&data_type), MemberIndex::of(&data_type));
+            slots.push(Slot {
+                name: name.into(),
+                index,
+                data_type,
+                kind,
+                tests: Tests::default(),
+                members,
+                warner,
+            });
             Ok(slots.len() - 1)
         };
         let delivered: Vec<usize> = options.projection.iter().map(|p| slot(p)).collect::<Result<_>>()?;
@@ -102,12 +118,15 @@ impl Records {
         }
         let fields: Vec<_> = delivered.iter().map(|s| full.fields()[slots[*s].index].clone()).collect();
         let columns = delivered.iter().map(|s| (*s, Column::new(&slots[*s].data_type))).collect();
+        let cells: usize = delivered.iter().map(|s| slots[*s].members.cells()).sum();
+        let most_rows = BATCH_CELLS.div_ceil(cells.max(1));
         Ok(Self {
             schema: Arc::new(Schema::new(fields)),
             filtered: slots.iter().any(|s| !s.tests.is_empty()),
             slots,
             columns,
-            batch_rows: options.batch_rows.max(1),
+            batch_rows: options.batch_rows.clamp(1, most_rows),
+            most_rows,
             max_record_bytes: options.max_record_bytes.clamp(1, MAX_INPUT / 2),
             at: Vec::new(),
             rejected: Vec::new(),
@@ -131,14 +150,15 @@ impl Records {
 
     /// Rows per batch from now on.
     pub(super) fn set_batch_rows(&mut self, rows: usize) {
-        self.batch_rows = rows.max(1);
+        self.batch_rows = rows.clamp(1, self.most_rows);
     }
 
     /// Makes ready for a call.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn begin(&mut self, input: &Bytes) {
         let rows = self.batch_rows.min(RESERVED_CELLS / self.columns.len().max(1));
         for (_, column) in &mut self.columns {
             column.reserve(rows);
+            column.share(input);
         }
         self.at.reserve(self.batch_rows);
     }

@@ -97,14 +97,21 @@ pub(super) fn is_plain_rest(text: &[u8], (from, end): (usize, usize), key: &[u8]
     let Some(&initial) = key.first() else { return false };
     let is = |chunk: [u8; 16], byte: u8| u8x16::new(chunk).simd_eq(u8x16::splat(byte));
     let mut at = from;
-    while let (Some(here), Some(next), Some(behind)) =
-        (sixteen(text, at), sixteen(text, at + 1), sixteen(text, at + 1 + key.len()))
-    {
+    // Three overlapping views: at a quote, behind it, and behind a key.
+    while let Some(window) = text.get(at..at + key.len() + 17) {
+        let (Some(&here), Some(&next), Some(&behind)) =
+            (window.first_chunk(), window[1..].first_chunk(), window.last_chunk())
+        else {
+            break;
+        };
         let suspect = is(here, b'"') & is(next, initial) & is(behind, b'"');
         let stop = (suspect | is(here, b'\\') | is(here, b'}')).to_bitmask();
-        at += stop.trailing_zeros().min(16) as usize;
-        if stop != 0 || at >= end {
-            return at + 1 >= end;
+        if stop != 0 {
+            return at + stop.trailing_zeros() as usize + 1 >= end;
+        }
+        at += 16;
+        if at >= end {
+            return true;
         }
     }
     false

@@ -54,19 +54,31 @@ impl Fixed {
 
 /// Whole part and ten-thousandths of a number that is the double closest to a decimal with at most four digits behind the
 /// point, as prices and measurements are. Such a decimal of up to fifteen digits is the only one of so few digits
-/// that reads back as this double, so it is the shortest; to find it costs a division or two instead of a search.
+/// that reads back as this double, so it is the shortest; to find it costs a division instead of a search.
 #[inline(always)]
-fn short_decimal(value: f64) -> Option<(u64, u32)> {
+fn short_decimal(value: f64) -> Option<(u64, u64)> {
     // Smaller numbers are written with an exponent, larger ones have too many digits.
     if !(0.001..1e10).contains(&value) {
         return None;
     }
-    let hundredths = (value * 1e2 + 0.5) as u64;
-    if hundredths as f64 / 1e2 == value {
-        return Some((hundredths / 100, (hundredths % 100 * 100) as u32));
-    }
-    let parts = (value * 1e4 + 0.5) as u64;
-    (parts as f64 / 1e4 == value).then_some((parts / 10_000, (parts % 10_000) as u32))
+    let parts = (value * 1e4 + 0.5) as i64;
+    (parts as f64 / 1e4 == value).then_some((parts as u64 / 10_000, parts as u64 % 10_000))
+}
+
+/// The first number with more than eight digits.
+const NINE_DIGITS: u64 = 100_000_000;
+/// Eight times the character `0`.
+const ZEROS: u64 = u64::from_le_bytes([b'0'; 8]);
+
+/// The digits of a number below [`NINE_DIGITS`], one a byte, the first in the lowest. It is halved three times, all parts at once; the
+/// products and shifts divide by 100 and by 10.
+#[inline(always)]
+fn eight_digits(number: u64) -> u64 {
+    let fours = (number / 10_000) | (number % 10_000) << 32;
+    let hundreds = (fours * 10_486) >> 20 & 0x7f_0000_007f;
+    let twos = hundreds | (fours - 100 * hundreds) << 16;
+    let tens = (twos * 103) >> 10 & 0x000f_000f_000f_000f;
+    tens | (twos - 10 * tens) << 8
 }
 
 impl Pen {
@@ -76,6 +88,28 @@ impl Pen {
         if self.buffer.len() < self.at + more + SHORT {
             self.grow(more);
         }
+    }
+
+    /// Room for `more` bytes and a short value, to be filled directly. [`Pen::advance`] says how much of it counts.
+    #[inline(always)]
+    pub(super) fn space(&mut self, more: usize) -> &mut [u8] {
+        self.room(more);
+        &mut self.buffer[self.at..self.at + more + SHORT]
+    }
+
+    #[inline(always)]
+    pub(super) fn advance(&mut self, bytes: usize) {
+        self.at += bytes;
+    }
+
+    /// Makes room and writes the first `count` of sixteen bytes in quotes.
+    #[inline(always)]
+    pub(super) fn quoted(&mut self, bytes: [u8; 16], count: usize) {
+        let space = self.space(0);
+        space[0] = b'"';
+        space[1..17].copy_from_slice(&bytes);
+        space[1 + count] = b'"';
+        self.advance(count + 2);
     }
 
     #[cold]
@@ -163,10 +197,35 @@ impl Pen {
 
     /// Writes an integer.
     #[inline(always)]
-    pub(super) fn integer(&mut self, value: impl itoa::Integer) {
+    pub(super) fn integer(&mut self, value: i64) {
         self.room(0);
-        let mut text = itoa::Buffer::new();
-        self.bytes(text.format(value).as_bytes());
+        if value < 0 {
+            self.byte(b'-');
+        }
+        self.unsigned(value.unsigned_abs());
+    }
+
+    /// Writes an integer without a sign; there must be room.
+    #[inline(always)]
+    pub(super) fn unsigned(&mut self, value: u64) {
+        if value >= NINE_DIGITS {
+            return self.long_unsigned(value);
+        }
+        let digits = eight_digits(value);
+        let zeros = (digits | 1 << 56).trailing_zeros() as usize / 8;
+        self.word((digits | ZEROS) >> (8 * zeros), 8 - zeros);
+    }
+
+    fn long_unsigned(&mut self, value: u64) {
+        self.unsigned(value / NINE_DIGITS);
+        self.word(eight_digits(value % NINE_DIGITS) | ZEROS, 8);
+    }
+
+    /// Writes the lowest `count` of eight bytes; there must be room for all.
+    #[inline(always)]
+    fn word(&mut self, bytes: u64, count: usize) {
+        self.buffer[self.at..self.at + 8].copy_from_slice(&bytes.to_le_bytes());
+        self.at += count;
     }
 
     /// Writes a finite number with as few digits as read back the same.
@@ -177,8 +236,7 @@ impl Pen {
             if value < 0.0 {
                 self.byte(b'-');
             }
-            let mut text = itoa::Buffer::new();
-            self.bytes(text.format(whole).as_bytes());
+            self.unsigned(whole);
             return self.fraction(fraction);
         }
         let mut text = zmij::Buffer::new();
@@ -187,14 +245,10 @@ impl Pen {
 
     /// Writes the point and up to four digits, without zeros at the end but at least one digit.
     #[inline(always)]
-    fn fraction(&mut self, ten_thousandths: u32) {
-        let (high, low) = (ten_thousandths / 100, ten_thousandths % 100);
-        let digit = |n: u32| b'0' + n as u8;
-        let mut text = [0; 16];
-        text[0] = b'.';
-        text[1..5].copy_from_slice(&[digit(high / 10), digit(high % 10), digit(low / 10), digit(low % 10)]);
-        let zeros = text[2..5].iter().rev().take_while(|b| **b == b'0').count();
-        self.part(text, 5 - zeros);
+    fn fraction(&mut self, ten_thousandths: u64) {
+        let digits = eight_digits(ten_thousandths) >> 32;
+        let zeros = (digits as u32 | 1).leading_zeros() as usize / 8;
+        self.word((digits | ZEROS) << 8 | u64::from(b'.'), 5 - zeros);
     }
 
     /// The same in single precision.
@@ -230,6 +284,21 @@ mod tests {
         for value in edges.into_iter().chain([0.1 + 0.2, 1.0, 500.0, 984.59, 905.8228, -12.5, f64::MAX]) {
             assert_eq!(written(value), searched(value));
         }
+    }
+
+    #[test]
+    fn integers_have_the_digits_that_the_standard_library_gives_them() {
+        let edges = (0..19).flat_map(|power| [-1, 0, 1].map(|near| 10_i64.pow(power) + near));
+        // Each value of either half of eight digits.
+        let halves = (0..10_000).flat_map(|half| [half, half * 10_001]);
+        let mut pen = Pen::default();
+        for value in edges.chain(halves).flat_map(|value| [value, -value]).chain([i64::MIN, i64::MAX]) {
+            pen.integer(value);
+            assert_eq!(pen.since(0), value.to_string().as_bytes());
+            pen.back(0);
+        }
+        pen.unsigned(u64::MAX);
+        assert_eq!(pen.since(0), u64::MAX.to_string().as_bytes());
     }
 
     proptest! {

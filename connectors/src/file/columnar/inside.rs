@@ -4,16 +4,15 @@ use std::ops::Range;
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::NullBuffer;
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Fields};
 
 use crate::format::unplanned::Warner;
 
 /// Whether a conversion between two nested types can lose a value.
 pub(super) fn may_lose(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
-        (DataType::Struct(a), DataType::Struct(b)) => a.iter().any(|a| {
-            let same = b.iter().find(|b| a.name() == b.name());
-            same.is_some_and(|b| may_lose(a.data_type(), b.data_type()))
+        (DataType::Struct(a), DataType::Struct(b)) => a.iter().enumerate().any(|(at, a)| {
+            same(b, a.name(), at).is_some_and(|same| may_lose(a.data_type(), b[same].data_type()))
         }),
         (DataType::Map(a, _), DataType::Map(b, _)) => may_lose(a.data_type(), b.data_type()),
         (a, b) => match (item(a), item(b)) {
@@ -31,16 +30,22 @@ pub(super) fn may_lose(from: &DataType, to: &DataType) -> bool {
 /// Warns of members of a file's type for which the planned one has no place.
 pub(super) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: Warner) {
     if let (DataType::Struct(found), DataType::Struct(planned)) = (found, planned) {
-        for member in found {
+        for (at, member) in found.iter().enumerate() {
             let path = format!("{path}.{}", member.name());
-            match planned.find(member.name()) {
-                Some((_, same)) => unplanned(member.data_type(), same.data_type(), &path, warner),
+            match same(planned, member.name(), at) {
+                Some(same) => unplanned(member.data_type(), planned[same].data_type(), &path, warner),
                 None => warner.member(&path),
             }
         }
     } else if let (Some(found), Some(planned)) = (item(found), item(planned)) {
         unplanned(found, planned, path, warner);
     }
+}
+
+/// The place of a member, which is mostly at or soon behind the one that it has in the other type.
+fn same(members: &Fields, name: &str, near: usize) -> Option<usize> {
+    let near = near.min(members.len());
+    (near..members.len()).chain(0..near).find(|at| members[*at].name() == name)
 }
 
 fn item(kind: &DataType) -> Option<&DataType> {
@@ -81,7 +86,9 @@ impl Pair {
         let below = match (before.as_struct_opt(), after.as_struct_opt(), items(before), items(after)) {
             (Some(a), Some(b), ..) => {
                 let named = b.column_names().into_iter().zip(b.columns());
-                let both = named.filter_map(|(name, b)| Some(Pair::new(a.column_by_name(name)?, b)));
+                let both = named
+                    .enumerate()
+                    .filter_map(|(at, (name, b))| Some(Pair::new(a.column(same(a.fields(), name, at)?), b)));
                 Below::Members(both.collect())
             }
             (_, _, Some((a, before)), Some((b, after))) => {

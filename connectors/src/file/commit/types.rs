@@ -1,6 +1,7 @@
 //! Files of one folder have the same types: readers take one for a column, and fail at a file that has another, or read it wrongly.
 
 use arrow::datatypes::DataType;
+use conveyor_model::columns::Columns;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
@@ -20,9 +21,9 @@ impl FileCommitter {
         let Some(name) = self.earlier_file().await? else { return Ok(()) };
         // What is wrong with a file of before is said to whoever reads it.
         let Ok(there) = join::columns(&self.target, &self.plan, &name).await else { return Ok(()) };
-        let ours = self.plan.file_schema.fields();
+        let (ours, there) = (self.plan.file_schema.fields(), Columns::of(&there));
         let other = ours.iter().find_map(|ours| {
-            let found = there.field_with_name(ours.name()).ok()?.data_type();
+            let found = there.get(ours.name())?.data_type();
             (!alike(found, ours.data_type()))
                 .then(|| (ours.name(), type_name(found), type_name(ours.data_type())))
         });

@@ -207,7 +207,7 @@ impl TextDecoder for Decoder {
         let last = last && whole;
         let text: &[u8] = &input;
         let (mut at, mut overlong) = (0, false);
-        self.records.begin();
+        self.records.begin(&input);
         if offset == 0 {
             match self.header(text, last)? {
                 Some(behind) => at = behind,

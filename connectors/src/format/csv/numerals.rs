@@ -65,7 +65,6 @@ pub(in super::super) fn may_be_thousands(value: &[u8]) -> bool {
     }
 }
 
-#[cfg(any(feature = "file", test))]
 /// The marks before the fraction and between thousands of a number that has both, and can mean nothing else.
 pub(in super::super) fn marks(value: &[u8]) -> Option<(u8, u8)> {
     let point = value.iter().rposition(|b| matches!(b, b'.' | b','))?;

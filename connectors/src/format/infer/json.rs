@@ -10,7 +10,7 @@ use super::super::ndjson::{Json, JsonField};
 use super::super::shape::split_lines;
 use super::super::text_number::{NOT_FINITE, float, whole as whole_number};
 use super::super::text_write::shown;
-use super::{Common, Inferred, Members, Outliers, declare, notes, whole};
+use super::{Common, Inferred, MANY_KEYS, Members, Outliers, declare, notes, whole};
 
 /// The schema of NDJSON: the union of the keys, in the order in which they were first seen.
 ///
@@ -47,8 +47,8 @@ pub(in super::super) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldR
                 continue;
             };
             let common = common(&value);
-            let text = if let Json::Text(text) = &value { text.to_string() } else { value.to_string() };
-            outliers.entry(name.to_string()).or_default().add(&common, records, text.as_bytes());
+            let text = if let Json::Text(text) = &value { text.as_bytes() } else { raw };
+            outliers.entry(name.to_string()).or_default().add(&common, records, text);
             members.add(&name, common);
         }
     }
@@ -84,20 +84,19 @@ pub(in super::super) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldR
 
 /// Says that a column has an object with so many members that its keys are probably data.
 fn keys_as_data((name, common): &(String, Common)) -> Option<(String, String)> {
-    const MANY: usize = 1000;
     fn widest(common: &Common) -> usize {
         match common {
             Common::List(item) => widest(item),
-            Common::Struct(members) => {
+            Common::Struct(members) if members.map_values().is_none() => {
                 members.types.iter().map(|(_, one)| widest(one)).fold(members.types.len(), usize::max)
             }
             _ => 0,
         }
     }
-    let keys = Some(widest(common)).filter(|keys| *keys > MANY)?;
+    let keys = Some(widest(common)).filter(|keys| *keys > MANY_KEYS)?;
     let message = format!(
-        "`{name}` has an object with {keys} different keys, and each row takes time and memory for all of them; if the keys are data, say \
-         `schema: {{{name}: string}}`, which keeps the JSON as text"
+        "`{name}` has an object with {keys} different keys, and each row takes time and memory for all of them; if the keys are data, declare \
+         it as a map, as in `schema: {{{name}: 'map<string, string>'}}`"
     );
     Some((name.clone(), message))
 }

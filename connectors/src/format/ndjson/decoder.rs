@@ -30,6 +30,9 @@ struct Line {
     cells: Vec<Cell>,
     /// Rows are probably meant to pass whole: keys behind the last wanted one are looked at, to find those that are not planned.
     wants_most: bool,
+    /// Columns with conditions, and how many of them are not known to hold in this line.
+    tested: usize,
+    undecided: usize,
 }
 
 /// What became of a line.
@@ -91,7 +94,8 @@ impl Decoder {
         let keys = Keys::new(records.slots.iter().map(|s| &*s.name), &options.full_schema);
         let wants_most = 2 * records.slots.len() >= options.full_schema.fields().len();
         let cells = vec![Cell::Missing; records.slots.len()];
-        Ok(Self { records, line: Line { keys, cells, wants_most } })
+        let tested = records.slots.iter().filter(|slot| !slot.tests.is_empty()).count();
+        Ok(Self { records, line: Line { keys, cells, wants_most, tested, undecided: 0 } })
     }
 }
 
@@ -112,7 +116,7 @@ impl TextDecoder for Decoder {
         if offset == 0 && text.starts_with(b"\xEF\xBB\xBF") {
             at = 3;
         }
-        self.records.begin();
+        self.records.begin(&input);
         while at < text.len() && !self.records.full() {
             let (end, next) = match memchr::memchr(b'\n', &text[at..]) {
                 Some(n) => (at + n, at + n + 1),
@@ -171,6 +175,7 @@ impl Line {
         position: u64,
     ) -> Outcome {
         self.cells.fill(Cell::Missing);
+        self.undecided = self.tested;
         match self.cells(records, text, (start, end)) {
             Ok(true) => {}
             Ok(false) => return Outcome::Pruned,
@@ -179,7 +184,7 @@ impl Line {
         if text[end - 1] != b'}' {
             return Outcome::Rejected(Fault::syntax(end, "the object does not end").error(start));
         }
-        if records.filtered
+        if self.undecided > 0
             && let Some(outcome) = self.verdict(records, text)
         {
             return outcome;
@@ -193,7 +198,7 @@ impl Line {
     }
 
     /// Fills the cells from the object between `start` and `end`. `false` if a condition is known to be not true.
-    #[inline(always)]
+    #[inline(never)]
     fn cells(&mut self, records: &Records, text: &[u8], (start, end): (usize, usize)) -> Result<bool, Fault> {
         let (mut at, mut place, mut found) = (start, 0, 0);
         let wanted = self.cells.len();
@@ -215,16 +220,19 @@ impl Line {
                 at = value_end(text, value)?;
                 continue;
             }
-            if self.cells[slot] != Cell::Missing {
+            if !matches!(self.cells[slot], Cell::Missing) {
                 at = value_end(text, value)?;
-                self.cells[slot] = Cell::Twice(Span::new(value, at, false));
+                self.twice(slot, value, at);
                 continue;
             }
             let wants = &records.slots[slot];
             let cell = &mut self.cells[slot];
             let tested = !wants.tests.is_empty();
-            at = read_value(wants.kind, text, value, tested, cell)?;
-            if tested && wants.tests.hold(cell, text) == Some(false) {
+            at = read_value(&wants.kind, text, value, tested, cell)?;
+            let holds = if tested { wants.tests.hold(cell, text) } else { None };
+            if holds == Some(true) {
+                self.undecided -= 1;
+            } else if holds == Some(false) {
                 if is_plain_rest(text, (at, end), wants.name.as_bytes()) {
                     return Ok(false);
                 }
@@ -247,6 +255,13 @@ impl Line {
         }
     }
 
+    /// Notes a second value, at `start..end`. What the first has decided is open again.
+    #[cold]
+    fn twice(&mut self, slot: usize, start: usize, end: usize) {
+        self.cells[slot] = Cell::Twice(Span::new(start, end, false));
+        self.undecided += 1;
+    }
+
     /// Notes which of the keys that were found stand in the rest of the object, `from..end`, again.
     #[inline(always)]
     fn again(&mut self, text: &[u8], (from, end): (usize, usize), place: usize) {
@@ -267,7 +282,7 @@ impl Line {
             };
             let Ok(behind) = value_end(text, value) else { return };
             if slot != UNWANTED && self.cells[slot] != Cell::Missing {
-                self.cells[slot] = Cell::Twice(Span::new(value, behind, false));
+                self.twice(slot, value, behind);
             }
             (at, place) = (behind, next);
         }
@@ -354,13 +369,13 @@ impl Line {
 /// stored, for which the processor waits.
 #[inline(always)]
 pub(super) fn read_value(
-    kind: Kind,
+    kind: &Kind,
     text: &[u8],
     at: usize,
     now: bool,
     cell: &mut Cell,
 ) -> Result<usize, Fault> {
-    match kind {
+    match *kind {
         Kind::Int(least, greatest) => {
             if let Some((value, end)) = integer(text, at)
                 && least <= value
@@ -376,14 +391,6 @@ pub(super) fn read_value(
                 return Ok(end);
             }
         }
-        Kind::Single => {
-            if let Some((value, end)) = float(text, at)
-                && let Some(value) = single(&text[at..end], value)
-            {
-                *cell = Cell::Float(value);
-                return Ok(end);
-            }
-        }
         Kind::Text if byte(text, at) == b'"' => {
             let end = string_end(text, at + 1).map_err(unended)?;
             let span = Span::new(at + 1, end.at, end.ascii);
@@ -393,6 +400,23 @@ pub(super) fn read_value(
                 *cell = Cell::Text(span);
             }
             return Ok(end.at + 1);
+        }
+        _ => {}
+    }
+    read_rarer(*kind, text, at, now, cell)
+}
+
+/// The other kinds stand apart: for three, the compiler takes branches, which are predicted better than a jump through a table.
+#[inline(never)]
+fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) -> Result<usize, Fault> {
+    match kind {
+        Kind::Single => {
+            if let Some((value, end)) = float(text, at)
+                && let Some(value) = single(&text[at..end], value)
+            {
+                *cell = Cell::Float(value);
+                return Ok(end);
+            }
         }
         _ if kind.is_timely() && byte(text, at) == b'"' => {
             let end = string_end(text, at + 1).map_err(unended)?;

@@ -104,7 +104,16 @@ impl Keys {
     /// it, the slot of its key and the start of the value.
     #[inline(always)]
     pub(super) fn predict(&self, input: &[u8], at: usize, place: usize) -> Option<(usize, usize, usize)> {
-        for ahead in place..=place + LOOK_AHEAD {
+        let step = self.steps.get(place)?;
+        if step.matches(input, at) {
+            return Some((place + 1, step.slot, at + step.text.len()));
+        }
+        self.look_ahead(input, at, place)
+    }
+
+    #[inline(never)]
+    fn look_ahead(&self, input: &[u8], at: usize, place: usize) -> Option<(usize, usize, usize)> {
+        for ahead in place + 1..=place + LOOK_AHEAD {
             let step = self.steps.get(ahead)?;
             if step.matches(input, at) {
                 return Some((ahead + 1, step.slot, at + step.text.len()));

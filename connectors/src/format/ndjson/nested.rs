@@ -1,5 +1,6 @@
 //! Lists, structs, maps, binary and other rare types: one value at a time, by way of a parsed JSON value.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, BinaryArray, ListArray, MapArray, NullArray, StructArray};
@@ -9,13 +10,14 @@ use arrow::datatypes::{DataType, FieldRef, Fields};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::types::type_name;
+use conveyor_model::types::{map_values, type_name};
 use conveyor_model::{Error, Result};
 
 use super::super::text_column::{Cell, Column, Kind, Span, timely};
 use super::super::text_record::Slot;
 use super::super::text_write::shown;
 use super::decoder::read_value;
+use super::members::{MemberIndex, Places};
 use super::tree::Json;
 
 /// Whether values of a type can be read.
@@ -23,9 +25,7 @@ pub(in super::super) fn readable(data_type: &DataType) -> bool {
     match data_type {
         DataType::List(item) | DataType::LargeList(item) => readable(item.data_type()),
         DataType::Struct(fields) => fields.iter().all(|f| readable(f.data_type())),
-        DataType::Map(entries, _) => entry_fields(entries).is_some_and(|(key, value)| {
-            Kind::of(key.data_type()) == Kind::Text && readable(value.data_type())
-        }),
+        DataType::Map(..) => map_values(data_type).is_some_and(readable),
         DataType::Null | DataType::Binary | DataType::LargeBinary | DataType::BinaryView => true,
         _ => Kind::of(data_type) != Kind::Other,
     }
@@ -46,36 +46,14 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
     let name = &slot.name;
     let value = Json::parse(token)
         .map_err(|wrong| RowError::new(wrong.code, format!("column `{name}`: {}", wrong.why)).column(name))?;
-    match fits(&slot.data_type, &value) {
-        Ok(()) => {
-            unplanned(&slot.data_type, &value, &|path| slot.warner.member(&format!("{name}.{path}")));
-            Ok(value)
-        }
+    match fits(&slot.data_type, &slot.members, &value, &|path| slot.warner.member(&format!("{name}.{path}")))
+    {
+        Ok(()) => Ok(value),
         Err((wanted, found)) => {
             let (wanted, found) = (type_name(&wanted), shown(found.as_bytes()));
             let message = format!("column `{name}`: expected {wanted}, found {found}");
             Err(RowError::new("json-type", message).column(name))
         }
-    }
-}
-
-/// Tells the path of each member for which the type has no place.
-fn unplanned(data_type: &DataType, value: &Json, tell: &dyn Fn(&str)) {
-    match (data_type, value) {
-        (DataType::List(item) | DataType::LargeList(item), Json::List(items)) => {
-            items.iter().for_each(|value| unplanned(item.data_type(), value, tell));
-        }
-        (DataType::Struct(fields), Json::Object(members)) => {
-            for (name, value) in members {
-                match fields.find(name) {
-                    Some((_, field)) => {
-                        unplanned(field.data_type(), value, &|path| tell(&format!("{name}.{path}")))
-                    }
-                    None => tell(name),
-                }
-            }
-        }
-        _ => {}
     }
 }
 
@@ -88,7 +66,7 @@ pub(in super::super) fn value_in_text(slot: &Slot, text: &[u8]) -> Result<Json, 
         return value(slot, text);
     }
     let found = Json::Text(String::from_utf8_lossy(text).into());
-    match fits(&slot.data_type, &found) {
+    match fits(&slot.data_type, &slot.members, &found, &|_| {}) {
         Ok(()) => Ok(found),
         Err(_) => {
             let message = format!("column `{}`: {} is not base64", slot.name, shown(text));
@@ -97,18 +75,31 @@ pub(in super::super) fn value_in_text(slot: &Slot, text: &[u8]) -> Result<Json, 
     }
 }
 
-/// Whether a value fits a type; if not, the innermost type and value that do not.
-fn fits(data_type: &DataType, value: &Json) -> Result<(), (DataType, String)> {
+/// Whether a value fits a type; if not, the innermost type and value that do not. `unplanned` gets the path of each member for which the
+/// type has no place.
+fn fits(
+    data_type: &DataType,
+    index: &MemberIndex,
+    value: &Json,
+    unplanned: &dyn Fn(&str),
+) -> Result<(), (DataType, String)> {
     match (data_type, value) {
         (_, Json::Null) => Ok(()),
         (DataType::List(item) | DataType::LargeList(item), Json::List(items)) => {
-            items.iter().try_for_each(|v| fits(item.data_type(), v))
+            items.iter().try_for_each(|v| fits(item.data_type(), &index.inner[0], v, unplanned))
         }
-        (DataType::Struct(fields), Json::Object(_)) => {
-            fields.iter().try_for_each(|f| value.get(f.name()).map_or(Ok(()), |v| fits(f.data_type(), v)))
+        (DataType::Struct(fields), Json::Object(members)) => {
+            for (guess, (name, value)) in members.iter().enumerate() {
+                let within = |path: &str| unplanned(&format!("{name}.{path}"));
+                match index.places.find(fields, name, guess) {
+                    Some(at) => fits(fields[at].data_type(), &index.inner[at], value, &within)?,
+                    None => unplanned(name),
+                }
+            }
+            Ok(())
         }
-        (DataType::Map(entries, _), Json::Object(members)) => match entry_fields(entries) {
-            Some((_, of)) => members.iter().try_for_each(|(_, v)| fits(of.data_type(), v)),
+        (DataType::Map(..), Json::Object(members)) => match map_values(data_type) {
+            Some(of) => members.iter().try_for_each(|(_, v)| fits(of, &index.inner[0], v, unplanned)),
             None => Err((data_type.clone(), value.to_string())),
         },
         (DataType::Binary | DataType::LargeBinary | DataType::BinaryView, Json::Text(text))
@@ -124,17 +115,21 @@ fn fits(data_type: &DataType, value: &Json) -> Result<(), (DataType, String)> {
 }
 
 /// The cell of a value that is neither nested nor null, and the text that it points into.
-fn leaf(data_type: &DataType, value: &Json) -> Option<(Cell, String)> {
+fn leaf<'a>(data_type: &DataType, value: &'a Json) -> Option<(Cell, Cow<'a, str>)> {
     let kind = Kind::of(data_type);
     let (cell, text) = match (kind, value) {
         (Kind::Other, _) => return None,
-        (Kind::Text, Json::Text(text)) => (Cell::Text(Span::new(0, text.len(), true)), text.to_string()),
-        (_, Json::Text(text)) if kind.is_timely() => (timely(kind, text.as_bytes())?, String::new()),
+        (Kind::Text, Json::Text(text)) => (Cell::Text(Span::new(0, text.len(), true)), Cow::from(&**text)),
+        (_, Json::Text(text)) if kind.is_timely() => (timely(kind, text.as_bytes())?, Cow::default()),
         _ if kind.is_timely() => return None,
         _ => {
-            let text = value.to_string();
+            let text = if let Json::Number(number) = value {
+                Cow::from(&**number)
+            } else {
+                value.to_string().into()
+            };
             let mut cell = Cell::Missing;
-            read_value(kind, text.as_bytes(), 0, false, &mut cell).ok()?;
+            read_value(&kind, text.as_bytes(), 0, false, &mut cell).ok()?;
             (cell, text)
         }
     };
@@ -182,9 +177,19 @@ fn unbuilt(error: arrow::error::ArrowError) -> Error {
 }
 
 fn struct_array(fields: &Fields, values: &[Option<&Json>], nulls: Option<NullBuffer>) -> Result<ArrayRef> {
+    let (places, mut found) = (Places::of(fields), vec![Vec::new(); fields.len()]);
+    for (row, value) in values.iter().enumerate() {
+        let Some(Json::Object(members)) = value else { continue };
+        for (guess, (name, value)) in members.iter().enumerate() {
+            if let Some(at) = places.find(fields, name, guess) {
+                found[at].push((row, value));
+            }
+        }
+    }
     let mut children = Vec::with_capacity(fields.len());
-    for field in fields {
-        let column: Vec<_> = values.iter().map(|v| v.and_then(|v| v.get(field.name()))).collect();
+    for (field, found) in fields.iter().zip(found) {
+        let mut column = vec![None; values.len()];
+        found.into_iter().for_each(|(row, value)| column[row] = Some(value));
         children.push(nested_array(field.data_type(), &column)?);
     }
     let array = StructArray::try_new_with_length(fields.clone(), children, nulls, values.len());
@@ -217,6 +222,7 @@ fn map_array(
 
 fn leaf_array(data_type: &DataType, values: &[Option<&Json>]) -> Result<ArrayRef> {
     let mut column = Column::new(data_type);
+    column.reserve(values.len());
     for value in values {
         match value.and_then(|v| leaf(data_type, v)) {
             Some((Cell::Text(_), text)) => {

@@ -80,14 +80,6 @@ impl Json {
         }
         (gap(text, at + 1) == text.len()).then_some(members)
     }
-
-    /// A member of an object.
-    pub(super) fn get(&self, name: &str) -> Option<&Json> {
-        match self {
-            Json::Object(members) => members.iter().find(|(key, _)| &**key == name).map(|(_, value)| value),
-            _ => None,
-        }
-    }
 }
 
 /// The first byte from `at` on that is no white space, or the end of the text.

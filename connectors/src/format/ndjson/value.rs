@@ -77,15 +77,8 @@ enum Values {
 
 /// A key as it stands in an object, with the byte before it.
 pub(super) fn key(name: &str, first: bool) -> Fixed {
-    let mut pen = Pen::default();
-    pen.room(1);
-    pen.byte(if first { b'{' } else { b',' });
-    write_text(name.as_bytes(), &mut pen);
-    pen.room(1);
-    pen.byte(b':');
-    let mut text = Vec::new();
-    pen.flush(&mut text);
-    Fixed::new(&text)
+    let before = if first { '{' } else { ',' };
+    Fixed::new(format!("{before}{}:", serde_json::Value::from(name)).as_bytes())
 }
 
 /// The type that values of a type are brought to before they are written; `None` if they are written as they are.
@@ -207,17 +200,6 @@ impl Value {
         match &self.values {
             Values::Int(v) => pen.integer(v.values()[row]),
             Values::Text(v) => write_view(v, row, pen),
-            Values::Timestamp(v, unit, zone) => {
-                let instant = from_unit(v[row], *unit);
-                if !in_text(instant.0.div_euclid(86_400)) && !pen.long_years {
-                    return Err(Unfit::FarAway);
-                }
-                pen.room(0);
-                pen.byte(b'"');
-                write_timestamp(instant, *zone, pen);
-                pen.room(0);
-                pen.byte(b'"');
-            }
             Values::Float(v) => {
                 let value = v.values()[row];
                 if !value.is_finite() {
@@ -243,8 +225,19 @@ impl Value {
     fn write_rare(&self, row: usize, pen: &mut Pen) -> Result<(), Unfit> {
         pen.room(0);
         match &self.values {
+            Values::Timestamp(v, unit, zone) => {
+                let instant = from_unit(v[row], *unit);
+                if !in_text(instant.0.div_euclid(86_400)) && !pen.long_years {
+                    return Err(Unfit::FarAway);
+                }
+                pen.room(0);
+                pen.byte(b'"');
+                write_timestamp(instant, *zone, pen);
+                pen.room(0);
+                pen.byte(b'"');
+            }
             Values::Bool(v) => pen.bytes(if v.value(row) { b"true" } else { b"false" }),
-            Values::Unsigned(v) => pen.integer(v.value(row)),
+            Values::Unsigned(v) => pen.unsigned(v.value(row)),
             Values::Float32(v) if !v.value(row).is_finite() => return write_word(v.value(row).into(), pen),
             Values::Float32(v) => pen.float32(v.value(row)),
             Values::Date(v) if !in_text(v[row].into()) && !pen.long_years => return Err(Unfit::FarAway),
@@ -263,7 +256,7 @@ impl Value {
             Values::List(offsets, items) => return write_list(offsets, items, row, pen),
             Values::Struct(fields) => return write_struct(fields, row, pen),
             Values::Map(offsets, keys, items) => return write_map(offsets, keys, items, row, pen),
-            Values::Null | Values::Int(_) | Values::Text(_) | Values::Timestamp(..) | Values::Float(_) => {
+            Values::Null | Values::Int(_) | Values::Text(_) | Values::Float(_) => {
                 pen.bytes(b"null");
             }
         }
@@ -368,44 +361,49 @@ fn write_view(array: &StringViewArray, row: usize, pen: &mut Pen) {
     let len = view as u32 as usize;
     if len > 12 {
         let (buffer, start) = ((view >> 64) as u32 as usize, (view >> 96) as usize);
-        return write_text(&array.data_buffers()[buffer][start..start + len], pen);
+        return write_first(&array.data_buffers()[buffer][start..], len, pen);
     }
-    let chunk = (view >> 32).to_le_bytes();
-    if special(chunk) & ((1 << len) - 1) != 0 {
-        return write_text(&chunk[..len], pen);
+    // Loaded as a whole: put together from two halves, it would have to pass through memory.
+    let chunk = sixteen(array.views().inner(), 16 * row + 4);
+    match chunk.filter(|chunk| special(*chunk).trailing_zeros() as usize >= len) {
+        Some(chunk) => pen.quoted(chunk, len),
+        None => write_text(array.value(row).as_bytes(), pen),
     }
-    pen.room(0);
-    pen.byte(b'"');
-    pen.part(chunk, len);
-    pen.byte(b'"');
 }
 
 /// Writes text as a JSON string.
-#[inline(always)]
 fn write_text(text: &[u8], pen: &mut Pen) {
-    pen.room(text.len() + 2);
-    pen.byte(b'"');
-    let mut at = 0;
-    while let Some(chunk) = sixteen(text, at) {
-        let stop = special(chunk);
-        if stop != 0 {
-            pen.part(chunk, stop.trailing_zeros() as usize);
-            return write_escaped(&text[at + stop.trailing_zeros() as usize..], pen);
-        }
-        pen.part(chunk, 16);
-        at += 16;
-    }
-    let mut tail = [b' '; 16];
-    let rest = &text[at..];
-    tail[..rest.len()].copy_from_slice(rest);
-    if special(tail) != 0 {
-        return write_escaped(rest, pen);
-    }
-    pen.part(tail, rest.len());
-    pen.byte(b'"');
+    write_first(text, text.len(), pen);
 }
 
-/// Writes the rest of a string in which something must be escaped, and its closing quote.
+/// The same for the first `len` of some bytes. With those behind them, the end of the text is taken in one step too.
+#[inline(always)]
+fn write_first(bytes: &[u8], len: usize, pen: &mut Pen) {
+    let (chunks, _) = bytes.as_chunks::<16>();
+    let space = pen.space(len);
+    space[0] = b'"';
+    let mut at = 0;
+    for (chunk, place) in chunks.iter().zip(space[1..].as_chunks_mut::<16>().0) {
+        *place = *chunk;
+        let stop = special(*chunk);
+        if stop != 0 {
+            at += stop.trailing_zeros() as usize;
+            break;
+        }
+        at += 16;
+        if at >= len {
+            break;
+        }
+    }
+    if at < len {
+        pen.advance(1 + at);
+        return write_escaped(&bytes[at..len], pen);
+    }
+    space[1 + len] = b'"';
+    pen.advance(len + 2);
+}
+
+/// Writes the rest of a string in which something may have to be escaped, and its closing quote.
 #[cold]
 fn write_escaped(text: &[u8], pen: &mut Pen) {
     pen.room(6 * text.len() + 1);

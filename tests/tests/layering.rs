@@ -164,6 +164,7 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ),
     ("model/src/connector/released.rs", "format", "the same"),
     ("model/src/connector/released.rs", "path", "the same"),
+    ("model/src/types.rs", "key", "of a map's entry"),
     ("objects/src/client.rs", "http", "the scheme of a URL"),
     ("objects/src/location.rs", "file", "the scheme of a URL"),
     ("objects/src/location.rs", "http", "the scheme of a URL"),

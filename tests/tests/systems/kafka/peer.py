@@ -5,7 +5,7 @@ Bytes travel as text with one character for each (Latin-1).
 
 from __future__ import annotations
 
-import importlib
+import functools
 import io
 import json
 import pathlib
@@ -16,7 +16,6 @@ import traceback
 import urllib.request
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
-from types import ModuleType
 from typing import Any, TypeVar
 
 import fastavro
@@ -183,23 +182,26 @@ def avro(schema_id: int, schema: Any, row: object) -> Json:
     return framed(schema_id, out.getvalue())
 
 
-def compiled(text: str) -> ModuleType:
-    """The module that protoc makes of a schema."""
+@functools.cache
+def compiled(text: str, message: str) -> Any:
+    """The class of a message as protoc reads its schema. Each schema has its own pool, because versions share names."""
+    from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
     from grpc_tools import protoc
 
-    name = f"schema{abs(hash(text))}"
     with tempfile.TemporaryDirectory() as folder:
-        pathlib.Path(folder, f"{name}.proto").write_text(text)
-        known = pathlib.Path(protoc.__file__).with_name("_proto")
-        assert protoc.main(["protoc", f"-I{folder}", f"-I{known}", f"--python_out={folder}", f"{name}.proto"]) == 0
-        sys.path.append(folder)
-        return importlib.import_module(f"{name}_pb2")
+        pathlib.Path(folder, "schema.proto").write_text(text)
+        known, out = pathlib.Path(protoc.__file__).with_name("_proto"), pathlib.Path(folder, "files")
+        assert protoc.main(["protoc", f"-I{folder}", f"-I{known}", "--include_imports", f"-o{out}", "schema.proto"]) == 0
+        pool = descriptor_pool.DescriptorPool()
+        for file in descriptor_pb2.FileDescriptorSet.FromString(out.read_bytes()).file:
+            pool.Add(file)
+    return message_factory.GetMessageClass(pool.FindFileByName("schema.proto").message_types_by_name[message])
 
 
 def protobuf(schema_id: int, text: str, path: list[int], message: str, row: Json) -> Json:
     from google.protobuf import json_format
 
-    return framed(schema_id, bytes(path) + json_format.ParseDict(row, getattr(compiled(text), message)()).SerializeToString())
+    return framed(schema_id, bytes(path) + json_format.ParseDict(row, compiled(text, message)()).SerializeToString())
 
 
 def decoded(registry: str, topic: str) -> list[object]:
@@ -214,7 +216,7 @@ def decoded(registry: str, topic: str) -> list[object]:
             rows.append(fastavro.schemaless_reader(io.BytesIO(value[5:]), json.loads(text)))
         else:
             assert value[5] == 0
-            rows.append(json_format.MessageToDict(compiled(text).Row.FromString(value[6:])))
+            rows.append(json_format.MessageToDict(compiled(text, "Row").FromString(value[6:])))
     return rows
 
 

@@ -102,7 +102,14 @@ fn plain(text: &str) -> String {
             .expect("a pattern that is written here")
     });
     let text = PREFIXES.iter().fold(text, |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
+    static COMMON: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(
+            r"(?s)Function '(\w+)' user-defined coercion failed with: .*Fail to find the coerced type.*",
+        )
+        .expect("a pattern that is written here")
+    });
     let text = SIGNATURE.replace(text, "`$1` does not take $2");
+    let text = COMMON.replace(&text, "the values of `$1` have no type in common; cast them to one");
     // A printed syntax tree.
     let end = text.find(" { ").filter(|_| text.contains("Span(")).unwrap_or(text.len());
     with_types(&text[..end])

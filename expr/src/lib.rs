@@ -28,6 +28,7 @@ mod fence;
 mod functions;
 mod growth;
 mod lists;
+mod maps;
 mod meant;
 mod mend;
 mod narrow;

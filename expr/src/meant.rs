@@ -21,6 +21,12 @@ fn sides(node: &Logical) -> Vec<&Logical> {
         Logical::BinaryExpr(binary) if compares(binary.op) => vec![&binary.left, &binary.right],
         Logical::Between(between) => vec![&between.expr, &between.low, &between.high],
         Logical::InList(list) => std::iter::once(list.expr.as_ref()).chain(&list.list).collect(),
+        Logical::Case(case) if let Some(value) = &case.expr => std::iter::once(value.as_ref())
+            .chain(case.when_then_expr.iter().map(|(when, _)| when.as_ref()))
+            .collect(),
+        Logical::ScalarFunction(call) if matches!(call.name(), "nullif" | "least" | "greatest") => {
+            call.args.iter().collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -72,10 +78,27 @@ pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<E
     let mut found = None;
     // Nothing in here fails.
     let _ = logical.apply(|node| {
-        found = one(node, schema, sql);
+        found = one(node, schema, sql).or_else(|| hours_of_a_date(node, schema, sql));
         Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
     found
+}
+
+/// A date with hours added stays a date here, and loses them.
+fn hours_of_a_date(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
+    let Logical::BinaryExpr(binary) = node else { return None };
+    let sides = [binary.left.as_ref(), binary.right.as_ref()];
+    let day = sides.into_iter().find(|side| side.get_type(schema).is_ok_and(|of| of == DataType::Date32))?;
+    sides.into_iter().find(|side| {
+        matches!(side, Logical::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds % 86_400_000_000_000 != 0)
+    })?;
+    let message =
+        format!("{} has no time of day, so a part of the interval would be lost", called(day, "a date"));
+    Some(
+        ExprError::new("type-mismatch", message)
+            .at(place(day, sql))
+            .help("write CAST(… AS TIMESTAMP) around the date"),
+    )
 }
 
 fn one(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {

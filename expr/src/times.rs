@@ -27,6 +27,11 @@ pub(crate) struct Types;
 
 impl TypePlanner for Types {
     fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
+        // In nanoseconds, so that a time keeps its own unit: see `zoned`.
+        if matches!(sql_type, SqlType::Timestamp(None, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz)) {
+            let zoned = DataType::Timestamp(TimeUnit::Nanosecond, Some("UTC".into()));
+            return Ok(Some(Arc::new(Field::new("time", zoned, true))));
+        }
         let local = matches!(
             sql_type,
             SqlType::Timestamp(None, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone)
@@ -47,9 +52,23 @@ pub(crate) fn mend(node: Logical, type_of: impl Fn(&Logical) -> DataType) -> Log
                 let time = DataType::Timestamp(unit, None);
                 return Logical::Cast(Cast::new(Box::new(args.remove(0)), time));
             }
+            if of == DataType::Int64 && func.name() == "to_timestamp" {
+                return Logical::Cast(Cast::new(
+                    Box::new(args.remove(0)),
+                    DataType::Timestamp(TimeUnit::Second, None),
+                ));
+            }
             called(func, args)
         }
-        Logical::ScalarFunction(ScalarFunction { func, args }) if !func.inner().is::<Cyclic>() => {
+        Logical::ScalarFunction(ScalarFunction { func, mut args }) if !func.inner().is::<Cyclic>() => {
+            if let ("date_trunc" | "date_bin", [_, day]) = (func.name(), args.as_mut_slice())
+                && type_of(day) == DataType::Date32
+            {
+                *day = Logical::Cast(Cast::new(
+                    Box::new(day.clone()),
+                    DataType::Timestamp(TimeUnit::Microsecond, None),
+                ));
+            }
             let signature = match (func.name(), args.as_slice()) {
                 ("date_trunc", _) => func.signature().clone(),
                 // Its own signature makes nanoseconds of every time with a zone.

@@ -257,6 +257,10 @@ fn times_reach_as_far_as_their_type() {
         ),
         ("date_trunc('week', ts)", "9999-12-27T00:00:00Z 1500-06-11T00:00:00Z 2024-10-21T00:00:00Z null"),
         ("date_trunc('year', local)", "9999-01-01T00:00:00 1500-01-01T00:00:00 2024-01-01T00:00:00 null"),
+        ("date_trunc('year', day)", "9999-01-01T00:00:00Z 1500-01-01T00:00:00Z 2024-01-01T00:00:00Z null"),
+        ("date_bin(INTERVAL '1 day', day)", last),
+        ("to_timestamp(253402300798 + k) > '9999-12-31'", "true true true null"),
+        ("CAST(local AS TIMESTAMPTZ)", last),
         ("to_char(ts, '%Y/%m')", "9999/12 1500/06 2024/10 null"),
         ("date_part('year', ts)", "9999 1500 2024 null"),
     ]);
@@ -303,7 +307,13 @@ fn text_is_compared_with_a_number_as_the_number_that_it_is() {
         ("amount BETWEEN 12 AND 13", "false true ! null"),
     ]);
     let rows = rows();
-    for sql in ["day >= 2026-02-01", "ts BETWEEN 2026-02-01 AND 2026-03-01"] {
+    for sql in [
+        "day >= 2026-02-01",
+        "ts BETWEEN 2026-02-01 AND 2026-03-01",
+        "CASE day WHEN 2026-02-01 THEN 1 END",
+        "nullif(day, 2026-02-01)",
+        "least(day, 2026-02-01)",
+    ] {
         let error = Expr::compile(sql, &rows.schema()).err().expect("a subtraction is no date");
         assert_eq!(
             (error.code, error.help.as_deref()),
@@ -314,6 +324,8 @@ fn text_is_compared_with_a_number_as_the_number_that_it_is() {
     let error = Expr::compile("amount * k", &rows.schema()).err().expect("text is not a number");
     assert_eq!(error.message, "Cannot coerce arithmetic expression string * int64 to valid types");
     assert!(error.help.expect("what to do").contains("CAST"));
+    let error = Expr::compile("coalesce(day, 0)", &rows.schema()).err().expect("a number is no date");
+    assert_eq!(error.message, "the values of `coalesce` have no type in common; cast them to one");
 }
 
 #[test]
@@ -402,4 +414,26 @@ fn null_is_in_no_list_however_lists_are_joined() {
         ("(k = 1 OR k = 2) AND (k = 3 OR k = 4)", "false false false null"),
         ("k = 1 AND k = 2", "false false false null"),
     ]);
+}
+
+#[test]
+fn a_map_gives_the_value_of_a_key() {
+    check(&[
+        ("map([coalesce(s, 'z')], [k])['a']", "1 null null null"),
+        ("map([coalesce(s, 'z')], [k])[s]", "1 0 2 null"),
+        ("named_struct('m', map([coalesce(s, 'z')], [k]))['m']['a']", "1 null null null"),
+        ("map([CAST(coalesce(k, 9) AS INT)], [i])[2]", "null null -2 null"),
+    ]);
+}
+
+#[test]
+fn what_would_quietly_mean_something_else_is_doubted() {
+    let doubted =
+        |sql: &str| Expr::compile(sql, &rows().schema()).expect("it has a meaning").doubt().is_some();
+    for sql in ["day + INTERVAL '36 hours'", "day - INTERVAL '1 second'", "CASE s WHEN 1 THEN 1 END"] {
+        assert!(doubted(sql), "{sql}");
+    }
+    for sql in ["day + INTERVAL '48 hours'", "day - INTERVAL '1 month'", "ts + INTERVAL '1 second'"] {
+        assert!(!doubted(sql), "{sql}");
+    }
 }

@@ -342,7 +342,10 @@ fn table_column(
 
 /// Whether values of the two types can be equal keys.
 fn comparable(a: &DataType, b: &DataType) -> bool {
-    a == b || a.is_numeric() && b.is_numeric() || a.is_string() && b.is_string()
+    match (a, b) {
+        (DataType::Timestamp(_, a), DataType::Timestamp(_, b)) => a.is_some() == b.is_some(),
+        _ => a == b || a.is_numeric() && b.is_numeric() || a.is_string() && b.is_string(),
+    }
 }
 
 fn dedupe(body: &DedupeBody, at: &At, rows: &Rows, cx: &mut Context<'_>) -> Option<Dedupe> {

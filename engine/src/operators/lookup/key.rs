@@ -87,8 +87,9 @@ fn common(row: &DataType, table: &DataType) -> Option<DataType> {
     }
     match (row, table) {
         (r, t) if text(r) && text(t) => Some(DataType::Utf8View),
-        (DataType::Timestamp(_, a), DataType::Timestamp(_, b)) if a.is_some() == b.is_some() => {
-            Some(row.clone())
+        (DataType::Timestamp(u, a), DataType::Timestamp(v, b)) if a.is_some() == b.is_some() => {
+            // The finer unit: in the other one, times that differ would be equal.
+            Some(DataType::Timestamp(*u.max(v), a.clone()))
         }
         (r, t) if r == t && !r.is_nested() => Some(r.clone()),
         _ => None,

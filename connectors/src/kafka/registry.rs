@@ -7,7 +7,7 @@ use conveyor_model::secret::SecretRef;
 use conveyor_model::{Error, Kind, Result};
 use reqwest::Url;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use super::config::{invalid, reveal};
@@ -17,6 +17,8 @@ use crate::tls::Tls;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_ANSWER: usize = 16 << 20;
 const MAX_REFERENCES: usize = 1000;
+/// Newest versions of a subject that a Protobuf schema is compared with.
+const MAX_VERSIONS: usize = 100;
 
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct RegistryConfig {
@@ -106,7 +108,7 @@ impl Registry {
         if let Some(Id { id }) = self.ask(&["subjects", subject], Some(&body)).await? {
             return Ok(id);
         }
-        self.check_numbers(subject, kind, schema).await?;
+        self.check_readers(subject, kind, schema).await?;
         let registered = self.ask(&["subjects", subject, "versions"], Some(&body)).await?;
         registered
             .map(|Id { id }| id)
@@ -121,7 +123,7 @@ impl Registry {
         {
             return Ok(());
         }
-        self.check_numbers(subject, kind, schema).await?;
+        self.check_readers(subject, kind, schema).await?;
         match self
             .ask::<Value>(&["compatibility", "subjects", subject, "versions", "latest"], Some(&body))
             .await?
@@ -131,16 +133,30 @@ impl Registry {
         }
     }
 
-    /// Registries accept a Protobuf field under another number, but consumers would read it as another field.
-    async fn check_numbers(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
-        let newest = if kind == "PROTOBUF" { self.latest(subject).await? } else { None };
-        let ours = Registered { schema: schema.to_owned(), ..Registered::default() };
-        match newest.and_then(|newest| renumbered(&newest, &ours)) {
-            Some(why) => Err(incompatible(subject).because(why).help(
-                "keep the order of the columns with `select`, and one that is gone as null; add new ones at the end. Or name another `registry.subject`",
-            )),
-            None => Ok(()),
+    /// Refuses what registries accept, but consumers would misread: another format, or a Protobuf field under the number of another.
+    async fn check_readers(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
+        let Some(newest) = self.latest(subject).await? else { return Ok(()) };
+        // Not every registry names a schema's type.
+        let is_protobuf = serde_json::from_str::<IgnoredAny>(&newest.schema).is_err();
+        if is_protobuf != (kind == "PROTOBUF") {
+            return Err(incompatible(subject)
+                .because("its newest version is in another format")
+                .help("keep the sink's `format`, or write to another topic"));
         }
+        if !is_protobuf {
+            return Ok(());
+        }
+        let ours = Registered { schema: schema.to_owned(), ..Registered::default() };
+        let versions = self.ask::<Vec<u64>>(&["subjects", subject, "versions"], None).await?;
+        for version in versions.unwrap_or_default().iter().rev().take(MAX_VERSIONS) {
+            let old = self.whole(&["subjects", subject, "versions", &version.to_string()]).await?;
+            if let Some(why) = old.and_then(|old| renumbered(&old, &ours)) {
+                return Err(incompatible(subject).because(format!("it contradicts version {version}: {why}")).help(
+                    "keep the names and the order of the columns with `select`, and one that is gone as null; add new ones at the end. Or name another `registry.subject`",
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn whole(&self, path: &[&str]) -> Result<Option<Registered>> {

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use arrow::array::{
     ArrayRef, AsArray, BinaryArray, BooleanArray, ListArray, MapArray, PrimitiveArray, RecordBatch,
-    StringViewBuilder, StructArray, TimestampNanosecondArray,
+    StringViewBuilder, StructArray, TimestampMicrosecondArray, TimestampNanosecondArray,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{
-    ArrowPrimitiveType, DataType, Float32Type, Float64Type, Int32Type, Int64Type, UInt32Type, UInt64Type,
+    ArrowPrimitiveType, DataType, Float32Type, Float64Type, Int32Type, Int64Type, TimeUnit, UInt32Type,
+    UInt64Type,
 };
 use conveyor_model::dead_letter::RowError;
 use prost_reflect::Kind;
@@ -138,7 +139,21 @@ fn values(member: &MessageField, cells: &[Cell<'_>], rows: usize) -> Result<Arra
             let arrays = arrays(&member.members, cells, rows)?;
             match &member.kind {
                 DataType::Struct(fields) => Arc::new(StructArray::try_new(fields.clone(), arrays, nulls)?),
-                _ => timestamps(&arrays, nulls).ok_or("a timestamp is not within the years 1678 to 2261")?,
+                DataType::Timestamp(TimeUnit::Microsecond, _) => {
+                    let why = || format!("`{}` does not fit into microseconds", member.field.name());
+                    let times = timestamps(&arrays, 1_000).ok_or_else(why)?;
+                    Arc::new(TimestampMicrosecondArray::new(times.into(), nulls).with_timezone("UTC"))
+                }
+                _ => {
+                    let why = || {
+                        let name = member.field.name();
+                        format!(
+                            "`{name}` is not within the years 1678 to 2261; declare it as `timestamp` in `schema`"
+                        )
+                    };
+                    let times = timestamps(&arrays, 1).ok_or_else(why)?;
+                    Arc::new(TimestampNanosecondArray::new(times.into(), nulls).with_timezone("UTC"))
+                }
             }
         }
         Kind::Bytes | Kind::Message(_) => {
@@ -167,12 +182,13 @@ fn texts(kind: &Kind, cells: &[Option<Cell<'_>>]) -> Result<ArrayRef> {
     Ok(Arc::new(texts.finish()))
 }
 
-fn timestamps(parts: &[ArrayRef], nulls: Option<NullBuffer>) -> Option<ArrayRef> {
+/// Seconds and nanoseconds in a `unit` of so many nanoseconds; `None` if one does not fit.
+fn timestamps(parts: &[ArrayRef], unit: i64) -> Option<Vec<i64>> {
     let seconds = parts.first()?.as_primitive_opt::<Int64Type>()?.values();
     let nanos = parts.get(1)?.as_primitive_opt::<Int32Type>()?.values();
-    let all = seconds
-        .iter()
-        .zip(nanos)
-        .map(|(seconds, nanos)| seconds.checked_mul(1_000_000_000)?.checked_add(i64::from(*nanos)));
-    Some(Arc::new(TimestampNanosecondArray::new(all.collect::<Option<_>>()?, nulls).with_timezone("UTC")))
+    let one = |(seconds, nanos): (&i64, &i32)| {
+        let nanos = Some(i64::from(*nanos)).filter(|nanos| nanos % unit == 0)?;
+        seconds.checked_mul(1_000_000_000 / unit)?.checked_add(nanos / unit)
+    };
+    seconds.iter().zip(nanos).map(one).collect()
 }

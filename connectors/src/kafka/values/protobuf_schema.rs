@@ -51,38 +51,46 @@ impl ProtoSchema {
 
     /// The message of this name, with or without its package; or else the first.
     pub(super) fn named(&self, name: Option<&str>) -> Result<Vec<MessageField>, String> {
-        let Some(name) = name else { return self.at(&[]) };
+        let Some(name) = name else { return self.at(&[], &Fields::empty()) };
         let names = [name.to_owned(), format!("{}.{name}", self.0.package_name())];
         let message = names.iter().find_map(|name| self.0.parent_pool().get_message_by_name(name));
-        members(&message.ok_or_else(|| format!("it has no message `{name}`"))?, &mut Vec::new(), &mut 0)
+        let message = message.ok_or_else(|| format!("it has no message `{name}`"))?;
+        members(&message, &Fields::empty(), &mut Vec::new(), &mut 0)
     }
 
-    /// The message that the path of [`split_path`] leads to.
-    pub(super) fn at(&self, mut path: &[u8]) -> Result<Vec<MessageField>, String> {
+    /// The message that the path of [`split_path`] leads to. Timestamps have the unit of their `planned` columns.
+    pub(super) fn at(&self, mut path: &[u8], planned: &Fields) -> Result<Vec<MessageField>, String> {
         let mut message = self.0.messages().nth(signed(&mut path).unwrap_or(0) as usize);
         while let Some(index) = signed(&mut path) {
             message = message.and_then(|outer| outer.child_messages().nth(index as usize));
         }
-        members(&message.ok_or("it does not have the message of the value")?, &mut Vec::new(), &mut 0)
+        members(
+            &message.ok_or("it does not have the message of the value")?,
+            planned,
+            &mut Vec::new(),
+            &mut 0,
+        )
     }
 }
 
-/// Names a field that the first messages of two schemas have under different numbers.
+/// Says where the first messages of two schemas give one field different numbers, or one number to different fields.
 pub(in crate::kafka) fn renumbered(before: &Registered, now: &Registered) -> Option<String> {
     fn among(before: &[MessageField], now: &[MessageField]) -> Option<String> {
-        let before: BTreeMap<_, _> = before.iter().map(|old| (old.descriptor.name(), old)).collect();
+        let by_name: BTreeMap<_, _> = before.iter().map(|old| (old.descriptor.name(), old)).collect();
+        let by_number: BTreeMap<_, _> = before.iter().map(|old| (old.descriptor.number(), old)).collect();
         now.iter().find_map(|new| {
-            let name = new.descriptor.name();
-            let old = before.get(name)?;
-            match (old.descriptor.number(), new.descriptor.number()) {
-                (was, is) if was == is => among(&old.members, &new.members),
-                (was, is) => Some(format!(
-                    "`{name}` is field {was} in its newest version, and would become field {is}"
-                )),
+            let (name, is) = (new.descriptor.name(), new.descriptor.number());
+            let Some(old) = by_name.get(name) else {
+                let other = by_number.get(&is)?.descriptor.name();
+                return Some(format!("field {is} is `{other}` there, and would become `{name}`"));
+            };
+            match old.descriptor.number() {
+                was if was == is => among(&old.members, &new.members),
+                was => Some(format!("`{name}` is field {was} there, and would become field {is}")),
             }
         })
     }
-    let fields = |schema| ProtoSchema::parse(schema).ok()?.at(&[]).ok();
+    let fields = |schema| ProtoSchema::parse(schema).ok()?.named(None).ok();
     among(&fields(before)?, &fields(now)?)
 }
 
@@ -107,6 +115,7 @@ fn fields(members: &[MessageField]) -> Fields {
 /// `open` are the messages that it stands in.
 fn members(
     message: &MessageDescriptor,
+    planned: &Fields,
     open: &mut Vec<MessageDescriptor>,
     count: &mut usize,
 ) -> Result<Vec<MessageField>, String> {
@@ -117,15 +126,26 @@ fn members(
     open.push(message.clone());
     let mut all = Vec::new();
     for descriptor in message.fields() {
+        let planned = planned.find(descriptor.name()).map(|(_, field)| match field.data_type() {
+            DataType::List(item) | DataType::Map(item, _) => item.data_type(),
+            single => single,
+        });
         let members = match descriptor.kind() {
             Kind::Message(inner)
                 if inner.is_map_entry() || (open.len() < MAX_DEPTH && !open.contains(&inner)) =>
             {
-                members(&inner, open, count)?
+                let within =
+                    if let Some(DataType::Struct(within)) = planned { within } else { &Fields::empty() };
+                members(&inner, within, open, count)?
             }
             _ => Vec::new(),
         };
-        let kind = data_type(&descriptor.kind(), &members);
+        let kind = match (data_type(&descriptor.kind(), &members), planned) {
+            (DataType::Timestamp(_, zone), Some(DataType::Timestamp(TimeUnit::Microsecond, _))) => {
+                DataType::Timestamp(TimeUnit::Microsecond, zone)
+            }
+            (kind, _) => kind,
+        };
         let whole = match () {
             () if descriptor.is_map() => {
                 DataType::Map(Arc::new(Field::new("entries", kind.clone(), false)), false)

@@ -167,7 +167,7 @@ impl SchemaReader {
                 self.bisect(&whole, &|payloads| schema.decode(payloads), out);
             }
             Some(Ok(WriterSchema::Protobuf(schema))) => {
-                let members = schema.at(path).map_err(|why| unusable(&why))?;
+                let members = schema.at(path, self.planned.fields()).map_err(|why| unusable(&why))?;
                 related(protobuf_schema::columns(&members))?;
                 self.bisect(payloads, &|payloads| protobuf_read::decode(&members, payloads), out);
             }

@@ -1,12 +1,13 @@
 //! Connections to the brokers of one cluster, made when they are needed.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Result};
+use futures::FutureExt;
 use krafka::__private::network::{BrokerConnection, ConnectionConfig};
 use krafka::__private::protocol::{
     ApiKey, FindCoordinatorRequest, FindCoordinatorResponse, MetadataBroker, VersionedDecode, VersionedEncode,
@@ -44,6 +45,8 @@ struct Known {
     /// Who has last answered a request that any broker can answer.
     answered: Option<String>,
     waiting: Option<Waiting>,
+    /// By address.
+    silences: BTreeMap<String, Weak<Waiting>>,
 }
 
 impl Client {
@@ -58,17 +61,40 @@ impl Client {
     }
 
     /// Awaits an answer that a broker may rightly hold back for `held_ms`.
-    async fn watched<T>(&self, address: &str, held_ms: u64, answer: impl Future<Output = T>) -> T {
+    async fn watched<T, E>(
+        &self,
+        address: &str,
+        held_ms: u64,
+        answer: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
         let mut answer = std::pin::pin!(answer);
-        if let Ok(answer) = tokio::time::timeout(SILENCE + Duration::from_millis(held_ms), &mut answer).await
-        {
-            return answer;
-        }
-        let waiting = self.known.lock().waiting.as_ref().map_or_else(Waiting::unseen, Waiting::another);
-        waiting.begin(format_args!(
-            "the broker {address} is silent; it has until `request.timeout.ms` to answer"
-        ));
-        answer.await
+        let mut silence = self.known.lock().silences.get(address).and_then(Weak::upgrade);
+        let answer = match tokio::time::timeout(SILENCE + Duration::from_millis(held_ms), &mut answer).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                let waiting = silence.get_or_insert_with(|| self.silence(address));
+                waiting.begin(format_args!(
+                    "the broker {address} is silent; each request waits for `request.timeout.ms`"
+                ));
+                let answer = answer.await;
+                if answer.is_err() {
+                    // The next try takes it over, so that the status counts from the first.
+                    let waiting = waiting.clone();
+                    tokio::spawn(tokio::time::sleep(SILENCE).map(|()| drop(waiting)));
+                }
+                answer
+            }
+        };
+        silence.filter(|_| answer.is_ok()).inspect(|over| over.end());
+        answer
+    }
+
+    /// Where a broker's silence is told, for as long as somebody holds it.
+    fn silence(&self, address: &str) -> Arc<Waiting> {
+        let mut known = self.known.lock();
+        let waiting = Arc::new(known.waiting.as_ref().map_or_else(Waiting::unseen, Waiting::another));
+        known.silences.insert(address.to_owned(), Arc::downgrade(&waiting));
+        waiting
     }
 
     /// Number of brokers that the cluster has last named.

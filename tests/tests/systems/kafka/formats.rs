@@ -181,11 +181,12 @@ fn a_protobuf_field_keeps_its_number(servers @ Servers { peer, url, .. }: &Serve
     send();
     rig.manifest(&with("b, c"));
     for verb in ["doctor", "run"] {
-        assert_says(
-            &rig.refused(&[verb, MANIFEST]),
-            "`b` is field 2 in its newest version, and would become field 1",
-        );
+        assert_says(&rig.refused(&[verb, MANIFEST]), "`b` is field 2 there, and would become field 1");
     }
+    rig.manifest(&with("a, c"));
+    assert_says(&rig.refused(&["doctor", MANIFEST]), "field 2 is `b` there, and would become `c`");
+    rig.manifest(&with("a, b").replace("protobuf", "avro"));
+    assert_says(&rig.refused(&["doctor", MANIFEST]), "in another format");
     rig.manifest(&with("a, b, c"));
     rig.ok(&["doctor", MANIFEST]);
     rig.ok(&["run", MANIFEST]);

@@ -31,7 +31,7 @@ pub mod ndjson;
 pub(crate) mod shape;
 mod text_column;
 mod text_date;
-mod text_number;
+pub(crate) mod text_number;
 mod text_predicate;
 mod text_record;
 mod text_scan;

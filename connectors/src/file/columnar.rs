@@ -13,7 +13,7 @@ use arrow::array::{
     make_comparator, new_null_array,
 };
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::{CastOptions, SortOptions, cast_with_options, filter_record_batch, nullif};
+use arrow::compute::{CastOptions, SortOptions, cast, cast_with_options, filter_record_batch, nullif};
 use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use conveyor_model::dead_letter::RowError;
@@ -23,6 +23,7 @@ use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
 pub(crate) use self::choice::marked;
+pub(crate) use self::inside::any_leaf;
 pub(crate) use self::values::{Meaning, canonical, canonical_field};
 use super::reader::{BadRecord, Piece, ReadRequest};
 use super::unite::common;
@@ -142,7 +143,10 @@ impl Columns {
             next = at + 1;
             let found = &found[at];
             let before = decoded.column(at);
-            let column = convert(before, found, field)?;
+            let column = match inside::bends(before.data_type(), field.data_type()) {
+                true => new_null_array(field.data_type(), rows),
+                false => convert(before, found, field)?,
+            };
             if column.null_count() > before.logical_null_count() {
                 bad.extend(failed(before, &column).map(|row| (row, index)));
             }
@@ -251,6 +255,10 @@ pub(crate) fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result
     let column =
         values::held(column, found).and_then(|held| values::aligned(&held, to)).map_err(impossible)?;
     let from = column.data_type();
+    if from.is_nested() && to.is_string() {
+        let texts: ArrayRef = Arc::new(ndjson::texts(&column)?);
+        return cast(&texts, to).map_err(impossible);
+    }
     let options = CastOptions { safe: true, ..CastOptions::default() };
     let cast_to =
         |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options).map_err(impossible);
@@ -268,14 +276,17 @@ pub(crate) fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result
     let kept = (0..column.len()).map(|row| {
         // A fraction is rounded by every float; a whole number that comes back as another one is none of them.
         let rounded = || floats.is_some_and(|f| f.value(row).fract() != 0.0 && back.is_valid(row));
-        same(row, row).is_eq() || narrow && rounded() && !became_infinite(&converted, row)
+        same(row, row).is_eq() || narrow && rounded() && !left_range(&converted, row)
     });
     let lost = BooleanArray::from_iter(kept.map(|kept| Some(!kept)));
     nullif(&converted, &lost).map_err(impossible)
 }
 
-fn became_infinite(column: &ArrayRef, row: usize) -> bool {
-    column.as_primitive_opt::<Float32Type>().is_some_and(|f| f.value(row).is_infinite())
+/// Whether a fraction has become infinite or zero.
+fn left_range(column: &ArrayRef, row: usize) -> bool {
+    column
+        .as_primitive_opt::<Float32Type>()
+        .is_some_and(|f| f.value(row).is_infinite() || f.value(row) == 0.0)
 }
 
 /// Whether a type holds every value of another.
@@ -308,11 +319,15 @@ fn keep_ids(ids: &RowIds, keep: &BooleanBuffer) -> RowIds {
 /// A row as one JSON object, which can be read again.
 fn as_json(row: &RecordBatch) -> Vec<u8> {
     let unseen = |e: String| format!("(the row cannot be shown: {e})").into_bytes();
-    if let Some(text) = ndjson::record(row) {
+    let mut row = row.clone();
+    if let Ok(at) = row.schema_ref().index_of(super::parquet::ROW) {
+        row.remove_column(at);
+    }
+    if let Some(text) = ndjson::record(&row) {
         return text;
     }
     let mut writer = arrow_json::LineDelimitedWriter::new(Vec::new());
-    match writer.write(row).and_then(|()| writer.finish()) {
+    match writer.write(&row).and_then(|()| writer.finish()) {
         Ok(()) => {
             let mut text = writer.into_inner();
             text.truncate(text.trim_ascii_end().len());

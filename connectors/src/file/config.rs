@@ -11,6 +11,7 @@ use super::decompress::{Compression, Limits, Packed};
 use super::recode::Recode;
 use super::shaped::Shapes;
 use super::store::{Location, StoreOptions, locate};
+use crate::format::shape::cure_by_ending;
 use crate::format::{CsvOptions, DateOrder, Multiline, TextFormat};
 use crate::settings::OneOrMany;
 
@@ -277,12 +278,13 @@ impl SourceConfig {
     pub(crate) fn format_of(&self, name: &str) -> Result<FileFormat> {
         let format = self.format.or(by_name(name).0).or_else(|| by_name(unrotated(name)).0);
         let format = format.ok_or_else(|| {
-            Error::bad_input("format-unknown", "the file's name does not tell its format")
+            let cure = cure_by_ending(name).map_or_else(
+                || format!("set `format` to one of {}", Format::WORDS.join(", ")),
+                str::to_owned,
+            );
+            Error::bad_input("format-unknown", "the file's name tells no format that can be read")
                 .in_split(name)
-                .help(format!(
-                    "set `format` to one of {}; or leave the file out with a pattern, such as `path: in/*.csv`",
-                    Format::WORDS.join(", ")
-                ))
+                .help(format!("{cure}; or leave the file out with a pattern, such as `path: in/*.csv`"))
         })?;
         let compression = self.compression_of(name);
         let text = match format {

@@ -37,7 +37,7 @@ pub(crate) fn format_fields() -> Vec<FieldSpec> {
             "folderColumns",
             FieldKind::Bool,
             Some("true"),
-            "Whether folders below `path` that are called `column=value` hold columns.",
+            "Whether folders below `path` that are called `column=value` hold columns. Their values take the place of a file's own.",
         ),
     ];
     fields.extend(csv_fields());

@@ -4,11 +4,13 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, StringArray, UInt32Array, new_null_array};
-use arrow::compute::{CastOptions, cast_with_options, take};
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, StringViewArray, UInt32Array, new_null_array};
+use arrow::compute::{cast, take};
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
+use bytes::Bytes;
 use conveyor_model::predicate::Predicate;
+use conveyor_model::source::{Reread, Rereader};
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
@@ -16,6 +18,7 @@ use super::listing::{SourceFile, is_pattern};
 use super::partition::NULL;
 use super::reader::{Next, Piece, ReadRequest, SplitReader};
 use super::store::{local, unescape};
+use crate::format::typed;
 use crate::predicate::evaluate;
 
 /// Name and value of each column that the folders of a file hold, in their order; `None` for null.
@@ -54,8 +57,8 @@ fn path_of(url: &str) -> &str {
 }
 
 /// Reads a file, and adds what its folders hold.
-pub(crate) struct InFolders {
-    inner: Box<dyn SplitReader>,
+pub(crate) struct InFolders<R> {
+    inner: R,
     schema: SchemaRef,
     /// One row of the columns that the folders hold.
     values: Vec<(FieldRef, ArrayRef)>,
@@ -74,11 +77,11 @@ pub(crate) struct Parted {
 ///
 /// # Errors
 /// `partition-value` if a folder's value is none of its column.
-pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, file: &SourceFile) -> Result<Option<Parted>> {
+pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<Option<Parted>> {
     let mut values = Vec::new();
     for (name, value) in held {
         let Some((_, field)) = wanted.full_schema.fields().find(name) else { continue };
-        values.push((field.clone(), value_of(field, value.as_deref(), file)?));
+        values.push((field.clone(), value_of(field, value.as_deref(), url)?));
     }
     if values.is_empty() {
         return Ok(None);
@@ -107,15 +110,22 @@ pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, file: &SourceFile) ->
     Ok(Some(Parted { wanted: Arc::new(inner), values, pruned }))
 }
 
-fn value_of(field: &FieldRef, value: Option<&str>, file: &SourceFile) -> Result<ArrayRef> {
-    let Some(value) = value else { return Ok(new_null_array(field.data_type(), 1)) };
-    let text: ArrayRef = Arc::new(StringArray::from(vec![value]));
-    let options = CastOptions { safe: false, ..CastOptions::default() };
-    cast_with_options(&text, field.data_type(), &options).map_err(|e| {
-        let (name, wanted) = (field.name(), type_name(field.data_type()));
+/// A folder's value by the rules for a value of CSV, but `month=01` may be declared an integer.
+fn value_of(field: &FieldRef, value: Option<&str>, url: &str) -> Result<ArrayRef> {
+    let kind = field.data_type();
+    let as_it_is = kind.is_string() || kind.is_binary();
+    let Some(value) = value.filter(|value| as_it_is || !value.is_empty()) else {
+        return Ok(new_null_array(kind, 1));
+    };
+    let text = StringViewArray::from(vec![value]);
+    let found = match as_it_is || kind.is_integer() && value.bytes().all(|b| b.is_ascii_digit()) {
+        true => cast(&text, kind).ok(),
+        false => typed(&text, kind).ok(),
+    };
+    found.filter(|found| found.null_count() == 0).ok_or_else(|| {
+        let (name, wanted) = (field.name(), type_name(kind));
         Error::bad_input("partition-value", format!("the folder `{name}={value}` holds no {wanted}"))
-            .because(e)
-            .in_split(&file.url)
+            .in_split(url)
             .help(format!("declare the column as text: `schema: {{{name}: string}}`"))
     })
 }
@@ -126,36 +136,41 @@ fn unbuilt(error: arrow::error::ArrowError) -> Error {
 
 impl Parted {
     /// The reader of the file with the columns of its folders.
-    pub(crate) fn around(self, inner: Box<dyn SplitReader>, schema: &SchemaRef) -> InFolders {
+    pub(crate) fn around<R>(self, inner: R, schema: &SchemaRef) -> InFolders<R> {
         InFolders { inner, schema: schema.clone(), values: self.values }
     }
 }
 
-impl InFolders {
-    fn with_values(&self, piece: Piece) -> Result<Piece> {
-        let rows = piece.rows.num_rows();
+impl<R> InFolders<R> {
+    fn with_values(&self, read: &RecordBatch) -> Result<RecordBatch> {
+        let rows = read.num_rows();
         let first = UInt32Array::from(vec![0; rows]);
         let columns = self.schema.fields().iter().map(|field| {
             match self.values.iter().find(|(held, _)| held.name() == field.name()) {
                 Some((_, value)) => take(value, &first, None).map_err(unbuilt),
-                None => Ok(piece.rows.column_by_name(field.name()).cloned()).and_then(|c| {
+                None => Ok(read.column_by_name(field.name()).cloned()).and_then(|c| {
                     c.ok_or_else(|| Error::runtime("folder-columns", "a column of the file is gone"))
                 }),
             }
         });
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let columns = columns.collect::<Result<Vec<_>>>()?;
-        let rows =
-            RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(unbuilt)?;
-        Ok(Piece { rows, ..piece })
+        RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(unbuilt)
+    }
+}
+
+impl Rereader for InFolders<Box<dyn Rereader>> {
+    fn reread(&mut self, record: &Bytes) -> Result<Reread> {
+        let read = self.inner.reread(record)?;
+        Ok(Reread { rows: self.with_values(&read.rows)?, ..read })
     }
 }
 
 #[async_trait]
-impl SplitReader for InFolders {
+impl SplitReader for InFolders<Box<dyn SplitReader>> {
     async fn next(&mut self, rows: usize) -> Result<Next> {
         match self.inner.next(rows).await? {
-            Next::Rows(piece) => self.with_values(piece).map(Next::Rows),
+            Next::Rows(piece) => Ok(Next::Rows(Piece { rows: self.with_values(&piece.rows)?, ..piece })),
             other => Ok(other),
         }
     }
@@ -210,6 +225,21 @@ impl SplitReader for LeftOut {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_is_taken_as_in_a_file() {
+        use arrow::datatypes::{DataType, Field};
+        let shown = |value: &str, kind: DataType| {
+            let found = value_of(&Arc::new(Field::new("k", kind, true)), Some(value), "file:///a").ok()?;
+            arrow::util::display::array_value_to_string(&found, 0).ok()
+        };
+        for (value, whole) in [("3.0", "3"), ("01", "1"), ("", "")] {
+            assert_eq!(shown(value, DataType::Int32).as_deref(), Some(whole));
+        }
+        assert_eq!(shown("1.239", DataType::Decimal128(5, 2)), None);
+        assert_eq!(shown("1e300", DataType::Float32), None);
+        assert_eq!(shown("2024-01-01T23:00:00-05:00", DataType::Date32), None);
+    }
 
     #[test]
     fn folders_below_the_path_hold_columns() {

@@ -42,7 +42,7 @@ use super::store::file_changed;
 use crate::predicate::evaluate;
 
 /// Name of the column that counts rows; no file can have it, for names hold no NUL.
-const ROW: &str = "\0row";
+pub(super) const ROW: &str = "\0row";
 /// Most bytes that a page may hold. Writers end a page after a megabyte or so, unless one value is larger.
 const PAGE_BYTES: u64 = 256 << 20;
 

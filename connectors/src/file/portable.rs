@@ -11,7 +11,7 @@ use arrow::array::{
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
 use arrow::datatypes::{
     DataType, Field, FieldRef, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, Schema,
-    SchemaRef, Time64NanosecondType, TimeUnit,
+    SchemaRef, Time64NanosecondType, TimeUnit, UInt64Type,
 };
 use arrow::error::ArrowError;
 use arrow::util::display::array_value_to_string;
@@ -24,7 +24,7 @@ use conveyor_model::sink::Refused;
 use conveyor_model::types::{MEANING, without_views};
 use conveyor_model::{Error, Result};
 
-use super::columnar::Meaning;
+use super::columnar::{Meaning, any_leaf};
 use crate::format::check_types;
 
 /// A columnar format.
@@ -138,6 +138,14 @@ impl Fit {
             );
         }
         check_types(form.name(), rows, |kind| form.takes(kind, true))?;
+        for field in rows.fields().iter().filter(|_| form == Form::Avro) {
+            if let Some(member) = unnamable(field.data_type()) {
+                let why = format!("`{}` has a member `{member}`, and Avro has no such names", field.name());
+                return Err(Error::bad_input("format-type", why).help(
+                    "name it with Latin letters, digits and `_` alone (`flatten`, or `named_struct` in `compute`), or write another format",
+                ));
+            }
+        }
         let fields: Vec<Field> = rows.fields().iter().map(|f| form.column(f)).collect();
         let mut names: HashMap<&str, usize> = HashMap::new();
         for (at, field) in fields.iter().enumerate() {
@@ -166,6 +174,10 @@ impl Fit {
             let fitted = self.column(column, field)?;
             if fitted.null_count() > column.null_count() {
                 let lost = (0..column.len()).filter(|row| fitted.is_null(*row) && column.is_valid(*row));
+                refused.extend(lost.map(|row| (row, self.refusal(column, row, field))));
+            }
+            if self.form == Form::Avro && column.data_type().is_nested() && any_leaf(column, &exceeds_long) {
+                let lost = (0..column.len()).filter(|row| any_leaf(&column.slice(*row, 1), &exceeds_long));
                 refused.extend(lost.map(|row| (row, self.refusal(column, row, field))));
             }
             columns.push(fitted);
@@ -218,6 +230,25 @@ impl Fit {
             (_, to) => cast(column, to)?,
         })
     }
+}
+
+/// The first member of a struct, at any depth, whose name is none in Avro.
+fn unnamable(kind: &DataType) -> Option<&str> {
+    match kind {
+        DataType::Struct(members) => members.iter().find_map(|member| {
+            let name = member.name().as_str();
+            if Form::Avro.column_name(name) == name { unnamable(member.data_type()) } else { Some(name) }
+        }),
+        DataType::List(f) | DataType::LargeList(f) | DataType::FixedSizeList(f, _) | DataType::Map(f, _) => {
+            unnamable(f.data_type())
+        }
+        _ => None,
+    }
+}
+
+fn exceeds_long(values: &ArrayRef) -> bool {
+    let greatest = values.as_primitive_opt::<UInt64Type>().and_then(arrow::compute::max);
+    greatest.is_some_and(|greatest| i64::try_from(greatest).is_err())
 }
 
 fn fixed<const N: usize>(
@@ -295,6 +326,20 @@ mod tests {
             assert!(fit(DataType::Utf8View, form).is_ok());
         }
         assert!(fit(union, Form::Ipc).is_ok());
+    }
+
+    #[test]
+    fn what_avro_cannot_hold_within_a_value_is_named() {
+        let member = DataType::Struct(vec![Field::new("first name", DataType::Int64, true)].into());
+        let error = fit(member, Form::Avro).err().map(|e| e.to_string()).unwrap_or_default();
+        assert!(error.contains("`v` has a member `first name`"), "{error}");
+        let lists = [1, u64::MAX, 2].map(|n| Some([Some(0), Some(n)]));
+        let lists: ArrayRef =
+            Arc::new(arrow::array::ListArray::from_iter_primitive::<UInt64Type, _, _>(lists));
+        let rows = RecordBatch::try_from_iter([("v", lists)]).expect("a column");
+        let (kept, refused) =
+            Fit::new(&rows.schema(), Form::Avro).expect("a type").rows(&rows).expect("rows");
+        assert_eq!((kept.num_rows(), refused.len(), refused[0].0), (2, 1, 1));
     }
 
     #[test]

@@ -168,7 +168,7 @@ pub(crate) async fn open(
 ) -> Result<Box<dyn SplitReader>> {
     let held =
         if config.reads_folders() { folders::held(&config.patterns()?, &split.file.url) } else { Vec::new() };
-    match folders::part(wanted, &held, &split.file)? {
+    match folders::part(wanted, &held, &split.file.url)? {
         None => open_file(split, config, wanted, from).await,
         Some(parted) if parted.pruned => Ok(Box::new(folders::LeftOut(from.unwrap_or(0)))),
         Some(parted) => {

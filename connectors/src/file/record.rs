@@ -1,15 +1,42 @@
 //! Decoding single records again: for rows that a file source once could not read.
 
-use arrow::datatypes::SchemaRef;
+use std::sync::Arc;
+
+use arrow::datatypes::{Schema, SchemaRef};
 use bytes::Bytes;
+use conveyor_model::source::Rereader;
 use conveyor_model::{Error, Result};
 
 use serde_json::{Map, Value};
 
 use super::config::{FileFormat, SourceConfig};
+use super::folders;
+use super::reader::ReadRequest;
 use super::shaped::{QUOTES_ALL, UNCLEAR};
 use super::split::url_of;
 use crate::format::{DecodeOptions, Decoded, TextDecoder, TextFormat};
+use crate::reread::Records;
+
+/// Reads such records as the rows that they would have been, with the columns that their file's folders hold.
+pub(super) fn rereader(settings: &Value, split: &str, options: DecodeOptions) -> Result<Box<dyn Rereader>> {
+    let plain =
+        |options| Ok(Box::new(Records(record_decoder(settings, split, options)?)) as Box<dyn Rereader>);
+    let config: SourceConfig = crate::settings::parse("file", settings)?;
+    let url = url_of(split);
+    let held = if config.reads_folders() { folders::held(&config.patterns()?, url) } else { Vec::new() };
+    if held.is_empty() {
+        return plain(options);
+    }
+    let DecodeOptions { full_schema, projection, predicate, batch_rows, .. } = options.clone();
+    let fields = projection.iter().filter_map(|name| full_schema.field_with_name(name).ok().cloned());
+    let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+    let wanted =
+        Arc::new(ReadRequest { full_schema, projection, schema, predicate, batch_rows, grows: false });
+    let Some(parted) = folders::part(&wanted, &held, url)? else { return plain(options) };
+    let ReadRequest { full_schema, projection, predicate, .. } = ReadRequest::clone(&parted.wanted);
+    let inner = plain(DecodeOptions { full_schema, projection, predicate, ..options })?;
+    Ok(Box::new(parted.around(inner, &wanted.schema)))
+}
 
 /// A decoder for records that a file source with these settings rejected in the file `split`.
 ///
@@ -107,13 +134,30 @@ impl TextDecoder for Single {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use arrow::datatypes::{DataType, Field, Schema};
+    use arrow::datatypes::{DataType, Field};
     use conveyor_model::predicate::Predicate;
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_record_gets_the_columns_of_its_folders() {
+        let fields = [("v", DataType::Float64), ("k", DataType::Utf8View)];
+        let schema = Schema::new(fields.map(|(name, kind)| Field::new(name, kind, true)).to_vec());
+        let options = DecodeOptions {
+            full_schema: Arc::new(schema),
+            projection: vec!["k".into(), "v".into()],
+            predicate: Predicate::default(),
+            batch_rows: 10,
+            max_record_bytes: 1 << 20,
+        };
+        for (end, record) in [("csv", "1.5"), ("ndjson", "{\"v\":1.5}"), ("parquet", "{\"v\":1.5}")] {
+            let split = format!("file:///in/k=x/a.{end}");
+            let mut reader = rereader(&json!({"path": "/in"}), &split, options.clone()).expect("a reader");
+            let read = reader.reread(&Bytes::from(record)).expect("a record");
+            assert_eq!(crate::conformance::show(&read.rows), ["k=x|v=1.5"], "{end}");
+        }
+    }
 
     #[test]
     fn a_record_is_read_as_its_file_was_written() {

@@ -16,9 +16,8 @@ use super::aside::Known;
 use super::config::SourceConfig;
 use super::fields::{format_fields, read_fields, store_fields};
 use super::logs::LogSource;
-use super::record::record_decoder;
 use super::source::FileSource;
-use super::{discover, edit, overlap, probe};
+use super::{discover, edit, overlap, probe, record};
 use crate::reread;
 use crate::secret::EnvSecrets;
 
@@ -81,8 +80,7 @@ impl SourceConnector for FileSourceConnector {
     }
 
     fn rereader(&self, context: &SourceContext, split: &str) -> Result<Box<dyn Rereader>> {
-        let decoder = record_decoder(&context.config, split, reread::options(context))?;
-        Ok(Box::new(reread::Records(decoder)))
+        record::rereader(&context.config, split, reread::options(context))
     }
 
     async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {

@@ -24,8 +24,15 @@ struct Column {
     field: Field,
     /// No value was seen: any type will do.
     empty: bool,
+    apart: Option<Conflict>,
+}
+
+#[derive(Debug)]
+enum Conflict {
     /// Types that have nothing in common, where the first stays.
-    apart: Option<(DataType, DataType)>,
+    Types(DataType, DataType),
+    /// Times with and without a zone, which only text keeps apart.
+    Zones,
 }
 
 /// A name without letter case and blanks.
@@ -129,8 +136,14 @@ impl Union {
     /// Columns whose types disagree.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         self.columns.iter().filter_map(|column| {
-            let (first, other) = column.apart.as_ref()?;
-            let (name, first, other) = (column.field.name(), type_name(first), type_name(other));
+            let name = column.field.name();
+            let Conflict::Types(first, other) = column.apart.as_ref()? else {
+                return Some(format!(
+                    "`{name}` is text because some files have times with a zone and others without; say `schema: {{{name}: timestamp}}` \
+                     if those without are in UTC"
+                ));
+            };
+            let (first, other) = (type_name(first), type_name(other));
             Some(format!(
                 "`{name}` is {first} in the first file and {other} in another: values that are no {first} become dead letters; \
                  declare a type for it under `schema` if that is not meant"
@@ -141,9 +154,14 @@ impl Union {
 
 impl Column {
     fn widen(&mut self, other: &DataType) {
-        match common(self.field.data_type(), other) {
-            Some(wider) => self.field = self.field.clone().with_data_type(wider),
-            None => self.apart = self.apart.take().or(Some((self.field.data_type().clone(), other.clone()))),
+        let known = self.field.data_type();
+        match (common(known, other), known, other) {
+            (Some(wider), ..) => self.field.set_data_type(wider),
+            (None, DataType::Timestamp(..), DataType::Timestamp(..)) => {
+                self.apart = Some(Conflict::Zones);
+                self.field.set_data_type(DataType::Utf8View);
+            }
+            (None, ..) => drop(self.apart.get_or_insert(Conflict::Types(known.clone(), other.clone()))),
         }
     }
 }

@@ -23,7 +23,7 @@ pub(super) use json::ndjson;
 use super::lines::COLUMN;
 use super::text_column::Kind;
 use super::text_number::number_end;
-use super::text_time::{has_zone, timestamp};
+use super::text_time::{Instant, has_zone, in_unit, timestamp};
 use super::text_write::shown;
 
 /// Keys of an object beyond which they are probably data.
@@ -120,12 +120,18 @@ impl Outliers {
     }
 }
 
-/// The decimal type that keeps every digit of a number.
+/// The type that keeps every digit of a number: a decimal, or text where it has too many.
 pub(super) fn exact_type(number: &[u8]) -> String {
-    let plain = number.split(|b| matches!(b, b'e' | b'E')).next().unwrap_or(number);
-    let fraction = plain.iter().position(|b| *b == b'.').map_or(0, |point| plain.len() - point - 1);
-    let all = plain.iter().filter(|b| b.is_ascii_digit()).count();
-    format!("decimal({all}, {fraction})")
+    let text = String::from_utf8_lossy(number);
+    let (plain, exponent) = text.split_once(['e', 'E']).unwrap_or((&text, "0"));
+    let (whole, fraction) = plain.trim_start_matches('-').split_once('.').unwrap_or((plain, ""));
+    let shift = i64::from(exponent.parse().unwrap_or(i32::MAX));
+    let whole = whole.bytes().filter(u8::is_ascii_digit).count() as i64;
+    let (whole, fraction) = ((whole + shift).max(0), (fraction.len() as i64 - shift).max(0));
+    match whole + fraction {
+        all @ ..=38 => format!("decimal({all}, {fraction})"),
+        _ => "string".to_owned(),
+    }
 }
 
 /// What was found.
@@ -168,6 +174,8 @@ enum Common {
     Time {
         zoned: bool,
         nanos: bool,
+        /// One is beyond the years that nanoseconds reach.
+        far: bool,
     },
     Text,
     List(Box<Common>),
@@ -209,8 +217,11 @@ impl Common {
 
     /// A date with a time of day, as [`timestamp`](super::text_time::timestamp) takes it.
     fn time(text: &[u8]) -> Option<Common> {
-        let (_, nanos) = timestamp(text)?;
-        Some(Common::Time { zoned: has_zone(text), nanos: nanos % 1_000 != 0 })
+        Some(Common::instant(timestamp(text)?, has_zone(text)))
+    }
+
+    fn instant(at: Instant, zoned: bool) -> Common {
+        Common::Time { zoned, nanos: at.1 % 1_000 != 0, far: in_unit(at, TimeUnit::Nanosecond).is_none() }
     }
 
     /// What both have in common.
@@ -231,11 +242,10 @@ impl Common {
             | (Common::NotFinite | Common::Grouped, Common::Float) => Common::Float,
             (Common::Int { .. }, Common::Grouped) | (Common::Grouped, Common::Int { .. }) => Common::Grouped,
             (Common::Date, time @ Common::Time { .. }) | (time @ Common::Time { .. }, Common::Date) => time,
-            (Common::Time { zoned, nanos }, Common::Time { zoned: zoned_too, nanos: nanos_too })
-                if zoned == zoned_too =>
-            {
-                Common::Time { zoned, nanos: nanos || nanos_too }
-            }
+            (
+                Common::Time { zoned, nanos, far },
+                Common::Time { zoned: zoned_too, nanos: nanos_too, far: far_too },
+            ) if zoned == zoned_too => Common::Time { zoned, nanos: nanos || nanos_too, far: far || far_too },
             (Common::List(a), Common::List(b)) => Common::List(Box::new(a.and(*b))),
             (Common::Struct(mut a), Common::Struct(b)) => {
                 (a.merged, a.repeats) = (a.merged + b.merged + 1, a.repeats + b.repeats);
@@ -258,7 +268,8 @@ impl Common {
             },
             Common::Float => DataType::Float64,
             Common::Date => DataType::Date32,
-            Common::Time { zoned, nanos } => {
+            Common::Time { nanos: true, far: true, .. } => DataType::Utf8View,
+            Common::Time { zoned, nanos, .. } => {
                 let unit = if nanos { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
                 DataType::Timestamp(unit, zoned.then(|| "UTC".into()))
             }

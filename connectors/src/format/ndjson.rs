@@ -6,11 +6,11 @@
 //!
 //! - A missing key and `null` are null. Unknown keys are left out, with a warning. A wanted key that stands there twice rejects the record
 //!   (`json-key-twice`): nobody can tell which value is meant.
-//! - A record whose predicate is not true is left out whatever else is wrong in it, as long as the columns of the
-//!   predicate can be found.
+//! - A record whose predicate is not true is left out whatever else is wrong in it, as long as the values of the
+//!   predicate are whole and no other record may hide in its line.
 //! - What is not wanted is only walked over: strings, brackets and nesting are checked, the rest is not. Once all
-//!   wanted columns are found, the line must still end in `}`, hold none of them again and no second object, but nothing else
-//!   between is looked at.
+//!   wanted columns are found, the last value must be whole, and the line must end with the object's `}` and hold none of them
+//!   again. Where few columns are wanted, nothing else between is looked at.
 //! - A value that does not fit its column rejects the record: `json-type` (another type), `json-number-range` (does not fit
 //!   in the column), `invalid-utf8` (also a surrogate escape without its partner), `json-syntax` (broken JSON, with the byte
 //!   within the line), `json-depth` (nested deeper than 64), `record-too-long`.
@@ -22,6 +22,7 @@
 //! timestamps as RFC 3339 in UTC, binary as base64, maps and structs as objects. A row with a NaN or an infinite number is
 //! refused (`json-nan`), because JSON has none, and so is one with a date beyond the year 9999 or before the year 0 (`text-year`).
 
+mod cell;
 mod decoder;
 mod encoder;
 mod keys;
@@ -37,7 +38,7 @@ mod value;
 pub use decoder::Decoder;
 pub use encoder::Encoder;
 #[cfg(feature = "file")]
-pub(crate) use encoder::record;
+pub(crate) use encoder::{record, texts};
 pub(super) use members::MemberIndex;
 pub(super) use nested::{nested_array, readable, value_in_text};
 pub(crate) use spread::{Spread, is_list};

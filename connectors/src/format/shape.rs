@@ -17,7 +17,7 @@ use conveyor_model::{Error, Result};
 use serde_json::{Value, json};
 
 use self::delimiter::Fit;
-pub(crate) use self::foreign::{check_text, kind_of, packed};
+pub(crate) use self::foreign::{check_text, cure_by_ending, kind_of, packed};
 use self::title::Title;
 use super::csv::{CsvOptions, Ending, ending, skip_lines, strip};
 use super::infer::values;
@@ -245,7 +245,7 @@ pub(crate) fn csv(
     }
     if csv.header && !given("skipLines") {
         match title::above(&rows_now, usual(&rows_now).0, known) {
-            Title::None => {}
+            Title::None => shape.warnings.extend(remark(&rows_now).map(|why| ("", why))),
             Title::Unsure(header) => return Err(unsure(&rows_now, header, csv.delimiter)),
             title @ (Title::Lines(_, lines) | Title::Likely(lines)) => {
                 shape
@@ -284,6 +284,14 @@ fn likely(title: &Row, lines: usize) -> String {
         "the first line holds only `{text}`, and is taken for a title above the names of the columns: set `skipLines: 0` if it is the header, \
          `skipLines: {lines}` if it is a title"
     )
+}
+
+/// Says that the header may be a comment.
+fn remark(rows: &[Row]) -> Option<String> {
+    let below = rows.get(Some(title::remarks(rows)).filter(|remarks| *remarks > 0)?)?;
+    below.is_header().then(|| {
+        format!("the first line begins with `#`, and is taken for the names of the columns: set `skipLines: {}` if it is a comment", below.line)
+    })
 }
 
 /// The first line has one value where all others have several.

@@ -88,6 +88,12 @@ pub(super) fn float(text: &[u8], at: usize) -> Option<(f64, usize)> {
     Some((if negative { -value } else { value }, end))
 }
 
+/// Whether a text is a number that no double holds.
+#[cfg(feature = "postgres")]
+pub(crate) fn exceeds_float(text: &[u8]) -> bool {
+    number_end(text, 0) == Some(text.len()) && float(text, 0).is_none()
+}
+
 /// Numbers with exponents or too many digits for exact arithmetic. `end` is behind the digits of the fraction.
 fn float_slow(text: &[u8], at: usize, mut end: usize) -> Option<(f64, usize)> {
     if matches!(byte(text, end), b'e' | b'E') {
@@ -109,6 +115,9 @@ fn float_slow(text: &[u8], at: usize, mut end: usize) -> Option<(f64, usize)> {
 /// Identifiers and sums of 17 digits and more often do not: they would silently become others.
 fn keeps_digits(token: &[u8], value: f64) -> bool {
     let digits = significant(token);
+    if value == 0.0 {
+        return digits.is_empty();
+    }
     if digits.len() <= 15 || is_near(token, value) {
         return true;
     }
@@ -157,7 +166,7 @@ fn is_near(token: &[u8], value: f64) -> bool {
 /// The value of a number as a single-precision float holds it; `None` if it is out of range or loses digits of a whole number.
 pub(super) fn single(token: &[u8], value: f64) -> Option<f64> {
     let narrow = value as f32;
-    let fits = narrow.is_finite() || !value.is_finite();
+    let fits = (narrow.is_finite() || !value.is_finite()) && (narrow != 0.0 || value == 0.0);
     // Who wants single precision has fractions rounded.
     let rounds = token.iter().any(|b| matches!(b, b'.' | b'e' | b'E'));
     let exact =
@@ -376,6 +385,8 @@ mod tests {
     fn single_precision_keeps_what_it_says() {
         assert_eq!(single(b"0.1", 0.1), Some(f64::from(0.1f32)));
         assert_eq!(single(b"1e300", 1e300), None);
+        assert_eq!(single(b"1e-60", 1e-60), None);
+        assert_eq!((float(b"1e-400", 0), float(b"0.0e-400", 0)), (None, Some((0.0, 8))));
         assert_eq!(single(b"16777217", 16_777_217.0), None);
         assert_eq!(single(b"16777216", 16_777_216.0), Some(16_777_216.0));
     }

@@ -60,6 +60,10 @@ impl Warner {
 
 /// All planned columns.
 pub(crate) fn names(planned: &Schema) -> impl Iterator<Item = &str> {
-    let elsewhere = planned.metadata().get(ELSEWHERE).into_iter().flat_map(|names| names.lines());
-    planned.fields().iter().map(|field| field.name().as_str()).chain(elsewhere)
+    planned.fields().iter().map(|field| field.name().as_str()).chain(elsewhere(planned))
+}
+
+/// Those whose values do not come from the records.
+pub(super) fn elsewhere(planned: &Schema) -> impl Iterator<Item = &str> {
+    planned.metadata().get(ELSEWHERE).into_iter().flat_map(|names| names.lines())
 }

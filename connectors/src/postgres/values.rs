@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringViewArray, StringViewBuilder};
+use arrow::array::{Array, ArrayRef, AsArray, StringViewArray, StringViewBuilder};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
 use arrow::util::display::{ArrayFormatter, DurationFormat, FormatOptions};
@@ -10,7 +10,8 @@ use conveyor_model::Result;
 
 use super::rows::broken;
 use super::types::{Builtin, Type};
-use crate::format::TextFormat;
+use crate::format::ndjson;
+use crate::format::text_number::exceeds_float;
 
 /// The values as text for a column of type `to`. A value is null in the answer if that column would change it, or if it has no text.
 pub(super) fn texts(array: &ArrayRef, to: Type) -> Result<StringViewArray> {
@@ -21,7 +22,7 @@ pub(super) fn texts(array: &ArrayRef, to: Type) -> Result<StringViewArray> {
         (List(item) | LargeList(item) | FixedSizeList(item, _), Some(element)) => {
             return arrays(&converted(&List(item.clone()))?, to, element);
         }
-        (nested, _) if nested.is_nested() => return json(array),
+        (nested, _) if nested.is_nested() => return ndjson::texts(array),
         (Null | Utf8 | LargeUtf8 | Utf8View, _) => converted(&Utf8View)?.as_string_view().clone(),
         (Binary | LargeBinary | BinaryView | FixedSizeBinary(_), _) => formatted(array, "\\x", to)?,
         (Timestamp(unit, Some(_)), _) => {
@@ -89,19 +90,6 @@ fn arrays(array: &ArrayRef, to: Type, element: Type) -> Result<StringViewArray> 
     }))
 }
 
-fn json(array: &ArrayRef) -> Result<StringViewArray> {
-    let rows = RecordBatch::try_from_iter([("v", array.clone())]).map_err(broken)?;
-    let mut bytes = Vec::new();
-    let refused = TextFormat::Ndjson.encoder(&rows.schema())?.encode(&rows, &mut bytes)?;
-    let text = String::from_utf8_lossy(&bytes);
-    let mut lines = text.lines();
-    let value = |row| {
-        refused.binary_search_by_key(&row, |(row, _)| *row).err()?;
-        lines.next()?.strip_prefix("{\"v\":")?.strip_suffix('}').filter(|_| array.is_valid(row))
-    };
-    Ok((0..array.len()).map(value).collect())
-}
-
 /// Whether the server would take the text, but drop digits, a time of day or a zone. What it refuses is left to it.
 fn is_rounded(text: &str, kind: &Builtin, to: Type) -> bool {
     let after_date = || text.get(10..).filter(|_| text.as_bytes()[4] == b'-').unwrap_or_default();
@@ -120,9 +108,8 @@ fn is_rounded(text: &str, kind: &Builtin, to: Type) -> bool {
                 && f64::from(narrow) != wide
                 && zmij::Buffer::new().format_finite(narrow).parse() != Ok(wide)
         }),
-        Builtin::FLOAT8 => {
-            text.len() > 15 && text.parse::<i128>().is_ok_and(|whole| whole as f64 as i128 != whole)
-        }
+        Builtin::FLOAT8 => text.len() > 15 && exceeds_float(text.as_bytes()),
+        Builtin::MONEY => scale(text).is_some_and(|needed| needed > 2),
         Builtin::DATE => counts(after_date()),
         Builtin::TIMESTAMP => {
             too_fine() || after_date().split_once(['+', '-']).is_some_and(|(_, zone)| counts(zone))
@@ -155,6 +142,8 @@ mod tests {
             (Builtin::NUMERIC, cents, "1.234e1", "1e-3"),
             (Builtin::FLOAT4, -1, "0.1", "0.123456789"),
             (Builtin::FLOAT8, -1, "9007199254740992", "9007199254740993"),
+            (Builtin::FLOAT8, -1, "0.30000000000000004", "123456789012345678.91"),
+            (Builtin::MONEY, -1, "1.010", "1.005"),
             (Builtin::DATE, -1, "2024-01-02T00:00:00Z", "2024-01-02T00:00:01Z"),
             (Builtin::TIMESTAMP, -1, "2024-01-02 03:04:05+00", "2024-01-02 03:04:05+02"),
             (Builtin::TIMESTAMPTZ, 0, "2024-01-02T03:04:05.000Z", "2024-01-02T03:04:05.5Z"),

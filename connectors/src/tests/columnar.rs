@@ -6,15 +6,19 @@ use std::sync::Arc;
 use arrow::array::{Array, ListBuilder, RecordBatch, StringArray, StringBuilder, TimestampNanosecondArray};
 use arrow::datatypes::{DataType, Field};
 use arrow_avro::writer::AvroWriter;
+use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
+use conveyor_model::predicate::Predicate;
 use conveyor_model::{Kind, Positions};
 use parquet::arrow::ArrowWriter;
 use parquet::file::properties::WriterProperties;
 use serde_json::json;
 
 use super::{drain, open, predicates, rows, text};
-use crate::conformance::{SourceCase, check_source};
+use crate::conformance::{SourceCase, check_source, show};
 use crate::file::FileSourceConnector;
+use crate::file::columnar::Columns;
+use crate::file::reader::ReadRequest;
 
 fn parquet(path: &Path, total: i64) {
     let properties = WriterProperties::builder()
@@ -130,6 +134,67 @@ async fn other_types_become_the_canonical_ones() {
     "#]]
     .assert_debug_eq(&seen);
     assert_eq!(source.schema().field(1).data_type(), &DataType::Utf8View);
+}
+
+#[tokio::test]
+async fn no_time_loses_or_gains_a_zone_by_the_files_beside_it() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, zone) in [("a.parquet", None), ("b.parquet", Some("UTC"))] {
+        let time = TimestampNanosecondArray::from(vec![0]).with_timezone_opt(zone);
+        let batch = RecordBatch::try_from_iter([("t", Arc::new(time) as Arc<dyn Array>)]).unwrap();
+        let file = std::fs::File::create(dir.path().join(name)).unwrap();
+        let mut writer = ArrowWriter::try_new(file, batch.schema(), None).unwrap();
+        writer.write(&batch).unwrap();
+        writer.close().unwrap();
+    }
+    let config = json!({"path": text(dir.path()), "pollInterval": 10});
+    let mut source = open(&config, Mode::Job, Positions::new()).await.unwrap();
+    assert_eq!(drain(&mut *source).await.0, ["t=1970-01-01T00:00:00", "t=1970-01-01T00:00:00Z"]);
+    let local = DataType::Timestamp(arrow::datatypes::TimeUnit::Microsecond, None);
+    let case = SourceCase::new(Arc::new(FileSourceConnector::default()), config);
+    let case = case.declare(vec![Arc::new(Field::new("t", local, true))]);
+    check_source(&case.expect_rows(1).expect_rejected(1)).await;
+}
+
+/// A value of a file in a declared type; `None` for a dead letter.
+fn declared(values: Arc<dyn Array>, to: DataType) -> conveyor_model::Result<Option<String>> {
+    let schema = Arc::new(arrow::datatypes::Schema::new(vec![Field::new("v", to, true)]));
+    let wanted = ReadRequest {
+        full_schema: schema.clone(),
+        projection: vec!["v".into()],
+        schema,
+        predicate: Predicate::default(),
+        batch_rows: 1,
+        grows: false,
+    };
+    let rows = RecordBatch::try_from_iter([("v", values)]).unwrap();
+    let piece =
+        Columns::new(&wanted, Predicate::default()).piece(&rows, &RowIds::Range { start: 0, len: 1 }, 0)?;
+    Ok(show(&piece.rows).pop())
+}
+
+#[test]
+fn a_value_of_another_kind_keeps_its_meaning_or_fails() {
+    use arrow::array::{Float64Array, Int32Array, ListArray, NullArray, StructArray};
+    assert_eq!(declared(Arc::new(Int32Array::from(vec![20_240_101])), DataType::Date32).unwrap(), None);
+    assert_eq!(declared(Arc::new(Float64Array::from(vec![1e-60])), DataType::Float32).unwrap(), None);
+    let mut list = ListBuilder::new(StringBuilder::new());
+    list.append_value([Some("a, b"), None]);
+    assert_eq!(declared(Arc::new(list.finish()), DataType::Utf8View).unwrap().unwrap(), r#"v=["a, b",null]"#);
+    let (item, offsets) =
+        (Field::new("item", DataType::Null, true), arrow::buffer::OffsetBuffer::from_lengths([0]));
+    let empty = ListArray::new(item.into(), offsets, Arc::new(NullArray::new(0)), None);
+    assert_eq!(
+        declared(Arc::new(empty), DataType::new_list(DataType::Utf8View, true)).unwrap().unwrap(),
+        "v=[]"
+    );
+    let members =
+        |names: [&str; 2]| names.map(|name| Field::new(name, DataType::Int32, true)).to_vec().into();
+    let values = [1, 2].map(|n| Arc::new(Int32Array::from(vec![n])) as Arc<dyn Array>).to_vec();
+    let point = Arc::new(StructArray::new(members(["lon", "lat"]), values, None));
+    let turned = declared(point.clone(), DataType::Struct(members(["lat", "lon"])));
+    assert_eq!(turned.unwrap().unwrap(), "v={lat: 2, lon: 1}");
+    assert_eq!(declared(point, DataType::Struct(members(["y", "x"]))).unwrap_err().code(), "column-type");
 }
 
 #[tokio::test]

@@ -209,6 +209,37 @@ async fn folders_hold_columns() {
 }
 
 #[tokio::test]
+async fn a_column_may_stand_in_the_folder_and_in_the_file() {
+    let dir = folder(&[("k=1/a.csv", b"k,v\n1,x\n"), ("k=2/a.csv", b"v,k\ny,2\n")]);
+    let (rows, rejected) = rows_of(dir.path(), json!({})).await.expect("rows");
+    assert_eq!((rows.as_str(), rejected.len()), ("{\"k\":1,\"v\":\"x\"}\n{\"k\":2,\"v\":\"y\"}\n", 0));
+}
+
+#[tokio::test]
+async fn comments_above_the_header_are_no_names() {
+    for above in ["# Source: NOAA, 2024\n", "# made by a, b, c\n#\n", "# one, two\n"] {
+        assert_eq!(
+            plain("a.csv", format!("{above}name,n\nada,1\nbob,2\n").as_bytes()).await,
+            "{\"name\":\"ada\",\"n\":1}\n{\"name\":\"bob\",\"n\":2}\n",
+            "{above}"
+        );
+    }
+    assert_eq!(plain("a.csv", b"# of days,name\n1,ada\n").await, "{\"# of days\":1,\"name\":\"ada\"}\n");
+}
+
+#[tokio::test]
+async fn times_that_no_unit_holds_are_text() {
+    let rows = plain("a.csv", b"t\n2024-01-01 00:00:00.0000001\n9999-12-31 00:00:00\n").await;
+    assert_eq!(rows, "{\"t\":\"2024-01-01 00:00:00.0000001\"}\n{\"t\":\"9999-12-31 00:00:00\"}\n");
+}
+
+#[tokio::test]
+async fn an_archive_is_named_before_a_format_is_asked_for() {
+    assert!(plain("a.csv.zip", b"PK\x03\x04").await.contains("unpack it"));
+    assert!(plain("a.xlsx", b"PK\x03\x04").await.contains("save the sheet as CSV"));
+}
+
+#[tokio::test]
 async fn a_folder_has_no_markers_in_it() {
     let dir = folder(&[
         ("t/part-1.csv", b"id\n1\n"),

@@ -27,6 +27,35 @@ pub(super) fn may_lose(from: &DataType, to: &DataType) -> bool {
     }
 }
 
+/// Whether values, at any depth, would convert into others that mean something else: a point in time without its zone, a number as a time
+/// in a unit that nobody has named, or the reverse. Text is refused there, too.
+pub(super) fn bends(from: &DataType, to: &DataType) -> bool {
+    use DataType::{Date32, Date64, Map, Struct, Time32, Time64, Timestamp};
+    let timely = |kind: &DataType| matches!(kind, Date32 | Date64 | Time32(_) | Time64(_) | Timestamp(..));
+    match (from, to) {
+        (Timestamp(_, Some(_)), Timestamp(_, None)) => true,
+        (Struct(a), Struct(b)) => a.iter().enumerate().any(|(at, a)| {
+            same(b, a.name(), at).is_some_and(|same| bends(a.data_type(), b[same].data_type()))
+        }),
+        (Map(a, _), Map(b, _)) => bends(a.data_type(), b.data_type()),
+        (a, b) if a.is_numeric() && timely(b) || timely(a) && b.is_numeric() => true,
+        (a, b) => item(a).zip(item(b)).is_some_and(|(a, b)| bends(a, b)),
+    }
+}
+
+/// Whether `holds` for any of the plain arrays that the values of `array` consist of.
+pub(crate) fn any_leaf(array: &ArrayRef, holds: &dyn Fn(&ArrayRef) -> bool) -> bool {
+    match (array.as_struct_opt(), items(array)) {
+        _ if array.is_empty() => false,
+        (Some(whole), _) => whole.columns().iter().any(|member| any_leaf(member, holds)),
+        (_, Some((places, values))) => {
+            let (from, to) = (places(0).start, places(array.len() - 1).end);
+            any_leaf(&values.slice(from, to - from), holds)
+        }
+        _ => holds(array),
+    }
+}
+
 /// Warns of members of a file's type for which the planned one has no place.
 pub(super) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: Warner) {
     if let (DataType::Struct(found), DataType::Struct(planned)) = (found, planned) {

@@ -197,7 +197,9 @@ pub(super) fn held(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowEr
 /// If the parts make no array.
 pub(super) fn aligned(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     match (column.data_type(), to) {
-        (DataType::Struct(from), DataType::Struct(fields)) if !column.data_type().equals_datatype(to) => {
+        // All that a file knows of values that are never there.
+        (DataType::Null, _) => Ok(new_null_array(to, column.len())),
+        (DataType::Struct(from), DataType::Struct(fields)) if !is_aligned(column.data_type(), to) => {
             let whole = column.as_struct();
             let part = |field: &FieldRef| match whole.column_by_name(field.name()) {
                 Some(part) => aligned(part, field.data_type()),
@@ -217,7 +219,9 @@ pub(super) fn aligned(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Arro
             );
             Ok(Arc::new(array?))
         }
-        (DataType::List(item), DataType::List(to)) if to.data_type().is_nested() => {
+        (DataType::List(item), DataType::List(to))
+            if to.data_type().is_nested() || item.data_type().is_null() =>
+        {
             let list = column.as_list::<i32>();
             let items = aligned(list.values(), to.data_type())?;
             let item = Arc::new(Field::new(item.name(), items.data_type().clone(), true));
@@ -225,6 +229,20 @@ pub(super) fn aligned(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Arro
             Ok(Arc::new(ListArray::try_new(item, offsets, items, nulls)?))
         }
         _ => Ok(column.clone()),
+    }
+}
+
+/// Whether two types differ in nothing but what may be null, and the names of items.
+fn is_aligned(a: &DataType, b: &DataType) -> bool {
+    match (a, b) {
+        (DataType::Struct(a), DataType::Struct(b)) => {
+            let same = |(a, b): (&FieldRef, &FieldRef)| {
+                a.name() == b.name() && is_aligned(a.data_type(), b.data_type())
+            };
+            a.len() == b.len() && a.iter().zip(b).all(same)
+        }
+        (DataType::List(a), DataType::List(b)) => is_aligned(a.data_type(), b.data_type()),
+        _ => a.equals_datatype(b),
     }
 }
 

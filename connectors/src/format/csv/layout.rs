@@ -6,10 +6,12 @@ use std::collections::{HashMap, HashSet};
 use arrow::datatypes::Schema;
 use conveyor_model::{Error, Result};
 
+use crate::format::unplanned;
+
 /// The places of a file's columns in the schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Layout {
-    /// For each column of the file its place in the schema, or [`NOWHERE`].
+    /// For each column of the file its place in the schema, [`NOWHERE`] or [`IN_FOLDER`].
     pub(super) places: Vec<usize>,
     /// Whether the file has the schema's columns in its order.
     pub(super) as_planned: bool,
@@ -17,6 +19,9 @@ pub(super) struct Layout {
 
 /// Place of a column without a name that the schema does not have: delimiters at the end of each line make it. It holds nothing.
 pub(super) const NOWHERE: usize = usize::MAX;
+
+/// Place of a column whose value is taken from the name of a folder.
+const IN_FOLDER: usize = usize::MAX - 1;
 
 impl Layout {
     /// Columns by their places.
@@ -54,6 +59,9 @@ impl Layout {
                     places.push(at);
                 }
                 None if number > 0 && *name == unnamed(number) => places.push(NOWHERE),
+                None if unplanned::elsewhere(schema).any(|held| plain(held) == plain(name)) => {
+                    places.push(IN_FOLDER);
+                }
                 None => return Err(unknown(name, names, &known)),
             }
         }

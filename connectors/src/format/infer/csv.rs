@@ -286,8 +286,7 @@ pub(super) fn common(value: &[u8], csv: &CsvOptions) -> Common {
 
 fn spelled_time(value: &[u8], csv: &CsvOptions) -> Option<Common> {
     let found = text_date::spelled(value, csv.dates)?;
-    let nanos = found.instant.1 % 1_000 != 0;
-    Some(if found.timed { Common::Time { zoned: found.zoned, nanos } } else { Common::Date })
+    Some(if found.timed { Common::instant(found.instant, found.zoned) } else { Common::Date })
 }
 
 fn number(value: &[u8], csv: &CsvOptions) -> Option<Common> {

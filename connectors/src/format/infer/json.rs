@@ -22,6 +22,7 @@ pub(in super::super) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldR
     let mut outliers = HashMap::<String, Outliers>::new();
     let mut broken = BTreeMap::<String, Broken>::new();
     for line in split_lines(whole(sample, complete)) {
+        let line = line.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(line);
         if line.trim_ascii().is_empty() {
             continue;
         }
@@ -43,12 +44,12 @@ pub(in super::super) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldR
                 members.add(&name, Common::Nothing);
                 let broken = broken.entry(name.into()).or_default();
                 broken.count += 1;
-                broken.first.get_or_insert_with(|| (records, shown(raw)));
+                broken.first.get_or_insert_with(|| (records + skipped, shown(raw)));
                 continue;
             };
             let common = common(&value);
             let text = if let Json::Text(text) = &value { text.as_bytes() } else { raw };
-            outliers.entry(name.to_string()).or_default().add(&common, records, text);
+            outliers.entry(name.to_string()).or_default().add(&common, records + skipped, text);
             members.add(&name, common);
         }
     }

@@ -5,16 +5,18 @@ use bytes::Bytes;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
 
-use super::super::text_column::{Cell, Column, Kind, Span, decimal, timely};
-use super::super::text_number::{NOT_FINITE, float, integer, single, whole};
+use super::super::text_column::{Cell, Column, Span};
 use super::super::text_record::Records;
 use super::super::text_scan::{
     MAX_DEPTH, SkipError, blanks, byte, is_plain_rest, nested_end, string_end, unescape, value_end,
 };
 use super::super::{DecodeOptions, Decoded, TextDecoder};
+use super::cell::read_value;
 use super::keys::{Keys, UNWANTED};
 use super::nested;
-use super::resolve::{is_json, resolve};
+use super::resolve::resolve;
+
+const BOM: &[u8] = b"\xEF\xBB\xBF";
 
 /// Decoder of NDJSON.
 #[derive(Debug)]
@@ -64,7 +66,7 @@ impl From<SkipError> for Fault {
 }
 
 impl Fault {
-    fn syntax(at: usize, what: &'static str) -> Self {
+    pub(super) fn syntax(at: usize, what: &'static str) -> Self {
         Self(Box::new((Broken::Syntax(what), at)))
     }
 
@@ -113,8 +115,8 @@ impl TextDecoder for Decoder {
         let last = last && whole;
         let text: &[u8] = &input;
         let (mut at, mut overlong) = (0, false);
-        if offset == 0 && text.starts_with(b"\xEF\xBB\xBF") {
-            at = 3;
+        if offset == 0 && text.starts_with(BOM) {
+            at = BOM.len();
         }
         self.records.begin(&input);
         while at < text.len() && !self.records.full() {
@@ -149,7 +151,11 @@ impl Decoder {
         while end > start && matches!(text[end - 1], b'\r' | b' ' | b'\t') {
             end -= 1;
         }
-        let first = blanks(text, start);
+        let mut first = blanks(text, start);
+        // Joined files have the mark of each.
+        if byte(text, first) != b'{' && text[first..].starts_with(BOM) {
+            first = blanks(text, first + BOM.len());
+        }
         if first >= end {
             return;
         }
@@ -233,24 +239,23 @@ impl Line {
             if holds == Some(true) {
                 self.undecided -= 1;
             } else if holds == Some(false) {
-                if is_plain_rest(text, (at, end), wants.name.as_bytes()) {
+                let name = wants.name.as_bytes();
+                if is_delimited(text, at) && is_plain_rest(text, (at, end), name) {
                     return Ok(false);
                 }
-                self.again(text, (at, end), place);
-                if !matches!(self.cells[slot], Cell::Twice(_)) {
-                    return ends(text, at).map(|()| false);
+                match self.rest(text, (at, end), place) {
+                    Err(fault) if may_hide_a_row(text, (at, end), name) => return Err(fault),
+                    _ if !matches!(self.cells[slot], Cell::Twice(_)) => return Ok(false),
+                    _ => {}
                 }
             }
             found += 1;
             if found == wanted {
-                if at + 1 >= end {
-                    return Ok(true);
-                }
-                match self.wants_most {
-                    true => self.find_again(text, at, place),
-                    false => self.again(text, (at, end), place),
-                }
-                return ends(text, at).map(|()| true);
+                return match self.wants_most {
+                    _ if at + 1 == end => Ok(true),
+                    true => self.walk(text, at, place).map(|()| true),
+                    false => self.rest(text, (at, end), place).map(|()| true),
+                };
             }
         }
     }
@@ -262,25 +267,30 @@ impl Line {
         self.undecided += 1;
     }
 
-    /// Notes which of the keys that were found stand in the rest of the object, `from..end`, again.
+    /// Looks at the rest of the object, `from..end`, as little as shows that it hides no other value and no other record.
     #[inline(always)]
-    fn again(&mut self, text: &[u8], (from, end): (usize, usize), place: usize) {
-        if from + 1 < end && self.keys.may_be_in(&text[from..end]) {
-            self.find_again(text, from, place);
+    fn rest(&mut self, text: &[u8], (from, end): (usize, usize), place: usize) -> Result<(), Fault> {
+        if !is_delimited(text, from) || self.keys.may_be_in(&text[from..end]) {
+            return self.walk(text, from, place);
+        }
+        match memchr::memchr(b'}', &text[from..end]) {
+            Some(n) if from + n + 1 == end => Ok(()),
+            _ => line_ends(text, nested_end(text, from, 1)?),
         }
     }
 
+    /// Walks over the rest of the object, and notes which of the keys that were found stand there again.
     #[inline(never)]
-    fn find_again(&mut self, text: &[u8], mut at: usize, mut place: usize) {
+    fn walk(&mut self, text: &[u8], mut at: usize, mut place: usize) -> Result<(), Fault> {
         loop {
             let (next, slot, value) = match self.keys.predict(text, at, place) {
                 Some(found) => found,
-                None => match self.key(text, at, place, false) {
-                    Ok(Some((slot, value))) => (place + 1, slot, value),
-                    _ => return,
+                None => match self.key(text, at, place, false)? {
+                    Some((slot, value)) => (place + 1, slot, value),
+                    None => return Ok(()),
                 },
             };
-            let Ok(behind) = value_end(text, value) else { return };
+            let behind = value_end(text, value)?;
             if slot != UNWANTED && self.cells[slot] != Cell::Missing {
                 self.twice(slot, value, behind);
             }
@@ -300,7 +310,7 @@ impl Line {
         let mut at = blanks(text, start);
         match (byte(text, at), first) {
             (b'{', true) | (b',', false) => {}
-            (b'}', false) => return self.end(text, at),
+            (b'}', false) => return line_ends(text, at + 1).map(|()| None),
             (b'[', true) => {
                 return Err(Fault::syntax(at, "a list, whose objects are read with `multiline: true`"));
             }
@@ -309,7 +319,7 @@ impl Line {
         }
         at = blanks(text, at + 1);
         if first && byte(text, at) == b'}' {
-            return self.end(text, at);
+            return line_ends(text, at + 1).map(|()| None);
         }
         if byte(text, at) != b'"' {
             return Err(Fault::syntax(at, "expected a key"));
@@ -335,14 +345,6 @@ impl Line {
         Ok(Some((slot, at)))
     }
 
-    fn end(&self, text: &[u8], at: usize) -> Result<Option<(usize, usize)>, Fault> {
-        let behind = blanks(text, at + 1);
-        if byte(text, behind) != b'\n' {
-            return Err(Fault::syntax(behind, "something follows the object"));
-        }
-        Ok(None)
-    }
-
     /// What becomes of a line by the conditions that its values did not decide: on columns that are not there, and on
     /// values that their columns cannot hold.
     fn verdict(&self, records: &Records, text: &[u8]) -> Option<Outcome> {
@@ -362,131 +364,29 @@ impl Line {
     }
 }
 
-/// Reads the value at `at` as its column wants it: puts it into `cell` and returns the first byte behind. `now` says that
-/// a condition needs the value at once.
-///
-/// The cell is written in its place, part by part: built elsewhere and copied as a whole, it is loaded before its parts are
-/// stored, for which the processor waits.
+/// Whether a value that was read up to `at` ends there: the next key or the object's end follows, as most programs write them.
 #[inline(always)]
-pub(super) fn read_value(
-    kind: &Kind,
-    text: &[u8],
-    at: usize,
-    now: bool,
-    cell: &mut Cell,
-) -> Result<usize, Fault> {
-    match *kind {
-        Kind::Int(least, greatest) => {
-            if let Some((value, end)) = integer(text, at)
-                && least <= value
-                && value <= greatest
-            {
-                *cell = Cell::Int(value);
-                return Ok(end);
-            }
-        }
-        Kind::Float => {
-            if let Some((value, end)) = float(text, at) {
-                *cell = Cell::Float(value);
-                return Ok(end);
-            }
-        }
-        Kind::Text if byte(text, at) == b'"' => {
-            let end = string_end(text, at + 1).map_err(unended)?;
-            let span = Span::new(at + 1, end.at, end.ascii);
-            if end.escaped {
-                *cell = Cell::Escaped(span);
-            } else {
-                *cell = Cell::Text(span);
-            }
-            return Ok(end.at + 1);
-        }
-        _ => {}
-    }
-    read_rarer(*kind, text, at, now, cell)
+fn is_delimited(text: &[u8], at: usize) -> bool {
+    matches!(text[at..], [b',', b'"', ..] | [b',', b' ', b'"', ..] | [b'}', ..])
 }
 
-/// The other kinds stand apart: for three, the compiler takes branches, which are predicted better than a jump through a table.
-#[inline(never)]
-fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) -> Result<usize, Fault> {
-    match kind {
-        Kind::Single => {
-            if let Some((value, end)) = float(text, at)
-                && let Some(value) = single(&text[at..end], value)
-            {
-                *cell = Cell::Float(value);
-                return Ok(end);
-            }
-        }
-        _ if kind.is_timely() && byte(text, at) == b'"' => {
-            let end = string_end(text, at + 1).map_err(unended)?;
-            let span = Span::new(at + 1, end.at, end.ascii);
-            if now {
-                *cell = timely(kind, span.of(text)).unwrap_or(Cell::Bad(span));
-            } else {
-                *cell = Cell::Raw(span);
-            }
-            return Ok(end.at + 1);
-        }
-        _ => {}
-    }
-    let (value, end) = read_other(kind, text, at)?;
-    *cell = value;
-    Ok(end)
-}
-
-/// Makes sure that no second object follows in the line of an object of which all is read up to `at`: it would be lost.
-#[inline(always)]
-fn ends(text: &[u8], at: usize) -> Result<(), Fault> {
-    let behind = memchr::memchr(b'}', &text[at..]).map_or(text.len(), |n| at + n + 1);
-    if byte(text, blanks(text, behind)) == b'\n' { Ok(()) } else { ends_nested(text, at) }
-}
-
-fn ends_nested(text: &[u8], at: usize) -> Result<(), Fault> {
-    let Ok(end) = nested_end(text, at, 1) else { return Ok(()) };
-    match blanks(text, end) {
-        behind if byte(text, behind) == b'{' => {
-            Err(Fault::syntax(behind, "another object follows in the same line"))
-        }
-        _ => Ok(()),
-    }
-}
-
+/// Whether a broken line, whose value of `key` ends at `from` and fails a condition, could yet hold a row that meets it: the value
+/// may be longer than what was read of it, or another record may follow.
 #[cold]
-fn unended(at: usize) -> Fault {
-    Fault::syntax(at, "a string that does not end")
+fn may_hide_a_row(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool {
+    let rest = &text[from..end];
+    let quoted = [b"\"", key, b"\""].concat();
+    !is_delimited(text, from)
+        || memchr::memchr(b'}', rest).is_some_and(|n| n + 1 < rest.len())
+        || memchr::memmem::find(rest, &quoted).is_some()
 }
 
-/// Values that are not what their column mostly holds.
-#[cold]
-fn read_other(kind: Kind, text: &[u8], at: usize) -> Result<(Cell, usize), Fault> {
-    let end = value_end(text, at)?;
-    let token = &text[at..end];
-    let span = Span::new(at, end, false);
-    let cell = match (kind, token) {
-        (_, b"null") => Cell::Null,
-        (Kind::Bool, b"true") => Cell::Bool(true),
-        (Kind::Bool, b"false") => Cell::Bool(false),
-        (Kind::Int(least, greatest), _) => match whole(token) {
-            Ok(v) if i128::from(least) <= v && v <= i128::from(greatest) => Cell::Int(v as i64),
-            _ => Cell::Bad(span),
-        },
-        (Kind::Unsigned, _) => match whole(token) {
-            Ok(v) if v >= 0 && v <= i128::from(u64::MAX) => Cell::Wide(v),
-            _ => Cell::Bad(span),
-        },
-        (Kind::Decimal(precision, scale), _) => {
-            // Most programs write decimals as strings, so that no reader makes floats of them.
-            let digits = token.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\""));
-            decimal(digits.unwrap_or(token), precision, scale).map_or(Cell::Bad(span), Cell::Wide)
-        }
-        (Kind::Float | Kind::Single, _) => match NOT_FINITE.iter().find(|(word, _)| *word == token) {
-            Some((_, value)) => Cell::Float(*value),
-            None => Cell::Bad(span),
-        },
-        (Kind::Text, _) if is_json(token) => Cell::Text(span),
-        (Kind::Other, _) => Cell::Raw(span),
-        _ => Cell::Bad(span),
-    };
-    Ok((cell, end))
+/// Makes sure that nothing follows the object that ends before `at`: it would be lost.
+fn line_ends(text: &[u8], at: usize) -> Result<(), Fault> {
+    let behind = blanks(text, at);
+    match byte(text, behind) {
+        b'\n' => Ok(()),
+        b'{' => Err(Fault::syntax(behind, "another object follows in the same line")),
+        _ => Err(Fault::syntax(behind, "something follows the object")),
+    }
 }

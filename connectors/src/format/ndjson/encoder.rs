@@ -78,3 +78,22 @@ pub(crate) fn record(row: &RecordBatch) -> Option<Vec<u8>> {
     text.pop()?;
     Some(text)
 }
+
+/// Each value as its JSON text; null where JSON has none for it.
+///
+/// # Errors
+/// If JSON has no form for the type.
+#[cfg(feature = "file")]
+pub(crate) fn texts(array: &arrow::array::ArrayRef) -> Result<arrow::array::StringViewArray> {
+    use super::super::Encoder as _;
+    let rows = RecordBatch::try_from_iter([("v", array.clone())]).expect("one column has one length");
+    let mut bytes = Vec::new();
+    let refused = Encoder::new(&rows.schema())?.encode(&rows, &mut bytes)?;
+    let text = String::from_utf8_lossy(&bytes);
+    let mut lines = text.lines();
+    let value = |row| {
+        refused.binary_search_by_key(&row, |(row, _)| *row).err()?;
+        lines.next()?.strip_prefix("{\"v\":")?.strip_suffix('}').filter(|_| array.is_valid(row))
+    };
+    Ok((0..array.len()).map(value).collect())
+}

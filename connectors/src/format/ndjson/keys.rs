@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use arrow::datatypes::Schema;
 use memchr::memmem::Finder;
 
-use super::super::text_scan::sixteen;
+use super::super::text_scan::{byte, sixteen};
 use super::super::unplanned::{self, Warner};
 
 /// The slot of a key that is not wanted.
@@ -39,15 +39,17 @@ impl Step {
         Self { head: u128::from_le_bytes(head), mask, text: text.into(), slot }
     }
 
+    /// Whether the text stands at `at`, and no further blank before the value.
     #[inline(always)]
     fn matches(&self, input: &[u8], at: usize) -> bool {
-        match sixteen(input, at) {
+        let is_there = match sixteen(input, at) {
             Some(chunk) => {
                 let same = (u128::from_le_bytes(chunk) ^ self.head) & self.mask == 0;
                 same && (self.text.len() <= 16 || input[at + 16..].starts_with(&self.text[16..]))
             }
             None => input[at..].starts_with(&self.text),
-        }
+        };
+        is_there && byte(input, at + self.text.len()) > b' '
     }
 }
 

@@ -16,7 +16,7 @@ use conveyor_model::{Error, Result};
 use super::super::text_column::{Cell, Column, Kind, Span, timely};
 use super::super::text_record::Slot;
 use super::super::text_write::shown;
-use super::decoder::read_value;
+use super::cell::read_value;
 use super::members::{MemberIndex, Places};
 use super::tree::Json;
 

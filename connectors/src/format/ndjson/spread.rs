@@ -18,6 +18,10 @@ pub(crate) struct Spread {
     array: Option<bool>,
     /// An object has ended in this line.
     ended: bool,
+    /// The record that is open is an object.
+    object: bool,
+    /// The last byte that is no blank, outside of strings.
+    last: u8,
 }
 
 impl Spread {
@@ -36,9 +40,16 @@ impl Spread {
             }
             self.array = self.array.or_else(|| is_list(&[*b]));
             let top = u32::from(self.array == Some(true));
+            let before = self.last;
+            self.last = if b.is_ascii_whitespace() { before } else { *b };
             match *b {
                 b'"' => self.quoted = true,
+                // No value begins here: the record before lacks its `}`, and must not swallow all later ones.
+                b'{' if self.depth == top + 1 && self.object && before != b':' => missing.push(at),
                 b'[' | b'{' => {
+                    if self.depth == top {
+                        self.object = *b == b'{';
+                    }
                     if self.depth < top {
                         *b = b' ';
                     } else if self.depth == top && std::mem::take(&mut self.ended) {

@@ -1,5 +1,6 @@
 //! What NDJSON is read as and written as.
 
+mod broken;
 mod large;
 mod twice;
 

@@ -20,6 +20,17 @@ const KINDS: [(&[u8], &str, &str); 14] = [
     (b"<?xml", "XML", "write it as NDJSON or CSV"),
 ];
 
+/// What to do with a file whose name says that no `format` reads it.
+pub(crate) fn cure_by_ending(name: &str) -> Option<&'static str> {
+    match name.rsplit_once('.')?.1.to_ascii_lowercase().as_str() {
+        "zip" | "7z" | "rar" | "tar" | "tgz" | "bz2" | "xz" => {
+            Some("unpack it, or compress it with gzip or zstd")
+        }
+        "xlsx" | "xls" | "xlsm" | "ods" | "numbers" => Some("save the sheet as CSV"),
+        _ => None,
+    }
+}
+
 /// Refuses such a file by its first bytes. Plain `lines` may be those of a web page.
 ///
 /// # Errors

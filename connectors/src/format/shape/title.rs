@@ -23,10 +23,18 @@ pub(super) enum Title {
 
 /// Looks for a title: it has one value at most where the header and the records have several.
 pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
+    let names = |row: &Row| row.values.len() == columns && row.is_header();
+    let remarks = remarks(rows);
+    if let (Some(last), [header, body @ ..]) = (rows[..remarks].last(), &rows[remarks..])
+        && columns > 1
+        && names(header)
+        && (last.values.len() != columns || is_known(header, known) || has_numbers(body, columns, 1))
+    {
+        return Title::Lines(remarks, header.line);
+    }
     let Some(mut header) = rows.iter().take(TITLE).position(|row| row.filled() > 1) else {
         return Title::None;
     };
-    let names = |row: &Row| row.values.len() == columns && row.is_header();
     let groups = rows[header].filled() < rows[header].values.len();
     // Names of groups of columns, with the names of the columns below.
     if groups && rows.get(header + 1).is_some_and(names) && has_numbers(&rows[header + 2..], columns, 2) {
@@ -46,6 +54,13 @@ pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
         [(first, _), ..] if first.trim_ascii().is_empty() => Title::None,
         _ => Title::Likely(table[0].line),
     }
+}
+
+/// How many records at the start are comments: `# Source: NOAA, 2024`. One that begins with `#id` or `#,` names columns.
+pub(super) fn remarks(rows: &[Row]) -> usize {
+    let begins = |row: &Row, with: &[u8]| row.values.first().is_some_and(|(text, _)| text.starts_with(with));
+    let marked = rows.iter().take_while(|row| begins(row, b"#")).count();
+    if rows[..marked].iter().any(|row| begins(row, b"# ")) { marked } else { 0 }
 }
 
 /// Whether each value of a row is one of these names, whatever its letter case.

@@ -38,6 +38,10 @@ impl Checks {
     pub(super) async fn hold(&self, connection: &Connection, rows: &RecordBatch) -> Result<bool> {
         let copy = Direct::new(connection, &self.temporary, Some(&self.offends));
         let few = self.are_bounds.then(|| extremes(&self.temporary, rows)).flatten();
-        copy.send_last(few.as_ref().unwrap_or(rows)).await.or_else(|fault| fault.of_rows().map(|_| false))
+        match copy.send_last(few.as_ref().unwrap_or(rows)).await {
+            // PostgreSQL 15 fails with an internal error where the filter of a `COPY` negates a comparison. A trial tells.
+            Err(fault) if fault.state() == "XX000" => Ok(false),
+            outcome => outcome.or_else(|fault| fault.of_rows().map(|_| false)),
+        }
     }
 }

@@ -145,6 +145,14 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
     for (number, field) in schema.fields().iter().enumerate() {
         let name = field.name();
         match table.column(name) {
+            // The server would store the letters of base64, and not the bytes that they stand for.
+            Some(column) if field.data_type().is_string() && column.base.arrow().is_binary() => {
+                let message = format!("the column `{name}` of `{of}` is bytea, and the rows have text");
+                return Err(Error::bad_input("postgres-table-misfit", message).help(format!(
+                    "for base64, as JSON has it, say `schema: {{{name}: binary}}` in the source; otherwise compute it with \
+                     `decode({name}, 'hex')`, or `CAST({name} AS BYTEA)` for the text itself"
+                )));
+            }
             Some(column) if !column.generated && converts(field.data_type(), &column.base.arrow()) => {
                 columns.push((number, column.clone()))
             }

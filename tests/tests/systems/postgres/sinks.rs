@@ -196,7 +196,9 @@ fn rows_that_meet_the_checks_need_no_trial_and_all_others_are_found() {
 
 #[test]
 fn a_row_beyond_a_bound_or_within_a_gap_is_found_in_the_middle_of_its_batch() {
-    for (check, bad) in [("id BETWEEN -5 AND 50", 51), ("id > 0", 0), ("id < 3 OR id > 7", 5)] {
+    for (check, bad) in
+        [("id BETWEEN -5 AND 50", 51), ("id > 0", 0), ("id < 3 OR id > 7", 5), ("NOT (id > 100)", 101)]
+    {
         let db = Database::with(&format!("CREATE TABLE t (_change text, id int CHECK ({check}), v text)"));
         let mut sink = Writing::new(db.settings(json!({"table": "t"})));
         sink.write("insert 2 a, insert 50 a", &[]);

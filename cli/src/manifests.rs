@@ -34,6 +34,8 @@ pub async fn load(files: &Files, registry: &Registry, look_outside: bool) -> Res
 pub struct Known {
     /// Plans of before: inferred columns keep the types that they have there.
     pub plans: BTreeMap<PipelineId, Plan>,
+    /// Plans of jobs that take new types: their columns keep their order.
+    pub ended: BTreeMap<PipelineId, Plan>,
     /// Where their sources go on.
     pub positions: BTreeMap<PipelineId, Positions>,
 }
@@ -57,6 +59,7 @@ pub async fn load_on(
         parallelism: files.parallelism.unwrap_or_else(|| machine.parallelism()),
         look_outside,
         kept: known.plans,
+        ended: known.ended,
         restore: known.positions,
     };
     conveyor_router::manifests::compile(&documents, &selection, registry).await

@@ -119,19 +119,17 @@ impl Node {
                 }
             }
         }
-        Known { plans: Self::unfinished(plans, registry), positions }
-    }
-
-    /// Plans whose types the next run keeps: those of pipelines that it continues, and of jobs that have ended and whose output says which types
-    /// its columns have. Other jobs begin anew, with the types of all files that are there then.
-    fn unfinished(known: Vec<StoredPipeline>, registry: &Registry) -> BTreeMap<PipelineId, Plan> {
-        let known = known.into_iter().filter(|(_, state, _)| state.committed.is_some());
-        let known =
-            known.filter_map(|(id, state, plan)| Some((id, state.phase == Phase::Finished, plan.ok()?)));
+        let mut known = Known { positions, ..Known::default() };
+        for (id, state, plan) in plans {
+            let (Some(_), Ok(plan)) = (state.committed, plan) else { continue };
+            // A job that has ended begins anew, with the types of all files that are there then, unless its output says which types its
+            // columns have.
+            match state.phase == Phase::Finished && !writes_types(&plan, registry) {
+                true => known.ended.insert(id, plan),
+                false => known.plans.insert(id, plan),
+            };
+        }
         known
-            .filter(|(_, ended, plan)| !ended || writes_types(plan, registry))
-            .map(|(id, _, plan)| (id, plan))
-            .collect()
     }
 
     /// The parts that the engine runs on.

@@ -1,5 +1,6 @@
 //! Columns keep the types with which a pipeline began, whatever files that have come since would make of them.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow_schema::{FieldRef, Schema};
@@ -13,17 +14,47 @@ use crate::types::type_name;
 /// Gives the columns of a source the types that they have in `plan`, if the manifest asks for the same source as it did then. Columns that
 /// are new come behind the others. `connector` says which settings a look at the data adds to those that are written.
 pub fn keep(plan: &Plan, connector: &dyn SourceConnector, request: &DiscoverRequest, found: &mut Examined) {
-    if connector.states_columns() {
+    if let Some(before) = same_source(plan, connector, request) {
+        keep_of(before, found);
+    }
+}
+
+/// The same for the order of the columns alone: rows that are added to a text must not have them in another.
+pub fn keep_order(
+    plan: &Plan,
+    connector: &dyn SourceConnector,
+    request: &DiscoverRequest,
+    found: &mut Examined,
+) {
+    let Some(before) = same_source(plan, connector, request) else { return };
+    let now = &found.discovered.schema;
+    // Declared columns may name values by their places.
+    if request.declared.len() > 1
+        && request.declared.iter().zip(now.fields()).all(|(a, b)| a.name() == b.name())
+    {
         return;
+    }
+    let places: HashMap<_, _> =
+        before.full_schema.fields().iter().map(|field| field.name()).zip(0..).collect();
+    let mut fields = now.fields().to_vec();
+    fields.sort_by_key(|field| places.get(field.name()).copied().unwrap_or(usize::MAX));
+    found.discovered.schema = Arc::new(Schema::new_with_metadata(fields, now.metadata().clone()));
+}
+
+fn same_source<'a>(
+    plan: &'a Plan,
+    connector: &dyn SourceConnector,
+    request: &DiscoverRequest,
+) -> Option<&'a SourcePlan> {
+    if connector.states_columns() {
+        return None;
     }
     let sources = plan.nodes.iter().filter_map(|node| match &node.input {
         NodeInput::Source(source) => Some(source),
         NodeInput::Edges => None,
     });
     let mut sources = sources.filter(|s| s.name == *request.name && s.connector == connector.spec().name);
-    if let Some(before) = sources.next().filter(|before| is_same(before, request, connector.finds())) {
-        keep_of(before, found);
-    }
+    sources.next().map(|before| &**before).filter(|before| is_same(before, request, connector.finds()))
 }
 
 fn keep_of(before: &SourcePlan, found: &mut Examined) {

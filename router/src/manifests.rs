@@ -24,6 +24,8 @@ pub struct Selection {
     pub look_outside: bool,
     /// Plans under which pipelines go on: inferred columns keep the types that they have there.
     pub kept: BTreeMap<PipelineId, Plan>,
+    /// Plans of jobs that have ended and take new types: their columns keep their order.
+    pub ended: BTreeMap<PipelineId, Plan>,
     /// Positions from which pipelines go on, of all their sources.
     pub restore: BTreeMap<PipelineId, Positions>,
 }
@@ -158,6 +160,8 @@ async fn discover(objects: &Objects, id: &PipelineId, registry: &Registry, selec
             Ok(mut found) => {
                 if let Some(plan) = selection.kept.get(id) {
                     conveyor_planner::keep(plan, source.as_ref(), &request, &mut found);
+                } else if let Some(plan) = selection.ended.get(id) {
+                    conveyor_planner::keep_order(plan, source.as_ref(), &request, &mut found);
                 }
                 catalog.sources.insert(name.clone(), found.discovered);
                 catalog.settings.insert(name.clone(), found.config);

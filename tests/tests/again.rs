@@ -216,7 +216,20 @@ fn a_folder_is_replaced_file_by_file_and_others_stay_also_when_the_run_is_killed
     assert_eq!(below(&all), [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 99]);
     let said = folder.said(PARTS, &REPLACED.replace("name: all", "name: other"), &["--reset"]);
     assert!(said.contains("keeps 12 rows") && said.contains("was called `all`"), "{said}");
-    assert!(said.lines().any(|line| line.contains(" writes to ") && line.contains("out")), "{said}");
+    assert!(said.contains(&format!("other writes to {}\n", all.display())), "{said}");
+}
+
+#[test]
+fn a_new_file_with_another_order_of_keys_moves_no_column() {
+    let folder = Folder::new();
+    let sink = "    - {name: one, file: {path: OUT/one.csv, header: false}}\n";
+    let steps = "[{drop: [t]}]";
+    for (name, row) in [("b.ndjson", r#""k":1,"v":10"#), ("a.ndjson", r#""v":20,"k":2"#)] {
+        let record = format!("{{{row},\"id\":0,\"t\":\"2025-01-01T00:00:00Z\"}}\n");
+        fs::write(folder.path().join("in").join(name), record).expect("an input file");
+        folder.ok(steps, sink, &[]);
+    }
+    assert_eq!(folder.read("one.csv"), "1,10,0\n2,20,0\n");
 }
 
 #[test]

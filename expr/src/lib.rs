@@ -19,6 +19,7 @@ mod bounded;
 mod cast;
 mod checked;
 mod compile;
+mod days;
 mod digits;
 mod elsewhere;
 mod error;

@@ -8,6 +8,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr as Logical, ExprSchemable, Operator};
 
+use crate::days::DAY;
 use crate::error::ExprError;
 use crate::numbers::compares;
 use crate::parse::offset_of_word;
@@ -90,7 +91,7 @@ fn hours_of_a_date(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprE
     let sides = [binary.left.as_ref(), binary.right.as_ref()];
     let day = sides.into_iter().find(|side| side.get_type(schema).is_ok_and(|of| of == DataType::Date32))?;
     sides.into_iter().find(|side| {
-        matches!(side, Logical::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds % 86_400_000_000_000 != 0)
+        matches!(side, Logical::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds % DAY != 0)
     })?;
     let message =
         format!("{} has no time of day, so a part of the interval would be lost", called(day, "a date"));

@@ -12,7 +12,7 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use crate::exact::{always, loses};
 use crate::numbers::compares;
 use crate::order::{canonical, choosing};
-use crate::{digits, fence, lists, maps, narrow, times};
+use crate::{days, digits, fence, lists, maps, narrow, times};
 
 /// Functions that compare the elements of lists.
 const OVER_ELEMENTS: &[&str] = &[
@@ -40,7 +40,7 @@ const OVER_ELEMENTS: &[&str] = &[
 pub(crate) fn mend(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     let one = |node| {
         let node = cast(ordered(sets_apart(maps::keyed(node, schema)?), schema)?, schema)?;
-        Ok(Transformed::yes(lists::by_row(digits::checked(node, schema))))
+        Ok(Transformed::yes(lists::by_row(digits::checked(days::checked(node, schema), schema))))
     };
     logical.transform_up(one).data()
 }

@@ -5,7 +5,7 @@
 
 mod columns;
 mod csv;
-mod integers;
+mod exact;
 mod json;
 mod key_value;
 mod regex;
@@ -85,7 +85,7 @@ impl Operator for ParseText {
                 made.push(values);
                 continue;
             }
-            let values = integers::without_zeros(&values, field.data_type()).map_err(kernel)?;
+            let values = exact::for_cast(&values, field.data_type()).map_err(kernel)?;
             let typed = conveyor_expr::cast(&values, field.data_type(), field.name());
             failed.add(typed.failures);
             made.push(typed.values);

@@ -436,4 +436,5 @@ fn what_would_quietly_mean_something_else_is_doubted() {
     for sql in ["day + INTERVAL '48 hours'", "day - INTERVAL '1 month'", "ts + INTERVAL '1 second'"] {
         assert!(!doubted(sql), "{sql}");
     }
+    check(&[("day - CAST(k * 12 || ' hours' AS INTERVAL)", "! 1500-06-15 2024-10-26 null")]);
 }

@@ -1,7 +1,7 @@
 //! JSON objects: fields by name, missing is null.
 //!
 //! Scalars are read as the text that stands there and typed by the strict cast, because the JSON reader would make 1 of
-//! 1.5 in an integer column without a word; so are the integers in lists and structs.
+//! 1.5 in an integer column without a word; so are the numbers in lists and structs.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::nested::repeated_key;
 
 use super::super::layout::kernel;
-use super::{Format, Parts, integers};
+use super::{Format, Parts, exact};
 
 /// Deepest nesting of a text: the reader follows deeper ones by recursion.
 const MAX_DEPTH: usize = 128;
@@ -31,7 +31,7 @@ impl Json {
     pub(super) fn new(column: &str, fields: &[FieldRef]) -> Self {
         let read = |field: &FieldRef| {
             let of = if field.data_type().is_nested() {
-                integers::as_text(field.data_type())
+                exact::as_text(field.data_type())
             } else {
                 DataType::Utf8View
             };

@@ -50,8 +50,13 @@ fn form(encoding: &Encoding) -> Form {
 fn parquet_batches<T: ChunkReader + 'static>(part: T) -> std::result::Result<Batches, ArrowError> {
     let found = ArrowReaderMetadata::load(&part, ArrowReaderOptions::new())?;
     let found = parquet::typed(&found, ArrowReaderOptions::new())?;
+    let rows = parquet::batch_rows(
+        found.metadata().row_groups().iter(),
+        &::parquet::arrow::ProjectionMask::all(),
+        BATCH_ROWS,
+    );
     let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(part, found);
-    Ok(Box::new(builder.with_batch_size(BATCH_ROWS).build()?))
+    Ok(Box::new(builder.with_batch_size(rows).build()?))
 }
 
 fn batches(part: PartName, encoding: &Encoding) -> std::result::Result<Batches, ArrowError> {

@@ -28,7 +28,7 @@ use parquet::arrow::async_reader::{
 use parquet::arrow::{ProjectionMask, RowNumber};
 use parquet::basic::Compression;
 use parquet::errors::ParquetError;
-use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData};
 
 use super::blocking::corrupt;
 use super::chunks::get;
@@ -43,6 +43,8 @@ use crate::predicate::evaluate;
 
 /// Name of the column that counts rows; no file can have it, for names hold no NUL.
 pub(super) const ROW: &str = "\0row";
+/// Memory that the decoded rows of one batch take, about, unless one row alone takes more.
+const BATCH_BYTES: u64 = 16 << 20;
 /// Most bytes that a page may hold. Writers end a page after a megabyte or so, unless one value is larger.
 const PAGE_BYTES: u64 = 256 << 20;
 
@@ -192,6 +194,22 @@ pub(crate) struct ParquetReader {
     bytes_per_row: f64,
 }
 
+/// Rows to decode at once, `most` at most: as many as take about [`BATCH_BYTES`] in the heaviest of these row groups.
+pub(super) fn batch_rows<'a>(
+    groups: impl Iterator<Item = &'a RowGroupMetaData>,
+    wanted: &ProjectionMask,
+    most: usize,
+) -> usize {
+    let row_bytes = |group: &RowGroupMetaData| {
+        let columns = group.columns().iter().enumerate().filter(|(leaf, _)| wanted.leaf_included(*leaf));
+        let bytes =
+            columns.map(|(_, column)| column.uncompressed_size().unsigned_abs()).fold(0, u64::saturating_add);
+        bytes / group.num_rows().unsigned_abs().max(1)
+    };
+    let fit = BATCH_BYTES / groups.map(row_bytes).fold(1, u64::max);
+    most.min(fit as usize).max(1)
+}
+
 impl ParquetReader {
     /// Opens a split at row `from` of the file (or at its start).
     ///
@@ -242,12 +260,13 @@ impl ParquetReader {
 
         let bytes = Ranges { file: file.clone(), gzip: Some(gzip_columns(found.metadata())) };
         let builder = ParquetRecordBatchStreamBuilder::new_with_metadata(bytes, metadata);
-        let roots = columns.indices(found.schema());
+        let roots = ProjectionMask::roots(found.parquet_schema(), columns.indices(found.schema()));
+        let batch_rows = batch_rows(kept.iter().map(|&group| &all[group]), &roots, wanted.batch_rows);
         let mut builder = builder
-            .with_batch_size(wanted.batch_rows)
+            .with_batch_size(batch_rows)
             .with_row_groups(kept)
             .with_row_selection(RowSelection::from_consecutive_ranges(ranges.into_iter(), total))
-            .with_projection(ProjectionMask::roots(found.parquet_schema(), roots));
+            .with_projection(roots);
         if !inside.all.is_empty() {
             builder = builder.with_row_filter(filter(found, wanted, &inside));
         }

@@ -23,8 +23,10 @@ use super::store::io_error;
 
 /// Bytes of rows that wait in memory.
 const ROOM: usize = 32 << 20;
-/// Rows that are put together at a time.
+/// Most rows that are put together at a time.
 const BATCH_ROWS: usize = 8192;
+/// Bytes that a column of a batch may always have: fewer rows of a wide table would cost more time than they save memory.
+const COLUMN_BYTES: usize = 512;
 /// Temporary files that are read at once; more are sorted into one before.
 const FILES: usize = 64;
 
@@ -58,6 +60,7 @@ struct Sorted {
     file: File,
     /// Rows of each partition that it has.
     parts: Vec<(u32, usize)>,
+    batch_rows: usize,
 }
 
 impl Waiting {
@@ -109,14 +112,16 @@ impl Waiting {
             return Ok(());
         }
         let (held, place) = (std::mem::take(&mut self.held), self.place.clone());
-        let sorted = aside(move || write(held.parts(), &place)).await?;
+        let batch_rows = held.batch_rows();
+        let sorted = aside(move || write(held.parts(), batch_rows, &place)).await?;
         self.sorted.push(sorted);
         if self.sorted.len() < FILES {
             return Ok(());
         }
         let (files, place, schema) =
             (std::mem::take(&mut self.sorted), self.place.clone(), self.schema.clone());
-        let all = aside(move || write(merged(files, Held::default(), &schema)?, &place)).await?;
+        let batch_rows = files.iter().map(|file| file.batch_rows).fold(batch_rows, usize::min);
+        let all = aside(move || write(merged(files, Held::default(), &schema)?, batch_rows, &place)).await?;
         self.sorted.push(all);
         Ok(())
     }
@@ -171,12 +176,19 @@ fn unsorted(error: ArrowError) -> Error {
 }
 
 impl Held {
+    /// Rows of a batch, so that one of each temporary file fit into memory together.
+    fn batch_rows(&self) -> usize {
+        let columns = self.batches.first().map_or(0, RecordBatch::num_columns);
+        let row_bytes = self.bytes.div_ceil(self.rows.len().max(1)).max(1);
+        ((ROOM / FILES).max(columns * COLUMN_BYTES) / row_bytes).clamp(1, BATCH_ROWS)
+    }
+
     /// The rows in the order of their partitions.
     fn parts(mut self) -> Box<dyn Iterator<Item = Result<PartitionRows>> + Send> {
         self.rows.sort_unstable();
-        let mut next = 0;
+        let (mut next, batch_rows) = (0, self.batch_rows());
         let chunks = std::iter::from_fn(move || {
-            let rows = &self.rows[next..self.rows.len().min(next + BATCH_ROWS)];
+            let rows = &self.rows[next..self.rows.len().min(next + batch_rows)];
             if rows.is_empty() {
                 return None;
             }
@@ -218,7 +230,11 @@ fn unnamed(place: &Path) -> Result<File> {
 }
 
 /// Writes rows that are in order into a temporary file.
-fn write(rows: impl Iterator<Item = Result<PartitionRows>>, place: &Path) -> Result<Sorted> {
+fn write(
+    rows: impl Iterator<Item = Result<PartitionRows>>,
+    batch_rows: usize,
+    place: &Path,
+) -> Result<Sorted> {
     let failed = |e| io_error(e, &place.display().to_string());
     let mut out = BufWriter::new(unnamed(place)?);
     let (mut parts, mut encoder, mut buffer) = (Vec::<(u32, usize)>::new(), None, Vec::new());
@@ -245,7 +261,7 @@ fn write(rows: impl Iterator<Item = Result<PartitionRows>>, place: &Path) -> Res
         }
         rows_pending += rows.num_rows();
         pending.push(rows);
-        if rows_pending >= BATCH_ROWS {
+        if rows_pending >= batch_rows {
             flush(&mut pending, &mut out)?;
             rows_pending = 0;
         }
@@ -257,7 +273,7 @@ fn write(rows: impl Iterator<Item = Result<PartitionRows>>, place: &Path) -> Res
     }
     let mut file = out.into_inner().map_err(|e| failed(e.into_error()))?;
     file.rewind().map_err(failed)?;
-    Ok(Sorted { file, parts })
+    Ok(Sorted { file, parts, batch_rows })
 }
 
 impl Sorted {
@@ -348,6 +364,22 @@ mod tests {
         }
         assert!(waiting.is_empty() && !waiting.has("p=0"));
         found
+    }
+
+    #[tokio::test]
+    async fn long_rows_are_read_back_a_few_at_a_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let text: ArrayRef = Arc::new(StringViewArray::from_iter_values(vec!["x".repeat(20_000); 200]));
+        let long = RecordBatch::try_from_iter([("text", text)]).unwrap();
+        let mut waiting = Waiting::new(long.schema(), dir.path().to_owned());
+        waiting.room = 1;
+        waiting.add(long, &[("p=0".to_owned(), 200)]).await.unwrap();
+        let (mut drained, mut all) = (waiting.drain(), 0);
+        while let Some((_, rows)) = drained.next().await.unwrap() {
+            assert!(rows.get_array_memory_size() < 2 * ROOM / FILES, "{} rows", rows.num_rows());
+            all += rows.num_rows();
+        }
+        assert_eq!(all, 200);
     }
 
     #[tokio::test]

@@ -294,6 +294,11 @@ pub trait SourceConnector: Send + Sync {
         false
     }
 
+    /// Whether it finds its columns by their names, so that the planner may keep them in the order of an earlier run.
+    fn reads_by_name(&self, _config: &serde_json::Value) -> bool {
+        false
+    }
+
     /// Settings that [`SourceConnector::examine`] adds to those that are written.
     fn finds(&self) -> &'static [&'static str] {
         &[]

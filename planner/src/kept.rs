@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow_schema::{FieldRef, Schema};
+use arrow_schema::{DataType, FieldRef, Fields, Schema};
 use conveyor_model::columns::Columns;
 use conveyor_model::plan::{NodeInput, Plan, SourcePlan};
 use conveyor_model::source::{DiscoverRequest, Examined, SourceConnector};
@@ -26,19 +26,30 @@ pub fn keep_order(
     request: &DiscoverRequest,
     found: &mut Examined,
 ) {
-    let Some(before) = same_source(plan, connector, request) else { return };
-    let now = &found.discovered.schema;
-    // Declared columns may name values by their places.
-    if request.declared.len() > 1
-        && request.declared.iter().zip(now.fields()).all(|(a, b)| a.name() == b.name())
+    if let Some(before) =
+        same_source(plan, connector, request).filter(|_| connector.reads_by_name(&found.config))
     {
-        return;
+        let now = &found.discovered.schema;
+        let fields = in_order(now.fields(), before.full_schema.fields());
+        found.discovered.schema = Arc::new(Schema::new_with_metadata(fields, now.metadata().clone()));
     }
-    let places: HashMap<_, _> =
-        before.full_schema.fields().iter().map(|field| field.name()).zip(0..).collect();
-    let mut fields = now.fields().to_vec();
+}
+
+/// Fields, and the members of structs among them, in the order that they had. New ones come last.
+fn in_order(now: &Fields, before: &Fields) -> Fields {
+    let places: HashMap<_, usize> = before.iter().map(|field| field.name()).zip(0..).collect();
+    let with_members = |field: &FieldRef| match (
+        field.data_type(),
+        places.get(field.name()).map(|at| before[*at].data_type()),
+    ) {
+        (DataType::Struct(now), Some(DataType::Struct(before))) => {
+            Arc::new(field.as_ref().clone().with_data_type(DataType::Struct(in_order(now, before))))
+        }
+        _ => field.clone(),
+    };
+    let mut fields: Vec<FieldRef> = now.iter().map(with_members).collect();
     fields.sort_by_key(|field| places.get(field.name()).copied().unwrap_or(usize::MAX));
-    found.discovered.schema = Arc::new(Schema::new_with_metadata(fields, now.metadata().clone()));
+    fields.into()
 }
 
 fn same_source<'a>(

@@ -224,12 +224,14 @@ fn a_new_file_with_another_order_of_keys_moves_no_column() {
     let folder = Folder::new();
     let sink = "    - {name: one, file: {path: OUT/one.csv, header: false}}\n";
     let steps = "[{drop: [t]}]";
-    for (name, row) in [("b.ndjson", r#""k":1,"v":10"#), ("a.ndjson", r#""v":20,"k":2"#)] {
+    for (name, row) in
+        [("b.ndjson", r#""k":1,"v":10,"s":{"x":3,"y":4}"#), ("a.ndjson", r#""s":{"y":6,"x":5},"v":20,"k":2"#)]
+    {
         let record = format!("{{{row},\"id\":0,\"t\":\"2025-01-01T00:00:00Z\"}}\n");
         fs::write(folder.path().join("in").join(name), record).expect("an input file");
         folder.ok(steps, sink, &[]);
     }
-    assert_eq!(folder.read("one.csv"), "1,10,0\n2,20,0\n");
+    assert_eq!(folder.read("one.csv").replace('"', ""), "1,10,{x:3,y:4},0\n2,20,{x:5,y:6},0\n");
 }
 
 #[test]

@@ -67,6 +67,10 @@ impl SourceConnector for FileSourceConnector {
         crate::settings::newer("source file", config)
     }
 
+    fn reads_by_name(&self, config: &serde_json::Value) -> bool {
+        config["header"] != false
+    }
+
     fn finds(&self) -> &'static [&'static str] {
         &edit::FOUND
     }

@@ -52,7 +52,13 @@ fn start(file: &Arc<SourceFile>) -> Blocking<Item> {
         }
         loop {
             match stream.next() {
-                None => return,
+                None => {
+                    if stream.get_mut().read(&mut [0]).is_ok_and(|more| more > 0) {
+                        let error = corrupt(&url, "something follows the end of the Arrow stream");
+                        out.send(Err(error.help("write each stream into a file of its own")));
+                    }
+                    return;
+                }
                 Some(Ok(rows)) => {
                     if !out.send(Ok(Item::Rows(rows))) {
                         return;

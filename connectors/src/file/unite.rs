@@ -229,13 +229,21 @@ pub(crate) fn common(a: &DataType, b: &DataType) -> Option<DataType> {
         (map @ Map(..), Struct(fields)) | (Struct(fields), map @ Map(..)) => map_of(
             fields.iter().try_fold(json_values(map)?.clone(), |all, one| common(&all, one.data_type()))?,
         ),
-        (Map(..), Map(..)) => map_of(common(json_values(a)?, json_values(b)?)?),
+        (Map(entries, _), Map(other, _)) => {
+            let (Struct(pair), Struct(other)) = (entries.data_type(), other.data_type()) else { return None };
+            let wider = |(a, b): (&FieldRef, &FieldRef)| {
+                let kind = common(a.data_type(), b.data_type())?;
+                Some(alike(a, b).with_data_type(kind).with_nullable(a.is_nullable() || b.is_nullable()))
+            };
+            let pair: Option<Fields> = pair.iter().zip(other).map(wider).collect();
+            Map(Arc::new(entries.as_ref().clone().with_data_type(Struct(pair?))), false)
+        }
         (Utf8View, other) | (other, Utf8View) if !other.is_nested() && !other.is_binary() => Utf8View,
         _ => return None,
     })
 }
 
-/// The values of a map as it is inferred from JSON. Those of other formats are not widened.
+/// The values of a map as it is inferred from JSON.
 fn json_values(map: &DataType) -> Option<&DataType> {
     map_values(map).filter(|values| map_of((*values).clone()) == *map)
 }
@@ -281,6 +289,7 @@ mod tests {
             (Date32, utc.clone(), Some(utc.clone())),
             (local, utc, None),
             (Int64, Utf8View, Some(Utf8View)),
+            (map_of(Int64), map_of(Float64), Some(map_of(Float64))),
             (Boolean, Int64, None),
         ] {
             assert_eq!(common(&a, &b), wanted, "{a} {b}");

@@ -18,13 +18,18 @@ pub(super) fn read(body: &[u8], limit: usize, mut take: impl FnMut(RecordBatch) 
         None => body,
     };
     guarded("the body", || {
-        check(stream, limit)?;
+        if check(stream, limit)? > 0 && stream.len() == body.len() {
+            return Err(damaged()
+                .because("something follows the end of the stream")
+                .help("send one stream a request"));
+        }
         let mut reader = StreamReader::try_new(stream, None).map_err(|e| damaged().because(e))?;
         reader.try_for_each(|batch| take(batch.map_err(|e| damaged().because(e))?))
     })
 }
 
-fn check(mut rest: &[u8], limit: usize) -> Result<()> {
+/// Gives the number of bytes behind the mark of the end.
+fn check(mut rest: &[u8], limit: usize) -> Result<usize> {
     let mut left = limit as u64;
     while !rest.is_empty() {
         let (length, after) =
@@ -32,7 +37,7 @@ fn check(mut rest: &[u8], limit: usize) -> Result<()> {
         let (head, after) =
             after.split_at_checked(u32::from_le_bytes(*length) as usize).ok_or_else(damaged)?;
         if head.is_empty() {
-            break;
+            return Ok(after.len());
         }
         let message = arrow_ipc::root_as_message(head).map_err(|_| damaged())?;
         let length = usize::try_from(message.bodyLength()).map_err(|_| damaged())?;
@@ -41,7 +46,7 @@ fn check(mut rest: &[u8], limit: usize) -> Result<()> {
         left = left.checked_sub(size).ok_or_else(|| too_large(limit))?;
         rest = after;
     }
-    Ok(())
+    Ok(0)
 }
 
 fn damaged() -> Error {

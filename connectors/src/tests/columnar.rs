@@ -9,6 +9,7 @@ use arrow_avro::writer::AvroWriter;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
 use conveyor_model::predicate::Predicate;
+use conveyor_model::source::Read;
 use conveyor_model::{Kind, Positions};
 use parquet::arrow::ArrowWriter;
 use parquet::file::properties::WriterProperties;
@@ -156,6 +157,28 @@ async fn no_time_loses_or_gains_a_zone_by_the_files_beside_it() {
     check_source(&case.expect_rows(1).expect_rejected(1)).await;
 }
 
+#[tokio::test]
+async fn long_rows_of_one_row_group_are_decoded_a_few_at_a_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("x.parquet");
+    let texts = StringArray::from_iter_values((0..20).map(|n| format!("{n}{}", "x".repeat(2 << 20))));
+    let batch = RecordBatch::try_from_iter([("t", Arc::new(texts) as Arc<dyn Array>)]).unwrap();
+    let mut writer =
+        ArrowWriter::try_new(std::fs::File::create(&path).unwrap(), batch.schema(), None).unwrap();
+    writer.write(&batch).unwrap();
+    writer.close().unwrap();
+    let mut source = open(&json!({"path": text(&path)}), Mode::Job, Positions::new()).await.unwrap();
+    let mut batches = Vec::new();
+    loop {
+        match source.read().await.unwrap() {
+            Read::Rows(rows) => batches.push(rows.batch.num_rows()),
+            Read::Idle => {}
+            Read::End => break,
+        }
+    }
+    assert_eq!(batches, [7, 7, 6]);
+}
+
 /// A value of a file in a declared type; `None` for a dead letter.
 fn declared(values: Arc<dyn Array>, to: DataType) -> conveyor_model::Result<Option<String>> {
     let schema = Arc::new(arrow::datatypes::Schema::new(vec![Field::new("v", to, true)]));
@@ -194,6 +217,9 @@ fn a_value_of_another_kind_keeps_its_meaning_or_fails() {
     let point = Arc::new(StructArray::new(members(["lon", "lat"]), values, None));
     let turned = declared(point.clone(), DataType::Struct(members(["lat", "lon"])));
     assert_eq!(turned.unwrap().unwrap(), "v={lat: 2, lon: 1}");
+    let map = arrow::array::MapArray::new_from_strings(["k"].into_iter(), &*point, &[0, 1]).unwrap();
+    let other = conveyor_model::types::map_of(DataType::Struct(members(["lat", "height"])));
+    assert_eq!(declared(Arc::new(map), other).unwrap().unwrap(), "v={k: {lat: 2, height: null}}");
     assert_eq!(declared(point, DataType::Struct(members(["y", "x"]))).unwrap_err().code(), "column-type");
 }
 

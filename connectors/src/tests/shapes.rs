@@ -217,13 +217,14 @@ async fn a_column_may_stand_in_the_folder_and_in_the_file() {
 
 #[tokio::test]
 async fn comments_above_the_header_are_no_names() {
-    for above in ["# Source: NOAA, 2024\n", "# made by a, b, c\n#\n", "# one, two\n"] {
+    for above in ["# Source: NOAA, May, 2024\n", "# made by a, b\n#\n"] {
         assert_eq!(
             plain("a.csv", format!("{above}name,n\nada,1\nbob,2\n").as_bytes()).await,
             "{\"name\":\"ada\",\"n\":1}\n{\"name\":\"bob\",\"n\":2}\n",
             "{above}"
         );
     }
+    assert_eq!(plain("a.csv", b"# name,zip\nada,N1\nbob,53111\n").await.lines().count(), 2);
     assert_eq!(plain("a.csv", b"# of days,name\n1,ada\n").await, "{\"# of days\":1,\"name\":\"ada\"}\n");
 }
 
@@ -282,4 +283,6 @@ async fn arrow_streams_are_read_like_files() {
         json!({"path": text(dir.path())}),
     );
     crate::conformance::check_source(&case.expect_rows(25).predicates(super::predicates())).await;
+    let twice = plain("t.arrows", &stream.repeat(2)).await;
+    assert!(twice.contains("follows the end"), "{twice}");
 }

@@ -6,6 +6,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::NullBuffer;
 use arrow::datatypes::{DataType, Fields};
 
+use super::values::value_type;
 use crate::format::unplanned::Warner;
 
 /// Whether a conversion between two nested types can lose a value.
@@ -58,6 +59,7 @@ pub(crate) fn any_leaf(array: &ArrayRef, holds: &dyn Fn(&ArrayRef) -> bool) -> b
 
 /// Warns of members of a file's type for which the planned one has no place.
 pub(super) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: Warner) {
+    let inner = |kind| item(kind).or_else(|| value_type(kind));
     if let (DataType::Struct(found), DataType::Struct(planned)) = (found, planned) {
         for (at, member) in found.iter().enumerate() {
             let path = format!("{path}.{}", member.name());
@@ -66,7 +68,7 @@ pub(super) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner
                 None => warner.member(&path),
             }
         }
-    } else if let (Some(found), Some(planned)) = (item(found), item(planned)) {
+    } else if let (Some(found), Some(planned)) = (inner(found), inner(planned)) {
         unplanned(found, planned, path, warner);
     }
 }

@@ -228,8 +228,30 @@ pub(super) fn aligned(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Arro
             let (offsets, nulls) = (list.offsets().clone(), list.nulls().cloned());
             Ok(Arc::new(ListArray::try_new(item, offsets, items, nulls)?))
         }
+        (DataType::Map(entries, sorted), DataType::Map(..)) if let Some(to) = value_type(to) => {
+            let map = column.as_map();
+            let (fields, mut pair, nulls) = map.entries().clone().into_parts();
+            pair[1] = aligned(&pair[1], to)?;
+            let value = fields[1].as_ref().clone().with_data_type(pair[1].data_type().clone());
+            let pairs = StructArray::try_new(vec![fields[0].clone(), value.into()].into(), pair, nulls)?;
+            let entries = entries.as_ref().clone().with_data_type(pairs.data_type().clone());
+            Ok(Arc::new(MapArray::try_new(
+                entries.into(),
+                map.offsets().clone(),
+                pairs,
+                map.nulls().cloned(),
+                *sorted,
+            )?))
+        }
         _ => Ok(column.clone()),
     }
+}
+
+/// Of the values of a map.
+pub(super) fn value_type(map: &DataType) -> Option<&DataType> {
+    let DataType::Map(entries, _) = map else { return None };
+    let DataType::Struct(pair) = entries.data_type() else { return None };
+    Some(pair.get(1)?.data_type())
 }
 
 /// Whether two types differ in nothing but what may be null, and the names of items.
@@ -242,7 +264,7 @@ fn is_aligned(a: &DataType, b: &DataType) -> bool {
             a.len() == b.len() && a.iter().zip(b).all(same)
         }
         (DataType::List(a), DataType::List(b)) => is_aligned(a.data_type(), b.data_type()),
-        _ => a.equals_datatype(b),
+        _ => a.equals_datatype(b) && value_type(a).zip(value_type(b)).is_none_or(|(a, b)| is_aligned(a, b)),
     }
 }
 

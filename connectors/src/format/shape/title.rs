@@ -24,11 +24,12 @@ pub(super) enum Title {
 /// Looks for a title: it has one value at most where the header and the records have several.
 pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
     let names = |row: &Row| row.values.len() == columns && row.is_header();
+    // A comment with as many values as the records may be their header, as numpy writes it.
     let remarks = remarks(rows);
-    if let (Some(last), [header, body @ ..]) = (rows[..remarks].last(), &rows[remarks..])
+    if let (Some(last), [header, ..]) = (rows[..remarks].last(), &rows[remarks..])
         && columns > 1
         && names(header)
-        && (last.values.len() != columns || is_known(header, known) || has_numbers(body, columns, 1))
+        && (last.values.len() != columns || is_known(header, known))
     {
         return Title::Lines(remarks, header.line);
     }

@@ -221,7 +221,11 @@ impl Common {
     }
 
     fn instant(at: Instant, zoned: bool) -> Common {
-        Common::Time { zoned, nanos: at.1 % 1_000 != 0, far: in_unit(at, TimeUnit::Nanosecond).is_none() }
+        Common::Time {
+            zoned,
+            nanos: !at.1.is_multiple_of(1_000),
+            far: in_unit(at, TimeUnit::Nanosecond).is_none(),
+        }
     }
 
     /// What both have in common.

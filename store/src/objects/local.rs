@@ -154,9 +154,10 @@ fn remove_empty_folders(root: &Path, path: &Path) {
     }
 }
 
-/// Another thread may remove a folder as empty just before the first object is put into it.
+/// Another thread or process may remove a folder as empty just before the first object is put into it. Under busy writers that happens
+/// many times in a row, because a new folder is empty while it is made durable. The limit only ends what is missing for another reason.
 fn again_if_folder_went<T>(work: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    const TRIES: usize = 5;
+    const TRIES: usize = 1_000;
     let mut done = work();
     for _ in 1..TRIES {
         match &done {

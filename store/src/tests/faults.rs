@@ -201,8 +201,8 @@ async fn empty_folders_go_and_come_back_under_concurrent_writers() {
     let writers = (0..4).map(|n| {
         let objects = objects.clone();
         async move {
-            for _ in 0..20 {
-                let key = format!("a/b/c/{n}");
+            for _ in 0..200 {
+                let key = format!("a/b/c/d/e/{n}");
                 assert_eq!(
                     objects.create(&key, Bytes::from_static(b"1")).await.expect("created"),
                     Created::New

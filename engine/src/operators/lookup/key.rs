@@ -1,7 +1,8 @@
 //! Keys of a lookup: the type in which the row's and the table's columns meet, and their text in messages.
 
 use arrow::array::{Array, ArrayRef};
-use arrow::compute::cast;
+use arrow::compute::kernels::cmp::distinct;
+use arrow::compute::{cast, nullif};
 use arrow::datatypes::{DataType, Schema};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use conveyor_model::floats::canonical;
@@ -62,6 +63,11 @@ fn fit(column: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
         from if from == to => column.clone(),
         // As in comparisons; every decimal fits.
         from if from.is_decimal() && *to == DataType::Float64 => conveyor_expr::cast(column, to, "").values,
+        from @ (DataType::Int64 | DataType::UInt64) if *to == DataType::Float64 => {
+            let floats = cast(column, to).map_err(kernel)?;
+            let rounded = cast(&floats, from).and_then(|back| distinct(&back, column)).map_err(kernel)?;
+            nullif(&floats, &rounded).map_err(kernel)?
+        }
         _ => cast(column, to).map_err(kernel)?,
     };
     Ok(canonical(&column))

@@ -1,6 +1,6 @@
 //! Lookups: what is found, what is missing, and what a table may not be.
 
-use arrow::array::{Decimal128Array, Int32Array};
+use arrow::array::{Decimal128Array, Int32Array, TimestampMillisecondArray, TimestampSecondArray};
 use conveyor_model::step::{LookupResult, LookupStep, OnMiss};
 
 use super::*;
@@ -75,6 +75,18 @@ fn keys_meet_across_widths_and_kinds() {
     let long = "a text that is longer than a view";
     let keys = texts([Some("AA"), Some(long), Some("")]);
     assert_eq!(found(keys, texts([Some(long), Some("AB"), None, Some(""), Some("a text that")])), [0, 3]);
+}
+
+#[test]
+fn no_key_is_rounded_to_meet_another() {
+    let found =
+        |keys: ArrayRef, ids: ArrayRef| enrich(&table(keys, names()), OnMiss::Drop, ids).unwrap().positions();
+    let seconds = || Arc::new(TimestampSecondArray::from(vec![1, 2, 3]));
+    let millis = || Arc::new(TimestampMillisecondArray::from(vec![1500, 2000, 2001]));
+    assert_eq!((found(seconds(), millis()), found(millis(), seconds())), (vec![1], vec![1]));
+    let large = || ints([Some((1 << 53) + 1), Some(1 << 53), Some(i64::MAX)]);
+    let near = || floats([Some(2_f64.powi(63)), Some(0.5), Some(2_f64.powi(53))]);
+    assert_eq!((found(near(), large()), found(large(), near())), (vec![1], vec![2]));
 }
 
 #[test]

@@ -116,11 +116,13 @@ impl Bodies {
     /// # Errors
     /// `BadInput` if a JSON document is broken as a whole.
     pub(super) fn records(&self, format: Format, body: Bytes) -> Result<Records> {
+        let is_document = format == Format::Json;
         let (format, bytes) = match format {
             Format::Json => (Format::Ndjson, json::lines(&body, self.records.as_deref())?.into()),
             _ => (format, body),
         };
-        Ok(Records { format, bytes, limit: self.max_decompressed_bytes })
+        let may_be_envelope = is_document && self.records.is_none() && json::records(&bytes).nth(1).is_none();
+        Ok(Records { format, bytes, limit: self.max_decompressed_bytes, may_be_envelope })
     }
 
     /// The error of a body that is longer than `maxBodyBytes`.
@@ -161,6 +163,8 @@ pub(super) struct Records {
     pub(super) bytes: Bytes,
     /// Bytes that their rows may take.
     limit: usize,
+    /// The one record is a whole JSON document, which may only wrap the records that were meant.
+    may_be_envelope: bool,
 }
 
 impl Records {
@@ -180,6 +184,9 @@ impl Records {
     /// # Errors
     /// `BadInput` for what concerns the body as a whole: a header, a column of Arrow, its size.
     pub(super) fn decode(&self, columns: &Columns) -> Result<Rows> {
+        if self.may_be_envelope {
+            json::refuse_envelope(self.bytes.trim_ascii(), &columns.full)?;
+        }
         let mut rows = Rows {
             rows: RecordBatch::new_empty(columns.wanted.clone()),
             rejected: Vec::new(),
@@ -373,6 +380,20 @@ mod tests {
         for codec in [CompressionType::LZ4_FRAME, CompressionType::ZSTD] {
             assert_eq!(decode(Format::Arrow, arrow(1000, codec)), Ok(1000));
             assert_eq!(decode(Format::Arrow, arrow(200_000, codec)), Err("http-too-large"));
+        }
+    }
+
+    #[test]
+    fn records_in_an_envelope_are_not_read_as_a_row_of_nulls() {
+        let columns = Columns::new(&schema(), &[]).unwrap();
+        let help = |body: &'static str| {
+            let records = Bodies::default().records(Format::Json, body.into()).unwrap();
+            records.decode(&columns).err().map(|error| error.help_text().unwrap().to_owned())
+        };
+        assert_eq!(help(r#"{"count": 2, "data": [{"n": 1}, {"n": 2}]}"#).unwrap(), "set `records: /data`");
+        assert_eq!(help("{\"a/b\": {\n \"c\": {\"n\": 1}}}").unwrap(), "set `records: /a~1b/c`");
+        for row in [r#"{"n": 1, "data": [{"n": 2}]}"#, r#"{"data": [{"m": 1}], "list": [1]}"#, "{}", "[]"] {
+            assert_eq!(help(row), None, "{row}");
         }
     }
 

@@ -1,7 +1,9 @@
 //! Parts of JSON documents as they are written, so that numbers keep every digit.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use arrow::datatypes::Schema;
 use conveyor_model::{Error, Result};
 use serde::Deserializer as _;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
@@ -11,6 +13,12 @@ use crate::format::ndjson::{Spread, is_list};
 
 /// The byte order mark.
 pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
+
+/// How deep records are looked for in a body that has none at its top.
+const ENVELOPE_DEPTH: usize = 3;
+
+/// The members of an object, not parsed.
+type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 /// The value at a place: a member's name, or a path of names as in RFC 6901.
 pub(super) fn find<'a>(document: &'a [u8], place: &str) -> Option<&'a [u8]> {
@@ -66,6 +74,39 @@ pub(super) fn lines(document: &[u8], records: Option<&str>) -> Result<Vec<u8>> {
 /// The lines that are not blank, without blanks around them.
 pub(super) fn records(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty())
+}
+
+/// Refuses an object that has none of the columns, while one of its members has them: it would be read as one row of nulls.
+///
+/// # Errors
+/// `BadInput`, with the place of the records.
+pub(super) fn refuse_envelope(object: &[u8], columns: &Schema) -> Result<()> {
+    let Some(place) = place_of_columns(object, columns, ENVELOPE_DEPTH).filter(|path| !path.is_empty())
+    else {
+        return Ok(());
+    };
+    Err(Error::bad_input(
+        "http-body",
+        format!("the body has none of the columns at its top, but at `{place}`"),
+    )
+    .help(format!("set `records: {place}`")))
+}
+
+/// The path to the first object, or list of objects, that has one of the columns.
+fn place_of_columns(value: &[u8], columns: &Schema, depth: usize) -> Option<String> {
+    let has_column = |members: &Members| members.keys().any(|name| columns.fields().find(name).is_some());
+    if value.starts_with(b"[") {
+        let first = serde_json::Deserializer::from_slice(&value[1..]).into_iter::<Members>().next()?;
+        return has_column(&first.ok()?).then(String::new);
+    }
+    let members: Members = serde_json::from_slice(value).ok()?;
+    if has_column(&members) {
+        return Some(String::new());
+    }
+    members.iter().find_map(|(name, value)| {
+        let below = place_of_columns(value.get().as_bytes(), columns, depth.checked_sub(1)?)?;
+        Some(format!("/{}{below}", name.replace('~', "~0").replace('/', "~1")))
+    })
 }
 
 fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {

@@ -89,6 +89,8 @@ pub(super) struct Properties {
 
 /// Most bytes in any property: a connection takes no message of over 100 MiB.
 const MAX_BYTES: usize = 64 << 20;
+/// Longest wait for one answer in `doctor` and `plan --check`.
+const CHECK_REQUEST_MS: u64 = 12_000;
 
 impl Default for Properties {
     fn default() -> Self {
@@ -118,6 +120,11 @@ impl Properties {
 }
 
 impl Connection {
+    /// For a check that somebody waits for: a silent broker is named before the check as a whole is given up.
+    pub(super) fn shorten_timeout(&mut self) {
+        self.properties.request_ms = self.properties.request_ms.min(CHECK_REQUEST_MS);
+    }
+
     pub(super) fn check(&self) -> Result<()> {
         let is_address = |broker: &String| {
             broker.rsplit_once(':').is_some_and(|(host, port)| {

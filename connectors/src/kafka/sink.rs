@@ -84,7 +84,9 @@ impl SinkConnector for KafkaSink {
     }
 
     async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
-        let target = Target::new(SinkConfig::parse(&request.config)?);
+        let mut config = SinkConfig::parse(&request.config)?;
+        config.connection.shorten_timeout();
+        let target = Target::new(config);
         let Target { config, client } = &target;
         let mut seen = Vec::new();
         target.ensure(true).await?;

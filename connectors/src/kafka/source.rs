@@ -82,7 +82,8 @@ impl SourceConnector for KafkaSource {
     }
 
     async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
-        let config = SourceConfig::parse(&request.config)?;
+        let mut config = SourceConfig::parse(&request.config)?;
+        config.connection.shorten_timeout();
         let (client, mut seen) = (Client::new(&config.connection), Vec::new());
         for name in &config.topics {
             let read = || async {

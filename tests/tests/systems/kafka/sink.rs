@@ -334,6 +334,13 @@ fn a_frozen_broker_is_named_before_its_request_times_out(peer: &Peer, broker: &S
         assert_eq!(waits.longest(), None);
     });
     assert_each_once(peer.numbers("frozen"), 100);
+
+    let rig = rig(&copy(peer, "job", "frozen", ["", "", NUMBERS]));
+    signal("-STOP");
+    let said = rig.refused(&["plan", "--check", MANIFEST]);
+    signal("-CONT");
+    assert_says(&said, &format!("the broker {} does not answer", peer.brokers));
+    assert!(!said.contains("no-answer"), "{said}");
 }
 
 fn a_transaction_outlasts_a_killed_broker(peer: &Peer, broker: &mut Service) {

@@ -86,7 +86,7 @@ pub enum Report {
     Ratio(Error),
     /// Something has happened since the last barrier that the next epoch would commit.
     Changed,
-    /// The budget of uncommitted bytes is used up: an epoch is wanted now.
+    /// An epoch is wanted now: the budget of uncommitted bytes is used up, or a sink has staged much.
     Full,
     /// Something failed for good: the incarnation is over.
     Failed(Error),

@@ -45,6 +45,12 @@ pub trait Sink: Send {
         0
     }
 
+    /// Asked after each write: whether the epoch should end before its time, so that the committer can begin. It is a wish, and is lost
+    /// while another epoch is under way.
+    fn wants_epoch(&mut self) -> bool {
+        false
+    }
+
     /// As [`Source::set_waiting`](crate::source::Source::set_waiting), before the first write.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 }

@@ -91,6 +91,14 @@ impl Output {
         }
     }
 
+    /// As [`Sink::wants_epoch`].
+    pub(crate) fn wants_epoch(&mut self) -> bool {
+        match self {
+            Output::Edges(_) => false,
+            Output::Sink(sink) => sink.sink.wants_epoch(),
+        }
+    }
+
     /// Bytes written outside since the last call.
     pub(crate) fn take_bytes(&mut self) -> u64 {
         let Output::Sink(sink) = self else { return 0 };

@@ -314,6 +314,9 @@ impl Worker {
             }
             delta.bytes = self.output.take_bytes();
             self.count(delta);
+            if self.output.wants_epoch() {
+                self.shared.tell(Report::Full);
+            }
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ use super::trial::Trial;
 use crate::postgres::connection::Connection;
 use crate::postgres::rows::broken;
 use crate::postgres::server::Outage;
-use crate::staged::Gathered;
+use crate::staged::{Gathered, PART_BYTES};
 
 /// How long the table's definition is trusted within an epoch.
 const FRESH: Duration = Duration::from_secs(1);
@@ -42,6 +42,8 @@ pub(super) struct Writer {
     outage: Outage,
     staging: Arc<dyn Staging>,
     gathered: Gathered,
+    /// Staged bytes at which an epoch is next asked for.
+    epoch_at_bytes: u64,
     /// Parts that are not known to be published, with the epoch that has prepared them.
     parts: VecDeque<(Option<Epoch>, StagedRef)>,
     published: usize,
@@ -62,6 +64,7 @@ impl Writer {
             described: None,
             outage: Outage::default(),
             gathered: Gathered::new(staging.clone()),
+            epoch_at_bytes: PART_BYTES as u64,
             parts: VecDeque::new(),
             published: 0,
             taken: 0,
@@ -225,6 +228,15 @@ impl Sink for Writer {
 
     fn bytes(&self) -> u64 {
         self.gathered.bytes()
+    }
+
+    /// The server would be idle for a whole interval at the start of a load. Epochs that double keep it busy, and are few.
+    fn wants_epoch(&mut self) -> bool {
+        let is_due = self.bytes() >= self.epoch_at_bytes;
+        if is_due {
+            self.epoch_at_bytes = self.bytes().saturating_mul(2);
+        }
+        is_due
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {

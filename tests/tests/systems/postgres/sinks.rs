@@ -309,6 +309,45 @@ fn poison_rows_are_dead_letters_and_come_in_after_a_repair() {
 }
 
 #[test]
+fn a_large_load_is_written_before_its_interval_ends() {
+    let db = Database::with("CREATE TABLE t (id bigint PRIMARY KEY, v text)");
+    let mut rig = Rig::new(Form::Run, &[]);
+    let row = |id| format!("{{\"id\": {id}, \"v\": \"{id:01000}\"}}\n");
+    std::fs::create_dir(rig.path("in")).unwrap();
+    std::fs::write(rig.path("in/rows.ndjson"), (0..40_000).map(row).collect::<String>()).unwrap();
+    let (source, sink) =
+        ("file: {path: in/*.ndjson}, schema: {v: string}", db.settings(json!({"table": "t"})));
+    rig.manifest(&format!(
+        "mode: streaming\ncheckpoint: {{interval: 1h}}\nsource: {{name: in, {source}}}\nsink: {{name: out, postgres: {sink}}}"
+    ));
+    rig.start();
+    rig.wait("the first rows", || (db.sql("SELECT EXISTS (TABLE t)") == ["t"]).then_some(()));
+    rig.drain();
+    rig.manifest(&format!(
+        "mode: job\nsource: {{name: in, {source}}}\nsink: {{name: out, postgres: {sink}}}"
+    ));
+    rig.ok(&["run", MANIFEST]);
+    assert_each_once(db.sql("SELECT id FROM t").iter().map(|id| id.parse().unwrap()), 40_000);
+}
+
+#[test]
+fn a_bytea_column_takes_bytes_and_no_text() {
+    let db = Database::with("CREATE TABLE t (v bytea)");
+    let rig = Rig::new(Form::Run, &[]);
+    std::fs::write(rig.path("in.ndjson"), "{\"v\": \"AAH/\"}\n").unwrap();
+    let write = |kind: &str| {
+        let sink = db.settings(json!({"table": "t"}));
+        let source = format!("name: in, file: {{path: in.ndjson}}, schema: {{v: {kind}}}");
+        rig.manifest(&format!("mode: job\nsource: {{{source}}}\nsink: {{name: out, postgres: {sink}}}"));
+    };
+    write("string");
+    assert!(rig.refused(&["plan", "--check", MANIFEST]).contains("`schema: {v: binary}`"));
+    write("binary");
+    rig.ok(&["run", MANIFEST]);
+    assert_eq!(db.sql("SELECT encode(v, 'hex') FROM t"), ["0001ff"]);
+}
+
+#[test]
 fn a_table_is_written_once_by_the_data_directory_that_owns_it() {
     let db = Database::with("CREATE TABLE narrow (id int)");
     let rig = Rig::new(Form::Run, &[]);

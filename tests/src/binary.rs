@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
@@ -75,8 +75,12 @@ fn build() -> Result<BTreeMap<&'static str, PathBuf>> {
         let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
         let own = cache.join(format!("{name}-{profile}"));
         let fresh = cache.join(format!("{name}-{}.new", std::process::id()));
-        std::fs::copy(built, &fresh).with_context(|| format!("cannot copy {built}"))?;
-        std::fs::rename(&fresh, &own).with_context(|| format!("cannot replace {}", own.display()))?;
+        let stamp = |path: &Path| path.metadata().and_then(|file| Ok((file.len(), file.modified()?))).ok();
+        if let Some((_, modified)) = stamp(Path::new(built)).filter(|new| Some(*new) != stamp(&own)) {
+            std::fs::copy(built, &fresh).with_context(|| format!("cannot copy {built}"))?;
+            File::open(&fresh)?.set_modified(modified)?;
+            std::fs::rename(&fresh, &own).with_context(|| format!("cannot replace {}", own.display()))?;
+        }
         all.insert(name, own);
     }
     Ok(all)

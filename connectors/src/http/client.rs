@@ -8,6 +8,7 @@ use bytes::Bytes;
 use conveyor_model::connector::Probe;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result, cause};
+use futures::FutureExt as _;
 use hyper::header::{ACCEPT_ENCODING, DATE, HeaderValue, LOCATION, RETRY_AFTER};
 use hyper::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
@@ -197,14 +198,14 @@ impl Client {
 
     /// One try. It follows redirects that stay on the server and keep the method.
     async fn follow(&self, request: &Request) -> Result<Answer> {
-        let mut answer = self.exchange(request, request.url.clone()).await?;
+        let mut answer = self.exchange(request, request.url.clone()).boxed().await?;
         for _ in 0..MOST_REDIRECTS {
             let keeps_method = request.method.is_safe() || matches!(answer.status.as_u16(), 307 | 308);
             let Some(to) = answer.location().filter(|to| keeps_method && to.origin() == self.url.origin())
             else {
                 break;
             };
-            answer = self.exchange(request, to).await?;
+            answer = self.exchange(request, to).boxed().await?;
         }
         Ok(answer)
     }

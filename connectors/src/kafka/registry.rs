@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use conveyor_model::secret::SecretRef;
 use conveyor_model::{Error, Kind, Result};
+use futures::FutureExt as _;
 use reqwest::Url;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -180,7 +181,7 @@ impl Registry {
 
     /// `None` only if the registry itself says that there is no such thing: the 404 of a wrong URL must not reject records.
     async fn ask<T: DeserializeOwned>(&self, path: &[&str], body: Option<&Value>) -> Result<Option<T>> {
-        let (status, bytes) = self.exchange(path, body).await?;
+        let (status, bytes) = self.exchange(path, body).boxed().await?;
         if status == 200 {
             return serde_json::from_slice(&bytes).map(Some).map_err(|e| self.strange(&e.to_string()));
         }

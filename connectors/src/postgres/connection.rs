@@ -42,8 +42,8 @@ impl Connection {
         let mut config = server.config.clone();
         // The stream is encrypted already where it has to be.
         config.ssl_mode(SslMode::Disable).password(server.password()?);
-        let stream = server.stream().await?;
-        let login = server.connecting(config.connect_raw(stream, NoTls)).await?;
+        let stream = server.stream().boxed().await?;
+        let login = server.connecting(config.connect_raw(stream, NoTls).boxed()).await?;
         let (client, driver) = login.map_err(|e| server.login_failed(Fault::of(e, &server.place)))?;
         server.logged_in();
         let version = driver.parameter("server_version").and_then(|v| v.split(' ').next());
@@ -70,12 +70,12 @@ impl Connection {
 
     /// Runs statements.
     pub(super) async fn run(&self, sql: &str) -> Result<(), Fault> {
-        self.call(self.client.batch_execute(sql)).await
+        self.call(self.client.batch_execute(sql).boxed()).await
     }
 
     /// All rows of statements.
     pub(super) async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, Fault> {
-        let messages = self.call(self.client.simple_query(sql)).await?;
+        let messages = self.call(self.client.simple_query(sql).boxed()).await?;
         let row = |message| if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None };
         Ok(messages.into_iter().filter_map(row).collect())
     }
@@ -100,20 +100,23 @@ impl Connection {
 
     /// Names and types of a query's columns, without running it.
     pub(super) async fn describe(&self, query: &str) -> Result<Vec<(String, Type)>> {
-        let statement = self.call(self.client.prepare(query)).await?;
+        let statement = self.call(self.client.prepare(query).boxed()).await?;
         let columns = statement.columns().iter();
         Ok(columns.map(|c| (c.name().to_owned(), Type::of(c.type_(), c.type_modifier()))).collect())
     }
 
     /// The rows of a query, read as they are asked for.
     pub(super) async fn stream(&self, query: &str) -> Result<RowStream<'_>> {
-        let rows = Box::pin(self.call(self.client.simple_query_raw(query)).await?);
+        let rows = Box::pin(self.call(self.client.simple_query_raw(query).boxed()).await?);
         Ok(RowStream { connection: self, rows })
     }
 
     /// Begins a `COPY … FROM STDIN`.
     pub(super) async fn copy(&self, statement: &str) -> Result<CopyIn<'_>, Fault> {
-        Ok(CopyIn { connection: self, sink: Box::pin(self.call(self.client.copy_in(statement)).await?) })
+        Ok(CopyIn {
+            connection: self,
+            sink: Box::pin(self.call(self.client.copy_in(statement).boxed()).await?),
+        })
     }
 
     async fn call<T>(

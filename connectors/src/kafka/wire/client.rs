@@ -128,7 +128,7 @@ impl Client {
     pub(super) async fn ask_any<A: VersionedDecode>(
         &self,
         api: Api,
-        request: &impl VersionedEncode,
+        request: &(impl VersionedEncode + Sync),
     ) -> Result<A> {
         let all: Vec<String> = {
             let known = self.known.lock();
@@ -160,7 +160,7 @@ impl Client {
         &self,
         address: &str,
         api: Api,
-        request: &impl VersionedEncode,
+        request: &(impl VersionedEncode + Sync),
     ) -> Result<A> {
         self.ask_with(address, api, |version, out| request.encode_versioned(version, out)).await
     }
@@ -170,10 +170,11 @@ impl Client {
         &self,
         address: &str,
         (key, oldest, newest): Api,
-        write: impl FnOnce(i16, &mut BytesMut) -> krafka::Result<()>,
+        write: impl FnOnce(i16, &mut BytesMut) -> krafka::Result<()> + Send,
     ) -> Result<A> {
         let name = (address.to_owned(), key == ApiKey::Fetch);
-        let connection = self.watched(address, 0, Box::pin(self.connection(&name))).await?;
+        // `boxed` hides the library's futures. Otherwise the compiler proves them `Send` again for every caller, which takes many seconds.
+        let connection = self.watched(address, 0, self.connection(&name).boxed()).await?;
         let version = connection.negotiate_api_version(key, newest, oldest).ok_or_else(|| {
             let why = format!(
                 "the broker {address} has none of the versions {oldest} to {newest} of the request {key:?}"
@@ -182,7 +183,7 @@ impl Client {
                 .help("use Kafka 2.5 or newer, and name brokers, not controllers")
         })?;
         let held_ms = if key == ApiKey::Fetch { self.settings.properties.fetch_wait_ms } else { 0 };
-        let request = Box::pin(connection.send_request(key, version, |out| write(version, out)));
+        let request = connection.send_request(key, version, |out| write(version, out)).boxed();
         let answer = self.watched(address, held_ms, request).await;
         answer.and_then(|mut bytes| A::decode_versioned(version, &mut bytes)).map_err(|error| {
             self.known.lock().connections.remove(&name);

@@ -1,13 +1,12 @@
 //! A date with an interval added stays a date, so an interval with a part of a day fails its row.
 
-use arrow::array::AsArray;
+use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::IntervalMonthDayNanoType;
-use arrow_schema::{DataType, FieldRef, IntervalUnit};
+use arrow_schema::{DataType, IntervalUnit};
 use datafusion::common::{DFSchema, Result, exec_err};
-use datafusion::logical_expr::{
-    ColumnarValue, Expr as Logical, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility,
-};
+use datafusion::logical_expr::{Expr as Logical, ExprSchemable};
+
+use crate::guard::Rule;
 
 /// Nanoseconds of a day.
 pub(crate) const DAY: i64 = 86_400_000_000_000;
@@ -23,8 +22,7 @@ pub(crate) fn checked(mut node: Logical, schema: &DFSchema) -> Logical {
             if !matches!(side, Logical::Literal(..))
                 && is(side, DataType::Interval(IntervalUnit::MonthDayNano))
             {
-                let check = ScalarUDF::new_from_impl(WholeDays(Signature::any(1, Volatility::Immutable)));
-                *side = check.call(vec![side.clone()]);
+                *side = WholeDays.guard(side.clone());
             }
         }
     }
@@ -32,36 +30,16 @@ pub(crate) fn checked(mut node: Logical, schema: &DFSchema) -> Logical {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct WholeDays(Signature);
+struct WholeDays;
 
-impl ScalarUDFImpl for WholeDays {
-    fn name(&self) -> &str {
-        "date arithmetic"
-    }
+impl Rule for WholeDays {
+    const NAME: &str = "date arithmetic";
 
-    fn signature(&self) -> &Signature {
-        &self.0
-    }
-
-    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
-        Ok(arguments[0].clone())
-    }
-
-    fn return_field_from_args(&self, arguments: ReturnFieldArgs) -> Result<FieldRef> {
-        Ok(arguments.arg_fields[0].clone())
-    }
-
-    fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let spans = call.args.remove(0);
-        let values = spans.to_array(1)?;
-        if values
-            .as_primitive::<IntervalMonthDayNanoType>()
-            .iter()
-            .flatten()
-            .any(|span| span.nanoseconds % DAY != 0)
-        {
+    fn check(values: &ArrayRef) -> Result<()> {
+        let mut spans = values.as_primitive::<IntervalMonthDayNanoType>().iter().flatten();
+        if spans.any(|span| span.nanoseconds % DAY != 0) {
             return exec_err!("a date has no time of day; write CAST(… AS TIMESTAMP) around it");
         }
-        Ok(spans)
+        Ok(())
     }
 }

@@ -28,6 +28,7 @@ mod expr;
 mod fence;
 mod functions;
 mod growth;
+mod guard;
 mod lists;
 mod maps;
 mod meant;

@@ -299,6 +299,12 @@ pub trait SourceConnector: Send + Sync {
         false
     }
 
+    /// Whether rows of one key can come to different subtasks although the data has an order, as the parts of a file do. Before a sink that
+    /// needs that order, such a source gets one subtask unless it names its own `parallelism`.
+    fn scatters_keys(&self) -> bool {
+        false
+    }
+
     /// Settings that [`SourceConnector::examine`] adds to those that are written.
     fn finds(&self) -> &'static [&'static str] {
         &[]

@@ -71,6 +71,10 @@ impl SourceConnector for FileSourceConnector {
         config["header"] != false
     }
 
+    fn scatters_keys(&self) -> bool {
+        true
+    }
+
     fn finds(&self) -> &'static [&'static str] {
         &edit::FOUND
     }

@@ -18,6 +18,13 @@ fn is_serial(graph: &Graph, catalog: &Catalog, sink: usize) -> bool {
     catalog.registry.sinks.get(def.name.as_str()).is_some_and(|connector| connector.is_serial(&def.config))
 }
 
+/// Whether only a single subtask reads the source in its order, and nobody has asked for more.
+fn needs_one_reader(graph: &Graph, catalog: &Catalog, source: usize) -> bool {
+    let def = &graph.sources[source];
+    let connector = def.connector.as_ref().and_then(|def| catalog.registry.sources.get(def.name.as_str()));
+    def.parallelism.is_none() && connector.is_some_and(|connector| connector.scatters_keys())
+}
+
 /// Gives the steps on the way to such sinks as many subtasks as what is before them has: each subtask then hands its rows on to one of the
 /// next, and none overtakes another.
 pub(crate) fn keep(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
@@ -35,6 +42,9 @@ pub(crate) fn keep(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
         }
     }
     for v in (0..flow.len()).filter(|v| ordered[*v]) {
+        if matches!(flow[v].kind, Kind::Source(source) if needs_one_reader(graph, catalog, source)) {
+            flow[v].parallelism = 1;
+        }
         let mut before = flow[v].inputs.iter().map(|port| flow[port.from].parallelism);
         let Some(first) = before.next() else { continue };
         flow[v].parallelism = match flow[v].kind {

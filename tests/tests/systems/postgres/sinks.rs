@@ -331,6 +331,23 @@ fn a_large_load_is_written_before_its_interval_ends() {
 }
 
 #[test]
+fn the_last_row_of_a_key_in_a_file_wins_however_many_cores_there_are() {
+    let db = Database::with("CREATE TABLE t (id bigint PRIMARY KEY, n bigint)");
+    let rig = Rig::new(Form::Run, &[]);
+    // Each key comes again 500 rows later, often in the next range.
+    let row =
+        |n: u32| format!("{{\"id\": {}, \"n\": {n}, \"pad\": \"{n:01000}\"}}\n", n / 1000 * 500 + n % 500);
+    std::fs::write(rig.path("in.ndjson"), (0..20_000).map(row).collect::<String>()).unwrap();
+    let source = "name: in, file: {path: in.ndjson, rangeBytes: 1MiB}, schema: {pad: string}";
+    let sink = db.settings(json!({"table": "t", "mode": "upsert"}));
+    rig.manifest(&format!(
+        "mode: job\nparallelism: 4\nsource: {{{source}}}\nsteps: [{{drop: [pad]}}]\nsink: {{name: out, postgres: {sink}}}"
+    ));
+    rig.ok(&["run", MANIFEST]);
+    assert_eq!(db.sql("SELECT count(*), count(*) FILTER (WHERE n % 1000 < 500) FROM t"), ["10000|0"]);
+}
+
+#[test]
 fn a_bytea_column_takes_bytes_and_no_text() {
     let db = Database::with("CREATE TABLE t (v bytea)");
     let rig = Rig::new(Form::Run, &[]);

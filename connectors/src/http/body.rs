@@ -173,6 +173,7 @@ impl Records {
     /// # Errors
     /// `BadInput` if nothing tells.
     pub(super) fn schema(&self, declared: &[FieldRef]) -> Result<SchemaRef> {
+        self.refuse_envelope(declared)?;
         match self.format {
             Format::Arrow => declared_schema(declared),
             format => Ok(format.text().infer(&self.bytes, true, declared)?.schema),
@@ -184,9 +185,7 @@ impl Records {
     /// # Errors
     /// `BadInput` for what concerns the body as a whole: a header, a column of Arrow, its size.
     pub(super) fn decode(&self, columns: &Columns) -> Result<Rows> {
-        if self.may_be_envelope {
-            json::refuse_envelope(self.bytes.trim_ascii(), &columns.full)?;
-        }
+        self.refuse_envelope(columns.full.fields())?;
         let mut rows = Rows {
             rows: RecordBatch::new_empty(columns.wanted.clone()),
             rejected: Vec::new(),
@@ -214,6 +213,10 @@ impl Records {
         }
         rows.rows = concat_batches(&columns.wanted, &parts).map_err(|e| too_large(self.limit).because(e))?;
         Ok(rows)
+    }
+
+    fn refuse_envelope(&self, columns: &[FieldRef]) -> Result<()> {
+        if self.may_be_envelope { json::refuse_envelope(&self.bytes, columns) } else { Ok(()) }
     }
 
     fn decode_text(&self, columns: &Columns, rows: &mut Rows) -> Result<Vec<RecordBatch>> {
@@ -385,15 +388,22 @@ mod tests {
 
     #[test]
     fn records_in_an_envelope_are_not_read_as_a_row_of_nulls() {
-        let columns = Columns::new(&schema(), &[]).unwrap();
-        let help = |body: &'static str| {
+        let both =
+            Arc::new(Schema::new(["n", "m"].map(|name| Field::new(name, DataType::Int64, true)).to_vec()));
+        let columns = Columns::new(&both, &["n".into()]).unwrap();
+        for (body, place) in [
+            (r#"{"count": 2, "data": [{"n": 1, "m": 1}, {"n": 2}]}"#, Some("/data")),
+            ("{\"a/b\": {\n \"c\": {\"n\": 1, \"m\": 1}}}", Some("/a~1b/c")),
+            (r#"{"count": 0, "data": {"items": [ ]}}"#, Some("/data/items")),
+            (r#"{"n": 1, "data": [{"n": 2, "m": 2}]}"#, None),
+            (r#"{"team": {"n": 1}, "teams": [{"n": 1}], "tags": [], "list": [1]}"#, None),
+            ("{}", None),
+        ] {
             let records = Bodies::default().records(Format::Json, body.into()).unwrap();
-            records.decode(&columns).err().map(|error| error.help_text().unwrap().to_owned())
-        };
-        assert_eq!(help(r#"{"count": 2, "data": [{"n": 1}, {"n": 2}]}"#).unwrap(), "set `records: /data`");
-        assert_eq!(help("{\"a/b\": {\n \"c\": {\"n\": 1}}}").unwrap(), "set `records: /a~1b/c`");
-        for row in [r#"{"n": 1, "data": [{"n": 2}]}"#, r#"{"data": [{"m": 1}], "list": [1]}"#, "{}", "[]"] {
-            assert_eq!(help(row), None, "{row}");
+            let expected = place.map(|place| format!("set `records: {place}`"));
+            for error in [records.decode(&columns).err(), records.schema(both.fields()).err()] {
+                assert_eq!(error.as_ref().and_then(Error::help_text), expected.as_deref(), "{body}");
+            }
         }
     }
 

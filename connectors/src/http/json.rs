@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use arrow::datatypes::Schema;
+use arrow::datatypes::FieldRef;
 use conveyor_model::{Error, Result};
 use serde::Deserializer as _;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
@@ -15,7 +15,9 @@ use crate::format::ndjson::{Spread, is_list};
 pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// How deep records are looked for in a body that has none at its top.
-const ENVELOPE_DEPTH: usize = 3;
+const ENVELOPE_DEPTH: usize = 2;
+/// What APIs call their list of records. Only the name tells what an empty list is.
+const USUAL_NAMES: [&str; 7] = ["data", "items", "records", "results", "rows", "value", "values"];
 
 /// The members of an object, not parsed.
 type Members<'a> = BTreeMap<String, &'a RawValue>;
@@ -76,36 +78,43 @@ pub(super) fn records(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty())
 }
 
-/// Refuses an object that has none of the columns, while one of its members has them: it would be read as one row of nulls.
+/// Refuses an object that has none of the columns, and seems to wrap records: it would be read as one row of nulls.
 ///
 /// # Errors
 /// `BadInput`, with the place of the records.
-pub(super) fn refuse_envelope(object: &[u8], columns: &Schema) -> Result<()> {
-    let Some(place) = place_of_columns(object, columns, ENVELOPE_DEPTH).filter(|path| !path.is_empty())
-    else {
+pub(super) fn refuse_envelope(object: &[u8], columns: &[FieldRef]) -> Result<()> {
+    let Ok(members) = serde_json::from_slice::<Members>(object) else { return Ok(()) };
+    if columns.is_empty() || columns.iter().any(|column| members.contains_key(column.name())) {
         return Ok(());
-    };
+    }
+    let Some(place) = place_of_records(&members, columns, ENVELOPE_DEPTH) else { return Ok(()) };
     Err(Error::bad_input(
         "http-body",
-        format!("the body has none of the columns at its top, but at `{place}`"),
+        format!("the body has none of the columns; its records seem to be at `{place}`"),
     )
     .help(format!("set `records: {place}`")))
 }
 
-/// The path to the first object, or list of objects, that has one of the columns.
-fn place_of_columns(value: &[u8], columns: &Schema, depth: usize) -> Option<String> {
-    let has_column = |members: &Members| members.keys().any(|name| columns.fields().find(name).is_some());
-    if value.starts_with(b"[") {
-        let first = serde_json::Deserializer::from_slice(&value[1..]).into_iter::<Members>().next()?;
-        return has_column(&first.ok()?).then(String::new);
-    }
-    let members: Members = serde_json::from_slice(value).ok()?;
-    if has_column(&members) {
-        return Some(String::new());
-    }
+/// The path to the first record, list of records, or empty list of a usual name.
+fn place_of_records(members: &Members, columns: &[FieldRef], depth: usize) -> Option<String> {
+    // One name in common, such as `id`, says little.
+    let is_record = |record: &Members| {
+        columns.iter().filter(|column| record.contains_key(column.name())).count() >= columns.len().min(2)
+    };
     members.iter().find_map(|(name, value)| {
-        let below = place_of_columns(value.get().as_bytes(), columns, depth.checked_sub(1)?)?;
-        Some(format!("/{}{below}", name.replace('~', "~0").replace('/', "~1")))
+        let here = || format!("/{}", name.replace('~', "~0").replace('/', "~1"));
+        let Some(items) = value.get().strip_prefix('[') else {
+            let inner: Members = serde_json::from_str(value.get()).ok()?;
+            if is_record(&inner) {
+                return Some(here());
+            }
+            return place_of_records(&inner, columns, depth.checked_sub(1)?).map(|below| here() + &below);
+        };
+        if items.trim_start() == "]" {
+            return USUAL_NAMES.contains(&name.as_str()).then(here);
+        }
+        let first = serde_json::Deserializer::from_str(items).into_iter::<Members>().next()?.ok()?;
+        is_record(&first).then(here)
     })
 }
 

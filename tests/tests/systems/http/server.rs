@@ -91,7 +91,7 @@ fn what_is_refused_has_its_status_and_leaves_no_row() {
         (Message::post(ARROW, arrow(["id", "other"], 1)), 400),
         (Message::post(ARROW, "no arrow at all"), 400),
         (Message::post(ARROW, [1, 2].map(|id| arrow(["id", "key"], id)).concat()), 400),
-        (Message::post(JSON, r#"{"data": [{"id": 1}]}"#), 400),
+        (Message::post(JSON, r#"{"data": [{"id": 1, "key": 1}]}"#), 400),
         (Message::rows([1]).with("content-encoding", "gzip"), 400),
         (Message::rows([1]).with("content-encoding", "br"), 415),
         (Message::post("text/plain", "{}"), 415),

@@ -26,6 +26,13 @@ pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
                 .because(cause)
                 .help("renew the secret or the certificate; their files are read again at each try")
         }
+        KrafkaError::Auth { .. } if cause.contains("TLS handshake") => {
+            Error::bad_input("kafka-tls", format!("no TLS connection to the broker {address} can be made"))
+                .because(cause)
+                .help("under `tls`, `caCert` must have signed the broker's certificate, and the broker may ask for `cert` and `key`")
+        }
+        _ if !worked && is_tls_alert(&cause) => Error::bad_input("kafka-tls", format!("the broker {address} speaks TLS"))
+            .help("add `tls: {}`, with `caCert` if its certificate is not a public one"),
         KrafkaError::Auth { .. } | KrafkaError::Config { .. } => {
             Error::bad_input("kafka-login", format!("the login at the broker {address} has failed"))
                 .because(cause)
@@ -35,6 +42,11 @@ pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
             .because(cause)
             .help("check that it runs, that `brokers` and its `advertised.listeners` can be reached from here, and whether it needs `tls` or `sasl`"),
     }
+}
+
+/// The library takes the first bytes of a TLS alert, 21 and 3, for the length of an answer, and names that number.
+fn is_tls_alert(cause: &str) -> bool {
+    cause.split(' ').filter_map(|word| word.parse::<u32>().ok()).any(|length| length >> 16 == 0x1503)
 }
 
 /// An answer lacks what was asked for.

@@ -108,9 +108,8 @@ fn certificates_are_checked_both_ways(Guarded { peer, broker, mutual, .. }: &Gua
     with(&format!("tls: {{caCert: {cert}, cert: {cert}, key: {{secret: {{file: {key}}}}}}}"))
         .ok(&["doctor", MANIFEST]);
     assert_says(&with("tls: {}").refused(&["doctor", MANIFEST]), "UnknownIssuer");
-    for tls in [format!("tls: {{caCert: {cert}}}"), String::new()] {
-        assert_says(&with(&tls).refused(&["doctor", MANIFEST]), "`tls`");
-    }
+    assert_says(&with(&format!("tls: {{caCert: {cert}}}")).refused(&["doctor", MANIFEST]), "`tls`");
+    assert_says(&with("").refused(&["doctor", MANIFEST]), "speaks TLS");
 }
 
 fn the_documented_rights_are_enough(guarded @ Guarded { peer, .. }: &Guarded) {

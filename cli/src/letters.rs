@@ -268,6 +268,9 @@ pub struct Lies {
     /// Id of the pipeline's life; routers of the first release do not say it.
     #[serde(default)]
     pub life: Option<String>,
+    /// The folder from which the cluster takes relative paths; routers of the first release do not say it.
+    #[serde(default)]
+    pub folder: Option<std::path::PathBuf>,
     /// The plan.
     #[serde(default)]
     pub plan: serde_json::Value,

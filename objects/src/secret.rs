@@ -19,7 +19,7 @@ impl Secrets for EnvSecrets {
                     "secret-missing",
                     format!("the environment variable `{name}` of a secret is not set"),
                 )
-                .help("set it in the environment of the process that runs the pipeline")),
+                .help("set it in the environment of the process that runs the pipeline; in a cluster, start all routers and sidecars with it")),
             },
             SecretPlace::File(path) => read_file(path),
         }

@@ -42,15 +42,24 @@ fn relative(plan: &Plan, registry: &Registry) -> Vec<String> {
         {
             fields(connector.spec().fields, &source.config, &mut found);
         }
-        if let NodeOutput::Sink(sink) = &node.output
-            && let Some(connector) = registry.sinks.get(sink.connector.as_str())
-        {
-            fields(connector.spec().fields, &sink.config, &mut found);
-        }
     }
     for lookup in plan.lookups.values() {
         if let Some(connector) = registry.lookups.get(lookup.connector.as_str()) {
             fields(connector.spec().fields, &lookup.config, &mut found);
+        }
+    }
+    found.extend(relative_outputs(plan, registry));
+    found
+}
+
+/// The relative paths of sinks and dead letters.
+pub fn relative_outputs(plan: &Plan, registry: &Registry) -> Vec<String> {
+    let mut found = Vec::new();
+    for node in &plan.nodes {
+        if let NodeOutput::Sink(sink) = &node.output
+            && let Some(connector) = registry.sinks.get(sink.connector.as_str())
+        {
+            fields(connector.spec().fields, &sink.config, &mut found);
         }
     }
     found.extend(plan.dlq.path.clone().filter(|path| is_relative(path)));

@@ -15,6 +15,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::Plan;
 use conveyor_model::{Clock, Epoch, Error, Life, PipelineId, Result};
+use conveyor_router::folders::relative_outputs;
 use conveyor_router::targets::Targets;
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{DeadLetterFile, Era, LetterKey, retype, schema};
@@ -122,7 +123,7 @@ pub(super) async fn run(
             targets.take_replay(plan, &state).await.map_err(|e| e.in_pipeline(&plan.pipeline))?;
         }
         let own = Era::own(&Life::from(&state), state.forgotten.unwrap_or(Epoch(0)));
-        let committed = state.committed.map(|c| c.manifest);
+        let committed = Newest::Stays(state.committed.map(|c| c.manifest));
         let replay = Replay { global, node: &node, data, plan, registry: &registry, committed, own };
         replay.run(&condition, wanted).await.map_err(|e| e.in_pipeline(&compiled.plan.pipeline))?;
     }
@@ -139,6 +140,7 @@ async fn beside_a_cluster(
     (condition, wanted): (&Condition, &LetterChoice<'_>),
 ) -> Result<()> {
     let lies = Lies::of(client, &plan.pipeline).await?;
+    check_folder(&lies, plan, registry)?;
     let cluster = client.get("/v1/cluster").await?;
     let name = cluster["cluster"].as_str().unwrap_or_default();
     let folder: String = name.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
@@ -150,8 +152,21 @@ async fn beside_a_cluster(
         flags: data.flags.clone(),
     };
     let node = Node::open(&data).await.map_err(beside_a_run)?;
-    let replay = Replay { global, node: &node, data: &data, plan, registry, committed: lies.committed, own };
+    let committed = Newest::Of(client);
+    let replay = Replay { global, node: &node, data: &data, plan, registry, committed, own };
     replay.run(condition, wanted).await
+}
+
+/// In another folder than the cluster's, rows would go to a second target and still count as replayed.
+fn check_folder(lies: &Lies, plan: &Plan, registry: &Registry) -> Result<()> {
+    let here = std::env::current_dir().ok();
+    let Some(there) = lies.folder.as_ref().filter(|there| Some(*there) != here.as_ref()) else {
+        return Ok(());
+    };
+    let Some(path) = relative_outputs(plan, registry).into_iter().next() else { return Ok(()) };
+    let why = format!("`{path}` is relative, and the cluster takes it from {}", there.display());
+    Err(Error::bad_input("replay-folder", why)
+        .help("nothing was replayed: run the command in that folder, or give it a manifest with whole paths"))
 }
 
 fn nothing_to_replay(data: &DataDir) -> Error {
@@ -173,14 +188,21 @@ fn beside_a_run(error: Error) -> Error {
     }
 }
 
+/// A pipeline's newest committed epoch.
+enum Newest<'a> {
+    /// Nothing runs meanwhile.
+    Stays(Option<ManifestRef>),
+    /// The cluster goes on, and deletes the manifests of old epochs.
+    Of(&'a Client),
+}
+
 struct Replay<'a> {
     global: &'a Global,
     node: &'a Node,
     data: &'a DataDir,
     plan: &'a Plan,
     registry: &'a Registry,
-    /// The pipeline's newest committed epoch.
-    committed: Option<ManifestRef>,
+    committed: Newest<'a>,
     /// The dead letters that are the pipeline's own. What had failed before it began anew has failed again, or is in the output.
     own: Vec<Era>,
 }

@@ -11,6 +11,8 @@ use crate::manifests::Failure;
 use crate::output;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How long a pipeline without rows has to stay well. A source may rest before a sink on another sidecar has said that it cannot be opened.
+const IDLE_FOR: Duration = Duration::from_secs(3);
 
 /// What is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,7 @@ pub(super) async fn wait(
     let is_job = client.get(&format!("{path}/plan")).await?["plan"]["mode"] == "job";
     // The epoch that was committed when the newest version was first seen to run.
     let mut first: Option<(u64, u64)> = None;
+    let mut idle_since = None;
     let mut ran = false;
     loop {
         let now = client.get(&format!("{path}/status")).await?;
@@ -53,7 +56,13 @@ pub(super) async fn wait(
             if first.is_none() && runs_newest(&client.get(&format!("{path}/history")).await?, &now) {
                 first = Some((number(&now["incarnation"]), number(&now["epoch"])));
             }
-            if first.is_some_and(|first| has_shown(first, &now)) {
+            let is_idle = first.is_some_and(|(incarnation, _)| is_idle(incarnation, &now));
+            idle_since = is_idle.then(|| idle_since.unwrap_or_else(Instant::now));
+            let is_settled =
+                |since: Instant| since.elapsed() >= IDLE_FOR || Instant::now() + LOOK_EVERY > end;
+            if first.is_some_and(|(_, epoch)| number(&now["epoch"]) > epoch)
+                || idle_since.is_some_and(is_settled)
+            {
                 return Ok(());
             }
         }
@@ -83,11 +92,10 @@ fn runs_newest(history: &Value, now: &Value) -> bool {
     last.is_none_or(|last| last["incarnation"] == now["incarnation"] && last["version"] == now["version"])
 }
 
-/// Whether it has committed since, or has read all that there is.
-fn has_shown((incarnation, epoch): (u64, u64), now: &Value) -> bool {
+/// Whether this incarnation has read all that there is.
+fn is_idle(incarnation: u64, now: &Value) -> bool {
     let nodes = now["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let idle = || number(&now["incarnation"]) == incarnation && nodes.iter().any(|node| node["idle"] == true);
-    number(&now["epoch"]) > epoch || idle()
+    number(&now["incarnation"]) == incarnation && nodes.iter().any(|node| node["idle"] == true)
 }
 
 fn number(value: &Value) -> u64 {
@@ -115,11 +123,10 @@ mod tests {
     }
 
     #[test]
-    fn a_pipeline_works_once_it_commits_or_has_nothing_to_read() {
-        let now = |epoch: u64, idle: bool| json!({"incarnation": 2, "epoch": epoch, "nodes": [{"idle": idle}, {"idle": false}]});
-        assert!(!has_shown((2, 7), &now(7, false)));
-        assert!(has_shown((2, 7), &now(8, false)));
-        assert!(has_shown((2, 7), &now(7, true)));
-        assert!(!has_shown((1, 7), &now(7, true)), "another start: nobody knows what it found");
+    fn a_pipeline_is_idle_once_it_has_nothing_to_read() {
+        let now = |idle: bool| json!({"incarnation": 2, "nodes": [{"idle": idle}, {"idle": false}]});
+        assert!(!is_idle(2, &now(false)));
+        assert!(is_idle(2, &now(true)));
+        assert!(!is_idle(1, &now(true)), "another start: nobody knows what it found");
     }
 }

@@ -344,7 +344,7 @@ fn deleted_before(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Option<Di
         "there was a pipeline {id} before, until epoch {epoch}: this one reads its sources from the start, and writes all rows again \
          next to what that one has published"
     );
-    let help = "to avoid duplicate rows, move the existing output away or give the sinks new targets";
+    let help = "move the existing output away or give the sinks new targets: otherwise rows come twice, and rows that a source has deleted since stay";
     objects.warning(id, "deleted-before", message, help.to_owned())
 }
 

@@ -151,7 +151,8 @@ async fn plan(State(control): Shared, Named(id): Named, _: Asked<Nothing>) -> Re
     let life = Some(state.life).filter(|life| !life.is_empty());
     let plan = serde_json::to_value(&plan)
         .map_err(|e| Error::runtime("not-json", "the plan cannot be written as JSON").because(e))?;
-    let document = PlanDocument { version, plan, store, dead_letters, committed, forgotten, life };
+    let folder = std::env::current_dir().ok().map(|folder| folder.display().to_string());
+    let document = PlanDocument { version, plan, store, dead_letters, committed, forgotten, life, folder };
     Ok(([(ETAG, etag(version))], Json(document)).into_response())
 }
 

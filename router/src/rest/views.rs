@@ -265,6 +265,9 @@ pub struct PlanDocument {
     /// routers of the first release take part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<String>,
+    /// The folder from which the router takes relative paths. Routers of the first release do not say it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub folder: Option<String>,
 }
 
 /// An object in the store.

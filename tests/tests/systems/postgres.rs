@@ -2,6 +2,7 @@
 
 mod access;
 mod changes;
+mod cluster;
 pub(crate) mod database;
 mod kills;
 mod queries;

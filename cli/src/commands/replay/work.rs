@@ -15,13 +15,14 @@ use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::log::{Command, Committed, Outcome};
 use conveyor_model::manifest::{Manifest, Manifests};
 use conveyor_model::plan::{NodeInput, Plan};
+use conveyor_model::step::Op;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{Era, LetterKey, schema};
 use tokio_util::sync::CancellationToken;
 
-use super::{FINISH, Replay};
-use crate::letters::of_pipeline;
+use super::{FINISH, Newest, Replay};
+use crate::letters::{Lies, of_pipeline};
 use crate::output::talk;
 use crate::replay::letters_file::{self, Writer};
 use crate::replay::plan::{Entry, derive};
@@ -120,7 +121,7 @@ impl Replay<'_> {
         }
         let mut components =
             self.node.components_of_replay(&plan, self.registry.clone(), tried, &era.life)?;
-        components.seed = self.seed().await?;
+        components.seed = self.seed(&plan).await?;
         let metrics = Arc::new(Metrics::new(&plan));
         let plan = Arc::new(plan);
         let shown = progress::start(self.global, vec![(id.clone(), metrics.clone())]);
@@ -168,10 +169,24 @@ impl Replay<'_> {
     }
 
     /// The pipeline's committed epoch, whose keys the replay's `dedupe` steps start from.
-    async fn seed(&self) -> Result<Option<Arc<Manifest>>> {
-        match &self.committed {
-            Some(manifest) => Ok(Some(Arc::new(self.node.store.read(&self.plan.pipeline, manifest).await?))),
-            None => Ok(None),
+    async fn seed(&self, replay: &Plan) -> Result<Option<Arc<Manifest>>> {
+        if !replay.nodes.iter().flat_map(|node| &node.steps).any(|step| matches!(step.op, Op::Dedupe(_))) {
+            return Ok(None);
+        }
+        let (of, mut missing) = (&self.plan.pipeline, None);
+        loop {
+            let newest = match &self.committed {
+                Newest::Stays(manifest) => manifest.clone(),
+                Newest::Of(client) => Lies::of(client, of).await?.committed,
+            };
+            let Some(newest) = newest else { return Ok(None) };
+            match self.node.store.read(of, &newest).await {
+                // It is lost only if it is still the newest.
+                Err(error) if error.code() == "object-missing" && missing.as_ref() != Some(&newest) => {
+                    missing = Some(newest);
+                }
+                read => return Ok(Some(Arc::new(read?))),
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-# Filter, lookup and split; one of the two sinks is slow and holds the other up. {placeholders} are filled in by run.py.
+# Filter, lookup and split; one of the two sinks is slow and causes backpressure. {placeholders} are filled in by run.py.
 apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: memory}

@@ -14,7 +14,7 @@ spec:
       schema: {dep_time: int32, arr_time: int32, dep_delay: int32, air_time: int32, distance: int32, time_hour: timestamp}
       eventTime: {column: time_hour, allowedLateness: 24h, idleTimeout: 30s}
   steps:
-    # Cancelled flights never departed, diverted ones have no flying time, and a clock does not show 2400.
+    # Rejects cancelled flights (no departure), diverted ones (no air time) and the invalid time 2400.
     - validate:
         rules:
           departed: dep_time IS NOT NULL
@@ -22,7 +22,7 @@ spec:
           arrival-clock: arr_time < 2400
         onFail: dlq
     - filter: dep_delay > 15
-    # Four airports of Puerto Rico and the Virgin Islands are not in the table.
+    # Four airports in Puerto Rico and the Virgin Islands are not in the table.
     - lookup: {table: airports, on: {dest: faa}, select: {name: dest_name, tzone: dest_zone}, onMiss: dlq}
     - lookup: {table: airlines, on: {carrier: carrier}, select: {name: airline}, onMiss: fail}
     - lookup: {table: planes, on: {tailnum: tailnum}, select: {model: plane_model, seats: seats, year: built}, onMiss: keep}
@@ -34,7 +34,7 @@ spec:
     - name: report
       select: [time_hour, origin, dest, dest_name, dest_zone, carrier, airline, flight, tailnum, plane_model, built, seats,
                dep_delay, delay_class, air_time, distance, speed_mph, temp, wind_speed, visib]
-    - filter: dep_delay >= 300   # a second branch, for the screen
+    - filter: dep_delay >= 300   # a second branch, for the console
     - name: headlines
       select: [time_hour, airline, flight, dest_name, dep_delay, speed_mph]
   sinks:

@@ -1,4 +1,4 @@
-# Compressed access logs, shipped at least once: parsed, made anonymous, freed of duplicates, written as Parquet.
+# Compressed access logs, shipped at least once: parsed, masked, deduplicated and written as Parquet.
 apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: access-logs, labels: {example: logs-ndjson}}

@@ -1,4 +1,4 @@
-# Bids of the Nexmark auction site, made up with a fixed seed: queries 1 and 2 of the benchmark, side by side.
+# Queries 1 and 2 of the Nexmark benchmark, as two branches over bids generated from a fixed seed.
 apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: nexmark, labels: {example: nexmark}}

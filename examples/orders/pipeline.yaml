@@ -1,4 +1,4 @@
-# Two kinds of orders, nested JSON from the web and flat CSV from the store, in one table of order lines.
+# Combines nested JSON orders from the web and flat CSV orders from the store into one table of order lines.
 apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: order-lines, labels: {example: orders}}
@@ -16,7 +16,7 @@ spec:
       file: {path: examples/orders/data/store.csv}
       schema: {order_id: int64, placed: timestamp, sku: string, quantity: int64, till: int64}
   steps:
-    # The web's orders become one row a line.
+    # Web orders: one row per order line.
     - name: web-lines
       from: web
       flatten: {explode: lines}
@@ -26,11 +26,11 @@ spec:
       rename: {lines_sku: sku, lines_quantity: quantity, customer_country: country}
     - name: web-orders
       compute: {channel: "'web'"}
-    # The store's orders are lines already.
+    # Store orders already have one row per line.
     - name: store-orders
       from: store
       compute: {channel: "'store'"}
-    # Both: columns that one of them lacks (customer_name, country, till) are null there.
+    # Union of both: columns that one input lacks (customer_name, country, till) are null.
     - name: all-orders
       from: [web-orders, store-orders]
       validate:

@@ -1,4 +1,4 @@
-# One source and many branches, each with a condition and a computed column of its own. run.py repeats the marked lines.
+# One source and many branches, each with a condition and its own computed column. run.py repeats the marked lines.
 apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: branches}

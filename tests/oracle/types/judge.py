@@ -99,7 +99,7 @@ def read(path: Path) -> plain.Columns:  # type: ignore[return]  # no other suffi
 
 
 def same(wanted: Any, found: Any, name: str, suffix: str) -> bool:
-    """Whether a cell is what it was, or what docs/manifests.md says that it becomes."""
+    """Whether a cell is what it was, or what docs/systems/files.md says that it becomes."""
     if name == "list_of_ids" and wanted is not None:
         wanted = [one and str(one) for one in wanted]
     if name == "number_or_text" and wanted is not None:

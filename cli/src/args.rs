@@ -369,19 +369,8 @@ pub enum Format {
 
 /// `250ms`, `10s`, `5m`, `1h`.
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let split = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let number: f64 =
-        number.parse().map_err(|_| format!("`{text}` is not a duration; write 250ms, 10s, 5m, 1h or 2d"))?;
-    let seconds = match unit {
-        "ms" => number / 1000.0,
-        "s" | "" => number,
-        "m" => number * 60.0,
-        "h" => number * 3600.0,
-        "d" => number * 86_400.0,
-        _ => return Err(format!("unknown unit `{unit}` in `{text}`; write 250ms, 10s, 5m, 1h or 2d")),
-    };
-    Duration::try_from_secs_f64(seconds).map_err(|e| format!("`{text}`: {e}"))
+    conveyor_model::units::duration(text)
+        .ok_or_else(|| format!("`{text}` is not a duration; write 250ms, 10s, 5m, 1h or 2d"))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Named crash points before and after every durable step. They cost nothing unless the feature `failpoints` is on.
 
-use conveyor_model::Result;
+pub(crate) use conveyor_epoch::pass_failpoint as pass;
 
 /// All crash points of the engine, in the order in which an epoch passes them.
 pub const FAILPOINTS: &[&str] = &[
@@ -34,26 +34,3 @@ pub(crate) const PUBLISH_DEAD_LETTERS_AFTER: &str = "engine-publish-dead-letters
 pub(crate) const PUBLISH_SINK_BEFORE: &str = "engine-publish-sink-before";
 pub(crate) const PUBLISH_SINK_AFTER: &str = "engine-publish-sink-after";
 pub(crate) const PUBLISHED: &str = "engine-published";
-
-/// Passes a crash point. Armed with `return`, it answers as a system that is down.
-///
-/// # Errors
-/// `Unavailable`, only when armed so.
-#[cfg(feature = "failpoints")]
-pub(crate) fn pass(name: &'static str) -> Result<()> {
-    use conveyor_model::{Error, Kind};
-    fail::fail_point!(name, |_| Err(Error::new(
-        Kind::Unavailable,
-        "crash-point",
-        format!("crash point {name} is armed")
-    )));
-    Ok(())
-}
-
-/// Passes a crash point: nothing in a build without them.
-#[cfg(not(feature = "failpoints"))]
-#[inline]
-#[allow(clippy::unnecessary_wraps, reason = "the same form as with the feature on")]
-pub(crate) fn pass(_name: &'static str) -> Result<()> {
-    Ok(())
-}

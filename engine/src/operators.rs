@@ -24,10 +24,19 @@ mod tests;
 mod validate;
 
 use conveyor_expr::ExprError;
-use conveyor_model::step::{Flatten, Op, Step};
+use conveyor_model::step::{Extension, Flatten, Op, Step};
 use conveyor_model::{Error, Result};
 
 use crate::operator::{BuildContext, Operator, StepInfo};
+
+/// Builds the operator of an [`Extension`].
+type Build = fn(&Step, &Extension, &BuildContext<'_>) -> Result<Box<dyn Operator>>;
+
+/// The operators of steps that are stored as an [`Extension`], by keyword. A new step adds its line here.
+const EXTENSIONS: &[(&str, Build)] = &[
+    #[cfg(test)]
+    ("example", tests::example::build),
+];
 
 /// Builds the operator of a step.
 ///
@@ -55,6 +64,13 @@ pub fn build(step: &Step, context: &BuildContext<'_>) -> Result<Box<dyn Operator
         Op::Sql { query } => Box::new(sql::Sql::new(step, query)?),
         Op::MergeByTime { column, max_bytes } => {
             Box::new(merge_by_time::MergeByTime::new(step, column, *max_bytes)?)
+        }
+        Op::Extension(extension) => {
+            let keyword = &extension.keyword;
+            let Some((_, build)) = EXTENSIONS.iter().find(|(known, _)| known == keyword) else {
+                return Err(plan_error(step, format!("this program has no operator for `{keyword}`")));
+            };
+            build(step, extension, context)?
         }
     })
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Forget, Node};
 use conveyor_model::state::{StateRef, StateStore};
-use conveyor_model::step::{Op, Step};
+use conveyor_model::step::Step;
 use conveyor_model::{Positions, Result, planted};
 
 use crate::chain::Chain;
@@ -138,7 +138,7 @@ impl StartState {
     /// back, positions and watermarks are that pipeline's own.
     async fn seed(&mut self, part: &Portion, components: &EngineComponents) -> Result<()> {
         let Some(seed) = &components.seed else { return Ok(()) };
-        let steps = steps_here(part).filter(|s| matches!(s.op, Op::Dedupe(_)));
+        let steps = steps_here(part).filter(|s| s.op.properties().seeds_replay);
         for step in steps {
             for task in &seed.tasks {
                 let saved = Saved::read(components.state.as_ref(), (0, 0), &task.ack.state, &step.id);

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use conveyor_model::manifest::TaskAck;
 use conveyor_model::plan::{Node, NodeInput, Plan};
-use conveyor_model::step::Op;
 use conveyor_model::{Error, Result, RowCounters, TaskId};
 
 /// Checks the acks of one epoch; `sent` holds rows by edge from every task.
@@ -37,9 +36,9 @@ pub(crate) fn check(plan: &Plan, acks: &[TaskAck], sent: &BTreeMap<TaskId, Vec<(
     Ok(())
 }
 
-/// A merge by time keeps rows across epochs, in its state.
+/// Whether a step of the node keeps rows across epochs, in its state.
 fn holds_rows(node: &Node) -> bool {
-    node.steps.iter().any(|s| matches!(s.op, Op::MergeByTime { .. }))
+    node.steps.iter().any(|s| s.op.properties().holds_rows)
 }
 
 fn broken(node: &Node, what: String) -> Error {

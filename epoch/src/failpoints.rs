@@ -28,7 +28,7 @@ pub(crate) const CLEANED_UP: &str = "epoch-clean-up-after";
 /// # Errors
 /// `Unavailable`, only when armed so.
 #[cfg(feature = "failpoints")]
-pub(crate) fn pass(name: &'static str) -> Result<()> {
+pub fn pass(name: &'static str) -> Result<()> {
     use conveyor_model::{Error, Kind};
     fail::fail_point!(name, |_| Err(Error::new(
         Kind::Unavailable,
@@ -39,9 +39,12 @@ pub(crate) fn pass(name: &'static str) -> Result<()> {
 }
 
 /// Passes a crash point: nothing in a build without them.
+///
+/// # Errors
+/// Never.
 #[cfg(not(feature = "failpoints"))]
 #[inline]
 #[allow(clippy::unnecessary_wraps, reason = "the same form as with the feature on")]
-pub(crate) fn pass(_name: &'static str) -> Result<()> {
+pub fn pass(_name: &'static str) -> Result<()> {
     Ok(())
 }

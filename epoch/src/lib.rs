@@ -27,7 +27,7 @@ use conveyor_model::{Clock, Error};
 pub use backoff::Backoff;
 pub use crew::{Crew, tasks};
 pub use driver::{Driver, Handle};
-pub use failpoints::FAILPOINTS;
+pub use failpoints::{FAILPOINTS, pass as pass_failpoint};
 pub use hold::check_holder;
 pub use metrics::{Durations, EpochMetrics, EpochSnapshot};
 pub use start::{Start, read};

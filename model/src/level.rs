@@ -9,5 +9,5 @@ pub const FIRST: u32 = 1;
 /// The newest forms that this program reads and writes.
 ///
 /// 2: a pipeline has a life (`NewIncarnation`, `PipelineState`); commands say more of what they were decided from (`PutPlan`, `Reset`,
-/// `DeletePipeline`); a backup may bring back what was deleted (`RestorePipeline`); plans may have the form [`crate::plan::NEWEST`].
+/// `DeletePipeline`); a backup may bring back what was deleted (`RestorePipeline`); plans may have the form [`crate::plan::NEW_SETTINGS`].
 pub const NEWEST: u32 = 2;

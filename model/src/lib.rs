@@ -37,6 +37,7 @@ pub mod source;
 pub mod state;
 pub mod step;
 pub mod types;
+pub mod units;
 pub mod waits;
 
 pub use batch::Batch;

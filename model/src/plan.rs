@@ -14,8 +14,14 @@ use crate::{NodeId, PipelineId};
 /// The first version of the plan's form. A plan has the oldest one that can say what it says; a reader refuses what it does not know.
 pub const FORMAT: u32 = 1;
 
-/// The newest version: with settings of connectors that the first release would pass over in silence.
-pub const NEWEST: u32 = 2;
+/// The version of plans with settings of connectors that the first release would silently ignore.
+pub const NEW_SETTINGS: u32 = 2;
+
+/// The version of plans with a [`crate::step::Extension`].
+pub const EXTENSIONS: u32 = 3;
+
+/// The newest version that this program reads.
+pub const NEWEST: u32 = EXTENSIONS;
 
 /// Whether a pipeline ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,11 @@
 //! against the same schema.
 
 use arrow_schema::{DataType, FieldRef, SchemaRef};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::secret::SecretRef;
+use crate::{Error, Result};
 
 /// A step of a plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -99,11 +101,35 @@ pub enum Op {
         /// Most bytes held; beyond that the earliest rows go on.
         max_bytes: u64,
     },
+    /// Any other step. A new step uses this variant and needs no change in this crate.
+    Extension(Extension),
 }
 
 impl Op {
+    /// An [`Extension`] with these settings.
+    ///
+    /// # Panics
+    /// If the settings have no JSON form.
+    pub fn extension(keyword: &str, settings: &impl Serialize, properties: Properties) -> Self {
+        let settings = serde_json::to_value(settings).expect("the settings of a step are JSON");
+        Op::Extension(Extension { keyword: keyword.to_owned(), settings, properties })
+    }
+
     /// The word used in manifests, plans and metrics.
+    pub fn keyword(&self) -> &str {
+        match self {
+            Op::Extension(extension) => &extension.keyword,
+            fixed => fixed.variant(),
+        }
+    }
+
+    /// As [`Op::keyword`], but `extension` for every [`Extension`].
+    #[deprecated(note = "use `keyword`")]
     pub fn kind(&self) -> &'static str {
+        self.variant()
+    }
+
+    fn variant(&self) -> &'static str {
         match self {
             Op::Filter { .. } => "filter",
             Op::Compute { .. } => "compute",
@@ -118,6 +144,7 @@ impl Op {
             Op::RateLimit { .. } => "rate_limit",
             Op::Sql { .. } => "sql",
             Op::MergeByTime { .. } => "merge",
+            Op::Extension(_) => "extension",
         }
     }
 
@@ -131,7 +158,122 @@ impl Op {
 
     /// Whether the step keeps something between batches that a restart must restore.
     pub fn is_stateful(&self) -> bool {
-        matches!(self, Op::Dedupe(_) | Op::MergeByTime { .. })
+        self.properties().stateful
+    }
+
+    /// What the rest of the system needs to know about the step. An extension carries its properties in the plan; stored plans
+    /// have none for the other variants, so theirs are declared here.
+    pub fn properties(&self) -> Properties {
+        match self {
+            Op::Filter { .. }
+            | Op::Compute { .. }
+            | Op::Project { .. }
+            | Op::Cast { .. }
+            | Op::Mask { .. }
+            | Op::Parse(_)
+            | Op::Flatten(_)
+            | Op::Validate { .. }
+            | Op::Lookup(_)
+            | Op::Sql { .. } => Properties::STATELESS,
+            // Two equal rate limits let twice as many rows pass as one.
+            Op::RateLimit { .. } => Properties { own_node: true, shareable: false, ..Properties::STATELESS },
+            Op::Dedupe(dedupe) => Properties {
+                stateful: true,
+                partitioning: Partitioning::ByKey(dedupe.keys.clone()),
+                holds_rows: false,
+                memory_bytes: 0,
+                own_node: true,
+                shareable: true,
+                seeds_replay: true,
+            },
+            Op::MergeByTime { max_bytes, .. } => Properties {
+                stateful: true,
+                partitioning: Partitioning::Any,
+                holds_rows: true,
+                memory_bytes: *max_bytes,
+                own_node: true,
+                shareable: true,
+                seeds_replay: false,
+            },
+            Op::Extension(extension) => extension.properties.clone(),
+        }
+    }
+}
+
+/// What planning, checkpoints and replays need to know about a step, whatever it computes.
+///
+/// A reader refuses a property that it does not know: ignoring one could run the step incorrectly.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Properties {
+    /// It keeps state between batches, which is checkpointed and restored.
+    pub stateful: bool,
+    /// How its input must be distributed over its subtasks.
+    pub partitioning: Partitioning,
+    /// Its state consists of rows that it emits in a later epoch, so its row counts need not add up within an epoch. While it holds
+    /// no rows, its state must be restorable under any of its settings.
+    pub holds_rows: bool,
+    /// Most bytes that one subtask buffers, not counting keyed state (which spills to disk) and lookup tables.
+    pub memory_bytes: u64,
+    /// It starts a node instead of being fused with the step before it. State and partitioning by key imply this.
+    pub own_node: bool,
+    /// Two equal steps over the same rows may run as one.
+    pub shareable: bool,
+    /// A replay of dead letters starts from a copy of the pipeline's committed state of this step.
+    pub seeds_replay: bool,
+}
+
+impl Properties {
+    /// A step that treats each row on its own and remembers nothing.
+    pub const STATELESS: Self = Self {
+        stateful: false,
+        partitioning: Partitioning::Any,
+        holds_rows: false,
+        memory_bytes: 0,
+        own_node: false,
+        shareable: true,
+        seeds_replay: false,
+    };
+
+    /// Whether the step starts a node. State is found by the name of its node, and rows are partitioned on edges.
+    pub fn starts_node(&self) -> bool {
+        self.own_node || self.stateful || self.partitioning != Partitioning::Any
+    }
+}
+
+/// How the input of a step must be distributed over its subtasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Partitioning {
+    /// Any subtask may take any row.
+    Any,
+    /// Rows that are equal in these columns go to the same subtask.
+    ByKey(Vec<String>),
+}
+
+/// A step that is stored by keyword. Only its planner module and its operator interpret the settings.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Extension {
+    /// Its key in manifests.
+    pub keyword: String,
+    /// Checked settings; secrets are references.
+    pub settings: serde_json::Value,
+    /// Its properties under these settings.
+    pub properties: Properties,
+}
+
+impl Extension {
+    /// The settings as a `T`, which should deny unknown fields.
+    ///
+    /// # Errors
+    /// `plan-mismatch` if they have another form.
+    pub fn settings<T: DeserializeOwned>(&self) -> Result<T> {
+        T::deserialize(&self.settings).map_err(|error| {
+            Error::runtime("plan-mismatch", format!("the settings of `{}` cannot be read", self.keyword))
+                .because(error)
+                .help("make the plan again with this version")
+        })
     }
 }
 

@@ -101,7 +101,7 @@ pub fn compile(
     let flow = optimize::optimize(flow, graph, catalog);
     match emit::emit(flow, pipeline, graph, catalog, options, &mut notes) {
         Ok(plan) => Ok(Compiled { plan, warnings: diags.finish(), notes }),
-        Err(wrong) => {
+        Err(error) => {
             // The narrowed steps are typed like those that were checked, so this is a fault of the planner; it is
             // still said in words rather than by a panic.
             diags.error_help(
@@ -109,7 +109,7 @@ pub fn compile(
                 &At::default(),
                 format!(
                     "the plan does not fit together after columns were left out: {} [{}]",
-                    wrong.message, wrong.code
+                    error.message, error.code
                 ),
                 "this is a fault of the planner: please report it with the manifest".to_owned(),
             );

@@ -7,10 +7,10 @@ use arrow_schema::SchemaRef;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Forget, Mode, Node, NodeInput, NodeOutput, Plan, SinkPlan, SourcePlan};
 use conveyor_model::source::Survival;
-use conveyor_model::step::{Dedupe, Op, Step};
+use conveyor_model::step::{Op, Step};
 use serde_json::{Value as Json, json};
 
-use crate::units::show_duration;
+use crate::steps::operation;
 
 /// What an object is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -254,7 +254,10 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
         }
         for step in &node.steps {
             // The operation's own key comes first and says what kind of step it is.
-            let mut shown = serde_json::to_value(&step.op).expect("a step is JSON with text keys");
+            let mut shown = match &step.op {
+                Op::Extension(extension) => json!({ &extension.keyword: extension.settings }),
+                fixed => serde_json::to_value(fixed).expect("a step is JSON with text keys"),
+            };
             shown["output"] = types(&step.output);
             shown["parallelism"] = node.parallelism.into();
             all.insert((ObjectKind::Step, step.id.clone()), shown);
@@ -367,22 +370,9 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
     }
     let new_steps = stateful(new);
     for (key, before) in stateful(old) {
-        let (verdict, reason) = match (&before.op, new_steps.get(&key).map(|s| (&s.op, *s))) {
-            (Op::Dedupe(a), Some((Op::Dedupe(b), after))) => dedupe(a, b, before, after),
-            (Op::MergeByTime { column: a, .. }, Some((Op::MergeByTime { column: b, .. }, after)))
-                if a == b && before.input == after.input =>
-            {
-                (StateVerdict::Keep, String::new())
-            }
-            (Op::MergeByTime { .. }, _) => {
-                (StateVerdict::Drop, "rows held back to be merged in event-time order would be lost".into())
-            }
-            _ => (
-                StateVerdict::Drop,
-                "the keys seen so far would be forgotten, so that duplicates of them pass".into(),
-            ),
-        };
-        let what = format!("{} of the step {}", memory(&before.op), key.1);
+        let operation = operation(&before.op);
+        let (verdict, reason) = operation.state_after_edit(before, new_steps.get(&key).copied());
+        let what = format!("{} of the step {}", operation.state_name(), key.1);
         all.push(StateChange { of: ObjectKind::Step, name: key.1.to_owned(), what, verdict, reason });
     }
     let new_sinks = sinks(new);
@@ -393,13 +383,6 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
         all.push(StateChange { of: ObjectKind::Sink, name: name.to_owned(), what, verdict, reason });
     }
     all
-}
-
-fn memory(op: &Op) -> &'static str {
-    match op {
-        Op::MergeByTime { .. } => "held rows",
-        _ => "keys",
-    }
 }
 
 fn positions(before: &SourcePlan, after: Option<&SourcePlan>, registry: &Registry) -> (StateVerdict, String) {
@@ -429,33 +412,6 @@ fn positions(before: &SourcePlan, after: Option<&SourcePlan>, registry: &Registr
         Survival::Partly(reason) => (StateVerdict::Migrate, reason),
         Survival::Lost(reason) => (StateVerdict::Drop, reason),
     }
-}
-
-fn dedupe(a: &Dedupe, b: &Dedupe, before: &Step, after: &Step) -> (StateVerdict, String) {
-    let types = |d: &Dedupe, s: &Step| -> Vec<_> {
-        d.keys.iter().map(|k| s.input.field_with_name(k).ok().map(|f| f.data_type().clone())).collect()
-    };
-    if a.keys != b.keys || types(a, before) != types(b, after) {
-        return (
-            StateVerdict::Drop,
-            "the key columns change, so that the keys seen so far mean nothing".into(),
-        );
-    }
-    if a.event_time != b.event_time {
-        return (
-            StateVerdict::Drop,
-            "the event time changes, so that the keys seen so far mean nothing".into(),
-        );
-    }
-    if b.within_ms > a.within_ms {
-        let reason = format!(
-            "keys older than {} are already forgotten; {} holds from now on",
-            show_duration(a.within_ms),
-            show_duration(b.within_ms)
-        );
-        return (StateVerdict::Migrate, reason);
-    }
-    (StateVerdict::Keep, String::new())
 }
 
 /// What an edit means for output that is half made.

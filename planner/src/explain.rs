@@ -6,11 +6,12 @@ use arrow_schema::Schema;
 
 use conveyor_model::Columns;
 use conveyor_model::plan::{Delivery, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan};
-use conveyor_model::step::{Flatten, LookupResult, MaskMethod, Op, ParseFormat};
+use conveyor_model::step::Op;
+use conveyor_model::units::{show_duration, show_size};
 
 use crate::Compiled;
+use crate::steps::operation;
 use crate::types::{schema_names, type_name};
-use crate::units::{show_duration, show_size};
 
 /// Longest SQL text shown, in characters.
 const SQL_SHOWN: usize = 100;
@@ -134,7 +135,7 @@ fn write_node(out: &mut String, plan: &Plan, node: &Node, schemas: Schemas) -> s
                 out,
                 "    event time {}, allowed lateness {lateness}, late rows: {}",
                 time.column,
-                word(&time.late)
+                lowercase(&time.late)
             )?;
         }
     }
@@ -230,7 +231,8 @@ fn partition(partition: &Partition) -> String {
     }
 }
 
-fn short(sql: &str) -> String {
+/// SQL on one line, truncated if it is long.
+pub(crate) fn short(sql: &str) -> String {
     let one_line = sql.split_whitespace().collect::<Vec<_>>().join(" ");
     match one_line.char_indices().nth(SQL_SHOWN) {
         Some((end, _)) => format!("{}…", &one_line[..end]),
@@ -240,71 +242,14 @@ fn short(sql: &str) -> String {
 
 /// One line that says what a step does.
 pub(crate) fn describe(op: &Op) -> String {
-    let list = |all: &mut dyn Iterator<Item = String>| all.collect::<Vec<_>>().join(", ");
-    let text = match op {
-        Op::Filter { expr } => short(expr),
-        Op::Compute { columns } => {
-            list(&mut columns.iter().map(|c| format!("{} = {}", c.name, short(&c.expr))))
-        }
-        Op::Project { columns } => list(&mut columns.iter().map(|(new, old)| match new == old {
-            true => new.clone(),
-            false => format!("{old} as {new}"),
-        })),
-        Op::Cast { columns } => {
-            list(&mut columns.iter().map(|c| format!("{} to {}", c.name, type_name(&c.to))))
-        }
-        Op::Mask { columns, .. } => {
-            list(&mut columns.iter().map(|c| format!("{} ({})", c.name, method(&c.method))))
-        }
-        Op::Parse(parse) => {
-            let format = match parse.format {
-                ParseFormat::Json => "json",
-                ParseFormat::Csv { .. } => "csv",
-                ParseFormat::Regex { .. } => "regex",
-                ParseFormat::KeyValue { .. } => "key_value",
-            };
-            format!("{} as {format}", parse.column)
-        }
-        Op::Flatten(Flatten::Structs { columns, .. }) if columns.is_empty() => "all structs".into(),
-        Op::Flatten(Flatten::Structs { columns, .. }) => columns.join(", "),
-        Op::Flatten(Flatten::Explode { column }) => format!("explode {column}"),
-        Op::Validate { rules, on_fail } => {
-            let rules = list(&mut rules.iter().map(|r| short(&r.expr)));
-            format!("{rules}, else {}", word(on_fail))
-        }
-        Op::Lookup(lookup) => {
-            let on = list(&mut lookup.on.iter().map(|(row, key)| format!("{row} = {key}")));
-            let take = list(&mut lookup.select.iter().map(|(new, _)| new.clone()));
-            let result = match &lookup.result {
-                LookupResult::Merge => String::new(),
-                LookupResult::Nest(name) => format!(" nested as {name}"),
-                LookupResult::Prefix(prefix) => format!(" with the prefix {prefix}"),
-            };
-            format!("{} on {on}, taking {take}{result}, on a miss {}", lookup.table, word(&lookup.on_miss))
-        }
-        Op::Dedupe(d) => {
-            format!("by {} within {} of {}", d.keys.join(", "), show_duration(d.within_ms), d.event_time)
-        }
-        Op::RateLimit { rows_per_second, burst } => format!("{rows_per_second} rows/s, burst {burst}"),
-        Op::Sql { query } => short(query),
-        Op::MergeByTime { column, max_bytes } => {
-            format!("by {column}, holding at most {}", show_size(*max_bytes))
-        }
-    };
-    format!("{} {text}", op.kind())
+    format!("{} {}", op.keyword(), operation(op).describe())
+}
+
+pub(crate) fn list(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", ")
 }
 
 /// The word of a choice as manifests spell it.
-fn word(choice: &impl std::fmt::Debug) -> String {
+pub(crate) fn lowercase(choice: &impl std::fmt::Debug) -> String {
     format!("{choice:?}").to_lowercase()
-}
-
-fn method(method: &MaskMethod) -> &'static str {
-    match method {
-        MaskMethod::Redact { .. } => "redact",
-        MaskMethod::Hash => "hash",
-        MaskMethod::Partial { .. } => "partial",
-        MaskMethod::Nullify => "nullify",
-        MaskMethod::Tokenize => "tokenize",
-    }
 }

@@ -7,11 +7,12 @@ use std::fmt;
 
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
+use conveyor_model::step::Op;
 
 /// A setting that the first release does not have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Newer {
-    /// `source`, `sink`, `lookup` or `pipeline`.
+    /// `source`, `sink`, `lookup`, `step` or `pipeline`.
     pub role: &'static str,
     /// Its name in the manifest.
     pub name: String,
@@ -36,6 +37,9 @@ pub fn newer(plan: &Plan, registry: &Registry) -> Vec<Newer> {
             && let Some(connector) = registry.sources.get(source.connector.as_str())
         {
             add("source", &source.name, connector.newer(&source.config));
+        }
+        for step in node.steps.iter().filter(|step| matches!(step.op, Op::Extension(_))) {
+            add("step", &step.name, vec![step.op.keyword().to_owned()]);
         }
         if let NodeOutput::Sink(sink) = &node.output
             && let Some(connector) = registry.sinks.get(sink.connector.as_str())

@@ -12,8 +12,10 @@ use conveyor_model::plan::{Delivery, DlqPlan, Mode, Retry, Wishes};
 
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 use crate::manifest::check::is_name;
-use crate::manifest::defs::{Body, LookupDef, MergeDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
+use crate::manifest::defs::{LookupDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
 use crate::objects::{ObjectId, Objects};
+use crate::steps::merge::MERGE;
+use crate::steps::{Definition, Link};
 
 /// Most Transforms inside each other.
 const MAX_NESTING: usize = 32;
@@ -32,9 +34,9 @@ pub(crate) struct Graph {
     pub(crate) lookups: BTreeMap<String, LookupDef>,
     pub(crate) steps: Vec<GraphStep>,
     pub(crate) sinks: Vec<GraphSink>,
-    /// Indices of `steps`, inputs before those that use them.
     /// Objects that are named somewhere in it.
     pub(crate) used: BTreeSet<ObjectId>,
+    /// Indices of `steps`, inputs before those that use them.
     pub(crate) order: Vec<usize>,
     pub(crate) broken: bool,
 }
@@ -46,13 +48,11 @@ pub(crate) struct GraphStep {
     pub(crate) name: Option<String>,
     pub(crate) at: At,
     pub(crate) inputs: Vec<Input>,
-    pub(crate) body: GraphBody,
-}
-
-#[derive(Debug, Clone)]
-pub(crate) enum GraphBody {
-    Step(Arc<Body>),
-    Merge(MergeDef),
+    /// Its keyword.
+    pub(crate) kind: &'static str,
+    pub(crate) body: Arc<dyn Definition>,
+    /// Name in the plan of the lookup table that it reads.
+    pub(crate) table: Option<String>,
 }
 
 #[derive(Debug)]
@@ -235,10 +235,12 @@ impl Resolver<'_> {
         };
         let step = GraphStep {
             scope: String::new(),
-            name: Some("merge".into()),
+            name: Some(MERGE.into()),
             at: merge.at.clone(),
             inputs: Vec::new(),
-            body: GraphBody::Merge(merge.value),
+            kind: MERGE,
+            body: Arc::new(merge.value),
+            table: None,
         };
         self.pending.push(Pending { step, refs: all });
         vec![to(From::Step(self.pending.len() - 1))]
@@ -253,7 +255,7 @@ impl Resolver<'_> {
                 false => def.from.iter().map(|n| Ref::Name(n.clone(), scope.to_owned())).collect(),
             };
             if refs.is_empty()
-                && !matches!(*def.body, Body::Broken)
+                && !matches!(def.body.link(), Link::Unknown)
                 && self.pending.last().is_some_and(is_split)
             {
                 let help = "add `from:` with the name of a branch".to_owned();
@@ -270,28 +272,23 @@ impl Resolver<'_> {
     }
 
     fn step(&mut self, def: &StepDef, scope: &str, refs: Vec<Ref>) -> Vec<Ref> {
-        if let Body::Use(name) = &*def.body {
-            return self.transform(def, name, scope, refs);
-        }
+        let table = match def.body.link() {
+            Link::Transform(name) => return self.transform(def, name, scope, refs),
+            Link::Table(table) => Some(self.lookup(table)),
+            Link::None | Link::Branches(_) | Link::Unknown => None,
+        };
         let index = self.pending.len();
-        let mut body = def.body.clone();
-        if let Body::Lookup(lookup) = &*def.body {
-            let table = self.lookup(&lookup.table);
-            let table = Located { value: table, at: def.at.clone() };
-            body = Arc::new(Body::Lookup(crate::manifest::defs::LookupBody {
-                table: Named::Name(table),
-                ..lookup.clone()
-            }));
-        }
         let step = GraphStep {
             scope: scope.to_owned(),
             name: def.name.as_ref().map(|n| n.value.clone()),
             at: def.at.clone(),
             inputs: Vec::new(),
-            body: GraphBody::Step(body),
+            kind: def.kind,
+            body: def.body.clone(),
+            table,
         };
         self.pending.push(Pending { step, refs });
-        if let Body::Split(branches) = &*def.body {
+        if let Link::Branches(branches) = def.body.link() {
             for (name, condition) in branches {
                 let input = Input { from: From::Step(index), when: Some(condition.clone()) };
                 self.define(scope, name, vec![Ref::To(input)]);
@@ -459,5 +456,5 @@ impl Resolver<'_> {
 }
 
 fn is_split(pending: &Pending) -> bool {
-    matches!(&pending.step.body, GraphBody::Step(body) if matches!(**body, Body::Split(_)))
+    matches!(pending.step.body.link(), Link::Branches(_))
 }

@@ -56,7 +56,7 @@ impl Maker<'_> {
         let required: Vec<_> = table.fields.iter().filter(|f| f.required).map(|f| f.name).collect();
         let mut out = json!({ "type": "object", "additionalProperties": false });
         if std::ptr::eq(table, &tables::STEP) {
-            let kinds = table.fields[tables::STEP_COMMON..].iter();
+            let kinds = crate::steps::KINDS.iter().map(|kind| &kind.key);
             out["oneOf"] = kinds.map(|k| json!({ "required": [k.name] })).collect();
         }
         if let Some(role) = table.connector {

@@ -4,6 +4,10 @@
 //! [`parse`] -> [`Objects::discoveries`] (the caller asks the connectors) -> [`compile`] -> [`diff`], [`explain`],
 //! [`graph`](fn@graph).
 
+// Unit tests share their support with the integration tests.
+#[cfg(test)]
+extern crate self as conveyor_planner;
+
 mod compile;
 mod diagnostic;
 mod diff;
@@ -22,8 +26,8 @@ mod place;
 mod reference;
 mod returned;
 mod settings;
+mod steps;
 pub mod types;
-mod units;
 mod weighed;
 mod yaml;
 

@@ -7,7 +7,7 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry, S
 
 use crate::manifest::check::specs;
 use crate::manifest::shape::{Forms, Role, Shape, Table};
-use crate::manifest::tables::{self, STEP_COMMON};
+use crate::manifest::tables;
 
 /// A printed page: its path without an ending, as `steps/filter`, and its text in Markdown.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,7 +79,7 @@ fn steps() -> Vec<(String, Page)> {
         text.push_str("\nEach step may also have `name` and `from`.\n");
         (key.doc.to_owned(), Page { name: format!("steps/{}", key.name), text })
     };
-    tables::STEP.fields[STEP_COMMON..].iter().map(page).collect()
+    crate::steps::KINDS.iter().map(|kind| page(&kind.key)).collect()
 }
 
 fn objects() -> Page {

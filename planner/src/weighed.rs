@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use conveyor_model::RowCounters;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Node, NodeInput, Plan, SourcePlan};
-use conveyor_model::step::{Op, Step};
 
 use crate::diff::{ObjectKind, PlanDiff, StateChange, StateVerdict, sources};
 
 impl PlanDiff {
-    /// Says of lost state how many rows it stands for, by what the nodes of `old` have counted. Where a merge holds no row, nothing is lost.
+    /// Says of lost state how many rows it stands for, by what the nodes of `old` have counted. Where a step that holds rows has none, nothing is lost.
     pub fn weigh(
         &mut self,
         old: &Plan,
@@ -26,8 +25,10 @@ impl PlanDiff {
                     }
                 }
                 ObjectKind::Step => match held(&state.name, old, totals) {
-                    // Another step under the name would not understand what a merge has saved.
-                    Some(0) if step(new, &state.name).is_none_or(is_merge) => {
+                    // Another kind of step with this id could not read the saved state.
+                    Some(0)
+                        if keyword(new, &state.name).is_none_or(|s| Some(s) == keyword(old, &state.name)) =>
+                    {
                         (state.verdict, state.reason) =
                             (StateVerdict::Migrate, "no rows are held".to_owned());
                     }
@@ -69,17 +70,16 @@ fn again(
     Some(format!("{called}: {twice}; call it `{}` again, and it is read on", lost.name))
 }
 
-fn step<'p>(plan: &'p Plan, id: &str) -> Option<&'p Step> {
-    plan.nodes.iter().flat_map(|node| &node.steps).find(|step| step.id == id)
+fn keyword<'p>(plan: &'p Plan, id: &str) -> Option<&'p str> {
+    plan.nodes.iter().flat_map(|node| &node.steps).find(|step| step.id == id).map(|step| step.op.keyword())
 }
 
-fn is_merge(step: &Step) -> bool {
-    matches!(step.op, Op::MergeByTime { .. })
-}
-
-/// Rows that a merge holds: what has come into its node and has had no end there. `None` for other steps.
+/// Rows that a step holds: those that entered its node and have not left it. `None` for a step that never holds rows.
 fn held(id: &str, old: &Plan, totals: &BTreeMap<String, RowCounters>) -> Option<u64> {
-    let node = old.nodes.iter().find(|node| node.steps.iter().any(|step| step.id == id && is_merge(step)))?;
+    let node = old
+        .nodes
+        .iter()
+        .find(|node| node.steps.iter().any(|step| step.id == id && step.op.properties().holds_rows))?;
     let counted = totals.get(&node.name)?;
     let ended = counted.rows_out + counted.dead_letters + counted.filtered;
     Some((counted.rows_in + counted.expanded).saturating_sub(ended))

@@ -178,24 +178,11 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("planner/src/manifest/read.rs", "maxRatio", "of `dlq`"),
     ("planner/src/manifest/read.rs", "mode", "of a pipeline"),
     ("planner/src/manifest/read.rs", "path", "of `dlq`"),
-    ("planner/src/manifest/steps.rs", "delimiter", "of `split`"),
-    ("planner/src/manifest/steps.rs", "file", "where a secret is"),
-    ("planner/src/manifest/steps.rs", "format", "of `parse`"),
-    ("planner/src/manifest/steps.rs", "key", "of `dedupe` and `mask`"),
-    ("planner/src/manifest/steps.rs", "method", "of `mask`"),
-    ("planner/src/manifest/steps.rs", "rowsPerSecond", "of `rate_limit`"),
-    ("planner/src/manifest/steps.rs", "table", "of `lookup`"),
-    ("planner/src/manifest/tables.rs", "delimiter", "of `parse`"),
-    ("planner/src/manifest/tables.rs", "file", "where a secret is"),
-    ("planner/src/manifest/tables.rs", "format", "of `parse`"),
-    ("planner/src/manifest/tables.rs", "key", "of `dedupe` and `mask`"),
     ("planner/src/manifest/tables.rs", "maxRatio", "of `dlq`"),
-    ("planner/src/manifest/tables.rs", "method", "of `mask`"),
     ("planner/src/manifest/tables.rs", "mode", "of a pipeline"),
     ("planner/src/manifest/tables.rs", "path", "of `dlq`"),
-    ("planner/src/manifest/tables.rs", "rowsPerSecond", "of `rate_limit`"),
-    ("planner/src/manifest/tables.rs", "table", "of `lookup`"),
     ("planner/src/objects.rs", "kind", "of an object"),
+    ("planner/src/steps/mask.rs", "key", "of `mask`"),
     ("planner/src/types.rs", "decimal", "a type"),
     ("proto/src/control.rs", "message", "what is said"),
     ("proto/src/convert.rs", "snapshot", "of the log"),
@@ -220,6 +207,13 @@ fn words_of_connectors() -> BTreeSet<&'static str> {
     specs.iter().map(|spec| spec.name).chain(own).collect()
 }
 
+/// Whether the file is a step that declares a setting of this name.
+fn is_own_setting(file: &str, text: &str, word: &str) -> bool {
+    let text: String = text.split_whitespace().collect();
+    let declares = |by: &&str| text.contains(&format!("{by}(\"{word}\","));
+    file.starts_with("planner/src/steps/") && ["key", "must"].iter().any(declares)
+}
+
 #[test]
 fn only_the_connectors_know_connectors_and_their_settings_by_name() {
     let words = words_of_connectors();
@@ -238,7 +232,9 @@ fn only_the_connectors_know_connectors_and_their_settings_by_name() {
         let text = std::fs::read_to_string(&path).expect("a source file");
         // Unit tests stand at the end of a file.
         let code = strings_only(text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default());
-        for word in words.iter().filter(|word| code.contains(&format!("\"{word}\""))) {
+        let used_here =
+            |word: &&&str| code.contains(&format!("\"{word}\"")) && !is_own_setting(&name, &text, word);
+        for word in words.iter().filter(used_here) {
             match OTHER_MEANINGS.iter().find(|(file, other, _)| (*file, *other) == (&*name, *word)) {
                 Some(meaning) => drop(used.insert(meaning)),
                 None => wrong.push(format!(

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
 use conveyor_model::sink::Held;
-use conveyor_model::step::Op;
 
 use super::Machine;
 
@@ -21,10 +20,7 @@ pub fn need(plan: &Plan, registry: &Registry) -> u64 {
     let nodes = plan.nodes.iter().map(|node| {
         let input = if matches!(node.input, NodeInput::Source(_)) { SOURCE } else { 0 };
         let output = held(&node.output, registry).bytes;
-        let steps = node.steps.iter().map(|step| match &step.op {
-            Op::MergeByTime { max_bytes, .. } => *max_bytes,
-            _ => 0,
-        });
+        let steps = node.steps.iter().map(|step| step.op.properties().memory_bytes);
         let one = TASK + input + output + steps.sum::<u64>();
         one.saturating_mul(u64::from(node.parallelism))
     });

@@ -4,6 +4,8 @@
 mod by_key;
 mod cases;
 mod enrich;
+pub(super) mod example;
+mod extensions;
 mod laws;
 mod stateful;
 

@@ -5,20 +5,21 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::plan::{
-    Edge, FORMAT, Forget, LookupPlan, NEWEST, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan,
-    SourcePlan,
+    EXTENSIONS, Edge, FORMAT, Forget, LookupPlan, NEW_SETTINGS, Node, NodeInput, NodeOutput, Partition, Plan,
+    SinkPlan, SourcePlan,
 };
-use conveyor_model::step::{Op, Step};
+use conveyor_model::step::{Op, Partitioning, Step};
 use conveyor_model::{Columns, NodeId, PipelineId};
 
 use super::flow::{Kind, Vertex, consumers};
-use super::needs::{before, everything, narrowed, needed};
+use super::needs::{before, everything, needed};
 use super::optimize::Optimized;
 use super::order::keys;
-use super::output::{Wrong, output};
+use super::output::{TypeError, output};
 use super::{Catalog, Options};
 use crate::form::newer;
 use crate::graph::Graph;
+use crate::steps::operation;
 
 /// Builds the plan.
 pub(crate) fn emit(
@@ -28,7 +29,7 @@ pub(crate) fn emit(
     catalog: &Catalog,
     options: &Options,
     notes: &mut Vec<String>,
-) -> Result<Plan, Wrong> {
+) -> Result<Plan, TypeError> {
     let Optimized { flow, predicates } = optimized;
     let event_time = |s: usize| graph.sources[s].event_time.as_ref().map(|e| e.value.column.clone());
     let mut e = Emitter {
@@ -71,8 +72,10 @@ pub(crate) fn emit(
         forget: Forget::default(),
         placement: graph.placement.clone(),
     };
-    if !newer(&plan, &catalog.registry).is_empty() {
-        plan.format = NEWEST;
+    if plan.nodes.iter().flat_map(|node| &node.steps).any(|step| matches!(step.op, Op::Extension(_))) {
+        plan.format = EXTENSIONS;
+    } else if !newer(&plan, &catalog.registry).is_empty() {
+        plan.format = NEW_SETTINGS;
     }
     Ok(plan)
 }
@@ -82,9 +85,8 @@ fn starts(flow: &[Vertex]) -> Vec<bool> {
     let count = consumers(flow);
     let alone = |vertex: &Vertex| match &vertex.kind {
         Kind::Source(_) | Kind::Sink(_) => true,
-        // These need rows spread in their own way, or hold rows back, or keep state that is found by its node's name.
-        Kind::Op(Op::Dedupe(_) | Op::RateLimit { .. } | Op::MergeByTime { .. }) => true,
-        Kind::Op(_) | Kind::Pass => false,
+        Kind::Op(op) => op.properties().starts_node(),
+        Kind::Pass => false,
     };
     let fits = |vertex: &Vertex| match vertex.inputs.as_slice() {
         [port] => {
@@ -126,7 +128,7 @@ fn picked(schema: &Schema, columns: &[String]) -> SchemaRef {
 }
 
 impl Emitter<'_> {
-    fn vertex(&mut self, v: usize) -> Result<(), Wrong> {
+    fn vertex(&mut self, v: usize) -> Result<(), TypeError> {
         let vertex = &self.flow[v];
         let input = match (&vertex.kind, self.starts[v]) {
             (Kind::Source(source), _) => self.source(v, *source),
@@ -204,9 +206,15 @@ impl Emitter<'_> {
             _ => NodeOutput::Edges,
         };
         let index = self.nodes.len();
-        let keys = match vertex.kind {
-            Kind::Sink(sink) if vertex.parallelism > 1 => keys(self.graph, self.catalog, sink),
-            _ => Vec::new(),
+        let keys = match &vertex.kind {
+            Kind::Op(op) => match op.properties().partitioning {
+                Partitioning::ByKey(keys) => Some(keys),
+                Partitioning::Any => None,
+            },
+            Kind::Sink(sink) if vertex.parallelism > 1 => {
+                Some(keys(self.graph, self.catalog, *sink)).filter(|keys| !keys.is_empty())
+            }
+            Kind::Source(_) | Kind::Sink(_) | Kind::Pass => None,
         };
         let mut input = Arc::new(Schema::empty());
         for port in &vertex.inputs {
@@ -215,11 +223,10 @@ impl Emitter<'_> {
             let projection = (names(sent) != columns).then(|| identity(&columns));
             let from = &self.nodes[self.node_of[port.from]];
             input = picked(sent, &columns);
-            let partition = match &vertex.kind {
-                Kind::Op(Op::Dedupe(dedupe)) => Partition::Hash(dedupe.keys.clone()),
-                _ if !keys.is_empty() => Partition::Hash(keys.clone()),
-                _ if from.parallelism == vertex.parallelism => Partition::Forward,
-                _ => Partition::RoundRobin,
+            let partition = match &keys {
+                Some(keys) => Partition::Hash(keys.clone()),
+                None if from.parallelism == vertex.parallelism => Partition::Forward,
+                None => Partition::RoundRobin,
             };
             let name = format!("{}->{}", from.name, vertex.id);
             let same = self.edges.iter().filter(|e| e.from == from.id && e.to.0 as usize == index).count();
@@ -264,16 +271,12 @@ impl Emitter<'_> {
         self.nodes[node].steps.push(step);
     }
 
-    fn op(&mut self, v: usize, op: &Op, input: SchemaRef) -> Result<SchemaRef, Wrong> {
-        let op = narrowed(op, &self.needed[v]);
-        if matches!(&op, Op::Mask { columns, .. } if columns.is_empty()) {
+    fn op(&mut self, v: usize, op: &Op, input: SchemaRef) -> Result<SchemaRef, TypeError> {
+        let op = operation(op).prune(&self.needed[v]).unwrap_or_else(|| op.clone());
+        if operation(&op).is_noop() {
             return Ok(input);
         }
-        let table = match &op {
-            Op::Lookup(lookup) => self.catalog.lookups.get(&lookup.table),
-            _ => None,
-        };
-        let after = output(&op, &input, table)?;
+        let after = output(&op, &input, &self.catalog.lookups)?;
         let id = self.flow[v].id.clone();
         self.push_step(v, Step { name: id.clone(), id, op, input, output: after.clone() });
         Ok(after)

@@ -49,7 +49,7 @@ fn without_passes(mut flow: Vec<Vertex>) -> Vec<Vertex> {
     only_used(flow)
 }
 
-/// Equal steps over equal inputs become one. A rate limit stays: two of them let twice as many rows pass.
+/// Equal steps over equal inputs become one, if they are shareable.
 fn once(mut flow: Vec<Vertex>) -> Vec<Vertex> {
     let mut stands_for: Vec<usize> = (0..flow.len()).collect();
     let mut seen: BTreeMap<(String, Vec<Port>, u32), usize> = BTreeMap::new();
@@ -58,8 +58,8 @@ fn once(mut flow: Vec<Vertex>) -> Vec<Vertex> {
             port.from = stands_for[port.from];
         }
         let what = match &flow[v].kind {
-            Kind::Op(Op::RateLimit { .. }) | Kind::Source(_) | Kind::Sink(_) => continue,
-            Kind::Op(op) => format!("{op:?}"),
+            Kind::Op(op) if op.properties().shareable => format!("{op:?}"),
+            Kind::Op(_) | Kind::Source(_) | Kind::Sink(_) => continue,
             Kind::Pass => "pass".to_owned(),
         };
         stands_for[v] = *seen.entry((what, flow[v].inputs.clone(), flow[v].parallelism)).or_insert(v);

@@ -1,6 +1,6 @@
 //! Where a sink's target knows rows again by key, rows of one key stay in the order in which their source has read them.
 
-use conveyor_model::step::Op;
+use conveyor_model::step::Partitioning;
 
 use super::Catalog;
 use super::flow::{Kind, Vertex};
@@ -47,10 +47,10 @@ pub(crate) fn keep(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
         }
         let mut before = flow[v].inputs.iter().map(|port| flow[port.from].parallelism);
         let Some(first) = before.next() else { continue };
-        flow[v].parallelism = match flow[v].kind {
+        flow[v].parallelism = match &flow[v].kind {
             Kind::Sink(_) => continue,
             // It spreads rows by keys of its own.
-            Kind::Op(Op::Dedupe(_)) => 1,
+            Kind::Op(op) if op.properties().partitioning != Partitioning::Any => 1,
             _ if before.all(|other| other == first) => first,
             _ => 1,
         };

@@ -7,7 +7,6 @@ use arrow_schema::{DataType, SchemaRef};
 use conveyor_model::nested;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::Product;
-use conveyor_model::step::Op;
 
 use super::flow::{Kind, Port, Vertex, both};
 use super::lower::{Context, lower};
@@ -16,8 +15,8 @@ use super::rows::Rows;
 use super::unite::{Origin, unite};
 use super::{Catalog, Options};
 use crate::diagnostic::{At, Diagnostics, Located};
-use crate::graph::{From, Graph, GraphBody, GraphSink, GraphStep, Input};
-use crate::manifest::defs::{Body, ConnectorDef};
+use crate::graph::{From, Graph, GraphSink, GraphStep, Input};
+use crate::manifest::defs::ConnectorDef;
 use crate::names::short_hash;
 use crate::types::type_name;
 
@@ -212,9 +211,9 @@ impl Typing<'_> {
             for ((port, ops), origin) in ports.iter_mut().zip(adapt).zip(&origins) {
                 let mut schema = origin.rows.schema.clone();
                 for op in ops {
-                    let Ok(after) = output(&op, &schema, None) else { break };
+                    let Ok(after) = output(&op, &schema, &self.catalog.lookups) else { break };
                     schema = after;
-                    let id = self.unique(format!("{}.as-{user}.{}", origin.name, op.kind()));
+                    let id = self.unique(format!("{}.as-{user}.{}", origin.name, op.keyword()));
                     let parallelism = if ordered { 1 } else { self.parallelism };
                     let from = std::mem::replace(port, Port { from: 0, when: None });
                     port.from = self.push(id, Kind::Op(op), vec![from], schema.clone(), parallelism);
@@ -227,24 +226,30 @@ impl Typing<'_> {
     }
 
     fn step(&mut self, i: usize, step: &GraphStep) {
-        let user = step.name.clone().unwrap_or_else(|| step_kind(step).to_owned());
-        let United { ports, rows, event_times, mut ordered } = self.unite(&step.inputs, &step.at, &user);
-        let wanted = match &step.name {
+        let kind = step.kind.replace('_', "-");
+        let user = step.name.as_ref().unwrap_or(&kind);
+        let United { ports, rows, event_times, ordered } = self.unite(&step.inputs, &step.at, user);
+        let id = match &step.name {
             Some(name) => format!("{}{name}", step.scope),
-            None => format!("{}{}-{}", step.scope, step_kind(step), signature(step)),
-        };
-        let id = if step.name.is_some() { wanted } else { self.unique(wanted) };
-        let (op, after) = match &step.body {
-            GraphBody::Step(body) => {
-                let tables = &self.catalog.lookups;
-                let mut cx = Context { diags: self.diags, tables, event_times: event_times.clone() };
-                lower(body, &step.at, &rows, &mut cx)
-            }
-            GraphBody::Merge(merge) => {
-                ordered = true;
-                (self.merge(step, &rows, &event_times, merge.max_bytes), rows.clone())
+            None => {
+                let identity: Vec<&str> =
+                    step.table.as_deref().into_iter().chain(step.body.identity()).collect();
+                self.unique(format!("{}{kind}-{}", step.scope, short_hash(&identity)))
             }
         };
+        let mut cx = Context {
+            diags: self.diags,
+            notes: self.notes,
+            at: &step.at,
+            tables: &self.catalog.lookups,
+            table: step.table.as_deref(),
+            event_times: &event_times,
+            rows: &rows,
+            after: rows.clone(),
+            ordered,
+        };
+        let op = lower(&*step.body, &mut cx);
+        let Context { after, ordered, .. } = cx;
         if nested::too_deep(&rows.schema).is_none() {
             self.deep(&after.schema, &step.at);
         }
@@ -252,25 +257,6 @@ impl Typing<'_> {
         let kind = op.map_or(Kind::Pass, Kind::Op);
         let vertex = self.push(id, kind, ports, after.schema.clone(), parallelism);
         self.at.insert(From::Step(i), Done { vertex, rows: after, event_times, ordered });
-    }
-
-    fn merge(
-        &mut self,
-        step: &GraphStep,
-        rows: &Rows,
-        times: &[Option<String>],
-        max_bytes: u64,
-    ) -> Option<Op> {
-        let [Some(column)] = times else {
-            let message = "merging by event time needs an `eventTime` of the same name in every source";
-            let help = "add `eventTime: {column: ...}` to each source, or merge by `arrival`";
-            self.diags.error_help("missing-event-time", &step.at, message, help.to_owned());
-            return None;
-        };
-        self.notes
-            .push("rows merged in event-time order stay in one subtask, so that the order holds".into());
-        rows.column(&Located { value: column.clone(), at: step.at.clone() }, self.diags)?;
-        Some(Op::MergeByTime { column: column.clone(), max_bytes })
     }
 
     fn sink(&mut self, i: usize, sink: &GraphSink) {
@@ -353,44 +339,4 @@ impl Typing<'_> {
             self.diags.error_help("target-twice", &connector.at, message, help.to_owned());
         }
     }
-}
-
-fn step_kind(step: &GraphStep) -> &'static str {
-    match &step.body {
-        GraphBody::Step(body) => body.kind(),
-        GraphBody::Merge(_) => "merge",
-    }
-}
-
-/// A hash of what makes a step without a name the step that it is. For stateful steps that is what its state depends
-/// on, so that other settings can change and the state is found again.
-fn signature(step: &GraphStep) -> String {
-    let GraphBody::Step(body) = &step.body else { return short_hash(&["merge"]) };
-    let mut parts: Vec<&str> = Vec::new();
-    let owned: String;
-    match &**body {
-        Body::Filter(sql) | Body::Sql(sql) | Body::Use(sql) => parts.push(&sql.value),
-        Body::Compute(all) | Body::Rename(all) | Body::Split(all) => {
-            parts.extend(all.iter().flat_map(|(a, b)| [a.value.as_str(), b.value.as_str()]));
-        }
-        Body::Select(all) => parts.extend(all.iter().flat_map(|(a, b)| [a.as_str(), b.value.as_str()])),
-        Body::Drop(all) => parts.extend(all.iter().map(|a| a.value.as_str())),
-        Body::Cast(all) => parts.extend(all.iter().map(|(a, _)| a.value.as_str())),
-        Body::Mask(all, _) => parts.extend(all.iter().map(|(a, _)| a.value.as_str())),
-        Body::Parse(parse, _) => parts.push(&parse.column),
-        Body::Flatten(flatten, _) => {
-            owned = format!("{flatten:?}");
-            parts.push(&owned);
-        }
-        Body::Validate(all, _) => parts.extend(all.iter().map(|(a, _)| a.as_str())),
-        Body::Lookup(lookup) => {
-            if let crate::manifest::defs::Named::Name(table) = &lookup.table {
-                parts.push(&table.value);
-            }
-            parts.extend(lookup.on.iter().map(|(a, _)| a.value.as_str()));
-        }
-        Body::Dedupe(dedupe) => parts.extend(dedupe.keys.iter().map(|k| k.value.as_str())),
-        Body::RateLimit { .. } | Body::Broken => {}
-    }
-    short_hash(&parts)
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{MAX_NESTING, Resolver};
-use crate::manifest::defs::{Body, PipelineDef, StepDef};
+use crate::manifest::defs::{PipelineDef, StepDef};
+use crate::steps::Link;
 
 /// Most steps of a pipeline after its Transforms are written out: Transforms that use others twice grow fast.
 const MAX_STEPS: u64 = 10_000;
@@ -26,7 +27,7 @@ impl Resolver<'_> {
     }
 
     fn count(&self, step: &StepDef, known: &mut BTreeMap<String, u64>, depth: usize) -> u64 {
-        let Body::Use(name) = &*step.body else { return 1 };
+        let Link::Transform(name) = step.body.link() else { return 1 };
         if let Some(count) = known.get(&name.value) {
             return *count;
         }

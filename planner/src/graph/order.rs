@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{From, Graph, GraphBody, GraphStep};
+use super::{From, Graph, GraphStep};
 use crate::diagnostic::Diagnostics;
+use crate::steps::merge::MERGE;
 
 /// Inputs before those that use them; steps in a circle are reported and left out.
 pub(super) fn order(steps: &[GraphStep], diags: &mut Diagnostics) -> Vec<usize> {
@@ -64,7 +65,7 @@ pub(super) fn unused(graph: &Graph, diags: &mut Diagnostics) {
         diags.warning("unused-source", &source.name.at, message, help.clone());
     }
     for (i, step) in graph.steps.iter().enumerate() {
-        if !used.contains(&From::Step(i)) && matches!(step.body, GraphBody::Step(_)) {
+        if !used.contains(&From::Step(i)) && step.kind != MERGE {
             diags.warning("unused-step", &step.at, "no sink gets the rows of this step", help.clone());
         }
     }

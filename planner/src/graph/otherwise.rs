@@ -1,8 +1,8 @@
 //! Sinks that take what no other sink takes: their conditions are written out of those of the others, so that a plan knows nothing new.
 
-use super::{From, GraphBody, GraphSink, GraphStep, Input};
+use super::{From, GraphSink, GraphStep, Input};
 use crate::diagnostic::{At, Diagnostics, Located};
-use crate::manifest::defs::Body;
+use crate::steps::Link;
 
 /// What others take of the rows of one place.
 enum Coverage<'a> {
@@ -52,8 +52,7 @@ fn same(a: &Input, b: &Input) -> bool {
 fn taken<'a>(place: &Input, sinks: &'a [GraphSink], steps: &'a [GraphStep]) -> Coverage<'a> {
     let mut conditions = Vec::new();
     if let (From::Step(step), None) = (place.from, &place.when)
-        && let GraphBody::Step(body) = &steps[step].body
-        && let Body::Split(branches) = &**body
+        && let Link::Branches(branches) = steps[step].body.link()
     {
         conditions.extend(branches.iter().map(|(_, when)| when.value.as_str()));
     }

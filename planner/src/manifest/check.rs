@@ -1,13 +1,13 @@
 //! Checks nodes against the tables and turns connector settings into JSON. Reports everything; decides nothing.
 
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
+use conveyor_model::units::{duration_ms, size_bytes};
 use serde_json::{Map, Value as Json};
 
 use super::other_tools::elsewhere;
 use super::shape::{Forms, Role, Shape, Table};
 use super::tables::STEP;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
-use crate::units::{duration_ms, size_bytes};
 use crate::yaml::{Node, Value, shown};
 
 /// What checking needs.

@@ -6,20 +6,21 @@ use std::sync::Arc;
 use arrow_schema::{Field, FieldRef};
 use conveyor_model::connector::STORE_FIELDS;
 use conveyor_model::plan::{Delivery, DlqPlan, EventTime, Late, Mode, Retry, Wishes};
+use conveyor_model::units::duration_ms;
 use serde_json::{Map, Value as Json};
 
 use super::check::{Checker, specs};
-use super::defs::{ConnectorDef, LookupDef, MergeDef, Named, PipelineDef, SinkDef, SourceDef, TransformDef};
+use super::defs::{ConnectorDef, LookupDef, Named, PipelineDef, SinkDef, SourceDef, TransformDef};
 use super::shape::{Role, Table};
 use super::steps::steps;
 use super::tables;
 use crate::diagnostic::Located;
+use crate::steps::Definition;
+use crate::steps::merge::MergeDef;
 use crate::types::parse_type;
-use crate::units::{duration_ms, size_bytes};
-use crate::yaml::{Node, Value};
+use crate::yaml::{Entry, Node, Value};
 
 const DEFAULT_CHECKPOINT_MS: u64 = 10_000;
-const DEFAULT_MERGE_BYTES: u64 = 64 << 20;
 const DEFAULT_MAX_RETRIES: u32 = 3;
 const DEFAULT_MAX_RATIO: f64 = 0.05;
 
@@ -41,6 +42,28 @@ pub(crate) fn names(node: Option<&Node>) -> Vec<Located<String>> {
     } else {
         node.items().iter().filter_map(located).collect()
     }
+}
+
+/// The key of an entry, with its place.
+pub(crate) fn key_of(entry: &Entry) -> Located<String> {
+    Located { value: entry.key.clone(), at: entry.at.clone() }
+}
+
+/// `{key: scalar}`.
+pub(crate) fn pairs(node: &Node) -> Vec<(Located<String>, Located<String>)> {
+    node.entries().iter().filter_map(|e| Some((key_of(e), located(&e.node)?))).collect()
+}
+
+/// `{a: b}` or a list of `a` and `{a: b}`; a bare `a` is `(a, a)`.
+pub(crate) fn picks(node: &Node) -> Vec<(Located<String>, Located<String>)> {
+    let mut all = pairs(node);
+    for item in node.items() {
+        match located(item) {
+            Some(name) => all.push((name.clone(), name)),
+            None => all.extend(pairs(item)),
+        }
+    }
+    all
 }
 
 pub(crate) fn word<'n>(node: &'n Node, key: &str) -> &'n str {
@@ -186,17 +209,8 @@ pub(crate) fn pipeline(
     name: Located<String>,
     node: &Node,
 ) -> PipelineDef {
-    let merge = node.get("merge").map(|m| Located {
-        value: MergeDef {
-            by_event_time: word(m, "strategy") == "event_time",
-            max_bytes: m
-                .get("maxBytes")
-                .and_then(Node::scalar)
-                .and_then(size_bytes)
-                .unwrap_or(DEFAULT_MERGE_BYTES),
-        },
-        at: m.at.clone(),
-    });
+    let merge =
+        node.get("merge").and_then(|m| Some(Located { value: MergeDef::read(cx, m)?, at: m.at.clone() }));
     let sources: Vec<_> = one_or_many(cx, node, "source", "sources")
         .into_iter()
         .filter_map(|n| match n.text() {

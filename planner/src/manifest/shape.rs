@@ -3,7 +3,7 @@
 use conveyor_model::connector::{FieldKind, STORE_FIELDS};
 
 /// The form of a value.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) enum Shape {
     /// Text; numbers must be in quotes.
     Text,
@@ -35,7 +35,7 @@ pub(crate) enum Shape {
 }
 
 /// Forms by what stands in the manifest; `None` is not allowed.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Forms {
     pub(crate) scalar: Option<&'static Shape>,
     pub(crate) list: Option<&'static Shape>,
@@ -72,7 +72,7 @@ impl Role {
 }
 
 /// One key.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
     pub(crate) name: &'static str,
     pub(crate) shape: Shape,

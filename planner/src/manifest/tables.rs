@@ -1,6 +1,7 @@
-//! The tables of all manifest kinds and steps.
+//! The tables of all manifest kinds. Each step has its own in [`crate::steps`].
 
 use super::shape::{Forms, Key, Role, Shape, Table, key, must, of_store};
+use crate::steps;
 
 /// The one apiVersion.
 pub(crate) const API_VERSION: &str = "etl.router/v1";
@@ -9,9 +10,9 @@ pub(crate) const KINDS: &[&str] = &["Source", "Transform", "Lookup", "Sink", "Pi
 /// Most subtasks of a node.
 pub(crate) const MAX_PARALLELISM: i64 = 1024;
 
-const NAMES: Shape =
+pub(crate) const NAMES: Shape =
     Shape::Either(Forms { scalar: Some(&Shape::Text), list: Some(&Shape::List(&Shape::Text)), map: None });
-const TYPES: Shape = Shape::Map(&Shape::Type);
+pub(crate) const TYPES: Shape = Shape::Map(&Shape::Type);
 const RETRIES: Shape = Shape::Integer { min: 0, max: 1_000_000 };
 const PARALLELISM: Shape = Shape::Integer { min: 1, max: MAX_PARALLELISM };
 
@@ -231,86 +232,8 @@ static PLACEMENT: Table = Table {
     ],
 };
 
-static MASK_METHODS: &[&str] = &["redact", "hash", "partial", "nullify", "tokenize"];
-static MASK_COLUMN: Table = Table {
-    connector: None,
-    fields: &[
-        key("method", Shape::OneOf(MASK_METHODS), "How the value is hidden."),
-        key("with", Shape::Text, "Word that `redact` puts in place of text; `***` by default."),
-        key(
-            "keep",
-            Shape::Integer { min: 0, max: 1_000_000 },
-            "Characters at the end that `partial` keeps; 4 by default.",
-        ),
-        key("secret", SECRET_PLACE_FORM, "Under the name `key`: the key of `hash` and `tokenize`."),
-    ],
-};
-static SECRET_PLACE: Table = Table {
-    connector: None,
-    fields: &[key("env", Shape::Text, "An environment variable."), key("file", Shape::Text, "A file.")],
-};
-const SECRET_PLACE_FORM: Shape = Shape::Object(&SECRET_PLACE);
-
-static PARSE: Table = Table {
-    connector: None,
-    fields: &[
-        must("column", Shape::Text, "The text column."),
-        must("format", Shape::OneOf(&["json", "csv", "regex", "key_value"]), "How it is written."),
-        must("fields", TYPES, "Columns that come out, with their types."),
-        key("pattern", Shape::Text, "Regular expression with named groups; for `regex`."),
-        key("delimiter", Shape::Text, "Between fields; `,` by default for `csv`, a space for `key_value`."),
-        key("separator", Shape::Text, "Between key and value; `=` by default; for `key_value`."),
-        key("keep", Shape::Bool, "Whether the text column stays; `false` by default."),
-    ],
-};
-
-static FLATTEN: Table = Table {
-    connector: None,
-    fields: &[
-        key("columns", NAMES, "Struct columns; all by default."),
-        key("separator", Shape::Text, "Between parent and child; `_` by default."),
-        key(
-            "explode",
-            Shape::Text,
-            "A list column: one row for each element, and one with null for a list that is empty or null.",
-        ),
-    ],
-};
-
-static RULE: Table = Table {
-    connector: None,
-    fields: &[
-        key("name", Shape::Text, "Name of the rule; the condition by default."),
-        must("rule", Shape::Sql, "Boolean SQL; false breaks the rule, null does not."),
-    ],
-};
-
-static VALIDATE: Table = Table {
-    connector: None,
-    fields: &[
-        must(
-            "rules",
-            Shape::Either(Forms {
-                scalar: None,
-                list: Some(&Shape::List(&Shape::Either(Forms {
-                    scalar: Some(&Shape::Sql),
-                    list: None,
-                    map: Some(&Shape::Object(&RULE)),
-                }))),
-                map: Some(&Shape::Map(&Shape::Sql)),
-            }),
-            "Rules by name, or a list of conditions.",
-        ),
-        key(
-            "onFail",
-            Shape::OneOf(&["dlq", "drop", "fail"]),
-            "What happens to a row that breaks a rule; `dlq` by default.",
-        ),
-    ],
-};
-
 /// `[column]`, or `{new: old}`.
-const PICK: Shape = Shape::Either(Forms {
+pub(crate) const PICK: Shape = Shape::Either(Forms {
     scalar: None,
     list: Some(&Shape::List(&Shape::Either(Forms {
         scalar: Some(&Shape::Text),
@@ -320,119 +243,23 @@ const PICK: Shape = Shape::Either(Forms {
     map: Some(&Shape::Map(&Shape::Text)),
 });
 
-pub(crate) static LOOKUP_STEP: Table = Table {
-    connector: Some(Role::InlineLookup),
-    fields: &[
-        key("table", Shape::Name, "Name of a Lookup object; or a connector in its place."),
-        key("schema", TYPES, "With a connector: types of columns."),
-        key("refresh", Shape::Duration, "With a connector: how often the table is loaded again."),
-        must(
-            "on",
-            Shape::Either(Forms {
-                scalar: Some(&Shape::Text),
-                list: Some(&Shape::List(&Shape::Text)),
-                map: Some(&Shape::Map(&Shape::Text)),
-            }),
-            "Key columns: `{row's column: table's column}`, or names that are the same on both sides.",
-        ),
-        key(
-            "select",
-            LOOKUP_PICK,
-            "Columns to take: `{table's column: new name}` or a list; all but the keys by default.",
-        ),
-        key(
-            "onMiss",
-            Shape::OneOf(&["keep", "drop", "dlq", "fail"]),
-            "Rows without a match; `keep` (with nulls) by default.",
-        ),
-        key(
-            "result",
-            Shape::OneOf(&["merge", "nest", "prefix"]),
-            "How the columns join the row; `merge` by default.",
-        ),
-        key("as", Shape::Text, "Name of the struct column for `nest`, the prefix for `prefix`."),
-    ],
-};
-const LOOKUP_PICK: Shape = PICK;
-
-static DEDUPE: Table = Table {
-    connector: None,
-    fields: &[
-        must("key", NAMES, "Key columns."),
-        must("within", Shape::Duration, "Rows with an equal key this close in event time are duplicates."),
-        key("eventTime", Shape::Text, "Event-time column; the source's by default."),
-        key(
-            "maxKeys",
-            Shape::Integer { min: 1, max: 1_000_000_000 },
-            "Most keys remembered in one subtask; 10 million by default.",
-        ),
-    ],
-};
-
-static RATE_LIMIT: Table = Table {
-    connector: None,
-    fields: &[
-        must(
-            "rowsPerSecond",
-            Shape::Number { min: 0.001, max: 1e12 },
-            "Rows per second, for the whole step.",
-        ),
-        key(
-            "burst",
-            Shape::Integer { min: 1, max: 1_000_000_000 },
-            "Rows that may pass at once after a quiet time; one second's worth by default.",
-        ),
-    ],
-};
-
 /// Keys of a step besides its kind.
-pub(crate) const STEP_COMMON: usize = 2;
-pub(crate) static STEP: Table = Table { connector: None, fields: STEP_KEYS };
-static STEP_KEYS: &[Key] = &[
+const STEP_COMMON: [Key; 2] = [
     key("name", Shape::Name, "Name, for `from` and for finding its state after an edit."),
     key(
         "from",
         NAMES,
         "Steps or sources whose rows it takes; the step before by default. Several are united.",
     ),
-    key("filter", Shape::Sql, "Keeps the rows for which a condition is true."),
-    key(
-        "compute",
-        Shape::Map(&Shape::Sql),
-        "Adds or replaces columns: `{column: SQL}`. All see the step's input, not each other.",
-    ),
-    key("select", PICK, "Picks columns in this order, or renames: `[a, {new: old}]`."),
-    key("drop", NAMES, "Leaves columns out."),
-    key("rename", Shape::Map(&Shape::Text), "Renames columns: `{old: new}`."),
-    key("cast", TYPES, "Changes types: `{column: type}`; a value that does not fit is a dead letter."),
-    key(
-        "mask",
-        Shape::Map(&Shape::Either(Forms {
-            scalar: Some(&Shape::OneOf(MASK_METHODS)),
-            list: None,
-            map: Some(&Shape::Object(&MASK_COLUMN)),
-        })),
-        "Hides personal data: `{column: method}`; `key: {secret: …}` is the key of `hash` and `tokenize`.",
-    ),
-    key("parse", Shape::Object(&PARSE), "Takes a text column apart."),
-    key(
-        "flatten",
-        Shape::Object(&FLATTEN),
-        "Lifts the fields of structs to the top, or makes a row of each list element.",
-    ),
-    key("validate", Shape::Object(&VALIDATE), "Checks rules."),
-    key("lookup", Shape::Object(&LOOKUP_STEP), "Enriches rows from a table."),
-    key("dedupe", Shape::Object(&DEDUPE), "Keeps the first row of each key within a window of event time."),
-    key("rate_limit", Shape::Object(&RATE_LIMIT), "Lets rows pass at a bounded rate."),
-    key(
-        "sql",
-        Shape::Sql,
-        "A SELECT over the table `input`: projection, WHERE and UNNEST, nothing that needs more than one row.",
-    ),
-    key("use", Shape::Name, "A Transform."),
-    key(
-        "split",
-        Shape::Map(&Shape::Sql),
-        "Branches by condition: `{name: SQL}`; later steps and sinks say `from: name`.",
-    ),
 ];
+pub(crate) static STEP: Table = Table { connector: None, fields: &STEP_KEYS };
+static STEP_KEYS: [Key; STEP_COMMON.len() + steps::KINDS.len()] = {
+    let mut keys = [STEP_COMMON[0]; STEP_COMMON.len() + steps::KINDS.len()];
+    keys[1] = STEP_COMMON[1];
+    let mut i = 0;
+    while i < steps::KINDS.len() {
+        keys[STEP_COMMON.len() + i] = steps::KINDS[i].key;
+        i += 1;
+    }
+    keys
+};

@@ -78,7 +78,7 @@ fn no_row_overtakes_another_of_its_key_on_the_way_to_a_sink_that_updates_by_it()
 
 fn source(plan: &Plan) -> (String, String, Vec<String>) {
     let NodeInput::Source(source) = &plan.nodes[0].input else { panic!("the first node is the source") };
-    let steps = plan.nodes[0].steps.iter().map(|s| s.op.kind().to_owned()).collect();
+    let steps = plan.nodes[0].steps.iter().map(|s| s.op.keyword().to_owned()).collect();
     (source.projection.join(","), source.predicate.to_string(), steps)
 }
 
@@ -103,7 +103,7 @@ fn whole_rows_are_read_and_kept_as_far_as_the_steps_hand_them_on() {
     let columns = |plan: &Plan, step: usize| plan.nodes[0].steps[step].input.fields().len();
     let NodeInput::Source(source) = &wide.nodes[0].input else { panic!("the first node is the source") };
     assert_eq!(source.projection.len(), source.full_schema.fields().len());
-    let kinds: Vec<_> = wide.nodes[0].steps.iter().map(|s| s.op.kind()).collect();
+    let kinds: Vec<_> = wide.nodes[0].steps.iter().map(|s| s.op.keyword()).collect();
     assert_eq!(kinds, ["cast", "select"], "the source filters");
     assert_eq!(
         columns(&wide, 0),
@@ -345,4 +345,28 @@ fn names_stay_under_edits_elsewhere() {
         "    - drop: [year]\n    - compute: {b: distance + 2}\n    - compute: {a: distance + 1}\n    - validate: {rules: [a > 1]}",
     );
     assert!(before.iter().all(|id| after.contains(id)), "{before:?} {after:?}");
+}
+
+/// State and dead letters are found by these ids, and plans by the hash of these bytes. The file is from a plan that 0.2.0 stored.
+#[test]
+fn steps_are_stored_as_they_were_released() {
+    let objects = parse(include_str!("manifests/every-step.yaml")).objects;
+    let (pipeline, mut catalog) = (&objects.pipelines()[0], catalog(Pushdown::No));
+    let (events, airlines) = (catalog.sources["events"].clone(), catalog.lookups["airlines"].clone());
+    catalog.sources.extend(["left", "right"].map(|name| (name.to_owned(), events.clone())));
+    catalog.lookups.insert("lookup-7eb6".to_owned(), airlines);
+    let plan = conveyor_planner::compile(&objects, pipeline, &catalog, &Default::default()).unwrap().plan;
+    let mut text = format!("format {}\n", plan.format);
+    for node in &plan.nodes {
+        text += &format!("{} x{}\n", node.name, node.parallelism);
+        for step in &node.steps {
+            let columns: Vec<&str> = step.output.fields().iter().map(|f| f.name().as_str()).collect();
+            let op = serde_json::to_string(&step.op).unwrap();
+            text += &format!("  {} {op} -> {}\n", step.id, columns.join(" "));
+        }
+    }
+    for edge in &plan.edges {
+        text += &format!("{} {}\n", edge.name, serde_json::json!(edge.partition));
+    }
+    assert_eq!(text, include_str!("snapshots/stored-by-0.2.0.txt"));
 }

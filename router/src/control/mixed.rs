@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use conveyor_model::plan::Plan;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Kind, Result, level};
 use tokio::time::Instant;
 
 use super::Control;
@@ -27,7 +27,7 @@ impl Control {
     /// Refuses a plan with settings that a process of an earlier release would pass over.
     pub(super) async fn check_form(&self, plan: &Plan) -> Result<()> {
         // The versions of plans are counted as those of clusters are.
-        if self.reaches(plan.format).await {
+        if self.reaches(plan.format.min(level::NEWEST)).await {
             return Ok(());
         }
         let newer: Vec<String> =

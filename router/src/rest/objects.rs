@@ -94,7 +94,7 @@ fn named(plan: &Plan, kind: Kind) -> Vec<(String, String)> {
             .collect(),
         Kind::Step => nodes
             .flat_map(|node| &node.steps)
-            .map(|step| (step.id.clone(), step.op.kind().to_owned()))
+            .map(|step| (step.id.clone(), step.op.keyword().to_owned()))
             .collect(),
         Kind::Lookup => {
             plan.lookups.iter().map(|(name, lookup)| (name.clone(), lookup.connector.clone())).collect()

@@ -26,7 +26,7 @@ async fn nothing_new_is_written_before_the_last_sidecar_can_read_it_and_then_old
     new.attached().await;
     let mut newer = plan("newer", Mode::Streaming);
     newer.dlq.store = Some(serde_json::json!({"region": "here"}));
-    newer.format = conveyor_model::plan::NEWEST;
+    newer.format = conveyor_model::plan::NEW_SETTINGS;
     let refused = world.any().control().put(newer.clone(), 0, Accept::default(), false).await;
     let refused = refused.expect_err("the old sidecar would pass it over");
     assert_eq!((refused.kind(), refused.code()), (Kind::Unavailable, "upgrade-under-way"));

@@ -15,7 +15,6 @@ use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::log::{Command, Committed, Outcome};
 use conveyor_model::manifest::{Manifest, Manifests};
 use conveyor_model::plan::{NodeInput, Plan};
-use conveyor_model::step::Op;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{Era, LetterKey, schema};
@@ -170,7 +169,7 @@ impl Replay<'_> {
 
     /// The pipeline's committed epoch, whose keys the replay's `dedupe` steps start from.
     async fn seed(&self, replay: &Plan) -> Result<Option<Arc<Manifest>>> {
-        if !replay.nodes.iter().flat_map(|node| &node.steps).any(|step| matches!(step.op, Op::Dedupe(_))) {
+        if !replay.nodes.iter().flat_map(|node| &node.steps).any(|step| step.op.properties().seeds_replay) {
             return Ok(None);
         }
         let (of, mut missing) = (&self.plan.pipeline, None);

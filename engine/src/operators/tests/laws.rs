@@ -157,15 +157,15 @@ proptest! {
             let operator = || build_of(&step, &tables, 0, 1).unwrap();
             let whole = run(&mut *operator(), [all.clone()]).unwrap();
             let pieces = run(&mut *operator(), cut(&all, &cuts)).unwrap();
-            prop_assert_eq!(&whole, &pieces, "{}", step.op.kind());
+            prop_assert_eq!(&whole, &pieces, "{}", step.op.keyword());
             let given = whole.rows.len() as u64 + whole.failed.len() as u64 + whole.filtered;
-            prop_assert_eq!(of.len() as u64 + whole.expanded, given, "{}", step.op.kind());
+            prop_assert_eq!(of.len() as u64 + whole.expanded, given, "{}", step.op.keyword());
             let good: BTreeSet<u64> = whole.positions().into_iter().collect();
             let bad: BTreeSet<u64> = whole.failed.iter().map(|(at, _)| at.position).collect();
-            prop_assert!(good.is_disjoint(&bad), "{} gave a row twice", step.op.kind());
+            prop_assert!(good.is_disjoint(&bad), "{} gave a row twice", step.op.keyword());
             prop_assert_eq!(bad.len(), whole.failed.len());
             let ordered = whole.positions().is_sorted() || matches!(step.op, Op::MergeByTime { .. });
-            prop_assert!(ordered, "{} changed the order", step.op.kind());
+            prop_assert!(ordered, "{} changed the order", step.op.keyword());
         }
     }
 }

@@ -1,0 +1,75 @@
+//! `cast`: changes the types of columns.
+
+use conveyor_model::step::CastColumn;
+
+use super::prelude::*;
+use crate::types::parse_type;
+use crate::yaml::Entry;
+
+pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
+    "cast",
+    TYPES,
+    "Changes types: `{column: type}`; a value that does not fit is a dead letter.",
+));
+
+#[derive(Debug)]
+struct Written(Vec<(Located<String>, DataType)>);
+
+impl Definition for Written {
+    fn read(_: &mut Checker<'_>, node: &Node) -> Option<Self> {
+        let cast = |e: &Entry| Some((key_of(e), parse_type(e.node.text()?).ok()?));
+        Some(Self(node.entries().iter().filter_map(cast).collect()))
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        self.0.iter().map(|(name, _)| name.value.as_str()).collect()
+    }
+
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        let mut casts = Vec::new();
+        for (name, to) in &self.0 {
+            let Some(from) = cx.column(name) else {
+                cx.after.doubtful.remove(&name.value);
+                continue;
+            };
+            // The expression engine is asked, so that what is planned is what will run.
+            let sql = format!("arrow_cast(\"{}\", '{to}')", name.value.replace('"', "\"\""));
+            if from != *to
+                && (to.is_nested() != from.is_nested()
+                    || conveyor_expr::Expr::compile(&sql, &cx.rows.schema).is_err())
+            {
+                let message = format!(
+                    "`{}` is {} and cannot be cast to {}",
+                    name.value,
+                    type_name(&from),
+                    type_name(to)
+                );
+                cx.diags.error("type-mismatch", &name.at, message);
+                continue;
+            }
+            casts.push(CastColumn { name: name.value.clone(), to: to.clone() });
+        }
+        Some(Op::Cast { columns: casts })
+    }
+}
+
+pub(super) struct Cast<'a>(pub(super) &'a [CastColumn]);
+
+impl Operation for Cast<'_> {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        let mut fields = input.fields();
+        for cast in self.0 {
+            input.field(&cast.name)?;
+            fields.put(column(&cast.name, cast.to.clone()));
+        }
+        fields.finish()
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, _: &SchemaRef) {
+        columns.extend(self.0.iter().map(|c| c.name.clone()));
+    }
+
+    fn describe(&self) -> String {
+        list(self.0.iter().map(|c| format!("{} to {}", c.name, type_name(&c.to))))
+    }
+}

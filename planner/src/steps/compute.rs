@@ -1,0 +1,65 @@
+//! `compute`: adds or replaces columns.
+
+use conveyor_model::step::NamedExpr;
+
+use super::prelude::*;
+
+pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
+    "compute",
+    Shape::Map(&Shape::Sql),
+    "Adds or replaces columns: `{column: SQL}`. All see the step's input, not each other.",
+));
+
+#[derive(Debug)]
+struct Written(Vec<(Located<String>, Located<String>)>);
+
+impl Definition for Written {
+    fn read(_: &mut Checker<'_>, node: &Node) -> Option<Self> {
+        Some(Self(pairs(node)))
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        self.0.iter().flat_map(|(a, b)| [a.value.as_str(), b.value.as_str()]).collect()
+    }
+
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        let mut good = Vec::new();
+        for (name, sql) in &self.0 {
+            match cx.rows.expr(sql, cx.diags) {
+                Some(_) => {
+                    cx.after.doubtful.remove(&name.value);
+                    good.push(NamedExpr { name: name.value.clone(), expr: sql.value.clone() });
+                }
+                None => {
+                    cx.after.doubtful.insert(name.value.clone());
+                }
+            }
+        }
+        Some(Op::Compute { columns: good })
+    }
+}
+
+pub(super) struct Compute<'a>(pub(super) &'a [NamedExpr]);
+
+impl Operation for Compute<'_> {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        let mut fields = input.fields();
+        for named in self.0 {
+            let expr = conveyor_expr::Expr::compile(&named.expr, input.schema)?;
+            fields.put(column(&named.name, expr.data_type().clone()));
+        }
+        fields.finish()
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, input: &SchemaRef) {
+        for made in self.0 {
+            columns.remove(&made.name);
+        }
+        // All of them run, needed or not: a row for which one fails is a dead letter either way.
+        columns.extend(self.0.iter().flat_map(|made| columns_of(&made.expr, input)));
+    }
+
+    fn describe(&self) -> String {
+        list(self.0.iter().map(|c| format!("{} = {}", c.name, short(&c.expr))))
+    }
+}

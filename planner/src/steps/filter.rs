@@ -1,0 +1,40 @@
+//! `filter`: keeps the rows for which a condition is true.
+
+use super::prelude::*;
+
+pub(super) const KIND: StepKind =
+    StepKind::fixed::<Written>(key("filter", Shape::Sql, "Keeps the rows for which a condition is true."));
+
+#[derive(Debug)]
+struct Written(Located<String>);
+
+impl Definition for Written {
+    fn read(_: &mut Checker<'_>, node: &Node) -> Option<Self> {
+        located(node).map(Self)
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        vec![&self.0.value]
+    }
+
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        cx.condition(&self.0)?;
+        Some(Op::Filter { expr: self.0.value.clone() })
+    }
+}
+
+pub(super) struct Filter<'a>(pub(super) &'a str);
+
+impl Operation for Filter<'_> {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        Ok(input.schema.clone())
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, input: &SchemaRef) {
+        columns.extend(columns_of(self.0, input));
+    }
+
+    fn describe(&self) -> String {
+        short(self.0)
+    }
+}

@@ -1,0 +1,299 @@
+//! `lookup`: enriches rows from a table.
+
+use conveyor_model::Columns;
+use conveyor_model::step::{LookupResult, LookupStep, OnMiss};
+
+use super::prelude::*;
+use crate::diagnostic::did_you_mean;
+use crate::manifest::defs::{LookupDef, Named};
+use crate::manifest::read::connector;
+use crate::manifest::shape::Role;
+
+pub(super) const KIND: StepKind =
+    StepKind::fixed::<Written>(key("lookup", Shape::Object(&LOOKUP_STEP), "Enriches rows from a table."));
+
+static LOOKUP_STEP: Table = Table {
+    connector: Some(Role::InlineLookup),
+    fields: &[
+        key("table", Shape::Name, "Name of a Lookup object; or a connector in its place."),
+        key("schema", TYPES, "With a connector: types of columns."),
+        key("refresh", Shape::Duration, "With a connector: how often the table is loaded again."),
+        must(
+            "on",
+            Shape::Either(Forms {
+                scalar: Some(&Shape::Text),
+                list: Some(&Shape::List(&Shape::Text)),
+                map: Some(&Shape::Map(&Shape::Text)),
+            }),
+            "Key columns: `{row's column: table's column}`, or names that are the same on both sides.",
+        ),
+        key(
+            "select",
+            PICK,
+            "Columns to take: `{table's column: new name}` or a list; all but the keys by default.",
+        ),
+        key(
+            "onMiss",
+            Shape::OneOf(&["keep", "drop", "dlq", "fail"]),
+            "Rows without a match; `keep` (with nulls) by default.",
+        ),
+        key(
+            "result",
+            Shape::OneOf(&["merge", "nest", "prefix"]),
+            "How the columns join the row; `merge` by default.",
+        ),
+        key("as", Shape::Text, "Name of the struct column for `nest`, the prefix for `prefix`."),
+    ],
+};
+
+#[derive(Debug)]
+struct Written {
+    /// The Lookup object, or one made of the step's own connector.
+    table: Named<LookupDef>,
+    /// `(row's column, table's column)`.
+    on: Vec<(Located<String>, Located<String>)>,
+    /// `(table's column, new name)`; `None` takes all but the keys.
+    select: Option<Vec<(Located<String>, String)>>,
+    on_miss: OnMiss,
+    result: LookupResult,
+}
+
+impl Definition for Written {
+    fn read(cx: &mut Checker<'_>, node: &Node) -> Option<Self> {
+        let table = match text(node, "table") {
+            Some(name) => Named::Name(name),
+            None => {
+                let name = Located { value: String::new(), at: node.at.clone() };
+                Named::Inline(LookupDef {
+                    name,
+                    connector: Some(connector(cx, node, &LOOKUP_STEP, Role::InlineLookup)?),
+                    declared: fields(node.get("schema")),
+                    refresh_ms: duration(node, "refresh"),
+                })
+            }
+        };
+        let name = text(node, "as");
+        let need_name = |cx: &mut Checker<'_>| {
+            let name = name.clone().map(|n| n.value);
+            if name.is_none() {
+                cx.diags.error(
+                    "missing-key",
+                    &node.at,
+                    "`as` is missing: the name of the struct column, or the prefix",
+                );
+            }
+            name
+        };
+        let result = match word(node, "result") {
+            "nest" => LookupResult::Nest(need_name(cx)?),
+            "prefix" => LookupResult::Prefix(need_name(cx)?),
+            _ => LookupResult::Merge,
+        };
+        let on = node.get("on")?;
+        Some(Self {
+            table,
+            on: match on.text() {
+                Some(_) => located(on).map(|n| (n.clone(), n)).into_iter().collect(),
+                None => picks(on),
+            },
+            select: node
+                .get("select")
+                .map(|s| picks(s).into_iter().map(|(table, new)| (table, new.value)).collect()),
+            on_miss: match word(node, "onMiss") {
+                "drop" => OnMiss::Drop,
+                "dlq" => OnMiss::Dlq,
+                "fail" => OnMiss::Fail,
+                _ => OnMiss::Keep,
+            },
+            result,
+        })
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        self.on.iter().map(|(row, _)| row.value.as_str()).collect()
+    }
+
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        let table = cx.table?;
+        let Some(schema) = cx.tables.get(table) else {
+            for (row, _) in &self.on {
+                cx.column(row);
+            }
+            match &self.select {
+                Some(select) => cx.after.doubtful.extend(select.iter().map(|(_, new)| new.clone())),
+                None => cx.after = Rows::unknown(),
+            }
+            return None;
+        };
+        let before = cx.diags.errors();
+        let on = self.keys(table, schema, cx);
+        let select: Vec<(String, String)> = match &self.select {
+            Some(select) => {
+                for (from, new) in select {
+                    table_column(table, schema, from, Some(new), cx);
+                }
+                select.iter().map(|(from, new)| (new.clone(), from.value.clone())).collect()
+            }
+            None => {
+                let rest = schema.fields().iter().filter(|f| !on.iter().any(|(_, key)| key == f.name()));
+                let taken = rest.clone().find(|f| cx.rows.schema.field_with_name(f.name()).is_ok());
+                if let (Some(field), LookupResult::Merge) = (taken, &self.result) {
+                    let message =
+                        format!("the lookup's `{0}` replaces the column `{0}` of the rows", field.name());
+                    let help =
+                        "say in `select` which columns to take, or keep them apart with `result: prefix`";
+                    cx.diags.warning("column-replaced", cx.at, message, help.to_owned());
+                }
+                rest.map(|f| (f.name().clone(), f.name().clone())).collect()
+            }
+        };
+        if cx.diags.errors() > before {
+            cx.after.doubtful.extend(select.iter().map(|(new, _)| new.clone()));
+            return None;
+        }
+        Some(Op::Lookup(LookupStep {
+            table: table.to_owned(),
+            on,
+            select,
+            on_miss: self.on_miss,
+            result: self.result.clone(),
+        }))
+    }
+
+    fn link(&self) -> Link<'_> {
+        Link::Table(&self.table)
+    }
+}
+
+impl Written {
+    /// Checks the key columns on both sides.
+    fn keys(&self, table: &str, schema: &SchemaRef, cx: &mut Context<'_>) -> Vec<(String, String)> {
+        let mut on = Vec::new();
+        for (row, key) in &self.on {
+            let theirs = table_column(table, schema, key, None, cx);
+            let ours = cx.column(row);
+            if let (Some(ours), Some(theirs)) = (&ours, &theirs)
+                && !comparable(ours, theirs)
+            {
+                let message = format!(
+                    "`{}` is {} and the lookup's `{}` is {}: they are never equal",
+                    row.value,
+                    type_name(ours),
+                    key.value,
+                    type_name(theirs)
+                );
+                cx.diags.error_help(
+                    "type-mismatch",
+                    &row.at,
+                    message,
+                    "cast one of them, or declare the type in `schema`".to_owned(),
+                );
+            }
+            on.push((row.value.clone(), key.value.clone()));
+        }
+        if on.is_empty() {
+            cx.diags.error("missing-key", cx.at, "`on` names no column");
+        }
+        on
+    }
+}
+
+/// A column of the lookup's table. `new` is the name that it is to get.
+fn table_column(
+    table: &str,
+    schema: &SchemaRef,
+    name: &Located<String>,
+    new: Option<&String>,
+    cx: &mut Context<'_>,
+) -> Option<DataType> {
+    if let Ok(field) = schema.field_with_name(&name.value) {
+        return Some(field.data_type().clone());
+    }
+    let message = format!("the lookup `{table}` has no column `{}`", name.value);
+    let turned = new.filter(|new| **new != name.value && schema.field_with_name(new).is_ok());
+    let help = match turned {
+        Some(new) => {
+            Some(format!("`select` is {{table's column: new name}}: write {{{new}: {}}}", name.value))
+        }
+        None => did_you_mean(&name.value, schema.fields().iter().map(|f| f.name().as_str())),
+    };
+    cx.diags.error_help("unknown-column", &name.at, message, help);
+    None
+}
+
+/// Whether values of the two types can be equal keys.
+fn comparable(a: &DataType, b: &DataType) -> bool {
+    match (a, b) {
+        (DataType::Timestamp(_, a), DataType::Timestamp(_, b)) => a.is_some() == b.is_some(),
+        _ => a == b || a.is_numeric() && b.is_numeric() || a.is_string() && b.is_string(),
+    }
+}
+
+impl Operation for &LookupStep {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        let Some(table) = input.tables.get(&self.table) else {
+            return type_error("unknown-lookup", format!("there is no lookup `{}`", self.table));
+        };
+        let (table, mut taken) = (Columns::of(table), Fields::default());
+        for (new, from) in &self.select {
+            let Some(field) = table.get(from) else {
+                return type_error(
+                    "unknown-column",
+                    format!("the lookup `{}` has no column `{from}`", self.table),
+                );
+            };
+            let name = prefixed(self, new);
+            if taken.put(Arc::new(like(&name, field))) {
+                return type_error("duplicate-column", format!("two looked-up columns are called `{name}`"));
+            }
+        }
+        let made = match &self.result {
+            LookupResult::Nest(name) => vec![column(name, DataType::Struct(taken.into_vec().into()))],
+            LookupResult::Merge | LookupResult::Prefix(_) => taken.into_vec(),
+        };
+        let mut fields = input.fields();
+        for field in made {
+            fields.put(field);
+        }
+        fields.finish()
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, _: &SchemaRef) {
+        if let LookupResult::Nest(name) = &self.result {
+            columns.remove(name);
+        } else {
+            for (new, _) in &self.select {
+                columns.remove(&prefixed(self, new));
+            }
+        }
+        columns.extend(self.on.iter().map(|(row, _)| row.clone()));
+    }
+
+    fn describe(&self) -> String {
+        let on = list(self.on.iter().map(|(row, key)| format!("{row} = {key}")));
+        let take = list(self.select.iter().map(|(new, _)| new.clone()));
+        let result = match &self.result {
+            LookupResult::Merge => String::new(),
+            LookupResult::Nest(name) => format!(" nested as {name}"),
+            LookupResult::Prefix(prefix) => format!(" with the prefix {prefix}"),
+        };
+        format!("{} on {on}, taking {take}{result}, on a miss {}", self.table, lowercase(&self.on_miss))
+    }
+
+    fn prune(&self, needed: &BTreeSet<String>) -> Option<Op> {
+        if let LookupResult::Nest(_) = self.result {
+            return None;
+        }
+        let select =
+            self.select.iter().filter(|(new, _)| needed.contains(&prefixed(self, new))).cloned().collect();
+        Some(Op::Lookup(LookupStep { select, ..LookupStep::clone(self) }))
+    }
+}
+
+/// The name of a looked-up column in the output.
+fn prefixed(lookup: &LookupStep, name: &str) -> String {
+    match &lookup.result {
+        LookupResult::Prefix(prefix) => format!("{prefix}{name}"),
+        LookupResult::Merge | LookupResult::Nest(_) => name.to_owned(),
+    }
+}

@@ -1,0 +1,146 @@
+//! `parse`: splits a text column into typed columns.
+
+use conveyor_model::step::{Parse, ParseFormat};
+
+use super::prelude::*;
+
+pub(super) const KIND: StepKind =
+    StepKind::fixed::<Written>(key("parse", Shape::Object(&PARSE), "Takes a text column apart."));
+
+static PARSE: Table = Table {
+    connector: None,
+    fields: &[
+        must("column", Shape::Text, "The text column."),
+        must("format", Shape::OneOf(&["json", "csv", "regex", "key_value"]), "How it is written."),
+        must("fields", TYPES, "Columns that come out, with their types."),
+        key("pattern", Shape::Text, "Regular expression with named groups; for `regex`."),
+        key("delimiter", Shape::Text, "Between fields; `,` by default for `csv`, a space for `key_value`."),
+        key("separator", Shape::Text, "Between key and value; `=` by default; for `key_value`."),
+        key("keep", Shape::Bool, "Whether the text column stays; `false` by default."),
+    ],
+};
+
+/// With the place of the text column.
+#[derive(Debug)]
+struct Written(Parse, At);
+
+impl Definition for Written {
+    fn read(cx: &mut Checker<'_>, node: &Node) -> Option<Self> {
+        let column = text(node, "column")?;
+        let delimiter = text(node, "delimiter");
+        let fields = fields(node.get("fields"));
+        if fields.is_empty()
+            && let Some(given) = node.get("fields")
+        {
+            cx.diags.error("missing-key", &given.at, "`fields` names no column");
+        }
+        let format = match word(node, "format") {
+            "json" => ParseFormat::Json,
+            "csv" => {
+                let mut chars = delimiter.as_ref().map_or(",", |d| d.value.as_str()).chars();
+                match (chars.next(), chars.next()) {
+                    (Some(c), None) if c.is_ascii() => ParseFormat::Csv { delimiter: c },
+                    _ => {
+                        let at = delimiter.as_ref().map_or(&node.at, |d| &d.at);
+                        cx.diags.error("bad-delimiter", at, "the delimiter of `csv` is one ASCII character");
+                        return None;
+                    }
+                }
+            }
+            "regex" => {
+                let Some(pattern) = text(node, "pattern") else {
+                    cx.diags.error("missing-key", &node.at, "`pattern` is missing: the regular expression");
+                    return None;
+                };
+                check_pattern(cx, &pattern, &fields)?;
+                ParseFormat::Regex { pattern: pattern.value }
+            }
+            "key_value" => ParseFormat::KeyValue {
+                pair: delimiter.map_or_else(|| " ".into(), |d| d.value),
+                separator: text(node, "separator").map_or_else(|| "=".into(), |d| d.value),
+            },
+            _ => return None,
+        };
+        let keep = boolean(node, "keep").unwrap_or(false);
+        Some(Self(Parse { column: column.value, format, fields, keep }, column.at))
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        vec![&self.0.column]
+    }
+
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        let Self(parse, at) = self;
+        if cx.column(&Located { value: parse.column.clone(), at: at.clone() }).is_none() {
+            cx.after.doubtful.extend(parse.fields.iter().map(|f| f.name().clone()));
+            return None;
+        }
+        Some(Op::Parse(parse.clone()))
+    }
+}
+
+/// A pattern must compile and have a group for every field.
+fn check_pattern(cx: &mut Checker<'_>, pattern: &Located<String>, fields: &[FieldRef]) -> Option<()> {
+    let regex = match regex::Regex::new(&pattern.value) {
+        Ok(regex) => regex,
+        Err(error) => {
+            let reason = error.to_string().lines().last().unwrap_or_default().replace("error: ", "");
+            cx.diags.error(
+                "bad-pattern",
+                &pattern.at,
+                format!("the pattern is not a regular expression: {reason}"),
+            );
+            return None;
+        }
+    };
+    let missing = fields.iter().find(|f| !regex.capture_names().flatten().any(|g| g == f.name()));
+    if let Some(field) = missing {
+        let message = format!("the pattern has no group for the field `{}`", field.name());
+        cx.diags.error_help(
+            "bad-pattern",
+            &pattern.at,
+            message,
+            format!("write the group as (?P<{}>...)", field.name()),
+        );
+        return None;
+    }
+    Some(())
+}
+
+impl Operation for &Parse {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        let kind = input.field(&self.column)?.data_type();
+        if *kind != DataType::Utf8View {
+            let name = type_name(kind);
+            return type_error(
+                "type-mismatch",
+                format!("`parse` takes text, and `{}` is {name}", self.column),
+            );
+        }
+        let mut fields = input.fields();
+        for field in &self.fields {
+            fields.put(column(field.name(), field.data_type().clone()));
+        }
+        if !self.keep && !self.fields.iter().any(|f| f.name() == &self.column) {
+            fields.remove(&self.column);
+        }
+        fields.finish()
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, _: &SchemaRef) {
+        for field in &self.fields {
+            columns.remove(field.name());
+        }
+        columns.insert(self.column.clone());
+    }
+
+    fn describe(&self) -> String {
+        let format = match self.format {
+            ParseFormat::Json => "json",
+            ParseFormat::Csv { .. } => "csv",
+            ParseFormat::Regex { .. } => "regex",
+            ParseFormat::KeyValue { .. } => "key_value",
+        };
+        format!("{} as {format}", self.column)
+    }
+}

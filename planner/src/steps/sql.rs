@@ -1,0 +1,53 @@
+//! `sql`: a stateless SELECT over the input.
+
+use conveyor_expr::Select;
+
+use super::prelude::*;
+use crate::compile::output::normal;
+
+pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
+    "sql",
+    Shape::Sql,
+    "A SELECT over the table `input`: projection, WHERE and UNNEST, nothing that needs more than one row.",
+));
+
+#[derive(Debug)]
+struct Written(Located<String>);
+
+impl Definition for Written {
+    fn read(_: &mut Checker<'_>, node: &Node) -> Option<Self> {
+        located(node).map(Self)
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        vec![&self.0.value]
+    }
+
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        let select = Select::compile(&self.0.value, &cx.rows.schema);
+        if cx.rows.report_doubts(select, Select::doubt, &self.0, cx.diags).is_none() {
+            cx.after = Rows::unknown();
+            return None;
+        }
+        Some(Op::Sql { query: self.0.value.clone() })
+    }
+}
+
+pub(super) struct Sql<'a>(pub(super) &'a str);
+
+impl Operation for Sql<'_> {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        Ok(normal(&Select::compile(self.0, input.schema)?.schema()))
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, input: &SchemaRef) {
+        *columns = match Select::compile(self.0, input) {
+            Ok(select) => select.columns().clone(),
+            Err(_) => input.fields().iter().map(|f| f.name().clone()).collect(),
+        };
+    }
+
+    fn describe(&self) -> String {
+        short(self.0)
+    }
+}

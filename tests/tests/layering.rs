@@ -4,17 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::connector::{ConnectorSpec, STORE_FIELDS};
-use conveyor_tests::source_text::strings_only;
+use conveyor_tests::source_text::{code_only, strings_only};
 use conveyor_tests::workspace::{files, metadata, short};
 
 /// Crate (without `conveyor-`) and the crates of ours that it may depend on. A crate that is not here fails the test.
+/// `connector-*` stands for each connector.
 const LAYERS: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("proto", &["model"]),
     ("expr", &["model"]),
     ("objects", &["model"]),
     ("store", &["model", "objects"]),
-    ("connectors", &["model", "objects"]),
+    ("formats", &["model"]),
+    ("connector-sdk", &["model", "objects", "formats"]),
+    ("connector-*", &["model", "objects", "formats", "connector-sdk"]),
+    ("connectors", &["model", "objects", "formats", "connector-sdk", "connector-*"]),
     ("epoch", &["model"]),
     ("net", &["model"]),
     ("planner", &["model", "expr"]),
@@ -36,6 +40,8 @@ const ANYTHING: &[&str] = &[
     "expr",
     "objects",
     "store",
+    "formats",
+    "connector-sdk",
     "connectors",
     "epoch",
     "net",
@@ -55,15 +61,15 @@ const DOORS: &[(&str, &[&str])] = &[
     ("axum", &["router"]),
     ("datafusion", &["expr", "engine", "planner"]),
     ("clap", &["cli", "router", "sidecar"]),
-    ("object_store", &["objects", "store", "connectors"]),
-    ("krafka", &["connectors"]),
-    ("tokio-postgres", &["connectors", "tests"]),
+    ("object_store", &["objects", "store", "connector-file"]),
+    ("krafka", &["connector-kafka"]),
+    ("tokio-postgres", &["connector-postgres", "tests"]),
     ("saphyr-parser", &["planner"]),
     ("anyhow", &["cli", "router", "sidecar", "tests", "benches"]),
 ];
 
 /// Crates that wait for nothing: they have no runtime.
-const WITHOUT_TOKIO: &[&str] = &["model", "expr", "planner"];
+const WITHOUT_TOKIO: &[&str] = &["model", "formats", "expr", "planner"];
 
 /// Dependencies of all kinds, by crate, names without `conveyor-` for ours.
 fn dependencies() -> BTreeMap<String, Vec<(String, String)>> {
@@ -83,18 +89,23 @@ fn ours(name: &str) -> Option<&str> {
     name.strip_prefix("conveyor-")
 }
 
+/// The name under which a crate is listed in [`LAYERS`].
+fn layer(short: &str) -> &str {
+    if short.starts_with("connector-") && short != "connector-sdk" { "connector-*" } else { short }
+}
+
 #[test]
 fn every_crate_depends_on_lower_layers_only() {
     let mut wrong = Vec::new();
     for (package, needs) in dependencies() {
         let short = ours(&package).unwrap_or_else(|| panic!("{package} is not called conveyor-<folder>"));
-        let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == short) else {
+        let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == layer(short)) else {
             wrong.push(format!("{package} has no layer; give it one in LAYERS"));
             continue;
         };
         for (need, kind) in &needs {
             // A crate may name itself among its dev-dependencies to switch on a feature of its own for tests.
-            let bad = ours(need).is_some_and(|n| !allowed.contains(&n) && n != short);
+            let bad = ours(need).is_some_and(|n| !allowed.contains(&layer(n)) && n != short);
             if bad {
                 wrong.push(format!("{package} must not depend on {need} ({kind})"));
             }
@@ -118,6 +129,45 @@ fn every_foreign_crate_comes_in_by_its_door() {
             let tokio = need == "tokio" || need == "tokio-util" || need == "tokio-stream";
             if tokio && WITHOUT_TOKIO.contains(&short) {
                 wrong.push(format!("{package} must not depend on {need}: it waits for nothing"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Groups of modules in the file connector, and the groups that each may import from.
+const FILE_GROUPS: &[(&str, &[&str])] = &[
+    ("base", &[]),
+    ("read", &["base"]),
+    ("watch", &["base", "read"]),
+    ("tail", &["base", "read", "watch"]),
+    ("write", &["base", "read"]),
+    ("commit", &["base", "read", "write"]),
+];
+
+#[test]
+fn groups_of_the_file_connector_import_from_lower_groups_only() {
+    let all = files(&["rs"]).expect("the tree can be listed");
+    let module =
+        |path| Some(short(path).strip_prefix("connectors/file/src/")?.strip_suffix(".rs")?.to_owned());
+    let modules: BTreeMap<String, _> = all.iter().filter_map(|path| Some((module(path)?, path))).collect();
+    assert!(FILE_GROUPS.iter().all(|(group, _)| modules.contains_key(*group)), "{:?}", modules.keys());
+    let mut wrong = Vec::new();
+    for (name, path) in &modules {
+        let top = name.split('/').next();
+        let Some((group, allowed)) = FILE_GROUPS.iter().find(|(group, _)| Some(*group) == top) else {
+            continue;
+        };
+        let code = code_only(&std::fs::read_to_string(path).expect("a source file"));
+        // Both ways to reach the root of the crate. In an inline test module `super` is one level short of it.
+        let outside_tests = code.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+        let up = "super::".repeat(name.split('/').count());
+        for rest in code.split("crate::").skip(1).chain(outside_tests.split(&up).skip(1)) {
+            let used = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
+            if used.is_empty() {
+                wrong.push(format!("{name} must import from one group in each `use`"));
+            } else if modules.contains_key(used) && used != *group && !allowed.contains(&used) {
+                wrong.push(format!("{name} must not import from {used}"));
             }
         }
     }
@@ -221,8 +271,9 @@ fn only_the_connectors_know_connectors_and_their_settings_by_name() {
     let (mut wrong, mut used) = (Vec::new(), BTreeSet::new());
     for path in files(&["rs"]).expect("the tree can be listed") {
         let name = short(&path);
-        let apart =
-            ["connectors/", "tests/", "benches/", "examples/"].iter().any(|folder| name.starts_with(folder));
+        let apart = ["formats/", "connectors/", "tests/", "benches/", "examples/"]
+            .iter()
+            .any(|folder| name.starts_with(folder));
         let tests = name
             .split('/')
             .any(|part| ["tests", "tests.rs", "testing", "testing.rs", "examples"].contains(&part));

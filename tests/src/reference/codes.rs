@@ -11,7 +11,7 @@ use crate::source_text::{code_only, strings_only, without_tests};
 use crate::workspace::{files, root, short};
 
 /// Folders with code that never runs for users.
-const APART: [&str; 4] = ["tests", "benches", "examples", "connectors/src/conformance"];
+const APART: [&str; 4] = ["tests", "benches", "examples", "connectors/sdk/src/conformance"];
 
 /// Which argument is the code, the sentence and the advice, and what kind the function makes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,0 +1,13 @@
+//! What reading and writing share: settings, listings, byte streams and decompression.
+
+pub(crate) mod blocking;
+pub(crate) mod buffer_pool;
+pub(crate) mod chunks;
+pub(crate) mod config;
+pub(crate) mod decompress;
+pub(crate) mod dialect;
+pub(crate) mod fields;
+pub(crate) mod listing;
+pub(crate) mod ranges;
+pub(crate) mod store;
+mod transcode;

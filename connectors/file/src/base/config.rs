@@ -1,0 +1,419 @@
+//! Settings of the file source and lookup, and what the name of a file tells about its format. [`fields`](super::fields) describes them.
+
+use std::collections::BTreeMap;
+
+use conveyor_formats::sniff::cure_by_ending;
+use conveyor_formats::{CsvOptions, DateOrder, Multiline, TextFormat};
+use conveyor_model::secret::Secrets;
+use conveyor_model::{Error, Result};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::decompress::{Compression, Limits, Packed};
+use super::dialect::Shapes;
+use super::store::{Location, StoreOptions, locate};
+use super::transcode::Recode;
+use crate::settings::OneOrMany;
+
+/// A file's format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Format {
+    /// Separated values.
+    Csv,
+    /// One JSON object a line.
+    Ndjson,
+    /// One text column.
+    Lines,
+    /// Apache Parquet.
+    Parquet,
+    /// Arrow IPC file.
+    Ipc,
+    /// Avro object container file.
+    Avro,
+}
+
+impl Format {
+    /// Words for `format` in a manifest.
+    pub(crate) const WORDS: &'static [&'static str] = &["csv", "ndjson", "lines", "parquet", "ipc", "avro"];
+
+    /// Whether it is read and written as lines of text.
+    pub(crate) fn is_text(self) -> bool {
+        matches!(self, Format::Csv | Format::Ndjson | Format::Lines)
+    }
+
+    /// Extension of files that a sink writes.
+    pub(crate) fn extension(self) -> &'static str {
+        match self {
+            Format::Csv => "csv",
+            Format::Ndjson => "ndjson",
+            Format::Lines => "txt",
+            Format::Parquet => "parquet",
+            Format::Ipc => "arrow",
+            Format::Avro => "avro",
+        }
+    }
+}
+
+/// Format and compression by the extensions of a name: `x.csv.gz`.
+pub(crate) fn by_name(name: &str) -> (Option<Format>, Compression) {
+    let lower = name.to_ascii_lowercase();
+    let (stem, compression) = match lower.rsplit_once('.') {
+        Some((stem, "gz" | "gzip")) => (stem, Compression::Gzip),
+        Some((stem, "zst" | "zstd")) => (stem, Compression::Zstd),
+        _ => (lower.as_str(), Compression::None),
+    };
+    let format = match stem.rsplit_once('.').map(|(_, extension)| extension) {
+        Some("csv" | "tsv") => Some(Format::Csv),
+        Some("ndjson" | "jsonl" | "json") => Some(Format::Ndjson),
+        Some("txt" | "log") => Some(Format::Lines),
+        Some("parquet" | "pq") => Some(Format::Parquet),
+        Some("arrow" | "arrows" | "ipc" | "feather") => Some(Format::Ipc),
+        Some("avro") => Some(Format::Avro),
+        _ => None,
+    };
+    (format, compression)
+}
+
+/// A name without what the rotation of a log has put behind it: `app.log` of `app.log.1`, `app.log-20261218` and `app.log.2.gz`.
+fn unrotated(name: &str) -> &str {
+    let packed = [".gz", ".gzip", ".zst", ".zstd"].iter().find_map(|end| name.strip_suffix(end));
+    packed.unwrap_or(name).trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_'))
+}
+
+/// Whether a name says tab-separated values.
+pub(crate) fn is_tsv(name: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    lower.ends_with(".tsv") || lower.ends_with(".tsv.gz") || lower.ends_with(".tsv.zst")
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum CompressionSetting {
+    #[default]
+    Auto,
+    None,
+    Gzip,
+    Zstd,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum LineEnds {
+    #[default]
+    Lf,
+    Cr,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum DateOrderSetting {
+    Dmy,
+    Mdy,
+}
+
+/// Settings that a text file can tell by itself.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TextSettings {
+    null_values: Option<Vec<String>>,
+    header: Option<bool>,
+    delimiter: Option<String>,
+    quote: Option<String>,
+    escape: Option<String>,
+    encoding: Option<String>,
+    line_ends: Option<LineEnds>,
+    skip_lines: Option<usize>,
+    decimal: Option<String>,
+    thousands: Option<String>,
+    trim: Option<bool>,
+    date_order: Option<DateOrderSetting>,
+    multiline: Option<bool>,
+}
+
+/// Settings of the file source; the lookup takes a part of them.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SourceConfig {
+    path: Option<OneOrMany>,
+    paths: Option<OneOrMany>,
+    format: Option<Format>,
+    #[serde(default)]
+    compression: CompressionSetting,
+    folder_columns: Option<bool>,
+    /// How text is written.
+    #[serde(flatten)]
+    text: TextSettings,
+    /// Which of these settings nobody has made: the first file has told them, and each other file tells its own.
+    #[serde(default)]
+    found: Vec<String>,
+    /// How files are read that were opened last.
+    #[serde(skip)]
+    pub(crate) shapes: Shapes,
+    #[serde(default = "default_record_bytes")]
+    pub(crate) max_record_bytes: u64,
+    #[serde(default = "default_range_bytes")]
+    pub(crate) range_bytes: u64,
+    /// Milliseconds.
+    #[serde(default = "default_poll")]
+    pub(crate) poll_interval: u64,
+    #[serde(default)]
+    pub(crate) follow: bool,
+    #[serde(default = "default_limit")]
+    decompressed_limit: u64,
+    #[serde(default = "default_ratio")]
+    max_ratio: u64,
+    /// Where the files lie.
+    #[serde(flatten)]
+    pub(crate) store: StoreOptions,
+}
+
+fn default_record_bytes() -> u64 {
+    8 << 20
+}
+
+fn default_range_bytes() -> u64 {
+    16 << 20
+}
+
+fn default_poll() -> u64 {
+    1000
+}
+
+fn default_limit() -> u64 {
+    1 << 40
+}
+
+fn default_ratio() -> u64 {
+    500
+}
+
+/// What a file is, once its name and the settings are put together.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum FileFormat {
+    /// Lines of text.
+    Text(TextFormat, Compression),
+    /// Parquet.
+    Parquet,
+    /// Arrow IPC file.
+    Ipc,
+    /// Avro object container file.
+    Avro,
+}
+
+impl SourceConfig {
+    /// The patterns to list.
+    ///
+    /// # Errors
+    /// `BadInput` if there are none.
+    pub(crate) fn patterns(&self) -> Result<Vec<String>> {
+        let all: Vec<String> =
+            self.path.iter().chain(self.paths.iter()).flat_map(|p| p.clone().into_vec()).collect();
+        if all.iter().all(String::is_empty) {
+            return Err(Error::bad_input("path-missing", "neither `path` nor `paths` names a file")
+                .help("set `path: data/*.csv`"));
+        }
+        Ok(all)
+    }
+
+    /// The same settings for other paths.
+    pub(crate) fn at(&self, paths: &[String]) -> Self {
+        Self { path: None, paths: Some(OneOrMany::Many(paths.to_vec())), ..self.clone() }
+    }
+
+    /// Where the files lie.
+    ///
+    /// # Errors
+    /// As [`locate`].
+    pub(crate) fn locations(&self, secrets: &dyn Secrets) -> Result<Vec<Location>> {
+        self.patterns()?.iter().map(|pattern| locate(pattern, &self.store, secrets)).collect()
+    }
+
+    /// What a person has set of how text is written.
+    pub(crate) fn given(&self) -> BTreeMap<String, Value> {
+        let Ok(Value::Object(all)) = serde_json::to_value(&self.text) else { return BTreeMap::new() };
+        all.into_iter().filter(|(name, value)| !value.is_null() && !self.found.contains(name)).collect()
+    }
+
+    /// What the first file has told.
+    pub(crate) fn found(&self) -> BTreeMap<String, Value> {
+        let Ok(Value::Object(all)) = serde_json::to_value(&self.text) else { return BTreeMap::new() };
+        all.into_iter().filter(|(name, value)| !value.is_null() && self.found.contains(name)).collect()
+    }
+
+    /// The same source with text that is written so.
+    ///
+    /// # Errors
+    /// `BadInput` if a setting has no such value.
+    pub(crate) fn written(&self, text: BTreeMap<String, Value>) -> Result<Self> {
+        let text = crate::settings::parse("file", &Value::Object(text.into_iter().collect()))?;
+        Ok(Self { text, found: Vec::new(), ..self.clone() })
+    }
+
+    /// The same source with files that are packed so, if nobody has said how they are.
+    pub(crate) fn packed(&self, packed: Packed) -> Option<Self> {
+        let compression = match packed {
+            Packed::None => CompressionSetting::None,
+            Packed::Gzip => CompressionSetting::Gzip,
+            Packed::Zstd => CompressionSetting::Zstd,
+        };
+        (self.compression == CompressionSetting::Auto && !self.follow)
+            .then(|| Self { compression, ..self.clone() })
+    }
+
+    /// Whether folders called `column=value` hold columns.
+    pub(crate) fn reads_folders(&self) -> bool {
+        self.folder_columns.unwrap_or(true)
+    }
+
+    /// Limits on decompression.
+    pub(crate) fn limits(&self) -> Limits {
+        Limits { bytes: self.decompressed_limit, ratio: self.max_ratio }
+    }
+
+    /// What the file of this name is.
+    ///
+    /// # Errors
+    /// `BadInput` if neither the settings nor the name tell its format, or they cannot go together.
+    pub(crate) fn format_of(&self, name: &str) -> Result<FileFormat> {
+        let format = self.format.or(by_name(name).0).or_else(|| by_name(unrotated(name)).0);
+        let format = format.ok_or_else(|| {
+            let cure = cure_by_ending(name).map_or_else(
+                || format!("set `format` to one of {}", Format::WORDS.join(", ")),
+                str::to_owned,
+            );
+            Error::bad_input("format-unknown", "the file's name tells no format that can be read")
+                .in_split(name)
+                .help(format!("{cure}; or leave the file out with a pattern, such as `path: in/*.csv`"))
+        })?;
+        let compression = self.compression_of(name);
+        let text = match format {
+            Format::Csv => TextFormat::Csv(self.csv(name)?),
+            Format::Ndjson => TextFormat::Ndjson,
+            Format::Lines => TextFormat::Lines,
+            _ if compression != Compression::None => {
+                return Err(Error::bad_input(
+                    "compression-not-possible",
+                    "files of columnar formats are compressed inside, not as a whole",
+                )
+                .in_split(name));
+            }
+            Format::Parquet => return Ok(FileFormat::Parquet),
+            Format::Ipc => return Ok(FileFormat::Ipc),
+            Format::Avro => return Ok(FileFormat::Avro),
+        };
+        Ok(FileFormat::Text(text.clone(), self.recoded(&text, compression)?))
+    }
+
+    /// How the text has to be rewritten before its lines can be read, if it has to.
+    fn recoded(&self, text: &TextFormat, compression: Compression) -> Result<Compression> {
+        let encoding = match &self.text.encoding {
+            None => encoding_rs::UTF_8,
+            Some(label) => encoding(label)?,
+        };
+        let json = *text == TextFormat::Ndjson && self.text.multiline == Some(true);
+        let returns = self.text.line_ends == Some(LineEnds::Cr);
+        let recode = Recode { packed: compression.packed(), encoding, returns, json };
+        if recode.is_none() {
+            return Ok(compression);
+        }
+        if self.follow {
+            return Err(Error::bad_input(
+                "settings-invalid",
+                "a file that grows can only be followed in UTF-8, with a record a line",
+            )
+            .help("leave out `follow`, or `encoding`, `lineEnds` and `multiline`"));
+        }
+        Ok(Compression::Recoded(recode))
+    }
+
+    /// How a text file of this name is compressed.
+    pub(crate) fn compression_of(&self, name: &str) -> Compression {
+        match self.compression {
+            CompressionSetting::Auto => by_name(name).1,
+            CompressionSetting::None => Compression::None,
+            CompressionSetting::Gzip => Compression::Gzip,
+            CompressionSetting::Zstd => Compression::Zstd,
+        }
+    }
+
+    fn csv(&self, name: &str) -> Result<CsvOptions> {
+        let text = &self.text;
+        let multiline = match text.multiline {
+            Some(true) => Multiline::Always,
+            Some(false) => Multiline::Never,
+            // What a file that grows will have behind an open quote is not known.
+            None if self.follow => Multiline::Never,
+            None => Multiline::Auto,
+        };
+        let mut csv =
+            CsvOptions { multiline, skip_lines: text.skip_lines.unwrap_or(0), ..CsvOptions::default() };
+        csv.dates = text.date_order.map(|order| match order {
+            DateOrderSetting::Dmy => DateOrder::DayFirst,
+            DateOrderSetting::Mdy => DateOrder::MonthFirst,
+        });
+        if let Some(decimal) = &text.decimal {
+            csv.decimal = one_byte("decimal", decimal)?;
+        }
+        csv.trim = text.trim.unwrap_or(false);
+        if let Some(thousands) = text.thousands.as_ref().filter(|mark| !mark.is_empty()) {
+            let mark = one_byte("thousands", thousands)?;
+            if !matches!(mark, b',' | b'.' | b' ' | b'\'') || mark == csv.decimal {
+                let message = format!("`thousands` cannot be `{thousands}`");
+                return Err(Error::bad_input("setting-value", message).help(
+                    "it is a comma, a point, a blank or an apostrophe, and another one than `decimal`",
+                ));
+            }
+            csv.thousands = Some(mark);
+        }
+        if let Some(escape) = text.escape.as_ref().filter(|escape| !escape.is_empty()) {
+            csv.escape = Some(one_byte("escape", escape)?);
+        }
+        if let Some(header) = text.header {
+            csv.header = header;
+        }
+        if is_tsv(name) {
+            csv.delimiter = b'\t';
+        }
+        if let Some(delimiter) = &text.delimiter {
+            csv.delimiter = one_byte("delimiter", delimiter)?;
+        }
+        if let Some(quote) = &text.quote {
+            csv.quote = if quote.is_empty() { None } else { Some(one_byte("quote", quote)?) };
+        }
+        // Databases write it for null, and nobody else writes it.
+        csv.null_values = text.null_values.clone().unwrap_or_else(|| vec!["\\N".to_owned()]);
+        Ok(csv)
+    }
+}
+
+/// The encoding that a label names.
+///
+/// # Errors
+/// `BadInput` for one that is not known.
+fn encoding(label: &str) -> Result<&'static encoding_rs::Encoding> {
+    let known = match label.to_ascii_lowercase().as_str() {
+        // Here both mean UTF-16 as Windows writes it.
+        "utf-16" | "utf16" | "unicode" => Some(encoding_rs::UTF_16LE),
+        label => encoding_rs::Encoding::for_label(label.as_bytes()),
+    };
+    known.filter(|encoding| *encoding != encoding_rs::REPLACEMENT).ok_or_else(|| {
+        Error::bad_input("settings-invalid", format!("`encoding` is {label:?}, which is not a known encoding"))
+            .help("set `utf-8`, `utf-16le`, `utf-16be`, `windows-1252`, `iso-8859-2`, `shift_jis` or another name of the WHATWG's list")
+    })
+}
+
+/// A setting that is one ASCII character.
+///
+/// # Errors
+/// `BadInput` otherwise.
+pub(crate) fn one_byte(setting: &str, text: &str) -> Result<u8> {
+    match text.as_bytes() {
+        b"\\t" => Ok(b'\t'),
+        [byte] if byte.is_ascii() => Ok(*byte),
+        _ => Err(Error::bad_input(
+            "settings-invalid",
+            format!("`{setting}` must be one ASCII character, not {text:?}"),
+        )),
+    }
+}

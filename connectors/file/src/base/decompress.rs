@@ -1,0 +1,187 @@
+//! gzip and zstd, streamed: bounded memory whatever the file claims, and a limit on how much may come out of it.
+
+use std::io::{BufReader, Read};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use conveyor_formats::guard::corrupt;
+use conveyor_model::{Error, Kind, Result};
+
+use super::blocking::{Blocking, ChunkRead, Deliver};
+use super::chunks::Chunks;
+use super::listing::SourceFile;
+use super::transcode::{Recode, Recoder};
+
+/// Bytes of one decompressed piece.
+const PIECE: usize = 1 << 20;
+/// Least output before the ratio is looked at: a few kilobytes of blanks compress a thousandfold and harm nobody.
+const RATIO_FROM: u64 = 64 << 20;
+/// Largest window of a zstd frame, as a power of two: 128 MiB, what `zstd -d` takes by default.
+const ZSTD_WINDOW_LOG: u32 = 27;
+
+/// How the bytes of a file are packed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Packed {
+    /// Not at all.
+    None,
+    /// gzip, one or more members.
+    Gzip,
+    /// zstd, one or more frames.
+    Zstd,
+}
+
+/// What has to be done to a text file before its lines can be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Compression {
+    /// Nothing.
+    None,
+    /// It is unpacked by gzip.
+    Gzip,
+    /// It is unpacked by zstd.
+    Zstd,
+    /// It is unpacked, and rewritten.
+    Recoded(Recode),
+}
+
+impl Compression {
+    /// How the file's bytes are packed.
+    pub(crate) fn packed(self) -> Packed {
+        match self {
+            Compression::None => Packed::None,
+            Compression::Gzip => Packed::Gzip,
+            Compression::Zstd => Packed::Zstd,
+            Compression::Recoded(recode) => recode.packed,
+        }
+    }
+}
+
+/// What may come out of a compressed file.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// Most bytes in all.
+    pub(crate) bytes: u64,
+    /// Most bytes for each compressed one, beyond the first 64 MiB.
+    pub(crate) ratio: u64,
+}
+
+/// Starts to decompress a file from its beginning.
+pub(crate) fn decompress(file: &Arc<SourceFile>, how: Compression, limits: Limits) -> Blocking<Bytes> {
+    let chunks = Chunks::new(file.clone(), 0, file.size, file.size, false);
+    let (url, size) = (file.url.clone(), file.size);
+    Blocking::spawn(file.url.clone(), chunks, move |reader, out| {
+        // Kept outside of the decoder, so that the store's own error can be asked for afterwards.
+        let mut reader = reader;
+        let recoder = match how {
+            Compression::Recoded(recode) => Some(recode.start()),
+            _ => None,
+        };
+        let pump = Pump { url: &url, size, limits, recoder, out };
+        let end = match how.packed() {
+            Packed::None => pump.all(&mut reader),
+            Packed::Gzip => pump.all(&mut flate2::read::MultiGzDecoder::new(&mut reader)),
+            Packed::Zstd => zstd(&mut reader, pump),
+        };
+        if let Err(e) = end {
+            out.send(Err(reader.take_error().unwrap_or(e)));
+        }
+    })
+}
+
+fn zstd(reader: &mut ChunkRead, pump: Pump) -> Result<()> {
+    let url = pump.url;
+    let broken = |e| corrupt(url, "the zstd stream cannot be read").because(e);
+    let mut decoder = zstd::stream::read::Decoder::with_buffer(BufReader::with_capacity(128 << 10, reader))
+        .map_err(broken)?;
+    decoder.window_log_max(ZSTD_WINDOW_LOG).map_err(broken)?;
+    pump.all(&mut decoder)
+}
+
+/// Moves what comes out of a file on, in pieces.
+struct Pump<'a> {
+    url: &'a str,
+    /// Bytes of the file.
+    size: u64,
+    limits: Limits,
+    recoder: Option<Recoder>,
+    out: &'a Deliver<Bytes>,
+}
+
+impl Pump<'_> {
+    fn all(mut self, from: &mut impl Read) -> Result<()> {
+        let mut sum = Total::new(self.size);
+        let mut total: u64 = 0;
+        loop {
+            let mut piece = vec![0; PIECE];
+            let (filled, failed) = fill(from, &mut piece);
+            total += filled as u64;
+            // What came out before the damage is good.
+            piece.truncate(filled);
+            let last = filled < PIECE && failed.is_none();
+            if let Some(recoder) = &mut self.recoder {
+                piece = recoder.push(piece, last);
+            }
+            if !piece.is_empty() && !self.out.send(Ok(Bytes::from(piece))) {
+                return Ok(());
+            }
+            if let Some(e) = failed {
+                return Err(corrupt(self.url, "the compressed data is damaged or cut off")
+                    .because(e)
+                    .at_position(format!("byte {total} of the decompressed data")));
+            }
+            if last {
+                return Ok(());
+            }
+            sum.add(filled as u64, self.limits, self.url)?;
+        }
+    }
+}
+
+/// Reads until the piece is full, the end or an error.
+fn fill(from: &mut impl Read, piece: &mut [u8]) -> (usize, Option<std::io::Error>) {
+    let mut filled = 0;
+    while filled < piece.len() {
+        match from.read(&mut piece[filled..]) {
+            Ok(0) => break,
+            Ok(n) => filled += n,
+            Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
+            Err(e) => return (filled, Some(e)),
+        }
+    }
+    (filled, None)
+}
+
+/// What has come out of a compressed file so far.
+pub(crate) struct Total {
+    compressed: u64,
+    out: u64,
+}
+
+impl Total {
+    /// Nothing, of a file of this size.
+    pub(crate) fn new(compressed: u64) -> Self {
+        Self { compressed, out: 0 }
+    }
+
+    /// So much more.
+    ///
+    /// # Errors
+    /// `decompression-limit` beyond the limits.
+    pub(crate) fn add(&mut self, bytes: u64, limits: Limits, url: &str) -> Result<()> {
+        self.out += bytes;
+        let ratio = self.out / self.compressed.max(1);
+        match self.out > limits.bytes || (self.out > RATIO_FROM && ratio > limits.ratio) {
+            true => Err(bomb(url, self.compressed, self.out)),
+            false => Ok(()),
+        }
+    }
+}
+
+fn bomb(url: &str, size: u64, total: u64) -> Error {
+    Error::new(
+        Kind::BadInput,
+        "decompression-limit",
+        format!("{size} compressed bytes have become more than {total}: the file may be made to fill the disk or memory"),
+    )
+    .in_split(url)
+    .help("if the file is valid, raise `decompressedLimit` or `maxRatio`")
+}

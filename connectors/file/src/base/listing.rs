@@ -1,0 +1,331 @@
+//! Which files a path with wildcards names: `*`, `?` and `[..]` within a name, `**` for any folders.
+//!
+//! Expanded level by level, so that `data/*.csv` never walks the folders below `data`. What a file sink is still
+//! staging (`_conveyor`) and hidden names are never matched by a wildcard. A folder as a whole (`data`, `data/*`, `data/**`) has no
+//! markers of other programs in it: names that begin with `_`, and the empty objects that stand for folders in a store.
+
+use std::sync::Arc;
+
+use conveyor_model::{Error, Result};
+use futures::TryStreamExt;
+use glob::{MatchOptions, Pattern};
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStoreExt};
+
+use super::config::{FileFormat, SourceConfig};
+use super::store::{Location, Store, not_found, store_error};
+
+pub(crate) use conveyor_objects::RESERVED;
+
+/// How wildcards match.
+pub(crate) const MATCH: MatchOptions =
+    MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: true };
+
+/// A file as it was listed.
+#[derive(Clone)]
+pub(crate) struct SourceFile {
+    /// Where it lies.
+    pub(crate) store: Store,
+    /// Path in the store.
+    pub(crate) path: Path,
+    /// Its URL: the split in every row's identity.
+    pub(crate) url: Arc<str>,
+    /// Length in bytes.
+    pub(crate) size: u64,
+    /// Time of the last change, microseconds since 1970.
+    pub(crate) modified_us: i64,
+    /// Time of the last change of anything about it, its name too, where that is known; else as `modified_us`.
+    pub(crate) changed_us: i64,
+    /// Which file of its disk it is, whatever its name; 0 where that is not known.
+    pub(crate) node: u64,
+    /// The store's tag of this very content.
+    pub(crate) etag: Option<String>,
+}
+
+impl SourceFile {
+    /// What a store says of an object.
+    pub(crate) fn listed(store: &Store, meta: ObjectMeta) -> Self {
+        // A store's list tells fractions of a second that the header of a single object cannot: both must say the same.
+        let modified_us = match store.local {
+            true => meta.last_modified.timestamp_micros(),
+            false => meta.last_modified.timestamp() * 1_000_000,
+        };
+        Self {
+            url: store.url(&meta.location),
+            store: store.clone(),
+            path: meta.location,
+            size: meta.size,
+            modified_us,
+            changed_us: modified_us,
+            node: 0,
+            etag: if store.local { meta.e_tag } else { meta.e_tag.map(quoted) },
+        }
+    }
+
+    /// Looks at the file as it is now.
+    ///
+    /// # Errors
+    /// `file-vanished` if it is gone.
+    pub(crate) async fn now(&self) -> Result<SourceFile> {
+        match self.store.objects.head(&self.path).await {
+            Ok(meta) => Ok(SourceFile::listed(&self.store, meta)),
+            Err(object_store::Error::NotFound { .. }) => Err(vanished(&self.url)),
+            Err(e) => Err(store_error(e, &self.url)),
+        }
+    }
+
+    /// The URL at which it lies. Its own one differs where it was renamed after it had been read: rows keep the name that they had.
+    pub(crate) fn place(&self) -> Arc<str> {
+        self.store.url(&self.path)
+    }
+
+    /// What it is: the name that it had tells the format, the one that it has tells whether it was compressed since.
+    ///
+    /// # Errors
+    /// As [`SourceConfig::format_of`].
+    pub(crate) fn format(&self, config: &SourceConfig) -> Result<FileFormat> {
+        let place = self.place();
+        Ok(match config.format_of(&self.url)? {
+            FileFormat::Text(format, _) if place != self.url => {
+                FileFormat::Text(format, config.compression_of(&place))
+            }
+            format => format,
+        })
+    }
+
+    /// Whether `other` is the same content, by what the store tells.
+    pub(crate) fn same(&self, other: &SourceFile) -> bool {
+        let tags_agree = self.etag.as_ref().zip(other.etag.as_ref()).is_none_or(|(a, b)| a == b);
+        self.size == other.size && self.modified_us == other.modified_us && (self.store.local || tags_agree)
+    }
+
+    /// The number that the file system has for a local file.
+    pub(crate) fn inode(&self) -> Option<&str> {
+        self.etag.as_deref().filter(|_| self.store.local).and_then(|tag| tag.split('-').next())
+    }
+}
+
+/// A tag as HTTP has it: some stores' lists leave out the quotes.
+fn quoted(tag: String) -> String {
+    if tag.ends_with('"') { tag } else { format!("\"{tag}\"") }
+}
+
+/// A file that was listed or half read is gone.
+pub(crate) fn vanished(url: &str) -> Error {
+    Error::bad_input("file-vanished", "the file is gone, although it was not read to its end")
+        .in_split(url)
+        .help("put it back, or reset the pipeline to go on without it")
+}
+
+/// All files that a location names, in the order of their paths. A folder means all files below it.
+///
+/// # Errors
+/// `BadInput` for a wildcard that is not well-formed or a plain path that does not exist.
+pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
+    let store = &location.store;
+    let parts: Vec<&str> = location.path.split('/').filter(|p| !p.is_empty()).collect();
+    if !parts.iter().any(|p| is_pattern(p)) {
+        return plain(location).await;
+    }
+    if !store.lists {
+        return Err(Error::bad_input(
+            "wildcard-over-http",
+            format!(
+                "`{}/{}` has wildcards, but an HTTP server cannot list its files",
+                store.base, location.path
+            ),
+        )
+        .help("name every file"));
+    }
+    let mut found = Vec::new();
+    // Folders that still have to be looked through, each with the parts of the pattern that are left below it.
+    let mut open = vec![(Path::default(), 0)];
+    while let Some((folder, at)) = open.pop() {
+        let literal = parts[at..].iter().take_while(|p| !is_pattern(p)).count();
+        let folder = parts[at..at + literal].iter().try_fold(folder, |f, p| child(&f, p))?;
+        let at = at + literal;
+        match parts.get(at) {
+            None => found.extend(file(store, &folder).await?),
+            Some(&"**") => below(store, &folder, &parts[at..], &mut found).await?,
+            Some(part) => {
+                one_level(store, &folder, part, at + 1 == parts.len(), at, &mut open, &mut found).await?
+            }
+        }
+    }
+    Ok(ordered(found))
+}
+
+/// A name below a folder, as it stands: what joins paths would escape some letters once more.
+fn child(folder: &Path, name: &str) -> Result<Path> {
+    let path = format!("{folder}/{name}");
+    Path::parse(path.trim_start_matches('/')).map_err(|e| unusable(&path, e))
+}
+
+fn unusable(path: &str, error: object_store::path::Error) -> Error {
+    Error::bad_input("path-invalid", format!("`{path}` is not a path that can be used")).because(error)
+}
+
+/// Each file once, in the order of their paths, without the empty objects that consoles make for folders.
+fn ordered(mut found: Vec<SourceFile>) -> Vec<SourceFile> {
+    found.sort_by(|a, b| a.url.cmp(&b.url));
+    found.dedup_by(|a, b| a.url == b.url);
+    let folders: std::collections::BTreeSet<String> = found
+        .iter()
+        .filter(|file| !file.store.local)
+        .flat_map(|file| file.url.match_indices('/').map(|(at, _)| file.url[..at].to_owned()))
+        .collect();
+    found.retain(|file| file.size > 0 || !folders.contains(&*file.url));
+    found
+}
+
+/// Whether a name is a marker of another program, where a pattern takes all that is in a folder. `_year=2024` is a column.
+pub(crate) fn is_marker(name: &str) -> bool {
+    name.starts_with('_') && !name.contains('=')
+}
+
+/// Whether a part of a path has wildcards.
+pub(crate) fn is_pattern(part: &str) -> bool {
+    part.contains(['*', '?', '['])
+}
+
+/// A wildcard.
+///
+/// # Errors
+/// `BadInput` if it is not well-formed.
+pub(crate) fn pattern(text: &str) -> Result<Pattern> {
+    Pattern::new(text).map_err(|e| {
+        Error::bad_input("wildcard-invalid", format!("`{text}` is not a well-formed wildcard")).because(e)
+    })
+}
+
+/// Whether one part of a path means a name: by its wildcards, or because it is called just so, as `data [1].csv` is.
+pub(crate) fn means(part: &Pattern, name: &str) -> bool {
+    part.matches_with(name, MATCH) || part.as_str() == name
+}
+
+async fn plain(location: &Location) -> Result<Vec<SourceFile>> {
+    let store = &location.store;
+    let path = Path::parse(&location.path).map_err(|e| unusable(&location.path, e))?;
+    let named = file(store, &path).await?;
+    // An empty object may stand for a folder.
+    if let Some(file) = named.clone().filter(|file| file.size > 0 || store.local || !store.lists) {
+        return Ok(vec![file]);
+    }
+    let mut found = Vec::new();
+    if store.lists {
+        below(store, &path, &["**"], &mut found).await?;
+    }
+    let found = ordered(found);
+    if found.is_empty()
+        && let Some(file) = named
+    {
+        return Ok(vec![file]);
+    }
+    if found.is_empty() && !location.local_path().is_some_and(|p| p.is_dir()) {
+        return Err(not_found(&store.url(&path)));
+    }
+    Ok(found)
+}
+
+async fn file(store: &Store, path: &Path) -> Result<Option<SourceFile>> {
+    match store.objects.head(path).await {
+        Ok(meta) => Ok(Some(SourceFile::listed(store, meta))),
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
+        // A local folder, or a path through a file, is no file either.
+        Err(_) if store.local && !std::path::Path::new("/").join(path.as_ref()).is_file() => Ok(None),
+        Err(e) => Err(store_error(e, &store.url(path))),
+    }
+}
+
+async fn one_level(
+    store: &Store,
+    folder: &Path,
+    part: &str,
+    last: bool,
+    at: usize,
+    open: &mut Vec<(Path, usize)>,
+    found: &mut Vec<SourceFile>,
+) -> Result<()> {
+    let pattern = pattern(part)?;
+    let listed = match store.objects.list_with_delimiter(Some(folder)).await {
+        Ok(listed) => listed,
+        Err(_) if store.local && !std::path::Path::new("/").join(folder.as_ref()).is_dir() => return Ok(()),
+        Err(e) => return Err(store_error(e, &store.url(folder))),
+    };
+    let whole = part == "*";
+    let matches = |path: &Path| {
+        path.filename().is_some_and(|name| means(&pattern, name) && !(whole && is_marker(name)))
+    };
+    if last {
+        // A folder may be called as a wildcard looks.
+        for folder in listed.common_prefixes.iter().filter(|folder| folder.filename() == Some(part)) {
+            below(store, folder, &["**"], found).await?;
+        }
+        let files = listed.objects.into_iter().filter(|o| o.location != *folder && matches(&o.location));
+        found.extend(files.map(|o| SourceFile::listed(store, o)));
+    } else {
+        let folders = listed.common_prefixes.into_iter();
+        let folders = folders.filter(|f| matches(f) && f.filename() != Some(RESERVED));
+        open.extend(folders.map(|f| (f, at + 1)));
+    }
+    Ok(())
+}
+
+/// Files anywhere below `folder` whose path from there matches `rest`.
+async fn below(store: &Store, folder: &Path, rest: &[&str], found: &mut Vec<SourceFile>) -> Result<()> {
+    let ends_open = rest.last() == Some(&"**");
+    let mut text = rest.join("/");
+    if ends_open {
+        text.push_str("/*");
+    }
+    let pattern = pattern(&text)?;
+    let mut listed = store.objects.list(Some(folder));
+    loop {
+        let meta = match listed.try_next().await {
+            Ok(Some(meta)) => meta,
+            Ok(None) => return Ok(()),
+            Err(_) if store.local && !std::path::Path::new("/").join(folder.as_ref()).is_dir() => {
+                return Ok(());
+            }
+            Err(e) => return Err(store_error(e, &store.url(folder))),
+        };
+        let Some(parts) = meta.location.prefix_match(folder) else { continue };
+        let names: Vec<String> = parts.map(|p| p.as_ref().to_owned()).collect();
+        let hidden = |name: &String| name == RESERVED || ends_open && is_marker(name);
+        if !names.is_empty() && !names.iter().any(hidden) && pattern.matches_with(&names.join("/"), MATCH) {
+            found.push(SourceFile::listed(store, meta));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_objects::EnvSecrets;
+
+    use super::super::store::{StoreOptions, locate};
+    use super::*;
+
+    #[tokio::test]
+    async fn names_with_brackets_are_found_as_they_are() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["[2024] ü/data [1].csv", "[2024] ü/data 1.csv", "[2024] ü/x#y/b.csv"] {
+            let path = folder.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "a\n").unwrap();
+        }
+        let found = async |path: &str| {
+            let path = folder.path().join(path).display().to_string();
+            let found = list(&locate(&path, &StoreOptions::default(), &EnvSecrets).unwrap()).await.unwrap();
+            let mut names: Vec<_> =
+                found.iter().map(|file| file.path.filename().unwrap().to_owned()).collect();
+            names.sort();
+            names
+        };
+        assert_eq!(found("[2024] ü/*.csv").await, ["data 1.csv", "data [1].csv"]);
+        assert_eq!(found("[2024] ü/data [1].csv").await, ["data 1.csv", "data [1].csv"]);
+        assert_eq!(found("[2024] ü/x#y/*").await, ["b.csv"]);
+        assert_eq!(found("[2024] ü/**").await.len(), 3);
+        assert_eq!(found("[2024] ü").await.len(), 3);
+        assert_eq!(found("[2024] ü/**/b.csv").await, ["b.csv"]);
+    }
+}

@@ -1,0 +1,129 @@
+//! Text that is not lines of UTF-8 becomes lines of UTF-8: other encodings, line ends of old Macs, JSON that is spread over lines
+//! or stands in an array.
+
+use conveyor_formats::ndjson::Spread;
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
+
+use super::decompress::Packed;
+
+/// How a text has to be rewritten before it is read. A byte of it then lies elsewhere, so it is read from its start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Recode {
+    /// How it is compressed.
+    pub(crate) packed: Packed,
+    /// Its encoding.
+    pub(crate) encoding: &'static Encoding,
+    /// Whether lines end with a carriage return alone.
+    pub(crate) returns: bool,
+    /// Whether JSON values span lines, or are the elements of an array.
+    pub(crate) json: bool,
+}
+
+impl Recode {
+    /// Whether there is nothing to do.
+    pub(crate) fn is_none(&self) -> bool {
+        self.encoding == UTF_8 && !self.returns && !self.json
+    }
+
+    /// Rewrites a text from its start on.
+    pub(crate) fn start(self) -> Recoder {
+        let decoder = (self.encoding != UTF_8).then(|| self.encoding.new_decoder_without_bom_handling());
+        Recoder { decoder, returns: self.returns, json: self.json.then(Spread::default) }
+    }
+}
+
+/// Rewrites a text piece by piece.
+pub(crate) struct Recoder {
+    decoder: Option<Decoder>,
+    returns: bool,
+    json: Option<Spread>,
+}
+
+impl Recoder {
+    /// The next piece. `last` says that nothing follows.
+    pub(crate) fn push(&mut self, piece: Vec<u8>, last: bool) -> Vec<u8> {
+        let mut text = match &mut self.decoder {
+            None => piece,
+            Some(decoder) => decode(decoder, &piece, last),
+        };
+        if self.returns {
+            text.iter_mut().filter(|b| **b == b'\r').for_each(|b| *b = b'\n');
+        }
+        if let Some(records) = &mut self.json {
+            records.rewrite(&mut text);
+        }
+        text
+    }
+}
+
+/// What stands for bytes that mean nothing in the encoding: no UTF-8, so that the value is found out and its row becomes a dead letter.
+const BROKEN: u8 = 0xFF;
+
+fn decode(decoder: &mut Decoder, mut from: &[u8], last: bool) -> Vec<u8> {
+    let most = decoder.max_utf8_buffer_length_without_replacement(from.len()).unwrap_or(from.len() * 3 + 16);
+    let mut text = vec![0; most];
+    let mut filled = 0;
+    loop {
+        let (result, read, written) =
+            decoder.decode_to_utf8_without_replacement(from, &mut text[filled..], last);
+        from = &from[read..];
+        filled += written;
+        match result {
+            DecoderResult::InputEmpty => break,
+            DecoderResult::OutputFull => text.resize(text.len() * 2 + 16, 0),
+            DecoderResult::Malformed(..) => {
+                if filled == text.len() {
+                    text.resize(text.len() + 16, 0);
+                }
+                text[filled] = BROKEN;
+                filled += 1;
+            }
+        }
+    }
+    text.truncate(filled);
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn recoded(text: &[u8], encoding: &str, (returns, json): (bool, bool), size: usize) -> Vec<u8> {
+        let encoding = Encoding::for_label(encoding.as_bytes()).expect("a known encoding");
+        let mut recoder = Recode { packed: Packed::None, encoding, returns, json }.start();
+        let count = text.chunks(size).count();
+        let pieces = text.chunks(size).enumerate();
+        pieces.flat_map(|(at, piece)| recoder.push(piece.to_vec(), at + 1 == count)).collect()
+    }
+
+    #[test]
+    fn encodings_become_utf8_wherever_the_text_is_cut() {
+        let wide: Vec<u8> = "\u{feff}id,Größe 𝄞\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for size in [1, 3, 1000] {
+            assert_eq!(recoded(&wide, "utf-16le", (false, false), size), "\u{feff}id,Größe 𝄞\n".as_bytes());
+            assert_eq!(recoded(b"M\xE4rz \x80", "windows-1252", (false, false), size), "März €".as_bytes());
+            assert_eq!(recoded(b"a\rb\r", "utf-8", (true, false), size), b"a\nb\n");
+        }
+        assert_eq!(recoded(b"a\0\0\xD8b\0", "utf-16le", (false, false), 9), b"a\xFFb");
+    }
+
+    #[test]
+    fn json_values_get_lines_of_their_own() {
+        let text = br#" [ {"a": [1, 2],
+  "b": "x,\"]\n"} ,{"a":{}}, 3 ] "#;
+        let lines = recoded(text, "utf-8", (false, true), 5);
+        assert_eq!(lines.len(), text.len());
+        let lines = String::from_utf8(lines).expect("UTF-8");
+        let values: Vec<serde_json::Value> =
+            lines.lines().map(|line| serde_json::from_str(line).expect("a value a line")).collect();
+        assert_eq!(
+            values,
+            [serde_json::json!({"a": [1, 2], "b": "x,\"]\n"}), serde_json::json!({"a": {}}), 3.into()]
+        );
+        let followed =
+            recoded(b"{\"a\":1}{\"a\":\"}{\"} {\"a\":3}\n{\"a\":4},\n{\"a\":5}", "utf-8", (false, true), 3);
+        assert_eq!(followed, b"{\"a\":1}\n{\"a\":\"}{\"} \n{\"a\":3}\n{\"a\":4}\n\n{\"a\":5}");
+        let spread = recoded(b"{\n\"a\": 1\n}\n{\"a\":\n2}\n", "utf-8", (false, true), 4);
+        assert_eq!(spread, b"{ \"a\": 1 }\n{\"a\": 2}\n");
+    }
+}

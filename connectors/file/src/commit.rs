@@ -1,0 +1,390 @@
+//! The committer of a file sink: staged objects get their final names, then the epoch gets its entry in the ledger.
+//!
+//! Every step may be repeated: a staged object that is gone and has its final name was renamed before. An epoch without
+//! objects gets no entry (the ledger may trail the log, never lead it).
+
+mod append_lock;
+mod compact;
+pub(crate) mod ledger;
+mod published;
+mod replace;
+mod types;
+
+use arrow::compute::can_cast_types;
+use arrow::datatypes::{FieldRef, Fields};
+use async_trait::async_trait;
+use conveyor_formats::TextFormat;
+use conveyor_model::life::Holder;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::plan::Delivery;
+use conveyor_model::secret::Secrets;
+use conveyor_model::sink::{Committer, Holdings, SinkContext};
+use conveyor_model::types::type_name;
+use conveyor_model::{Epoch, Error, Incarnation, Kind, Result};
+use conveyor_objects::Pieces;
+
+use self::ledger::Ledger;
+use crate::base::decompress::Compression;
+use crate::base::store::locate;
+use crate::write::config::{Encoding, Existing, SinkPlan};
+use crate::write::layout::{Layout, STAGING};
+use crate::write::publish::publish;
+use crate::write::target::Target;
+
+/// Code of the error that refuses a file of others.
+const EXISTS: &str = "target-exists";
+
+/// Commits epochs of one file sink.
+pub(crate) struct FileCommitter {
+    context: SinkContext,
+    plan: SinkPlan,
+    layout: Layout,
+    target: Target,
+    ledger: Ledger,
+    /// The newest entry, once the ledger was read.
+    newest: Option<Option<(Epoch, Incarnation)>>,
+    /// What older incarnations left behind was deleted.
+    cleaned: bool,
+    /// Files whose place this run takes are written down.
+    noted: bool,
+}
+
+impl FileCommitter {
+    /// Opens the committer. The target is not touched yet.
+    ///
+    /// # Errors
+    /// `BadInput` as [`SinkPlan::new`].
+    pub(crate) fn open(context: SinkContext, secrets: &dyn Secrets) -> Result<Self> {
+        let plan = SinkPlan::new(&context.config, &context.schema, context.mode)?;
+        let target = Target::new(locate(&plan.folder, &plan.config.store, secrets)?)?;
+        let layout = Layout::new(&context, &plan);
+        let ledger = Ledger::new(&context, &plan, &layout, &target);
+        Ok(Self { context, plan, layout, target, ledger, newest: None, cleaned: false, noted: false })
+    }
+
+    async fn newest(&mut self) -> Result<Option<(Epoch, Incarnation)>> {
+        if self.newest.is_none() {
+            self.newest = Some(match self.ledger.epochs().await?.last() {
+                Some(&epoch) => Some((epoch, self.ledger.entry(epoch).await?.incarnation)),
+                None => None,
+            });
+        }
+        Ok(self.newest.flatten())
+    }
+
+    fn check_fence(&self, newest: Option<(Epoch, Incarnation)>) -> Result<()> {
+        match newest {
+            Some((epoch, incarnation)) if incarnation > self.context.incarnation => Err(Error::new(
+                Kind::Fenced,
+                "ledger-fenced",
+                format!(
+                    "the target's ledger was written by incarnation {incarnation} (epoch {epoch}); this is {}",
+                    self.context.incarnation
+                ),
+            )
+            .in_split(self.ledger.place())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Epochs of before a reset are none of ours.
+    fn is_ours(&self, epoch: Epoch) -> bool {
+        self.context.forgotten.is_none_or(|forgotten| epoch > forgotten)
+    }
+
+    /// Our epochs in the ledger, the newest first.
+    async fn epochs(&self) -> Result<Vec<Epoch>> {
+        let all = self.ledger.epochs().await?;
+        Ok(all.into_iter().rev().filter(|epoch| self.is_ours(*epoch)).collect())
+    }
+
+    /// Whether a run of this sink has made the file, or a replay of its pipeline's dead letters.
+    async fn has_made(&self, name: &str) -> Result<bool> {
+        for epoch in self.epochs().await? {
+            if self.ledger.entry(epoch).await?.joined.as_deref() == Some(name) {
+                return Ok(true);
+            }
+        }
+        Ok(self.context.forgotten.is_none() && self.target.exists(&self.layout.made(name)).await?)
+    }
+
+    /// Refuses to touch a file that no run of this sink has made, and to add rows to a table of other columns.
+    async fn check_file(&self) -> Result<()> {
+        let Some(name) = &self.plan.single else { return self.check_types().await };
+        let ours = self.target.exists(name).await? && self.has_made(name).await?;
+        let help = "move it away, or set `existing: append` or `existing: replace`";
+        self.check_there(name, ours).await.map_err(|e| if e.code() == EXISTS { e.help(help) } else { e })
+    }
+
+    async fn check_there(&self, name: &str, ours: bool) -> Result<()> {
+        if !self.target.exists(name).await? {
+            return Ok(());
+        }
+        if ours || self.plan.config.existing == Existing::Append {
+            return self.check_columns(name).await;
+        }
+        // With a base the file is of a run of ours that died while it put the file together.
+        let base = self.layout.base(self.context.forgotten);
+        if self.plan.config.existing == Existing::Error && !self.target.exists(&base).await? {
+            return Err(Error::bad_input(EXISTS, "the file that the sink is to make is there already")
+                .in_split(self.target.display(name))
+                .help(
+                    "another one has made it meanwhile: move it away and start this pipeline again, its rows are kept; \
+                     with `existing: append` several pipelines can write one file",
+                ));
+        }
+        Ok(())
+    }
+
+    /// Waits until no other sink adds rows to the one file, and looks at what is there by then.
+    async fn take_turn(&self, name: &str, continued: bool) -> Result<()> {
+        if append_lock::take(&self.target, name, self.layout.owner()).await? {
+            // Left only where somebody has ended a turn of ours: others may have added rows since.
+            self.target.delete(&self.layout.base(self.context.forgotten)).await?;
+        }
+        let checked = self.check_there(name, continued).await;
+        if checked.is_err() {
+            append_lock::end(&self.target, name, self.layout.owner()).await?;
+        }
+        checked
+    }
+
+    /// Rows are added only to a file of the same columns.
+    async fn check_columns(&self, name: &str) -> Result<()> {
+        let (there, ours) = match &self.plan.encoding {
+            Encoding::Text(TextFormat::Csv(csv), Compression::None) if csv.header => {
+                let head = crate::write::encode::head(&self.plan)?;
+                let there = self.target.read_range(name, 0, head.len()).await?;
+                if there.is_empty() || there == head {
+                    return Ok(());
+                }
+                let line = |bytes: &[u8]| {
+                    let line = bytes.split(|b| *b == b'\n').next().unwrap_or_default();
+                    String::from_utf8_lossy(line).trim_end().to_owned()
+                };
+                (format!("begins with `{}`", line(&there)), line(&head))
+            }
+            Encoding::Text(..) => return Ok(()),
+            _ if self.target.size(name).await? == 0 => return Ok(()),
+            _ => {
+                let there = compact::columns(&self.target, &self.plan, name).await?;
+                let ours = &self.plan.file_schema;
+                let fits = |field: &FieldRef| {
+                    let found = there.field_with_name(field.name());
+                    found.is_ok_and(|found| can_cast_types(found.data_type(), field.data_type()))
+                };
+                if there.fields().len() == ours.fields().len() && ours.fields().iter().all(fits) {
+                    return Ok(());
+                }
+                let names = |fields: &Fields| {
+                    fields
+                        .iter()
+                        .map(|f| format!("{} {}", f.name(), type_name(f.data_type())))
+                        .collect::<Vec<_>>()
+                        .join(", ")
+                };
+                (format!("has `{}`", names(there.fields())), names(ours.fields()))
+            }
+        };
+        Err(Error::bad_input("target-columns", "the file that rows are to be added to has other columns")
+            .because(format!("it {there}, and the sink writes `{ours}`"))
+            .in_split(self.target.display(name))
+            .help("give the sink another path, or write the same columns in the same order"))
+    }
+
+    async fn apply(&mut self, epoch: Epoch, staged: &[StagedRef], last: bool) -> Result<()> {
+        let newest = self.newest().await?;
+        if newest.is_some_and(|(newest, _)| newest >= epoch) {
+            if newest.is_some_and(|(newest, _)| newest == epoch) {
+                self.ledger.check_same(epoch, staged).await?;
+            }
+            if last {
+                self.clean_parts().await?;
+                self.clean_staging(staged, true).await?;
+            }
+            return Ok(());
+        }
+        self.check_fence(newest)?;
+        if staged.is_empty() && !last {
+            return Ok(());
+        }
+        // Two copies of a data directory may run at once: the one that is late publishes nothing.
+        if self.target.exists(&self.layout.manifest(epoch)).await? {
+            self.ledger.check_same(epoch, staged).await?;
+        }
+        self.note_earlier().await?;
+        publish(&self.target, staged).await?;
+        self.replace_earlier(last).await?;
+        let joined = if last { self.join(staged).await? } else { None };
+        let writer = self.ledger.write(epoch, staged, last, joined).await?;
+        self.newest = Some(Some((epoch, writer)));
+        self.check_fence(self.newest.flatten())?;
+        if self.plan.single.is_none() && !self.layout.replays() {
+            self.ledger.tidy().await?;
+        }
+        if last {
+            self.clean_parts().await?;
+        }
+        self.clean_staging(staged, last).await
+    }
+
+    /// The parts of the run that ends now, those since the last entry that ended a run, and their bytes. Those that were made for
+    /// another file, before the plan was edited, are none of them.
+    async fn parts(&mut self, staged: &[StagedRef]) -> Result<(Vec<String>, u64)> {
+        let mut parts: Vec<String> = staged.iter().map(|s| s.publish.clone()).collect();
+        let mut size = staged.iter().map(|s| s.bytes).sum();
+        for epoch in self.epochs().await? {
+            let entry = self.ledger.entry(epoch).await?;
+            if entry.last {
+                break;
+            }
+            if self.ledger.is_part(&entry).await? {
+                let files = entry.files.into_iter().filter(|file| self.layout.left(&file.path).is_some());
+                for file in files {
+                    size += file.bytes;
+                    parts.push(file.path);
+                }
+            }
+        }
+        parts.sort_unstable();
+        Ok((parts, size))
+    }
+
+    /// Keeps what was committed and is no part of the file that is made now.
+    async fn leave(&self, parts: &[String]) -> Result<()> {
+        let folder = self.layout.parts();
+        for name in self.target.names(&folder).await? {
+            // Neither what was in the file before nor parts of before a reset, which were written anew since.
+            let epoch = name.split('-').next().and_then(|epoch| epoch.parse().ok()).map(Epoch);
+            let part = format!("{folder}/{name}");
+            if epoch.is_some_and(|epoch| self.is_ours(epoch))
+                && !parts.contains(&part)
+                && let Some(left) = self.layout.left(&part)
+            {
+                let size = self.target.size(&part).await?;
+                tracing::warn!(part = %self.target.display(&left), "rows that were committed for another file are left as they are");
+                self.target.rename(&part, &left, size).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes one file of all parts, in single-file mode, behind what an earlier run or somebody else has put there.
+    async fn join(&mut self, staged: &[StagedRef]) -> Result<Option<String>> {
+        let Some(name) = self.plan.single.clone() else { return Ok(None) };
+        let continued = self.has_made(&name).await?;
+        let (parts, size) = self.parts(staged).await?;
+        self.leave(&parts).await?;
+        self.take_turn(&name, continued).await?;
+        fail::fail_point!("file-join-before");
+        let mut pieces =
+            Pieces { head: crate::write::encode::head(&self.plan)?, parts, size, ..Pieces::default() };
+        if continued || self.plan.config.existing != Existing::Replace {
+            let base = self.layout.base(self.context.forgotten);
+            // A base from before a crash stands: the file itself may hold this run's rows by now.
+            let there = self.target.exists(&base).await?;
+            // Nothing is new: a file that somebody has taken away is not made anew without its rows.
+            if !there && pieces.parts.is_empty() && (continued || self.target.exists(&name).await?) {
+                return Ok(Some(name));
+            }
+            if !there && !self.target.keep(&name, &base).await? {
+                self.target.put_new(&base, Vec::new()).await?;
+            }
+            let size = self.target.size(&base).await?;
+            if size == 0 && self.layout.replays() {
+                // The pipeline itself adds to it later.
+                self.target.put_new(&self.layout.made(&name), Vec::new()).await?;
+            }
+            if size > 0 {
+                pieces.head.clear();
+                pieces.gap = self.plain_text() && self.target.read_range(&base, size - 1, 1).await? != b"\n";
+                pieces.base = Some(base);
+                pieces.size += size;
+            }
+        }
+        let scratch = self.layout.scratch();
+        if let Encoding::Text(..) = self.plan.encoding {
+            self.target.concatenate(pieces, &scratch, &name).await?;
+        } else {
+            let all: Vec<String> = pieces.base.into_iter().chain(pieces.parts).collect();
+            compact::join(&self.target, &self.plan, &all, pieces.size, &scratch, &name).await?;
+        }
+        fail::fail_point!("file-join-after");
+        Ok(Some(name))
+    }
+
+    fn plain_text(&self) -> bool {
+        matches!(self.plan.encoding, Encoding::Text(_, Compression::None))
+    }
+
+    /// Deletes the parts that the one file was made of, and what a reset has left of an earlier run. Then others may add to it.
+    async fn clean_parts(&self) -> Result<()> {
+        let Some(name) = &self.plan.single else { return Ok(()) };
+        let folder = self.layout.parts();
+        for part in self.target.names(&folder).await? {
+            fail::fail_point!("file-clean-before-delete");
+            self.target.delete(&format!("{folder}/{part}")).await?;
+            fail::fail_point!("file-clean-after-delete");
+        }
+        append_lock::end(&self.target, name, self.layout.owner()).await
+    }
+
+    /// Deletes what was staged and never committed. Epochs are committed in order, and those of older incarnations
+    /// before any of this one: an epoch that is all ours says that the rest of theirs is waste. At the end of a
+    /// pipeline the same is true of our own.
+    async fn clean_staging(&mut self, staged: &[StagedRef], last: bool) -> Result<()> {
+        let ours = self.context.incarnation;
+        let named =
+            |s: &StagedRef| self.layout.incarnation_of(s.staged.rsplit('/').next().unwrap_or_default());
+        let all_ours = !staged.is_empty() && staged.iter().all(|s| named(s) == Some(ours));
+        if !last && (self.cleaned || !all_ours) {
+            return Ok(());
+        }
+        self.cleaned = true;
+        for name in self.target.names(STAGING).await? {
+            let old = self.layout.incarnation_of(&name).is_some_and(|i| i < ours || (last && i == ours));
+            let path = format!("{STAGING}/{name}");
+            if old && !staged.iter().any(|s| s.staged == path) {
+                self.target.delete(&path).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Committer for FileCommitter {
+    async fn ledger(&mut self) -> Result<Option<Epoch>> {
+        let newest = self.newest().await.map_err(|e| e.at(&self.context.name))?;
+        let newest = newest.map(|(epoch, _)| epoch);
+        self.check_file().await.map_err(|e| e.at(&self.context.name))?;
+        Ok(newest)
+    }
+
+    fn place(&self) -> Option<String> {
+        Some(self.ledger.place())
+    }
+
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        // Without a ledger nobody knows which files are whose.
+        if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() {
+            return Ok(None);
+        }
+        self.held().await.map(Some).map_err(|e| e.at(&self.context.name))
+    }
+
+    async fn owner(&mut self) -> Result<Option<String>> {
+        self.ledger.owner().await
+    }
+
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        self.ledger.claim(by).await.map_err(|e| e.at(&self.context.name))
+    }
+
+    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], last: bool) -> Result<()> {
+        if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() && !last {
+            return Ok(());
+        }
+        self.apply(epoch, staged, last).await.map_err(|e| e.at(&self.context.name))
+    }
+}

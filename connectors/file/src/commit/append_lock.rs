@@ -1,0 +1,102 @@
+//! Turns at one file that several sinks add rows to.
+//!
+//! A sink that adds rows makes the file anew from what was there, and so would drop what another adds meanwhile. A turn
+//! outlives the process that holds it: only the sink that began it knows what was there before, and can end it.
+
+use std::time::Duration;
+
+use conveyor_model::dead_letter::REPLAY;
+use conveyor_model::{Error, Kind, Result};
+
+use crate::write::layout::Layout;
+use crate::write::target::Target;
+
+/// Time between two looks at a turn of another sink.
+const LOOK: Duration = Duration::from_millis(100);
+/// Looks before the sink gives up, which takes a minute.
+const LOOKS: u32 = 600;
+
+/// Waits for the turn of the sink `owner` at a file. False if it had begun before, in a process that was stopped.
+///
+/// # Errors
+/// `Unavailable` if another sink does not end its turn.
+pub(crate) async fn take(target: &Target, file: &str, owner: &str) -> Result<bool> {
+    let turn = Layout::turn(file);
+    let mut holder = String::new();
+    for _ in 0..LOOKS {
+        if target.put_new(&turn, owner.as_bytes().to_vec()).await? {
+            return Ok(true);
+        }
+        holder = self::holder(target, &turn).await?.unwrap_or(holder);
+        if holder == owner {
+            return Ok(false);
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    let message = format!("the sink `{holder}` has begun to add its rows to the file and does not end");
+    let again = match holder.contains(REPLAY) {
+        true => {
+            "replay its pipeline's dead letters again (`conveyorctl dlq replay`), which ends what was begun"
+        }
+        false => "start its pipeline again, so that it ends",
+    };
+    Err(Error::new(Kind::Unavailable, "target-busy", message).in_split(target.display(file)).help(format!(
+        "{again}, then this one: no row is lost. If it will never run again, delete {}",
+        target.display(&turn)
+    )))
+}
+
+/// Ends the turn of `owner`, if it has one.
+///
+/// # Errors
+/// When the target cannot be written.
+pub(crate) async fn end(target: &Target, file: &str, owner: &str) -> Result<()> {
+    let turn = Layout::turn(file);
+    match holder(target, &turn).await? {
+        Some(holder) if holder == owner => target.delete(&turn).await,
+        _ => Ok(()),
+    }
+}
+
+async fn holder(target: &Target, turn: &str) -> Result<Option<String>> {
+    match target.read(turn).await {
+        Ok(owner) => Ok(Some(String::from_utf8_lossy(&owner).into_owned())),
+        Err(e) if e.code() == "file-not-found" => Ok(None),
+        Err(e) => Err(e),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use conveyor_objects::EnvSecrets;
+    use object_store::memory::InMemory;
+    use object_store::path::Path;
+
+    use super::*;
+    use crate::base::store::{Store, StoreOptions, locate};
+
+    #[tokio::test(start_paused = true)]
+    async fn only_its_own_sink_goes_on_with_a_turn() {
+        let dir = tempfile::tempdir().unwrap();
+        let place = locate(dir.path().to_str().unwrap(), &StoreOptions::default(), &EnvSecrets).unwrap();
+        let objects = Arc::new(InMemory::new());
+        let store = Store::new(objects, "s3://b");
+        for target in [Target::new(place).unwrap(), Target::Remote(store, Path::from("out"))] {
+            check(target).await;
+        }
+    }
+
+    async fn check(target: Target) {
+        assert!(take(&target, "x.csv", "a").await.unwrap());
+        assert!(!take(&target, "x.csv", "a").await.unwrap());
+        assert!(take(&target, "y.csv", "b").await.unwrap(), "another file");
+        end(&target, "x.csv", "b").await.unwrap();
+        let error = take(&target, "x.csv", "b").await.unwrap_err();
+        assert_eq!((error.code(), error.kind()), ("target-busy", Kind::Unavailable));
+        assert!(error.to_string().contains("`a`") && error.to_string().contains("turn-"), "{error}");
+        end(&target, "x.csv", "a").await.unwrap();
+        assert!(take(&target, "x.csv", "b").await.unwrap());
+    }
+}

@@ -1,0 +1,157 @@
+//! One columnar file made of parts. Unlike text, parts of Parquet, IPC and Avro cannot be put behind each other: their rows
+//! are read again and written into one file.
+
+use std::io::BufReader;
+use std::sync::Arc;
+
+use ::parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
+};
+use ::parquet::file::reader::ChunkReader;
+use arrow::array::RecordBatch;
+use arrow::datatypes::Schema;
+use arrow::error::ArrowError;
+use arrow_avro::reader::ReaderBuilder;
+use arrow_ipc::reader::FileReader;
+use conveyor_model::{Error, Result};
+use conveyor_objects::Pieces;
+use tokio::task::spawn_blocking;
+
+use crate::base::decompress::Limits;
+use crate::read::parquet;
+use crate::write::config::{Encoding, SinkPlan};
+use crate::write::reconcile::fitting;
+use crate::write::target::{self, PartName, Target};
+use conveyor_formats::Encoder;
+use conveyor_formats::columnar;
+use conveyor_formats::portable::Form;
+
+/// Rows of one batch of a part.
+const BATCH_ROWS: usize = 8192;
+
+type Batches = Box<dyn Iterator<Item = std::result::Result<RecordBatch, ArrowError>>>;
+
+fn form(encoding: &Encoding) -> Form {
+    match encoding {
+        Encoding::Parquet(_) => Form::Parquet,
+        Encoding::Ipc(_) => Form::Ipc,
+        Encoding::Avro(_) | Encoding::Text(..) => Form::Avro,
+    }
+}
+
+fn parquet_batches<T: ChunkReader + 'static>(part: T) -> std::result::Result<Batches, ArrowError> {
+    let found = ArrowReaderMetadata::load(&part, ArrowReaderOptions::new())?;
+    let found = parquet::typed(&found, ArrowReaderOptions::new())?;
+    let rows = parquet::batch_rows(
+        found.metadata().row_groups().iter(),
+        &::parquet::arrow::ProjectionMask::all(),
+        BATCH_ROWS,
+    );
+    let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(part, found);
+    Ok(Box::new(builder.with_batch_size(rows).build()?))
+}
+
+fn batches(part: PartName, encoding: &Encoding) -> std::result::Result<Batches, ArrowError> {
+    Ok(match (encoding, part) {
+        (Encoding::Parquet(_), PartName::File(file)) => parquet_batches(file)?,
+        (Encoding::Parquet(_), PartName::Remote(object)) => parquet_batches(object)?,
+        (Encoding::Ipc(_), PartName::File(file)) => Box::new(FileReader::try_new_buffered(file, None)?),
+        (Encoding::Ipc(_), PartName::Remote(object)) => Box::new(FileReader::try_new(object, None)?),
+        (_, PartName::File(file)) => {
+            Box::new(ReaderBuilder::new().with_batch_size(BATCH_ROWS).build(BufReader::new(file))?)
+        }
+        (_, PartName::Remote(object)) => {
+            Box::new(ReaderBuilder::new().with_batch_size(BATCH_ROWS).build(BufReader::new(object))?)
+        }
+    })
+}
+
+/// The columns of a columnar file as the sink would get them.
+///
+/// # Errors
+/// When it cannot be read.
+pub(crate) async fn columns(target: &Target, plan: &SinkPlan, name: &str) -> Result<Schema> {
+    let file = Arc::new(target::file(target, name).await?);
+    let found = match &plan.encoding {
+        Encoding::Parquet(_) => parquet::schema(&file).await,
+        Encoding::Ipc(_) => crate::read::ipc::schema(&file).await,
+        _ => crate::read::avro::schema(&file, Limits { bytes: u64::MAX, ratio: u64::MAX }).await,
+    };
+    let form = form(&plan.encoding);
+    let found = columnar::canonical_schema(&found?)?;
+    let fields = found.fields().iter().map(|field| {
+        let ours =
+            plan.file_schema.fields().iter().find(|ours| form.column_name(ours.name()) == *field.name());
+        field.as_ref().clone().with_name(ours.map_or(field.name(), |ours| ours.name()))
+    });
+    Ok(Schema::new(fields.collect::<Vec<_>>()))
+}
+
+fn encode(
+    part: PartName,
+    name: &str,
+    plan: &SinkPlan,
+    encoder: &mut dyn Encoder,
+    out: &mut Vec<u8>,
+) -> Result<()> {
+    fn broken(e: impl Into<Box<dyn std::error::Error + Send + Sync>>, name: &str) -> Error {
+        Error::runtime("part-unreadable", "a part of the one file cannot be read").because(e).in_split(name).help(
+            "a part that an earlier run left has other columns, or was changed: move it away, or write to another path",
+        )
+    }
+    for rows in batches(part, &plan.encoding).map_err(|e| broken(e, name))? {
+        let rows =
+            fitting(&rows.map_err(|e| broken(e, name))?, &plan.file_schema).map_err(|e| broken(e, name))?;
+        let refused = encoder.encode(&rows, out)?;
+        if let Some((_, error)) = refused.first() {
+            return Err(Error::runtime("part-refused", format!("rows of a part are refused: {error:?}"))
+                .in_split(name));
+        }
+    }
+    Ok(())
+}
+
+/// Writes the rows of `parts`, of about `size` bytes, into one object `to`, which appears whole or not at all.
+///
+/// # Errors
+/// When a part cannot be read or the target cannot be written.
+pub(crate) async fn join(
+    target: &Target,
+    plan: &SinkPlan,
+    parts: &[String],
+    size: u64,
+    scratch: &str,
+    to: &str,
+) -> Result<()> {
+    if let [_] = parts {
+        // A whole file already.
+        let whole = Pieces { parts: parts.to_vec(), ..Pieces::default() };
+        return target.concatenate(whole, scratch, to).await;
+    }
+    // An object appears when it is complete, a local file when it is renamed.
+    let fresh = if target.is_local() { scratch } else { to };
+    target.delete(scratch).await?;
+    let mut writer = target.create(fresh, size).await?;
+    let mut encoder = crate::write::encode::encoder(plan, true)?;
+    let mut buffer = Vec::new();
+    for name in parts {
+        let part = target::part(target, name).await?;
+        let (plan, shown) = (plan.clone(), target.display(name));
+        let work = move || {
+            encode(part, &shown, &plan, &mut *encoder, &mut buffer)?;
+            Ok::<_, Error>((encoder, buffer))
+        };
+        let stopped = |e| Error::runtime("write-stopped", "file work was stopped").because(e);
+        (encoder, buffer) = spawn_blocking(work).await.map_err(stopped)??;
+        writer.write(&mut buffer).await?;
+    }
+    encoder.finish(&mut buffer)?;
+    writer.write(&mut buffer).await?;
+    writer.finish().await?;
+    fail::fail_point!("file-join-before-rename");
+    if fresh != to {
+        target.rename(fresh, to, size).await?;
+    }
+    fail::fail_point!("file-join-after-rename");
+    target.sync(to.rsplit_once('/').map_or("", |(folder, _)| folder)).await
+}

@@ -1,0 +1,353 @@
+//! The ledger of a file sink: what each epoch has added to the target, for whose pipeline, and what its parts are to become.
+
+mod compaction;
+
+use conveyor_formats::TextFormat;
+use conveyor_model::life::Holder;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::sink::SinkContext;
+use conveyor_model::{Epoch, Error, Incarnation, Kind, Result, nested};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::base::decompress::Compression;
+use crate::write::config::{Encoding, SinkPlan};
+use crate::write::layout::Layout;
+use crate::write::target::Target;
+
+/// Version of the form of entries, and of the note whose they are.
+const FORMAT: u32 = 1;
+
+/// A ledger entry: what one epoch added. Plain JSON, for readers of the folder too.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Entry {
+    format: u32,
+    pipeline: String,
+    /// The life of the pipeline. Earlier versions wrote none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    life: Option<String>,
+    sink: String,
+    pub(crate) epoch: Epoch,
+    pub(crate) incarnation: Incarnation,
+    /// The pipeline finished with this epoch.
+    pub(crate) last: bool,
+    pub(crate) rows: u64,
+    bytes: u64,
+    pub(crate) files: Vec<Published>,
+    /// What the parts are to become. Earlier versions did not say it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) makes: Option<Whole>,
+    /// The one file that all parts became.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) joined: Option<String>,
+}
+
+/// A file that an epoch has added.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Published {
+    pub(crate) path: String,
+    pub(crate) rows: u64,
+    pub(crate) bytes: u64,
+}
+
+/// One file that the end of a job makes of parts. Parts for another one are none of it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Whole {
+    /// Its name.
+    file: String,
+    /// How its rows are written.
+    format: Value,
+    /// Its columns, where the file as a whole has them: names, and types if it knows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    columns: Vec<Value>,
+}
+
+impl Whole {
+    /// What a sink makes of its parts; `None` if it makes none of them.
+    pub(crate) fn of(plan: &SinkPlan) -> Option<Self> {
+        let file = plan.single.clone()?;
+        let names = || plan.file_schema.fields().iter().map(|field| json!(field.name())).collect();
+        let (format, columns) = match &plan.encoding {
+            Encoding::Text(text, compression) => {
+                let packed = match compression {
+                    Compression::Gzip => "gzip",
+                    Compression::Zstd => "zstd",
+                    _ => "none",
+                };
+                match text {
+                    TextFormat::Csv(csv) => {
+                        let quote = csv.quote.map(char::from);
+                        let csv = json!({"delimiter": char::from(csv.delimiter), "quote": quote, "header": csv.header, "null": csv.null_text});
+                        (json!({"name": "csv", "compression": packed, "csv": csv}), names())
+                    }
+                    TextFormat::Lines => (json!({"name": "lines", "compression": packed}), Vec::new()),
+                    TextFormat::Ndjson => (json!({"name": "ndjson", "compression": packed}), Vec::new()),
+                }
+            }
+            columnar => {
+                let name = match columnar {
+                    Encoding::Parquet(_) => "parquet",
+                    Encoding::Ipc(_) => "ipc",
+                    _ => "avro",
+                };
+                let mut columns: Vec<_> = plan.file_schema.fields().iter().collect();
+                // Rows are put together by the names of their columns.
+                columns.sort_by_key(|field| field.name());
+                let columns = columns.iter().map(|field| json!([field.name(), field.data_type()])).collect();
+                (json!({"name": name}), columns)
+            }
+        };
+        Some(Self { file, format, columns })
+    }
+}
+
+/// Whose a ledger is.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Owner {
+    format: u32,
+    pipeline: String,
+    life: String,
+    /// What parts are to become of which the ledger does not say it: the first who came with a life knew their plan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    makes: Option<Whole>,
+}
+
+/// Reads and writes the ledger of one sink.
+pub(crate) struct Ledger {
+    target: Target,
+    layout: Layout,
+    context: SinkContext,
+    makes: Option<Whole>,
+    life: Option<String>,
+    /// What parts of earlier versions are to become.
+    before: Option<Option<Whole>>,
+    /// Files that it has, once they were counted.
+    files: Option<usize>,
+}
+
+impl Ledger {
+    /// The ledger of a sink. The target is not touched yet.
+    pub(crate) fn new(context: &SinkContext, plan: &SinkPlan, layout: &Layout, target: &Target) -> Self {
+        Self {
+            target: target.clone(),
+            layout: layout.clone(),
+            context: context.clone(),
+            makes: Whole::of(plan),
+            life: None,
+            before: None,
+            files: None,
+        }
+    }
+
+    /// Where it lies, for people.
+    pub(crate) fn place(&self) -> String {
+        self.target.display(&self.layout.manifests())
+    }
+
+    /// Epochs that have an entry, ascending.
+    ///
+    /// # Errors
+    /// When the target does not tell.
+    pub(crate) async fn epochs(&self) -> Result<Vec<Epoch>> {
+        let names = self.target.names(&self.layout.manifests()).await?;
+        let numbers = names.iter().filter_map(|n| n.strip_suffix(".json")?.parse().ok());
+        let mut epochs: Vec<Epoch> = numbers.map(Epoch).collect();
+        epochs.sort_unstable();
+        Ok(epochs)
+    }
+
+    /// The entry of an epoch.
+    ///
+    /// # Errors
+    /// `Corrupt` if it cannot be read.
+    pub(crate) async fn entry(&self, epoch: Epoch) -> Result<Entry> {
+        self.entry_at(&self.layout.manifest(epoch)).await
+    }
+
+    /// An entry by its name, which may stand in the ledger of a replay.
+    ///
+    /// # Errors
+    /// As for [`Ledger::entry`].
+    pub(crate) async fn entry_at(&self, name: &str) -> Result<Entry> {
+        let entry: Entry = self.read(name).await?;
+        match entry.format {
+            FORMAT => Ok(entry),
+            other => Err(self
+                .unreadable(name)
+                .because(format!("its format is {other}, and {FORMAT} is known here"))),
+        }
+    }
+
+    /// A document beside the ledger.
+    ///
+    /// # Errors
+    /// `Corrupt` if it cannot be read, `file-not-found` if there is none.
+    pub(crate) async fn read<T: serde::de::DeserializeOwned + Send>(&self, name: &str) -> Result<T> {
+        let bytes = self.target.read(name).await?;
+        nested::from_json(&bytes).map_err(|e| self.unreadable(name).because(e))
+    }
+
+    fn unreadable(&self, name: &str) -> Error {
+        Error::new(Kind::Corrupt, "ledger-unreadable", "an entry of the target's ledger cannot be read")
+            .in_split(self.target.display(name))
+    }
+
+    /// Whether parts of an entry belong into the file that this sink makes.
+    ///
+    /// # Errors
+    /// When the target cannot be read.
+    pub(crate) async fn is_part(&mut self, entry: &Entry) -> Result<bool> {
+        if entry.makes.is_some() {
+            return Ok(entry.makes == self.makes);
+        }
+        if self.before.is_none() {
+            let owner = match self.read::<Owner>(&self.layout.owned()).await {
+                Ok(owner) => owner.makes,
+                Err(e) if e.code() == "file-not-found" => None,
+                Err(e) => return Err(e),
+            };
+            self.before = Some(owner);
+        }
+        Ok(self.before.iter().flatten().all(|makes| Some(makes) == self.makes.as_ref()))
+    }
+
+    /// Takes the target for a start of the pipeline, or finds that it has it.
+    ///
+    /// # Errors
+    /// `Fenced` if it belongs to another life, or a copy of this one has started since.
+    pub(crate) async fn claim(&mut self, by: &Holder) -> Result<()> {
+        let name = self.layout.owned();
+        let (pipeline, makes) = (self.context.pipeline.to_string(), self.makes.clone());
+        let owner = Owner { format: FORMAT, pipeline, life: by.life.clone(), makes };
+        if !self.target.put_new(&name, pretty(&owner)?).await? {
+            let owner: Owner = self.read(&name).await?;
+            if owner.life != by.life {
+                return Err(taken(format!(
+                    "the target belongs to the pipeline {} of life {}, and this is the life {}: its data directory is another one",
+                    owner.pipeline, owner.life, by.life
+                ))
+                .in_split(self.target.display(&name)));
+            }
+        }
+        self.start(by).await?;
+        self.life = Some(by.life.clone());
+        Ok(())
+    }
+
+    /// The life that has taken the target.
+    ///
+    /// # Errors
+    /// When the target cannot be read.
+    pub(crate) async fn owner(&self) -> Result<Option<String>> {
+        let name = self.layout.owned();
+        if !self.target.exists(&name).await? {
+            return Ok(None);
+        }
+        Ok(Some(self.read::<Owner>(&name).await?.life))
+    }
+
+    /// Notes a start. Copies of one log count alike, and would stage their objects under the same names.
+    async fn start(&self, by: &Holder) -> Result<()> {
+        let folder = self.layout.starts();
+        let copied = |incarnation: Incarnation| {
+            taken(format!("start {incarnation} of this pipeline was made with a copy of this data directory"))
+                .in_split(self.target.display(&folder))
+        };
+        let names = self.target.names(&folder).await?;
+        let all = names.iter().filter_map(|name| name.strip_suffix(".json")?.parse().ok().map(Incarnation));
+        let (before, later): (Vec<_>, Vec<_>) =
+            all.filter(|other| *other != by.incarnation).partition(|other| *other < by.incarnation);
+        if let Some(later) = later.first() {
+            return Err(copied(*later));
+        }
+        let name = |incarnation: Incarnation| format!("{folder}/{incarnation}.json");
+        if !self.target.put_new(&name(by.incarnation), pretty(by)?).await? {
+            let there: Holder = self.read(&name(by.incarnation)).await?;
+            if there.start != by.start {
+                return Err(copied(by.incarnation));
+            }
+        }
+        for old in before {
+            self.target.delete(&name(old)).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the entry of an epoch. Returns the incarnation that has written it, which may be another one.
+    ///
+    /// # Errors
+    /// When the target cannot be written; `Fenced` if somebody else has committed another epoch of this number.
+    pub(crate) async fn write(
+        &self,
+        epoch: Epoch,
+        staged: &[StagedRef],
+        last: bool,
+        joined: Option<String>,
+    ) -> Result<Incarnation> {
+        let files =
+            staged.iter().map(|s| Published { path: s.publish.clone(), rows: s.rows, bytes: s.bytes });
+        let entry = Entry {
+            format: FORMAT,
+            pipeline: self.context.pipeline.to_string(),
+            life: self.life.clone(),
+            sink: self.context.name.to_string(),
+            epoch,
+            incarnation: self.context.incarnation,
+            last,
+            rows: staged.iter().map(|s| s.rows).sum(),
+            bytes: staged.iter().map(|s| s.bytes).sum(),
+            files: files.collect(),
+            makes: self.makes.clone().filter(|_| !staged.is_empty()),
+            joined,
+        };
+        fail::fail_point!("file-ledger-before-write");
+        let created = self.target.put_new(&self.layout.manifest(epoch), pretty(&entry)?).await?;
+        fail::fail_point!("file-ledger-after-write");
+        if created {
+            return Ok(self.context.incarnation);
+        }
+        // Somebody was faster: a newer incarnation, or this one before a time-out.
+        self.check_same(epoch, staged).await
+    }
+
+    /// Refuses an entry of this epoch that is not ours: two copies of a data directory count alike. Returns who has written it.
+    ///
+    /// # Errors
+    /// `Fenced` if it names other files.
+    pub(crate) async fn check_same(&self, epoch: Epoch, staged: &[StagedRef]) -> Result<Incarnation> {
+        let there = self.entry(epoch).await?;
+        let files = |names: &mut dyn Iterator<Item = &String>| {
+            let mut names: Vec<String> = names.cloned().collect();
+            names.sort_unstable();
+            names
+        };
+        let (theirs, ours) =
+            (files(&mut there.files.iter().map(|f| &f.path)), files(&mut staged.iter().map(|s| &s.publish)));
+        if theirs == ours || there.incarnation > self.context.incarnation {
+            return Ok(there.incarnation);
+        }
+        Err(taken(format!("another process has written epoch {epoch} to the target: a process with a copy of this data directory"))
+            .in_split(self.target.display(&self.layout.manifest(epoch))))
+    }
+}
+
+pub(crate) fn pretty(value: &impl Serialize) -> Result<Vec<u8>> {
+    serde_json::to_vec_pretty(value)
+        .map_err(|e| Error::runtime("ledger-unwritable", "a ledger entry cannot be written").because(e))
+}
+
+/// The same without a line for each word.
+fn compact(value: &impl Serialize) -> Result<Vec<u8>> {
+    serde_json::to_vec(value)
+        .map_err(|e| Error::runtime("ledger-unwritable", "ledger entries cannot be written").because(e))
+}
+
+fn taken(message: String) -> Error {
+    Error::new(Kind::Fenced, "target-taken", message).help(
+        "run the pipeline with the data directory that has written there, or give the sink another path; to write the target \
+         again, move it away together with its ledger",
+    )
+}

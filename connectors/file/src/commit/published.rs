@@ -1,0 +1,114 @@
+//! Files that a folder has of a pipeline, by the ledgers: its own, and those of replays of its dead letters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conveyor_model::sink::Holdings;
+use conveyor_model::{Epoch, Result};
+use object_store::ObjectStore as _;
+
+use super::FileCommitter;
+use super::ledger::Published;
+use crate::base::listing::RESERVED;
+use crate::base::store::{store_error, unescape};
+use crate::write::config::Existing;
+use crate::write::target::{Target, aside};
+
+/// Names of the folders directly in the folder that sinks keep for themselves.
+async fn ledgers(target: &Target) -> Result<Vec<String>> {
+    match target {
+        Target::Local(root) => {
+            let names = aside(root.join(RESERVED), |folder| {
+                let mut names = Vec::new();
+                for entry in std::fs::read_dir(folder)? {
+                    names.extend(entry?.file_name().into_string());
+                }
+                Ok(names)
+            });
+            match names.await {
+                Err(e) if e.code() == "file-not-found" => Ok(Vec::new()),
+                names => names,
+            }
+        }
+        Target::Remote(store, prefix) => {
+            let folder = prefix.clone().join(RESERVED);
+            let listed = store.objects.list_with_delimiter(Some(&folder)).await;
+            let listed = listed.map_err(|e| store_error(e, &store.url(&folder)))?;
+            let names = listed.common_prefixes.iter().filter_map(|path| path.filename());
+            Ok(names.map(unescape).collect())
+        }
+    }
+}
+
+impl FileCommitter {
+    /// Files that entries name: those of epochs up to one, or all.
+    async fn named(&self, until: Option<Epoch>) -> Result<Vec<(Epoch, Published)>> {
+        let entries = self.ledger.entries(until).await?.into_iter();
+        Ok(entries.flat_map(|entry| entry.files.into_iter().map(move |file| (entry.epoch, file))).collect())
+    }
+
+    /// Files that replays of the pipeline's dead letters have added.
+    async fn replayed(&self) -> Result<Vec<Published>> {
+        let mut files = Vec::new();
+        for folder in ledgers(&self.target).await? {
+            let Some(folder) = self.layout.manifests_of_replay(&folder) else { continue };
+            for name in self.target.names(&folder).await? {
+                files.extend(self.ledger.entry_at(&format!("{folder}/{name}")).await?.files);
+            }
+        }
+        Ok(files)
+    }
+
+    /// Names of all files of before a reset: the run after it has none yet.
+    pub(super) async fn earlier_files(&self, forgotten: Epoch) -> Result<Vec<String>> {
+        let own = self.named(Some(forgotten)).await?.into_iter().map(|(_, file)| file);
+        Ok(own.chain(self.replayed().await?).map(|file| file.path).collect())
+    }
+
+    /// What the target has of the pipeline.
+    pub(super) async fn held(&self) -> Result<Holdings> {
+        let name = self.plan.single.as_deref().unwrap_or_default();
+        let replaced = self.plan.config.existing == Existing::Replace;
+        let mut held = Holdings { place: self.target.display(name), replaced, ..Holdings::default() };
+        if self.plan.single.is_some() {
+            let (mut rows, mut made) = (0, false);
+            for epoch in self.epochs().await? {
+                let entry = self.ledger.entry(epoch).await?;
+                rows += entry.rows;
+                made |= entry.joined.as_deref() == Some(name);
+            }
+            match (made, self.target.exists(name).await?) {
+                (false, _) => {}
+                (true, true) => (held.rows, held.new) = (rows, rows),
+                (true, false) => held.gone = rows,
+            }
+            return Ok(held);
+        }
+        let mut seen = Listings::default();
+        for (epoch, file) in self.named(None).await? {
+            let (there, new) = (seen.has(&self.target, &file.path).await?, self.is_ours(epoch));
+            held.rows += if there { file.rows } else { 0 };
+            held.new += if there && new { file.rows } else { 0 };
+            held.gone += if !there && new { file.rows } else { 0 };
+        }
+        for file in self.replayed().await? {
+            held.rows += if seen.has(&self.target, &file.path).await? { file.rows } else { 0 };
+        }
+        Ok(held)
+    }
+}
+
+/// Folders that were listed, so that one question does for all files of a folder.
+#[derive(Default)]
+struct Listings(BTreeMap<String, BTreeSet<String>>);
+
+impl Listings {
+    async fn has(&mut self, target: &Target, path: &str) -> Result<bool> {
+        let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+        if !self.0.contains_key(folder) {
+            let names = target.names(folder).await?.into_iter().collect();
+            self.0.insert(folder.to_owned(), names);
+        }
+        // An earlier version may have called it otherwise.
+        Ok(self.0[folder].contains(name) || target.exists_encoded(path).await?)
+    }
+}

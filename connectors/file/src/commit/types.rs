@@ -1,0 +1,71 @@
+//! Files of one folder have the same types: readers take one for a column, and fail at a file that has another, or read it wrongly.
+
+use arrow::datatypes::DataType;
+use conveyor_model::columns::Columns;
+use conveyor_model::types::type_name;
+use conveyor_model::{Error, Result};
+
+use super::{FileCommitter, compact};
+use crate::write::config::{Encoding, Existing};
+
+/// Entries of the ledger in which a file is looked for.
+const ENTRIES: usize = 16;
+
+impl FileCommitter {
+    /// Refuses to put files beside those that a folder has of this pipeline, or directly in it of others, if a column would have another type.
+    pub(super) async fn check_types(&self) -> Result<()> {
+        if matches!(self.plan.encoding, Encoding::Text(..)) {
+            return Ok(());
+        }
+        let Some(name) = self.earlier_file().await? else { return Ok(()) };
+        // What is wrong with a file of before is said to whoever reads it.
+        let Ok(there) = compact::columns(&self.target, &self.plan, &name).await else { return Ok(()) };
+        let (ours, there) = (self.plan.file_schema.fields(), Columns::of(&there));
+        let other = ours.iter().find_map(|ours| {
+            let found = there.get(ours.name())?.data_type();
+            (!alike(found, ours.data_type()))
+                .then(|| (ours.name(), type_name(found), type_name(ours.data_type())))
+        });
+        let Some((column, found, now)) = other else { return Ok(()) };
+        let why = format!(
+            "the folder has files in which `{column}` is {found}, and this run would add some in which it is {now}: no reader takes both"
+        );
+        Err(Error::bad_input("target-types", why).in_split(self.target.display(&name)).help(format!(
+            "say `schema: {{{column}: {found}}}` at the source, and values that are none become dead letters; or cast the column in a step, or \
+             write to another folder"
+        )))
+    }
+
+    /// A file beside which those of this run will lie.
+    async fn earlier_file(&self) -> Result<Option<String>> {
+        let replaces = self.plan.config.existing == Existing::Replace;
+        let epochs = self.ledger.epochs().await?.into_iter().rev();
+        for epoch in epochs.filter(|epoch| !replaces || self.is_ours(*epoch)).take(ENTRIES) {
+            for file in self.ledger.entry(epoch).await?.files {
+                if self.target.exists(&file.path).await? {
+                    return Ok(Some(file.path));
+                }
+            }
+        }
+        if replaces || !self.plan.partition_columns.is_empty() {
+            return Ok(None);
+        }
+        let ending = format!(".{}", self.plan.extension);
+        let names = self.target.names("").await?.into_iter();
+        Ok(names.filter(|name| name.ends_with(&ending) && !name.starts_with(['.', '_'])).max())
+    }
+}
+
+/// Whether readers take two types for one: members of structs may be missing.
+fn alike(a: &DataType, b: &DataType) -> bool {
+    match (a, b) {
+        (DataType::Struct(a), DataType::Struct(b)) => a.iter().all(|a| {
+            let same = b.iter().find(|b| a.name() == b.name());
+            same.is_none_or(|b| alike(a.data_type(), b.data_type()))
+        }),
+        (DataType::List(a), DataType::List(b)) | (DataType::Map(a, _), DataType::Map(b, _)) => {
+            alike(a.data_type(), b.data_type())
+        }
+        (a, b) => a.equals_datatype(b),
+    }
+}

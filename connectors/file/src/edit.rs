@@ -1,0 +1,155 @@
+//! What an edit of the settings of files means: for positions of a source, for the target of a sink, for rows.
+
+use conveyor_model::connector::STORE_FIELDS;
+use conveyor_model::source::Survival;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+use super::overlap;
+use crate::base::config::{Format, SourceConfig, by_name};
+use crate::base::decompress::Compression;
+
+/// Settings that a look at the files adds to what is written.
+pub(crate) const FOUND: [&str; 13] = [
+    "dateOrder",
+    "decimal",
+    "delimiter",
+    "encoding",
+    "escape",
+    "found",
+    "lineEnds",
+    "multiline",
+    "nullValues",
+    "quote",
+    "skipLines",
+    "thousands",
+    "trim",
+];
+
+/// Settings that say what a source reads.
+const PLACES: [&str; 2] = ["path", "paths"];
+/// Settings that let a file be read as a whole alone.
+const WHOLE: [&str; 2] = ["multiline", "follow"];
+/// Settings that say how soon and in what pieces files are read or written.
+const PACE: [&str; 8] = [
+    "pollInterval",
+    "rangeBytes",
+    "bytesPerSecond",
+    "existing",
+    "rollSize",
+    "rollTime",
+    "maxRowGroupRows",
+    "maxRowGroupBytes",
+];
+
+/// Whether other rows come of the same files with another value of this setting.
+pub(crate) fn alters_rows(setting: &str) -> bool {
+    !PLACES.contains(&setting)
+        && !PACE.contains(&setting)
+        && !STORE_FIELDS.iter().any(|field| field.name == setting)
+}
+
+/// What becomes of the positions of a source.
+pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {
+    if counts_otherwise(before, after) {
+        return Survival::Lost(
+            "a position means something else in another format or compression; every file is read from the start"
+                .to_owned(),
+        );
+    }
+    let edited = |settings: &[&str]| settings.iter().any(|setting| before[setting] != after[setting]);
+    let mut reason = "splits that are still there are read on, others from the start".to_owned();
+    if edited(&PLACES) {
+        reason += "; what is left out now and was begun is not read on";
+    }
+    if edited(&WHOLE) {
+        reason += "; where a large file is half read, the pipeline stops until it is set as before";
+    }
+    Survival::Partly(reason)
+}
+
+/// Whether an edit of `format` or `compression` changes what positions are counted in: bytes of a text, of a decompressed text, or rows.
+/// To write down what the files' names say already changes nothing.
+fn counts_otherwise(before: &Value, after: &Value) -> bool {
+    let edited = ["format", "compression"].iter().any(|setting| before[setting] != after[setting]);
+    edited && units(before) != units(after)
+}
+
+/// Format and compression, by the files' names where the settings do not say them.
+fn units(config: &Value) -> (Option<Format>, Compression) {
+    let patterns = crate::settings::parse("file", config).and_then(|config: SourceConfig| config.patterns());
+    let (format, compression) = by_name(patterns.unwrap_or_default().first().map_or("", String::as_str));
+    let compression = match config["compression"].as_str() {
+        Some("none") => Compression::None,
+        Some("gzip") => Compression::Gzip,
+        Some("zstd") => Compression::Zstd,
+        _ => compression,
+    };
+    (Format::deserialize(&config["format"]).ok().or(format), compression)
+}
+
+/// What tells a sink's target from others: its path, however that is written, and whether it is a folder. How the store is reached is
+/// no part of it.
+pub(crate) fn target(config: &Value) -> Value {
+    let path = config["path"].as_str().unwrap_or_default();
+    let name = overlap::name(&Value::Null, path).unwrap_or_else(|| path.to_owned());
+    json!([name.trim_end_matches('/'), is_one_file(path)])
+}
+
+/// Whether a sink with this path makes one file.
+pub(crate) fn is_one_file(path: &str) -> bool {
+    by_name(path).0.is_some() && !path.ends_with('/')
+}
+
+/// The format in which a sink writes, if the settings say one.
+pub(crate) fn written_format(config: &Value) -> Option<Format> {
+    let named = by_name(config["path"].as_str().unwrap_or_default()).0;
+    Format::deserialize(&config["format"]).ok().or(named)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_that_says_what_the_name_says_changes_nothing() {
+        let plain = json!({"path": "in/*.csv"});
+        for (after, otherwise) in [
+            (json!({"path": "in/*.csv", "format": "csv", "compression": "none"}), false),
+            (json!({"path": "in/*.csv", "compression": "auto"}), false),
+            (json!({"path": "in/*.jsonl"}), false),
+            (json!({"path": ["in/*.csv"], "format": "csv"}), false),
+            (json!({"path": "in/*.csv", "format": "lines"}), true),
+            (json!({"path": "in/*.csv", "compression": "gzip"}), true),
+        ] {
+            assert_eq!(counts_otherwise(&plain, &after), otherwise, "{after}");
+            assert_eq!(counts_otherwise(&after, &plain), otherwise, "{after}");
+        }
+    }
+
+    #[test]
+    fn positions_survive_partly_with_the_reason() {
+        let plain = json!({"path": "in/*.csv"});
+        let reason = |after: Value| match positions_after(&plain, &after) {
+            Survival::Partly(reason) => reason,
+            other => panic!("{other:?}"),
+        };
+        assert!(
+            reason(json!({"path": "in/a.csv"})).contains("what is left out now and was begun is not read on")
+        );
+        let whole = reason(json!({"path": "in/*.csv", "multiline": true}));
+        assert!(whole.contains("half read, the pipeline stops until it is set as before"), "{whole}");
+        let lost = positions_after(&plain, &json!({"path": "in/*.csv", "format": "ndjson"}));
+        assert!(matches!(lost, Survival::Lost(_)), "{lost:?}");
+    }
+
+    #[test]
+    fn one_target_has_one_name() {
+        let of = |path: &str| target(&json!({"path": path, "accessKeyId": "x"}));
+        assert_eq!(of("out"), of("./out/"));
+        assert_eq!(of("s3://b/out"), of("s3://b/out/"));
+        assert_eq!(of("out/a.csv"), target(&json!({"path": "out//a.csv", "existing": "append"})));
+        assert_ne!(of("out"), of("out2"));
+        assert_ne!(of("out/a.csv"), of("out/a.csv/"), "a folder may be called so, too");
+    }
+}

@@ -1,0 +1,40 @@
+//! Files, local and in object stores: source, sink and lookup.
+//!
+//! Modules are grouped by job, and a group imports only from those before it: `base`, `read`, then `watch` and `tail` for the
+//! source, `write` and `commit` for the sink. The modules beside the groups implement the connector traits.
+
+mod base;
+mod commit;
+mod edit;
+mod lookup;
+mod overlap;
+mod probe;
+mod read;
+mod sink;
+mod source;
+mod tail;
+mod watch;
+mod write;
+
+use std::sync::Arc;
+
+use conveyor_connector_sdk::settings;
+use conveyor_model::connector::Registry;
+
+pub use conveyor_formats::guard::decoder_running;
+#[cfg(any(test, feature = "simulation"))]
+pub use conveyor_objects::simulation;
+pub use lookup::FileLookup;
+pub use read::replay::record_decoder;
+pub use sink::{FAILPOINTS, FileSinkConnector, LEDGER_FAILPOINTS, REMOTE_FAILPOINTS};
+pub use source::FileSourceConnector;
+
+/// Adds this connector to a registry.
+pub fn register(registry: &mut Registry) {
+    registry.sources.insert("file", Arc::new(FileSourceConnector::default()));
+    registry.sinks.insert("file", Arc::new(FileSinkConnector::default()));
+    registry.lookups.insert("file", Arc::new(FileLookup::default()));
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! Whether a sink and a source, or two sinks, mean the same files: told by their settings and by where links lead, before anything is opened.
+
+use std::path::{Path as FsPath, PathBuf};
+
+use glob::Pattern;
+use serde_json::Value;
+
+use crate::base::listing::{MATCH, is_pattern};
+use crate::base::store::{local, unescape};
+
+/// The name of a path or URL that every way of writing it has in common, with the endpoint where one is set. `None` if it
+/// cannot be a path.
+pub(crate) fn name(config: &Value, path: &str) -> Option<String> {
+    let path = path.strip_prefix("file://").map(unescape).unwrap_or_else(|| path.to_owned());
+    if path.contains("://") {
+        let endpoint = config["endpoint"].as_str().unwrap_or_default();
+        return Some(format!("{}/{}", endpoint.trim_end_matches('/'), path.trim_end_matches('/')));
+    }
+    local(&linked(FsPath::new(&path))).ok().map(|location| format!("/{}", location.path))
+}
+
+/// A path without symbolic links, as far as it exists.
+fn linked(path: &FsPath) -> PathBuf {
+    let Ok(whole) = std::path::absolute(path) else { return path.to_owned() };
+    let found = whole
+        .ancestors()
+        .find_map(|known| Some((known.canonicalize().ok()?, whole.strip_prefix(known).ok()?)));
+    found.map_or_else(
+        || whole.clone(),
+        |(real, rest)| if rest.as_os_str().is_empty() { real } else { real.join(rest) },
+    )
+}
+
+/// Whether a source of these files, given as [`name`] has them, reads the file of this name.
+pub(crate) fn covers(pattern: &str, name: &str) -> bool {
+    if !pattern.split('/').any(is_pattern) {
+        return name == pattern || FsPath::new(name).starts_with(pattern);
+    }
+    // Names may hold what looks like a wildcard.
+    let same = pattern.split('/').zip(name.split('/')).take_while(|(part, name)| part == name).count();
+    let rest = |path: &str| path.split('/').skip(same).collect::<Vec<_>>().join("/");
+    let (pattern, name) = (rest(pattern), &rest(name));
+    if pattern.is_empty() {
+        return true;
+    }
+    let all = if pattern == "**" || pattern.ends_with("/**") { format!("{pattern}/*") } else { pattern };
+    Pattern::new(&all).is_ok_and(|pattern| pattern.matches_with(name, MATCH))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_same_file_has_one_name() {
+        let none = json!({});
+        let plain = name(&none, "/data/out/x.csv");
+        for other in
+            ["/data/out/./x.csv", "/data/in/../out/x.csv", "file:///data/out/x.csv", "/data//out/x.csv"]
+        {
+            assert_eq!(name(&none, other), plain, "{other}");
+        }
+        let folder = tempfile::tempdir().expect("a folder");
+        let real = folder.path().canonicalize().expect("it is there").join("real");
+        std::fs::create_dir(&real).expect("a folder");
+        let link = folder.path().join("link");
+        std::os::unix::fs::symlink(&real, &link).expect("a link");
+        let of = |path: &FsPath| name(&none, &path.join("new/x.csv").display().to_string());
+        assert_eq!(of(&link), of(&real));
+        let here = json!({"endpoint": "http://127.0.0.1:9000"});
+        assert_ne!(name(&here, "s3://b/x.csv"), name(&none, "s3://b/x.csv"));
+    }
+
+    #[test]
+    fn a_source_covers_what_its_path_matches() {
+        for pattern in ["/a", "/a/b", "/a/b/x.csv", "/a/*/*.csv", "/a/**", "/**/x.csv"] {
+            assert!(covers(pattern, "/a/b/x.csv"), "{pattern}");
+        }
+        assert!(
+            covers("/a/[x] y", "/a/[x] y/b.csv")
+                && covers("/[x] a/*.csv", "/[x] a/b.csv")
+                && covers("/a/x [1].csv", "/a/x [1].csv")
+        );
+        for pattern in ["/a/c", "/a/b/x", "/a/*.csv", "/a/b/*.json", "/a/b/x.csv/y"] {
+            assert!(!covers(pattern, "/a/b/x.csv"), "{pattern}");
+        }
+    }
+}

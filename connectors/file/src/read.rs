@@ -1,0 +1,188 @@
+//! What reads one split, whatever its format.
+
+pub(crate) mod avro;
+mod blame;
+pub(crate) mod discover;
+pub(crate) mod fingerprint;
+pub(crate) mod hive;
+pub(crate) mod identity;
+pub(crate) mod ipc;
+mod ipc_stream;
+mod merge_schemas;
+pub(crate) mod parquet;
+pub(crate) mod quarantine;
+pub(crate) mod replay;
+pub(crate) mod resume;
+mod sniff;
+pub(crate) mod split;
+mod text;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use conveyor_formats::read::{Piece, ReadRequest};
+use conveyor_model::Result;
+
+use self::fingerprint::Content;
+use self::identity::Marks;
+use self::sniff::Reading;
+use self::split::Split;
+use crate::base::config::{FileFormat, SourceConfig};
+use crate::base::decompress::Compression;
+use crate::base::listing::SourceFile;
+
+/// What a reader says.
+pub(crate) enum Next {
+    /// Rows.
+    Rows(Piece),
+    /// Nothing for now; only from a file that may grow.
+    Wait,
+    /// The split is read to its end.
+    End,
+}
+
+/// Reads one split from a position on.
+#[async_trait]
+pub(crate) trait SplitReader: Send {
+    /// The next rows, at most `rows` of them.
+    ///
+    /// # Errors
+    /// When the file cannot be read on.
+    async fn next(&mut self, rows: usize) -> Result<Next>;
+
+    /// Where to go on after what was delivered.
+    fn position(&self) -> u64;
+
+    /// The file now has `size` bytes, more than before.
+    fn grown(&mut self, _size: u64) {}
+
+    /// What the file was read up to [`SplitReader::position`] is known by, where it may be renamed.
+    fn marks(&self) -> Marks {
+        Marks::default()
+    }
+
+    /// What was read since it was opened; `None` where it does not read a file from its start to its end.
+    fn content(&self) -> Option<Content> {
+        None
+    }
+
+    /// Looks at what lies before the position to go on from: whether it is what was read, as far as these marks tell.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    async fn recalls(&mut self, _marks: &Marks) -> Result<bool> {
+        Ok(true)
+    }
+
+    /// Whether it is the very file that lies where `file` says now, and is read on there.
+    ///
+    /// # Errors
+    /// When the file cannot be looked at.
+    async fn moved(&mut self, _file: &Arc<SourceFile>) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// No name leads to the file any more: whether there is more of it to read. `None` if it cannot be read without a name.
+    ///
+    /// # Errors
+    /// When the file cannot be looked at.
+    async fn apart(&mut self) -> Result<Option<bool>> {
+        Ok(None)
+    }
+
+    /// Ends where the file ends now.
+    fn grows_no_more(&mut self) {}
+}
+
+/// Opens the reader of a split at a position (0 at first).
+///
+/// # Errors
+/// `BadInput` if the file is not what its format says.
+pub(crate) async fn open(
+    split: &Split,
+    config: &SourceConfig,
+    wanted: &Arc<ReadRequest>,
+    from: Option<u64>,
+) -> Result<Box<dyn SplitReader>> {
+    let held =
+        if config.reads_folders() { hive::held(&config.patterns()?, &split.file.url) } else { Vec::new() };
+    match hive::part(wanted, &held, &split.file.url)? {
+        None => open_file(split, config, wanted, from).await,
+        Some(parted) if parted.pruned => Ok(Box::new(hive::LeftOut(from.unwrap_or(0)))),
+        Some(parted) => {
+            let inner = open_file(split, config, &parted.wanted, from).await?;
+            Ok(Box::new(parted.around(inner, &wanted.schema)))
+        }
+    }
+}
+
+async fn open_file(
+    split: &Split,
+    config: &SourceConfig,
+    wanted: &Arc<ReadRequest>,
+    from: Option<u64>,
+) -> Result<Box<dyn SplitReader>> {
+    let columns: Vec<String> = wanted.full_schema.fields().iter().map(|f| f.name().clone()).collect();
+    let reading = sniff::reading(&split.file, config, &columns).await?;
+    match open_format(split, config, wanted, reading, from).await {
+        Err(e) => Err(sniff::not_columnar(&split.file, config, e).await),
+        opened => opened,
+    }
+}
+
+async fn open_format(
+    split: &Split,
+    config: &SourceConfig,
+    wanted: &Arc<ReadRequest>,
+    reading: Reading,
+    from: Option<u64>,
+) -> Result<Box<dyn SplitReader>> {
+    let Reading { format, preface, whole } = reading;
+    match format {
+        FileFormat::Text(format, compression) => {
+            let reader = text::TextReader::open(split, config, wanted, &format, compression, from)?;
+            Ok(Box::new(reader.knowing(preface, whole)))
+        }
+        FileFormat::Parquet => {
+            Ok(Box::new(parquet::ParquetReader::open(split, wanted, from.unwrap_or(0)).await?))
+        }
+        FileFormat::Ipc if ipc_stream::is_stream(&split.file).await? => {
+            Ok(Box::new(ipc_stream::ArrowStream::open(split, wanted, from.unwrap_or(0))))
+        }
+        FileFormat::Ipc => Ok(Box::new(ipc::IpcReader::open(split, wanted, from.unwrap_or(0)).await?)),
+        FileFormat::Avro => {
+            Ok(Box::new(avro::AvroReader::open(split, wanted, from.unwrap_or(0), config.limits())))
+        }
+    }
+}
+
+/// The splits of a file.
+///
+/// # Errors
+/// When a columnar file's footer cannot be read.
+pub(crate) async fn splits(
+    file: &Arc<super::base::listing::SourceFile>,
+    config: &SourceConfig,
+    one: bool,
+) -> Result<Vec<Split>> {
+    if one || file.size <= config.range_bytes {
+        return Ok(vec![Split::whole(file)]);
+    }
+    if !sniff::has_pieces(file, config).await? {
+        return Ok(vec![Split::whole(file)]);
+    }
+    match config.format_of(&file.url)? {
+        FileFormat::Parquet => parquet::splits(file, config.range_bytes).await,
+        FileFormat::Ipc => ipc::splits(file, config.range_bytes).await,
+        _ => Ok(Split::ranges(file, config.range_bytes)),
+    }
+}
+
+/// Whether files of a format can be read in pieces.
+pub(crate) fn has_pieces(format: &FileFormat) -> bool {
+    match format {
+        FileFormat::Text(format, compression) => *compression == Compression::None && format.ranges(),
+        FileFormat::Parquet | FileFormat::Ipc => true,
+        FileFormat::Avro => false,
+    }
+}

@@ -1,0 +1,79 @@
+//! Which value of which file makes a column text that is something else in all other files.
+
+use std::collections::HashSet;
+
+use arrow::datatypes::{DataType, Field, FieldRef, Schema};
+use bytes::Bytes;
+use conveyor_formats::DecodeOptions;
+use conveyor_formats::widen::common;
+use conveyor_model::predicate::Predicate;
+use conveyor_model::types::type_name;
+
+use super::discover::Columns;
+
+/// Says so of each such column, with the remedy.
+pub(crate) fn texts(schema: &Schema, declared: &[FieldRef], files: &[Columns]) -> Vec<String> {
+    let texts = schema.fields().iter().filter(|field| *field.data_type() == DataType::Utf8View);
+    let typed = files.iter().flat_map(|file| {
+        file.schema.fields().iter().filter(|field| *field.data_type() != DataType::Utf8View)
+    });
+    let typed: HashSet<String> = typed.map(|field| folded(field.name())).collect();
+    let texts = texts.filter(|field| typed.contains(&folded(field.name())));
+    let open = texts.filter(|field| !declared.iter().any(|declared| alike(declared.name(), field.name())));
+    open.filter_map(|field| text(field.name(), files)).collect()
+}
+
+fn alike(a: &str, b: &str) -> bool {
+    folded(a) == folded(b)
+}
+
+fn folded(name: &str) -> String {
+    name.trim().to_lowercase()
+}
+
+fn column<'a>(file: &'a Columns, name: &str) -> Option<&'a Field> {
+    let found = file.schema.fields().iter().find(|field| alike(field.name(), name))?;
+    (!file.empty.contains(found.name())).then_some(found)
+}
+
+fn text(name: &str, files: &[Columns]) -> Option<String> {
+    let is_text = |field: &Field| *field.data_type() == DataType::Utf8View;
+    let typed = files.iter().filter_map(|file| column(file, name)).filter(|field| !is_text(field));
+    let mut types = typed.map(|field| field.data_type().clone());
+    let first = types.next()?;
+    let wanted = types.try_fold(first, |all, one| common(&all, &one)).filter(|kind| !kind.is_nested())?;
+    let guilty = files.iter().find(|file| column(file, name).is_some_and(is_text))?;
+    if guilty.warnings.iter().any(|(column, _)| alike(column, name)) {
+        return None;
+    }
+    let (record, why) = misfit(guilty, column(guilty, name)?.name(), &wanted)?;
+    let file = guilty.file.url.rsplit('/').next().unwrap_or_default();
+    let wanted = type_name(&wanted);
+    Some(format!(
+        "`{name}` is text because of record {record} of {file}: {why}. In other files it is {wanted}: say `schema: {{{name}: {wanted}}}`, and \
+         records such as this one become dead letters"
+    ))
+}
+
+/// The first record of a file with a value that is none of this type, and what is wrong with it.
+fn misfit(file: &Columns, name: &str, wanted: &DataType) -> Option<(usize, String)> {
+    let (format, start) = file.text.as_ref()?;
+    let fields = file.schema.fields().iter().map(|field| match field.name() == name {
+        true => Field::new(name, wanted.clone(), true),
+        false => field.as_ref().clone(),
+    });
+    let options = DecodeOptions {
+        full_schema: Schema::new(fields.collect::<Vec<_>>()).into(),
+        projection: vec![name.to_owned()],
+        predicate: Predicate::default(),
+        batch_rows: 1 << 16,
+        max_record_bytes: start.bytes.len().max(1),
+    };
+    let mut decoder = format.decoder(options).ok()?;
+    let decoded = decoder.decode(&Bytes::copy_from_slice(&start.bytes), 0, start.complete).ok()?;
+    let bad = decoded.rejected.iter().position(|bad| bad.error.column.as_deref() == Some(name))?;
+    let found = &decoded.rejected[bad];
+    let before = decoded.at.iter().filter(|at| **at < found.offset).count();
+    let why = found.error.message.strip_prefix(&format!("column `{name}`: ")).unwrap_or(&found.error.message);
+    Some((before + bad + 1, why.to_owned()))
+}

@@ -1,0 +1,448 @@
+//! What files hold, found out before anything runs: their shape, their columns, and what both rest on.
+//!
+//! Each text file tells its own shape; that of the first becomes a part of the settings. The columns are those of many files: of each its
+//! first bytes, or its footer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use conveyor_formats::sniff::Shape;
+use conveyor_formats::{TextFormat, columnar, infer};
+use conveyor_model::plan::Mode;
+use conveyor_model::secret::Secrets;
+use conveyor_model::{Error, Result};
+use futures::StreamExt;
+use serde_json::Value;
+
+use super::merge_schemas::Union;
+use super::quarantine::Known;
+use super::sniff::{self, Start};
+use super::{avro, blame, hive, ipc, parquet, quarantine};
+use crate::base::chunks;
+use crate::base::config::{FileFormat, SourceConfig};
+use crate::base::decompress::Compression;
+use crate::base::dialect::Shaped;
+use crate::base::listing::{self, SourceFile};
+use crate::base::store::locate;
+
+/// Bytes of the first file that are looked at.
+const SAMPLE: u64 = 2 << 20;
+/// Bytes of each of its later parts, and of each further file.
+const LATER: u64 = 128 << 10;
+/// Later parts of the first file that are looked at, and the last is one of them.
+const PARTS: u64 = 4;
+/// Further files that are looked at, evenly chosen; the last is one of them.
+const FILES: usize = 256;
+/// How many are looked at at once.
+const AT_ONCE: usize = 8;
+/// What makes a text file one that cannot be read, whatever its records are.
+const REFUSED: [&str; 3] = ["csv-title", "encoding-unknown", "file-format"];
+
+/// What was found.
+pub(crate) struct Found {
+    /// The settings with what the files have told.
+    pub(crate) settings: Value,
+    /// The same, read.
+    pub(crate) config: SourceConfig,
+    /// All files, in order.
+    pub(crate) files: Vec<Arc<SourceFile>>,
+    /// All columns.
+    pub(crate) schema: SchemaRef,
+    /// What the schema rests on.
+    pub(crate) notes: Vec<String>,
+    /// What is probably not as a person wants it.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// All files that the settings name, each once.
+///
+/// # Errors
+/// As [`listing::list`].
+pub(crate) async fn files(config: &SourceConfig, secrets: &dyn Secrets) -> Result<Vec<Arc<SourceFile>>> {
+    let mut files: Vec<SourceFile> = Vec::new();
+    for pattern in config.patterns()? {
+        files.extend(listing::list(&locate(&pattern, &config.store, secrets)?).await?);
+    }
+    files.sort_by(|a, b| a.url.cmp(&b.url));
+    files.dedup_by(|a, b| a.url == b.url);
+    Ok(files.into_iter().map(Arc::new).collect())
+}
+
+/// Looks at the files that the settings name.
+///
+/// # Errors
+/// `BadInput` if there are none, one is not of its format, or the declared columns do not fit them.
+pub(crate) async fn look(
+    settings: &Value,
+    secrets: &dyn Secrets,
+    declared: &[FieldRef],
+    mode: Mode,
+    aside: &Known,
+) -> Result<Found> {
+    let config: SourceConfig = crate::settings::parse("file", settings)?;
+    let files = match files(&config, secrets).await {
+        Err(e) if e.code() == "file-not-found" && mode == Mode::Streaming => Vec::new(),
+        other => other?,
+    };
+    let files = super::quarantine::tables(aside.without(files), &config, mode)?;
+    let Some(first) = files.iter().find(|f| f.size > 0).or(files.first()).cloned() else {
+        return nothing_yet(settings, config, declared, mode);
+    };
+    let mut found = Found {
+        settings: settings.clone(),
+        config,
+        files,
+        schema: Arc::new(Schema::empty()),
+        notes: Vec::new(),
+        warnings: Vec::new(),
+    };
+    found.columns(&first, declared, mode).await?;
+    found.notes.insert(
+        0,
+        match found.files.len() {
+            1 => format!("1 file, {} bytes", first.size),
+            n => format!("{n} files, {} bytes", found.files.iter().map(|f| f.size).sum::<u64>()),
+        },
+    );
+    Ok(found)
+}
+
+fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mode: Mode) -> Result<Found> {
+    let patterns = config.patterns()?.join(", ");
+    if mode == Mode::Streaming && !declared.is_empty() {
+        return Ok(Found {
+            settings: settings.clone(),
+            config,
+            files: Vec::new(),
+            schema: Arc::new(Schema::new(declared.to_vec())),
+            notes: vec![format!("no file matches {patterns} yet; the declared columns are all columns")],
+            warnings: Vec::new(),
+        });
+    }
+    Err(Error::bad_input("no-files", format!("no file matches {patterns}"))
+        .help("check `path`; a streaming source may start without files if `schema` declares its columns"))
+}
+
+impl Found {
+    /// Makes what the first file tells a part of the settings, and what others tell of numbers and dates.
+    fn take(&mut self, first: &Shape, looks: &[Look]) -> Result<()> {
+        let given = self.config.given();
+        let told = looks.iter().filter_map(|look| Some(&look.shaped.as_ref()?.told));
+        let mut settings = first.settings.clone();
+        for (name, value) in agreed(told, given.contains_key("decimal")) {
+            match value {
+                Some(value) => settings.insert(name, value),
+                None => settings.remove(name),
+            };
+        }
+        let mut found = Vec::new();
+        for (name, value) in settings.into_iter().filter(|(name, _)| !given.contains_key(*name)) {
+            self.notes.push(format!("found in the file: `{name}: {value}`"));
+            self.settings[name] = value;
+            found.push(name);
+        }
+        if !found.is_empty() {
+            self.settings["found"] = found.into();
+        }
+        self.config = crate::settings::parse("file", &self.settings)?;
+        Ok(())
+    }
+
+    /// The columns of all files.
+    async fn columns(&mut self, first: &Arc<SourceFile>, declared: &[FieldRef], mode: Mode) -> Result<()> {
+        let names: Vec<String> = declared.iter().map(|field| field.name().clone()).collect();
+        let mut looks = vec![Look::at(first.clone(), &self.config, &names, SAMPLE).await?];
+        let by_place =
+            matches!(&looks[0].shaped, Some(Shaped { format: TextFormat::Csv(csv), .. }) if !csv.header);
+        let others = chosen(&self.files, first);
+        if !by_place && !others.is_empty() {
+            let known = looks[0].names();
+            looks.extend(self.others(others, &known, mode).await?);
+            let all = self.files.len();
+            self.notes.push(match looks.len() {
+                n if n == all => format!("columns of all {all} files"),
+                n => format!("columns of {n} of {all} files"),
+            });
+        }
+        if let Some(shaped) = &looks[0].shaped {
+            let told = shaped.told.clone();
+            self.take(&told, &looks)?;
+        }
+        self.unite(looks, declared).await
+    }
+
+    /// Looks at further files.
+    async fn others(&self, others: Vec<Arc<SourceFile>>, known: &[String], mode: Mode) -> Result<Vec<Look>> {
+        let shared = Arc::new((self.config.clone(), known.to_vec()));
+        let looks = others.into_iter().map(|file| {
+            let shared = shared.clone();
+            async move { (file.clone(), Look::at(file, &shared.0, &shared.1, LATER).await) }
+        });
+        let mut looks = futures::stream::iter(looks).buffered(AT_ONCE);
+        let mut found = Vec::new();
+        while let Some((file, look)) = looks.next().await {
+            match look {
+                Ok(look) => found.push(look),
+                // A job would stop at it. What else is wrong with a later file is said when it is read, row by row where it can be.
+                Err(e) if mode == Mode::Job && REFUSED.contains(&e.code()) => {
+                    let all = self.files.iter().map(|file| &*file.url);
+                    return Err(quarantine::leave_out(e, &file.url, &self.config.patterns()?, all));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(found)
+    }
+
+    /// Puts the columns of all files together.
+    async fn unite(&mut self, looks: Vec<Look>, declared: &[FieldRef]) -> Result<()> {
+        let first = looks[0].file.clone();
+        let format = self.config.format_of(&first.url)?;
+        let mut union = Union::default();
+        union.near = matches!(format, FileFormat::Text(TextFormat::Csv(_), _));
+        let (mut seen, mut warnings, mut blank, mut long) = (Vec::new(), Vec::new(), false, false);
+        for (number, look) in looks.into_iter().enumerate() {
+            let name = look.file.url.rsplit('/').next().unwrap_or_default().to_owned();
+            let columns = match look.columns(&self.config, number == 0).await {
+                Ok(columns) => columns,
+                Err(e) if number == 0 => return Err(e),
+                Err(_) => continue,
+            };
+            union.add(&columns.schema, &columns.empty);
+            if number == 0 {
+                (blank, long) = (columns.blank, columns.long);
+                self.notes.extend(columns.notes.iter().cloned());
+            }
+            let wanted =
+                columns.warnings.iter().filter(|(name, _)| !declared.iter().any(|d| d.name() == name));
+            let of = |warning: &String| {
+                if self.files.len() > 1 { format!("{name}: {warning}") } else { warning.clone() }
+            };
+            warnings.extend(wanted.map(|(column, warning)| (column.clone(), of(warning))));
+            seen.push(columns);
+        }
+        let adds = matches!(format, FileFormat::Text(TextFormat::Ndjson, _));
+        if let (true, true, FileFormat::Text(format, _)) = (blank, union.schema().fields().is_empty(), format)
+        {
+            // Nothing but blank files: the format says whether declared columns are enough.
+            let found = format.infer(&[], true, declared);
+            let found = found.map_err(|e| if long { self.too_long() } else { e }.in_split(&first.url))?;
+            union.add(&found.schema, &[]);
+        }
+        self.folder_columns(&mut union);
+        self.schema = union.declared(declared, adds).map_err(|e| e.in_split(&first.url))?;
+        // What one file leaves open others may have decided.
+        let decided = |column: &str, why: &str| {
+            let kind = self.schema.field_with_name(column).map(|field| field.data_type().clone());
+            why.contains(&format!("`{column}` is text")) && kind.is_ok_and(|kind| kind != DataType::Utf8View)
+        };
+        warnings.retain(|(column, why)| !decided(column, why));
+        self.warnings.extend(warnings.into_iter().map(|(_, why)| why));
+        self.warnings.extend(blame::texts(&self.schema, declared, &seen));
+        self.warnings.extend(union.warnings());
+        Ok(())
+    }
+
+    fn too_long(&self) -> Error {
+        let most = self.config.max_record_bytes;
+        let why = format!("the first record is longer than {most} bytes, the most that one may have");
+        Error::bad_input("record-too-long", why)
+            .help("raise `maxRecordBytes`, or check whether `format` is right")
+    }
+
+    /// Columns that the folders of the files hold; their types are told by all their values.
+    fn folder_columns(&self, union: &mut Union) {
+        let Ok(patterns) = self.config.patterns() else { return };
+        if !self.config.reads_folders() {
+            return;
+        }
+        let mut values: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut order: Vec<String> = Vec::new();
+        for (name, value) in self.files.iter().flat_map(|file| hive::held(&patterns, &file.url)) {
+            if !values.contains_key(&name) {
+                order.push(name.clone());
+            }
+            values.entry(name).or_default().extend(value);
+        }
+        for name in order {
+            let kind = infer::type_of(values[&name].iter().map(String::as_bytes));
+            union.put(Field::new(&name, kind, true));
+        }
+    }
+}
+
+/// Files beside the first that are looked at.
+fn chosen(files: &[Arc<SourceFile>], first: &Arc<SourceFile>) -> Vec<Arc<SourceFile>> {
+    let others: Vec<_> = files.iter().filter(|f| f.url != first.url && f.size > 0).cloned().collect();
+    if others.len() <= FILES {
+        return others;
+    }
+    (0..FILES).map(|n| others[n * (others.len() - 1) / (FILES - 1)].clone()).collect()
+}
+
+/// What numbers and dates mean where a file does not tell, by all files together: nothing, if they disagree.
+fn agreed<'a>(
+    told: impl Iterator<Item = &'a Shape> + Clone,
+    decimal_given: bool,
+) -> Vec<(&'static str, Option<Value>)> {
+    let values = |name: &'static str, usual: Option<&str>| {
+        let of = move |shape: &'a Shape| match shape.settings.get(name) {
+            Some(value) => Some(value.clone()),
+            None => usual.filter(|_| shape.own.contains(&name)).map(Value::from),
+        };
+        let mut values: Vec<Value> = told.clone().filter_map(of).collect();
+        values.sort_by_key(Value::to_string);
+        values.dedup();
+        values
+    };
+    let one = |mut values: Vec<Value>| if values.len() == 1 { values.pop() } else { None };
+    let mut agreed = vec![("dateOrder", one(values("dateOrder", None)))];
+    if !decimal_given {
+        // A point is the rule, and need not be said where nothing is open.
+        let open =
+            told.clone().any(|shape| !shape.unclear.is_empty() || shape.settings.contains_key("decimal"));
+        let decimal = one(values("decimal", Some(".")));
+        let thousands =
+            one(values("thousands", None)).filter(|mark| decimal.as_ref().is_some_and(|d| d != mark));
+        let decimal = decimal.filter(|_| open);
+        agreed.extend([("decimal", decimal), ("thousands", thousands)]);
+    }
+    agreed
+}
+
+/// A file that is looked at.
+struct Look {
+    file: Arc<SourceFile>,
+    /// How it is read and how it begins, if it is text.
+    shaped: Option<Shaped>,
+    start: Start,
+}
+
+/// Columns of one file.
+pub(crate) struct Columns {
+    /// The file's name, and how its text begins and is read.
+    pub(crate) file: Arc<SourceFile>,
+    pub(crate) text: Option<(TextFormat, Start)>,
+    /// There is no whole record in what was looked at, as in a compressed file that holds nothing.
+    blank: bool,
+    /// Its first record is longer than what was looked at.
+    long: bool,
+    pub(crate) schema: Schema,
+    /// Columns without a value in what was looked at.
+    pub(crate) empty: Vec<String>,
+    notes: Vec<String>,
+    /// With the name of the column that they are about.
+    pub(crate) warnings: Vec<(String, String)>,
+}
+
+impl Look {
+    async fn at(file: Arc<SourceFile>, config: &SourceConfig, known: &[String], most: u64) -> Result<Self> {
+        if !matches!(config.format_of(&file.url)?, FileFormat::Text(..)) {
+            return Ok(Self { file, shaped: None, start: Start::default() });
+        }
+        let (shaped, mut start) = sniff::look(&file, config, known, most).await?;
+        let least = start.bytes.len().min(usize::try_from(most).unwrap_or(usize::MAX));
+        if most < SAMPLE
+            && least < start.bytes.len()
+            && sniff::holds_record(&start.bytes[..least])
+            && let Some(end) = memchr::memrchr(b'\n', &start.bytes[..least])
+        {
+            // Many are held at once, and of compressed ones much was read.
+            start = Start { bytes: start.bytes[..=end].to_vec(), complete: false };
+        }
+        Ok(Self { file, shaped: Some(shaped), start })
+    }
+
+    /// Names of its columns, if it is CSV.
+    fn names(&self) -> Vec<String> {
+        let Some(Shaped { format: format @ TextFormat::Csv(_), .. }) = &self.shaped else {
+            return Vec::new();
+        };
+        let found = format.infer(&self.start.bytes, self.start.complete, &[]);
+        found.map_or(Vec::new(), |found| found.schema.fields().iter().map(|f| f.name().clone()).collect())
+    }
+
+    /// Its columns; `whole` says to look at the file as well as can be.
+    async fn columns(self, config: &SourceConfig, whole: bool) -> Result<Columns> {
+        let Self { file, shaped, start } = self;
+        let Some(shaped) = shaped else { return columnar(file, config).await };
+        let Shaped { format, compression, told, .. } = shaped.beside(&file, config)?;
+        let text = start.bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&start.bytes);
+        // A record that is cut says nothing.
+        let lines = if start.complete { text.len() } else { memchr::memrchr(b'\n', text).unwrap_or(0) };
+        let mut columns = Columns {
+            blank: format != TextFormat::Lines && text[..lines].trim_ascii().is_empty(),
+            long: !start.complete,
+            schema: Schema::empty(),
+            empty: Vec::new(),
+            notes: Vec::new(),
+            warnings: Vec::new(),
+            text: None,
+            file,
+        };
+        if !columns.blank {
+            let found =
+                format.infer(&start.bytes, start.complete, &[]).map_err(|e| e.in_split(&columns.file.url))?;
+            columns.schema = found.schema.as_ref().clone();
+            (columns.empty, columns.notes) = (found.empty, found.notes);
+            let found_of_all = config.found();
+            let doubts =
+                told.warnings.into_iter().filter(|(setting, _)| !found_of_all.contains_key(*setting));
+            columns.warnings = doubts.map(|(_, why)| (String::new(), why)).chain(found.warnings).collect();
+            if whole && !start.complete && compression == Compression::None {
+                later_parts(&format, start.bytes.len() as u64, &mut columns).await?;
+            }
+        }
+        columns.text = Some((format, start));
+        Ok(columns)
+    }
+}
+
+/// The columns that a columnar file says it has.
+async fn columnar(file: Arc<SourceFile>, config: &SourceConfig) -> Result<Columns> {
+    let schema = match config.format_of(&file.url)? {
+        FileFormat::Parquet => parquet::schema(&file).await,
+        FileFormat::Ipc => ipc::schema(&file).await,
+        _ => avro::schema(&file, config.limits()).await,
+    };
+    let schema = match schema {
+        Ok(schema) => columnar::canonical_schema(&schema).map_err(|e| e.in_split(&file.url))?,
+        Err(e) => return Err(sniff::not_columnar(&file, config, e).await),
+    };
+    let empty = schema.fields().iter().filter(|f| *f.data_type() == DataType::Null).map(|f| f.name().clone());
+    Ok(Columns {
+        blank: false,
+        long: false,
+        empty: empty.collect(),
+        schema,
+        notes: vec!["schema as the file says".to_owned()],
+        warnings: Vec::new(),
+        text: None,
+        file,
+    })
+}
+
+/// Keys of JSON that first appear behind the first bytes of a file would be dropped from every row: some parts behind them are
+/// looked at, too. Columns of CSV are all in its header.
+async fn later_parts(format: &TextFormat, from: u64, seen: &mut Columns) -> Result<()> {
+    if *format != TextFormat::Ndjson {
+        return Ok(());
+    }
+    let file = seen.file.clone();
+    let mut union = Union::default();
+    union.add(&seen.schema, &seen.empty);
+    let step = (file.size - from) / PARTS;
+    for part in 1..=PARTS {
+        let end = if part == PARTS { file.size } else { from + step * part };
+        let start = end.saturating_sub(LATER).max(from);
+        let bytes = chunks::get(&file, start..end, true).await?;
+        let Some(first) = memchr::memchr(b'\n', &bytes) else { continue };
+        if let Ok(found) = format.infer(&bytes[first + 1..], part == PARTS, &[]) {
+            union.add(&found.schema, &found.empty);
+        }
+    }
+    seen.empty = union.empty();
+    seen.schema = union.schema();
+    Ok(())
+}

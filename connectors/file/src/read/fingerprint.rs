@@ -1,0 +1,407 @@
+//! What stands in a file, in a few bytes: enough to know it again under any name and any date.
+//!
+//! Of text it is a sum over all its bytes, unpacked, each weighted by its place, modulo a prime: parts that were read by several subtasks
+//! or after several starts add up to the whole, and nothing is read twice for it.
+
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+
+use conveyor_connector_sdk::hash::hash;
+use conveyor_model::Result;
+use serde::{Deserialize, Serialize};
+
+use super::identity::GONE;
+use super::sniff::format_of;
+use super::split::{Progress, Split};
+use crate::base::chunks;
+use crate::base::config::{FileFormat, SourceConfig};
+use crate::base::decompress::{Compression, decompress};
+use crate::base::listing::SourceFile;
+
+/// 2^61 − 1, a prime.
+const PRIME: u64 = (1 << 61) - 1;
+/// What a word weighs more than the one before it.
+const WEIGHT: u64 = 0x0b87_3593_cc9e_2d51;
+/// Bytes of a word.
+const WORD: usize = 8;
+/// Words that are weighed and added before their sum is reduced.
+const BLOCK: usize = 64;
+/// Weighed words whose sum 128 bits hold.
+const GROUP: usize = 8;
+/// What the words of a block weigh, and the first of the next.
+static WEIGHTS: LazyLock<[u64; BLOCK + 1]> =
+    LazyLock::new(|| std::array::from_fn(|number| plus(weight(number as u64), 0)));
+/// Bytes of a file that are read at a time.
+const PIECE: u64 = 4 << 20;
+/// Longest columnar file that is read apart from its rows. It comes from memory mostly.
+const LONGEST: u64 = 256 << 20;
+
+/// What was read of a file, from some byte on up to its position.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Content {
+    /// Where it begins.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    from: u64,
+    sum: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+fn reduced(number: u64) -> u64 {
+    (number & PRIME) + (number >> 61)
+}
+
+fn times(a: u64, b: u64) -> u64 {
+    let product = u128::from(a) * u128::from(b);
+    reduced((product as u64 & PRIME) + (product >> 61) as u64)
+}
+
+/// A sum in its only form.
+fn plus(a: u64, b: u64) -> u64 {
+    let sum = reduced(a + b);
+    if sum >= PRIME { sum - PRIME } else { sum }
+}
+
+/// What the word with this number weighs.
+fn weight(mut number: u64) -> u64 {
+    let (mut weight, mut power) = (1, WEIGHT);
+    while number > 0 {
+        if number & 1 == 1 {
+            weight = times(weight, power);
+        }
+        power = times(power, power);
+        number >>= 1;
+    }
+    weight
+}
+
+/// The word that has these bytes from its byte `at` on.
+fn word(bytes: &[u8], at: usize) -> u64 {
+    let mut word = [0; WORD];
+    word[at..at + bytes.len()].copy_from_slice(bytes);
+    reduced(u64::from_le_bytes(word))
+}
+
+/// The sum of words of which the first weighs 1.
+fn sum_of_words(bytes: &[u8]) -> u64 {
+    let (blocks, rest) = bytes.as_chunks::<{ WORD * BLOCK }>();
+    let rest = rest.chunks(WORD).rev().fold(0, |sum, bytes| times(sum, WEIGHT) + word(bytes, 0));
+    let (weights, mut sum, mut first) = (&*WEIGHTS, 0, 1);
+    for block in blocks {
+        sum = reduced(sum + times(sum_of_block(block, weights), first));
+        first = times(first, weights[BLOCK]);
+    }
+    reduced(sum + times(reduced(rest), first))
+}
+
+fn sum_of_block(block: &[u8; WORD * BLOCK], weights: &[u64; BLOCK + 1]) -> u64 {
+    let (mut sum, mut carries) = (0_u128, 0);
+    for (words, weights) in block.as_chunks::<{ WORD * GROUP }>().0.iter().zip(weights.as_chunks::<GROUP>().0)
+    {
+        let words = words.as_chunks::<WORD>().0.iter().zip(weights);
+        let group = words.map(|(word, weight)| u128::from(u64::from_le_bytes(*word)) * u128::from(*weight));
+        let (more, carry) = sum.overflowing_add(group.sum());
+        (sum, carries) = (more, carries + u64::from(carry));
+    }
+    // Modulo the prime, 2^61 is 1 and 2^128 is 64.
+    reduced((sum as u64 & PRIME) + ((sum >> 61) as u64 & PRIME) + (sum >> 122) as u64 + 64 * carries)
+}
+
+/// The sum of bytes that begin at `offset`.
+fn sum_at(offset: u64, bytes: &[u8]) -> u64 {
+    let at = (offset % WORD as u64) as usize;
+    let (first, rest) = bytes.split_at(bytes.len().min((WORD - at) % WORD));
+    let first = times(word(first, if first.is_empty() { 0 } else { at }), weight(offset / WORD as u64));
+    plus(first, times(sum_of_words(rest), weight(offset.div_ceil(WORD as u64))))
+}
+
+impl Content {
+    /// Nothing yet, from `offset` on.
+    pub(crate) fn begin(offset: u64) -> Self {
+        Self { from: offset, sum: 0 }
+    }
+
+    /// Adds what follows, which begins at `offset`.
+    pub(crate) fn push(&mut self, offset: u64, bytes: &[u8]) {
+        self.sum = plus(self.sum, sum_at(offset, bytes));
+    }
+
+    /// This behind what was read before, up to where it begins. `None` if that is not known.
+    pub(crate) fn behind(self, before: Option<&Progress>) -> Option<Self> {
+        match before {
+            Some(at) if self.from > 0 => {
+                let before = at.content.filter(|_| at.next == self.from)?;
+                Some(Self { from: before.from, sum: plus(before.sum, self.sum) })
+            }
+            _ => Some(self),
+        }
+    }
+
+    /// All pieces of a file, each with the place behind it. `None` if something between them is not known.
+    pub(crate) fn joined(pieces: impl Iterator<Item = (Option<Self>, u64)>) -> Option<Self> {
+        let mut pieces: Vec<(Self, u64)> =
+            pieces.map(|(one, next)| Some((one?, next))).collect::<Option<_>>()?;
+        pieces.retain(|(piece, next)| piece.from < *next);
+        pieces.sort_unstable_by_key(|(piece, _)| piece.from);
+        pieces
+            .iter()
+            .try_fold((Self::default(), 0), |(all, end), (piece, next)| {
+                (piece.from == end).then(|| (Self { from: 0, sum: plus(all.sum, piece.sum) }, *next))
+            })
+            .map(|(all, _)| all)
+    }
+
+    /// All of a file, if this is all of it.
+    pub(crate) fn whole(self) -> Option<u64> {
+        (self.from == 0).then_some(self.sum)
+    }
+}
+
+/// What a split is known by before anything of it is read, where its reader does not tell: columnar files are read from many places.
+pub(crate) async fn of_columns(split: &Split, config: &SourceConfig) -> Option<Content> {
+    let is_text = matches!(split.file.format(config), Ok(FileFormat::Text(..)) | Err(_));
+    if is_text || split.number != 0 {
+        return None;
+    }
+    // Without it dates have to do.
+    sum_of_file(&split.file).await.ok().flatten().map(|sum| Content { from: 0, sum })
+}
+
+/// The sum of a file's bytes, or its store's tag; `None` where it would take too long.
+async fn sum_of_file(file: &SourceFile) -> Result<Option<u64>> {
+    if !file.store.local {
+        return Ok(file.etag.as_ref().map(|tag| hash(tag) & PRIME));
+    }
+    match file.size > LONGEST {
+        true => Ok(None),
+        false => sum_of_range(file, 0..file.size).await.map(Some),
+    }
+}
+
+async fn sum_of_range(file: &SourceFile, range: Range<u64>) -> Result<u64> {
+    let (mut sum, mut next) = (0, range.start);
+    while next < range.end {
+        let bytes = chunks::get(file, next..range.end.min(next + PIECE), true).await?;
+        sum = plus(sum, sum_at(next, &bytes));
+        next += bytes.len() as u64;
+    }
+    Ok(sum)
+}
+
+/// The sum of what comes out of a compressed file between two places; `None` if it ends before. `whole` says that it must end there.
+async fn sum_of_unpacked(
+    file: &Arc<SourceFile>,
+    how: Compression,
+    config: &SourceConfig,
+    range: Range<u64>,
+    whole: bool,
+) -> Result<Option<u64>> {
+    let mut text = decompress(file, how, config.limits());
+    let (mut sum, mut offset) = (0, 0);
+    while offset < range.end || whole {
+        let Some(piece) = text.next().await.transpose()? else { break };
+        let from = range.start.saturating_sub(offset).min(piece.len() as u64) as usize;
+        let to = range.end.saturating_sub(offset).min(piece.len() as u64) as usize;
+        if from < to {
+            sum = plus(sum, sum_at(offset + from as u64, &piece[from..to]));
+        }
+        offset += piece.len() as u64;
+        if whole && offset > range.end {
+            return Ok(None);
+        }
+    }
+    Ok((offset >= range.end || range.end == u64::MAX).then_some(sum))
+}
+
+/// How far a file repeats a text, of which `known` has places and the sums up to these. One line may repeat by chance: `None`.
+///
+/// # Errors
+/// When the file cannot be read.
+pub(crate) async fn repeats(file: &SourceFile, known: &[(u64, u64)]) -> Result<Option<(u64, Content)>> {
+    let (mut all, mut lines, mut next) = (Content::begin(0), 0, 0);
+    let mut found = None;
+    for (end, sum) in known.iter().filter(|(end, _)| *end <= file.size) {
+        while next < *end {
+            let bytes = chunks::get(file, next..(*end).min(next + PIECE), true).await?;
+            all.push(next, &bytes);
+            lines += memchr::memchr_iter(b'\n', &bytes).count();
+            next += bytes.len() as u64;
+        }
+        if all.sum != *sum {
+            break;
+        }
+        found = Some((next, all)).filter(|_| lines > 1);
+    }
+    Ok(found)
+}
+
+/// All of a file that was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Whole {
+    /// Bytes, of a text once it is unpacked.
+    length: u64,
+    sum: u64,
+    /// Hash of its name without its folder.
+    name: u64,
+}
+
+/// Endings of compressed files.
+const PACKED: [&str; 4] = [".gz", ".gzip", ".zst", ".zstd"];
+
+/// The name that a file has before it is compressed.
+pub(crate) fn unpacked(url: &str) -> &str {
+    PACKED.iter().find_map(|end| url.strip_suffix(end)).unwrap_or(url)
+}
+
+/// The name of a file without its folder, before it is compressed. Files that hold the same are told apart by it.
+pub(crate) fn last_name(url: &str) -> &str {
+    unpacked(url).rsplit('/').next().unwrap_or(url)
+}
+
+/// Hashes of the other URLs that a file gets when it is compressed or unpacked.
+pub(crate) fn twins(url: &str) -> Vec<u64> {
+    let all = ["", ".gz", ".zst"].map(|end| format!("{}{end}", unpacked(url)));
+    all.iter().filter(|other| *other != url).map(hash).collect()
+}
+
+/// What a file is known by among others: its content and its name.
+pub(crate) fn number_of(url: &str, sum: u64) -> u64 {
+    number(hash(last_name(url)), sum)
+}
+
+fn number(name: u64, sum: u64) -> u64 {
+    hash([name.to_le_bytes(), sum.to_le_bytes()].concat())
+}
+
+impl Whole {
+    /// What was read up to this position, where that is all.
+    pub(crate) fn read(at: &Progress, url: &str, config: &SourceConfig) -> Option<Self> {
+        let is_text = matches!(config.format_of(url), Ok(FileFormat::Text(..)));
+        let length = if is_text { at.next } else { at.size };
+        Some(Self { length, sum: at.content?.whole()?, name: hash(last_name(url)) })
+            .filter(|_| at.total.is_none())
+    }
+
+    /// As [`number_of`].
+    pub(crate) fn number(&self) -> u64 {
+        number(self.name, self.sum)
+    }
+
+    /// The same under another name.
+    pub(crate) fn at(self, url: &str) -> Self {
+        Self { name: hash(last_name(url)), ..self }
+    }
+
+    /// Whether it has this name.
+    pub(crate) fn is_called(&self, url: &str) -> bool {
+        self.name == hash(last_name(url))
+    }
+
+    /// Whether a file holds the same, and nothing else. False also where it cannot be read.
+    pub(crate) async fn is_in(&self, file: &Arc<SourceFile>, config: &SourceConfig) -> bool {
+        let fits = match format_of(file, config).await {
+            Ok(FileFormat::Text(_, how)) => how != Compression::None || file.size == self.length,
+            Ok(_) => file.size == self.length,
+            Err(_) => false,
+        };
+        fits && sum_of(file, config).await.is_ok_and(|sum| sum == Some(self.sum))
+    }
+}
+
+/// The sum of a whole file; `None` where it is not to be had.
+///
+/// # Errors
+/// When the file cannot be read.
+pub(crate) async fn sum_of(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<Option<u64>> {
+    match format_of(file, config).await? {
+        FileFormat::Text(_, Compression::None) => sum_of_range(file, 0..file.size).await.map(Some),
+        FileFormat::Text(_, how) => sum_of_unpacked(file, how, config, 0..u64::MAX, false).await,
+        _ => sum_of_file(file).await,
+    }
+}
+
+/// Whether a file holds what was read of another one: all of it if that was read to its end, else as far as it was read. False also
+/// where that cannot be known.
+///
+/// # Errors
+/// When the file cannot be read. One that changes meanwhile is another one.
+pub(crate) async fn holds(
+    file: &Arc<SourceFile>,
+    config: &SourceConfig,
+    at: &Progress,
+    done: bool,
+) -> Result<bool> {
+    let (Some(known), Ok(format)) = (at.content, format_of(file, config).await) else { return Ok(false) };
+    let range = known.from..at.next;
+    let whole = done && at.total.is_none();
+    let sum = match format {
+        FileFormat::Text(_, Compression::None) if file.size != if whole { at.next } else { at.size } => {
+            return Ok(false);
+        }
+        FileFormat::Text(_, Compression::None) => sum_of_range(file, range).await.map(Some),
+        FileFormat::Text(_, how) => sum_of_unpacked(file, how, config, range, whole).await,
+        _ if file.size != at.size => return Ok(false),
+        _ => sum_of_file(file).await,
+    };
+    match sum {
+        Ok(sum) => Ok(sum == Some(known.sum)),
+        Err(e) if GONE.contains(&e.code()) || e.code() == "file-corrupt" => Ok(false),
+        Err(e) => Err(e),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(bytes: u64) -> Vec<u8> {
+        (0..bytes).map(|n| (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8).collect()
+    }
+
+    #[test]
+    fn parts_add_up_to_the_whole_wherever_it_is_cut() {
+        let text = [text(2800), vec![0xff; 2200]].concat();
+        // As it is defined, byte by byte.
+        let wanted = text.iter().enumerate().fold(0, |sum, (at, byte)| {
+            plus(sum, times(reduced(u64::from(*byte) << (at % 8 * 8)), weight(at as u64 / 8)))
+        });
+        for cuts in [vec![], vec![1], vec![7, 8, 9], vec![64, 500, 501], vec![3, 999]] {
+            let mut content = Content::begin(0);
+            let ends = cuts.iter().copied().chain([text.len()]);
+            ends.fold(0, |from, to| {
+                content.push(from as u64, &text[from..to]);
+                to
+            });
+            assert_eq!(content.whole(), Some(wanted), "{cuts:?}");
+        }
+    }
+
+    #[test]
+    fn a_change_of_one_byte_and_an_exchange_of_two_are_seen() {
+        let text = text(5000);
+        let sum = |text: &[u8]| sum_at(0, text);
+        for at in (0..4999).step_by(7) {
+            let (mut other, mut exchanged) = (text.clone(), text.clone());
+            other[at] ^= 1;
+            exchanged.swap(at, at + 1);
+            assert_ne!(sum(&other), sum(&text), "{at}");
+            assert!(exchanged == text || sum(&exchanged) != sum(&text), "{at}");
+        }
+    }
+
+    #[test]
+    fn pieces_of_a_file_are_joined_unless_one_lacks() {
+        let text = text(100);
+        let piece = |from: usize, to: usize| {
+            let mut content = Content::begin(from as u64);
+            content.push(from as u64, &text[from..to]);
+            (Some(content), to as u64)
+        };
+        let all = Content::joined([piece(40, 100), piece(0, 40), (Some(Content::begin(30)), 30)].into_iter());
+        assert_eq!(all, piece(0, 100).0);
+        assert_eq!(Content::joined([piece(40, 100), piece(0, 39)].into_iter()), None);
+        assert_eq!(Content::joined([piece(0, 40), (None, 100)].into_iter()), None);
+    }
+}

@@ -1,0 +1,259 @@
+//! Columns that stand in the names of folders, `origin=JFK/year=2013`: as DuckDB, Spark, Polars and pyarrow read them.
+//!
+//! Only folders below what the path names are looked at: for `path: out/origin=JFK` it is a folder like any other.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, StringViewArray, UInt32Array, new_null_array};
+use arrow::compute::{cast, take};
+use arrow::datatypes::{FieldRef, Schema, SchemaRef};
+use async_trait::async_trait;
+use bytes::Bytes;
+use conveyor_formats::predicate::evaluate;
+use conveyor_formats::read::{Piece, ReadRequest};
+use conveyor_formats::typed;
+use conveyor_model::predicate::Predicate;
+use conveyor_model::source::{Reread, Rereader};
+use conveyor_model::types::type_name;
+use conveyor_model::{Error, Result};
+
+use super::{Next, SplitReader};
+use crate::base::listing::{SourceFile, is_pattern};
+use crate::base::store::{local, unescape};
+
+/// What stands for null, and as Hive has it for empty text too, in a folder's name.
+pub(crate) const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
+
+/// Name and value of each column that the folders of a file hold, in their order; `None` for null.
+pub(crate) type Held = Vec<(String, Option<String>)>;
+
+/// What the folders of the file at `url` hold, below those that the patterns name.
+pub(crate) fn held(patterns: &[String], url: &str) -> Held {
+    let path = unescape(path_of(url));
+    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    let named = patterns.iter().filter_map(|pattern| {
+        let pattern = match pattern.split_once("://") {
+            Some(("file", _)) => unescape(path_of(pattern)),
+            Some(_) => path_of(pattern).to_owned(),
+            None => local(std::path::Path::new(pattern)).ok()?.path,
+        };
+        let literal: Vec<&str> =
+            pattern.split('/').filter(|part| !part.is_empty()).take_while(|part| !is_pattern(part)).collect();
+        parts.starts_with(&literal).then_some(literal.len())
+    });
+    let Some(from) = named.max() else { return Held::new() };
+    let folders = parts.get(from..parts.len().saturating_sub(1)).unwrap_or_default();
+    let mut held = Held::new();
+    for (name, value) in folders.iter().filter_map(|folder| folder.split_once('=')) {
+        let name = unescape(name);
+        if !name.is_empty() && !held.iter().any(|(known, _)| *known == name) {
+            held.push((name, (value != NULL).then(|| unescape(value))));
+        }
+    }
+    held
+}
+
+/// The path of a URL within its store.
+fn path_of(url: &str) -> &str {
+    let Some((_, rest)) = url.split_once("://") else { return url };
+    rest.split_once('/').map_or("", |(_, path)| path)
+}
+
+/// Reads a file, and adds what its folders hold.
+pub(crate) struct InFolders<R> {
+    inner: R,
+    schema: SchemaRef,
+    /// One row of the columns that the folders hold.
+    values: Vec<(FieldRef, ArrayRef)>,
+}
+
+/// What a file itself is asked for, and what its folders add to it.
+pub(crate) struct Parted {
+    /// What the file is asked for.
+    pub(crate) wanted: Arc<ReadRequest>,
+    values: Vec<(FieldRef, ArrayRef)>,
+    /// Whether a condition on the folders' columns leaves out the whole file.
+    pub(crate) pruned: bool,
+}
+
+/// Parts what is wanted into what the file has and what its folders hold; `None` if they hold nothing that is in the schema.
+///
+/// # Errors
+/// `partition-value` if a folder's value is none of its column.
+pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<Option<Parted>> {
+    let mut values = Vec::new();
+    for (name, value) in held {
+        let Some((_, field)) = wanted.full_schema.fields().find(name) else { continue };
+        values.push((field.clone(), value_of(field, value.as_deref(), url)?));
+    }
+    if values.is_empty() {
+        return Ok(None);
+    }
+    let is_held = |name: &str| values.iter().any(|(field, _)| field.name() == name);
+    let rest = |schema: &SchemaRef| -> SchemaRef {
+        let fields: Vec<FieldRef> = schema.fields().iter().filter(|f| !is_held(f.name())).cloned().collect();
+        Arc::new(Schema::new(fields))
+    };
+    let (on_folders, on_file): (Vec<_>, Vec<_>) =
+        wanted.predicate.all.iter().cloned().partition(|condition| is_held(condition.column()));
+    let pruned = !on_folders.is_empty() && {
+        let row =
+            RecordBatch::try_from_iter(values.iter().map(|(f, v)| (f.name(), v.clone()))).map_err(unbuilt)?;
+        evaluate(&Predicate { all: on_folders }, &row)?.true_count() == 0
+    };
+    let names: Vec<&str> = values.iter().map(|(field, _)| field.name().as_str()).collect();
+    let elsewhere = [(conveyor_formats::unplanned::ELSEWHERE.to_owned(), names.join("\n"))];
+    let inner = ReadRequest {
+        full_schema: Arc::new(Schema::clone(&rest(&wanted.full_schema)).with_metadata(elsewhere.into())),
+        projection: wanted.projection.iter().filter(|name| !is_held(name)).cloned().collect(),
+        schema: rest(&wanted.schema),
+        predicate: Predicate { all: on_file },
+        ..ReadRequest::clone(wanted)
+    };
+    Ok(Some(Parted { wanted: Arc::new(inner), values, pruned }))
+}
+
+/// A folder's value by the rules for a value of CSV, but `month=01` may be declared an integer.
+fn value_of(field: &FieldRef, value: Option<&str>, url: &str) -> Result<ArrayRef> {
+    let kind = field.data_type();
+    let as_it_is = kind.is_string() || kind.is_binary();
+    let Some(value) = value.filter(|value| as_it_is || !value.is_empty()) else {
+        return Ok(new_null_array(kind, 1));
+    };
+    let text = StringViewArray::from(vec![value]);
+    let found = match as_it_is || kind.is_integer() && value.bytes().all(|b| b.is_ascii_digit()) {
+        true => cast(&text, kind).ok(),
+        false => typed(&text, kind).ok(),
+    };
+    found.filter(|found| found.null_count() == 0).ok_or_else(|| {
+        let (name, wanted) = (field.name(), type_name(kind));
+        Error::bad_input("partition-value", format!("the folder `{name}={value}` holds no {wanted}"))
+            .in_split(url)
+            .help(format!("declare the column as text: `schema: {{{name}: string}}`"))
+    })
+}
+
+fn unbuilt(error: arrow::error::ArrowError) -> Error {
+    Error::runtime("folder-columns", "the columns of the folders do not fit the rows").because(error)
+}
+
+impl Parted {
+    /// The reader of the file with the columns of its folders.
+    pub(crate) fn around<R>(self, inner: R, schema: &SchemaRef) -> InFolders<R> {
+        InFolders { inner, schema: schema.clone(), values: self.values }
+    }
+}
+
+impl<R> InFolders<R> {
+    fn with_values(&self, read: &RecordBatch) -> Result<RecordBatch> {
+        let rows = read.num_rows();
+        let first = UInt32Array::from(vec![0; rows]);
+        let columns = self.schema.fields().iter().map(|field| {
+            match self.values.iter().find(|(held, _)| held.name() == field.name()) {
+                Some((_, value)) => take(value, &first, None).map_err(unbuilt),
+                None => Ok(read.column_by_name(field.name()).cloned()).and_then(|c| {
+                    c.ok_or_else(|| Error::runtime("folder-columns", "a column of the file is gone"))
+                }),
+            }
+        });
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(unbuilt)
+    }
+}
+
+impl Rereader for InFolders<Box<dyn Rereader>> {
+    fn reread(&mut self, record: &Bytes) -> Result<Reread> {
+        let read = self.inner.reread(record)?;
+        Ok(Reread { rows: self.with_values(&read.rows)?, ..read })
+    }
+}
+
+#[async_trait]
+impl SplitReader for InFolders<Box<dyn SplitReader>> {
+    async fn next(&mut self, rows: usize) -> Result<Next> {
+        match self.inner.next(rows).await? {
+            Next::Rows(piece) => Ok(Next::Rows(Piece { rows: self.with_values(&piece.rows)?, ..piece })),
+            other => Ok(other),
+        }
+    }
+
+    fn position(&self) -> u64 {
+        self.inner.position()
+    }
+
+    fn grown(&mut self, size: u64) {
+        self.inner.grown(size);
+    }
+
+    fn marks(&self) -> super::identity::Marks {
+        self.inner.marks()
+    }
+
+    fn content(&self) -> Option<super::fingerprint::Content> {
+        self.inner.content()
+    }
+
+    async fn recalls(&mut self, marks: &super::identity::Marks) -> Result<bool> {
+        self.inner.recalls(marks).await
+    }
+
+    async fn moved(&mut self, file: &Arc<SourceFile>) -> Result<bool> {
+        self.inner.moved(file).await
+    }
+
+    async fn apart(&mut self) -> Result<Option<bool>> {
+        self.inner.apart().await
+    }
+
+    fn grows_no_more(&mut self) {
+        self.inner.grows_no_more();
+    }
+}
+
+/// Reads nothing of a file whose folders say that none of its rows is wanted.
+pub(crate) struct LeftOut(pub(crate) u64);
+
+#[async_trait]
+impl SplitReader for LeftOut {
+    async fn next(&mut self, _rows: usize) -> Result<Next> {
+        Ok(Next::End)
+    }
+
+    fn position(&self) -> u64 {
+        self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_taken_as_in_a_file() {
+        use arrow::datatypes::{DataType, Field};
+        let shown = |value: &str, kind: DataType| {
+            let found = value_of(&Arc::new(Field::new("k", kind, true)), Some(value), "file:///a").ok()?;
+            arrow::util::display::array_value_to_string(&found, 0).ok()
+        };
+        for (value, whole) in [("3.0", "3"), ("01", "1"), ("", "")] {
+            assert_eq!(shown(value, DataType::Int32).as_deref(), Some(whole));
+        }
+        assert_eq!(shown("1.239", DataType::Decimal128(5, 2)), None);
+        assert_eq!(shown("1e300", DataType::Float32), None);
+        assert_eq!(shown("2024-01-01T23:00:00-05:00", DataType::Date32), None);
+    }
+
+    #[test]
+    fn folders_below_the_path_hold_columns() {
+        let held_by = |pattern: &str, url: &str| held(&[pattern.to_owned()], url);
+        let value = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
+        let url = "file:///out/late/origin=N%252FA/year=2013/a.csv";
+        assert_eq!(held_by("/out/late", url), [value("origin", "N/A"), value("year", "2013")]);
+        assert_eq!(held_by("/out/*/*/year=*/*.csv", url), [value("origin", "N/A"), value("year", "2013")]);
+        assert_eq!(held_by("/out/late/origin=N%2FA", url), [value("year", "2013")]);
+        assert_eq!(held_by("/out/late/origin=N%2FA/year=2013/a.csv", url), []);
+        assert_eq!(held_by("s3://b/t", "s3://b/t/x=__HIVE_DEFAULT_PARTITION__/f"), [("x".to_owned(), None)]);
+        assert_eq!(held_by("/elsewhere", url), []);
+    }
+}

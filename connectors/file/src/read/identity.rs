@@ -1,0 +1,288 @@
+//! Files that grow: how one is known again, whatever its name is by now, and how those that had the same name are told apart.
+//!
+//! Logs are rotated by renaming them, or by copying and cutting them, and are often compressed later. Neither name, length nor
+//! inode tells for sure, so the first and the last bytes that were read are compared. The split of a file that takes the place of
+//! another is `<url>#@<n>`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use conveyor_connector_sdk::hash::hash;
+use conveyor_model::{Kind, Result};
+use serde::{Deserialize, Serialize};
+
+use super::split::Progress;
+use crate::base::blocking::Blocking;
+use crate::base::chunks;
+use crate::base::config::FileFormat;
+use crate::base::decompress::{Compression, Limits, decompress};
+use crate::base::listing::SourceFile;
+
+/// Bytes that are compared at the start of a file.
+pub(crate) const HEAD: u64 = 1024;
+/// Bytes that are compared before a position.
+pub(crate) const TAIL: u64 = 64;
+
+/// Some bytes of a file, as little as is needed to know them again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Print {
+    /// How many.
+    bytes: u64,
+    /// FNV-1a.
+    hash: u64,
+}
+
+impl Print {
+    /// `None` without any bytes.
+    fn of(bytes: &[u8]) -> Option<Self> {
+        (!bytes.is_empty()).then(|| Print { bytes: bytes.len() as u64, hash: hash(bytes) })
+    }
+
+    /// Whether it is one of these bytes, of which there must be enough.
+    fn fits(&self, bytes: Option<&[u8]>) -> bool {
+        bytes.is_some_and(|bytes| hash(bytes) == self.hash)
+    }
+}
+
+/// What a file that was read up to some position is known by.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Marks {
+    /// Its first bytes, at most [`HEAD`]. Positions of earlier versions have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    head: Option<Print>,
+    /// Those before the position, at most [`TAIL`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tail: Option<Print>,
+}
+
+impl Marks {
+    /// Whether there are none: nothing was read, or nothing that is text.
+    pub(crate) fn are_none(&self) -> bool {
+        self.tail.is_none()
+    }
+
+    /// Whether they were taken by this version, which forgets the files that are gone.
+    pub(crate) fn have_head(&self) -> bool {
+        self.head.is_some()
+    }
+}
+
+/// The bytes that the marks of a file are made of.
+#[derive(Default)]
+pub(crate) struct Trace {
+    first: Vec<u8>,
+    last: Vec<u8>,
+}
+
+impl Trace {
+    /// Of a file that was read before.
+    pub(crate) fn of(first: &[u8], last: &[u8]) -> Self {
+        Self { first: first.to_vec(), last: last.to_vec() }
+    }
+
+    /// Notes what was read next.
+    pub(crate) fn push(&mut self, read: &[u8]) {
+        let room = (HEAD as usize).saturating_sub(self.first.len());
+        self.first.extend_from_slice(&read[..read.len().min(room)]);
+        self.last.extend_from_slice(&read[read.len().saturating_sub(TAIL as usize)..]);
+        self.last.drain(..self.last.len().saturating_sub(TAIL as usize));
+    }
+
+    /// Whether this may be what the marks were taken of.
+    pub(crate) fn fits(&self, marks: &Marks) -> bool {
+        let (first, last) = (&self.first, &self.last);
+        let length = |print: &Print| usize::try_from(print.bytes).unwrap_or(usize::MAX);
+        marks.head.is_none_or(|head| head.fits(first.get(..length(&head))))
+            && marks.tail.is_none_or(|tail| {
+                tail.fits(last.len().checked_sub(length(&tail)).and_then(|from| last.get(from..)))
+            })
+    }
+
+    /// The marks of what was read so far.
+    pub(crate) fn marks(&self) -> Marks {
+        Marks { head: Print::of(&self.first), tail: Print::of(&self.last) }
+    }
+}
+
+/// What a file is to a log of which a part was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Likeness {
+    /// Something else.
+    Other,
+    /// The log, perhaps longer by now.
+    Same,
+    /// The log, and all of it was read: it is compressed, and grows no more.
+    Read,
+    /// As far as it goes it may be the log, compressed: it breaks off.
+    Cut,
+}
+
+/// Whether `file` is the log that was read up to `at`. `named` says that it lies where that one lay.
+///
+/// # Errors
+/// When the file cannot be read.
+pub(crate) async fn compare(
+    file: &Arc<SourceFile>,
+    format: &FileFormat,
+    limits: Limits,
+    at: &Progress,
+    named: bool,
+) -> Result<Likeness> {
+    let untouched = at.fits(file);
+    let same = match format {
+        // Of nothing that was read nothing can be known again.
+        _ if at.next == 0 => Ok(named),
+        FileFormat::Text(_, Compression::None) if !at.marks.are_none() => begins(file, at).await,
+        FileFormat::Text(_, Compression::None) => Ok(untouched || named && file.size >= at.next),
+        FileFormat::Text(_, how) if !at.marks.are_none() => {
+            let read = untouched && at.total == Some(at.next);
+            return match unpacked(file, *how, limits, at, read).await {
+                Err(e) if e.code() == "file-corrupt" => Ok(Likeness::Cut),
+                compared => unless_gone(compared, Likeness::Other),
+            };
+        }
+        _ => Ok(untouched),
+    };
+    Ok(if unless_gone(same, false)? { Likeness::Same } else { Likeness::Other })
+}
+
+/// A file that is not there any more, or not as long as it was listed, is another one.
+fn unless_gone<T>(compared: Result<T>, other: T) -> Result<T> {
+    match compared {
+        Err(e) if e.kind() == Kind::Runtime || GONE.contains(&e.code()) => Ok(other),
+        compared => compared,
+    }
+}
+
+/// Codes of errors that say that a file is no longer what or where it was.
+pub(crate) const GONE: [&str; 2] = ["file-changed", "file-vanished"];
+
+/// Whether a file begins with what was read up to `at`.
+async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {
+    if file.size < at.next {
+        return Ok(false);
+    }
+    let Marks { head, tail } = at.marks;
+    let head = head.map(|print| (print, 0));
+    let tail = tail.filter(|print| print.bytes <= at.next).map(|print| (print, at.next - print.bytes));
+    for (print, from) in tail.into_iter().chain(head) {
+        if hash(&chunks::get(file, from..from + print.bytes, true).await?) != print.hash {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// A compressed file that is read from its start.
+struct Unpacked {
+    stream: Blocking<Bytes>,
+    /// What came out of it and is not looked at yet.
+    rest: Bytes,
+    offset: u64,
+    trace: Trace,
+}
+
+impl Unpacked {
+    /// Reads on to an offset. False if the text ends before.
+    async fn read_to(&mut self, offset: u64) -> Result<bool> {
+        while self.offset < offset {
+            if self.rest.is_empty() {
+                match self.stream.next().await {
+                    Some(piece) => self.rest = piece?,
+                    None => return Ok(false),
+                }
+                continue;
+            }
+            let wanted = usize::try_from(offset - self.offset).unwrap_or(usize::MAX);
+            let read = self.rest.split_to(self.rest.len().min(wanted));
+            self.trace.push(&read);
+            self.offset += read.len() as u64;
+        }
+        Ok(true)
+    }
+}
+
+/// As [`begins`] for a compressed file, of which `known` says that it was read to its end as it is now.
+async fn unpacked(
+    file: &Arc<SourceFile>,
+    how: Compression,
+    limits: Limits,
+    at: &Progress,
+    known: bool,
+) -> Result<Likeness> {
+    let stream = decompress(file, how, limits);
+    let mut text = Unpacked { stream, rest: Bytes::new(), offset: 0, trace: Trace::default() };
+    let head = Marks { tail: None, ..at.marks };
+    if !text.read_to(head.head.map_or(0, |print| print.bytes)).await? || !text.trace.fits(&head) {
+        return Ok(Likeness::Other);
+    }
+    // Mostly all was read before it was compressed: then the rest need not be unpacked to know it.
+    if known || head.have_head() && how == Compression::Gzip && has_length(file, at.next).await? {
+        return Ok(Likeness::Read);
+    }
+    if !text.read_to(at.next).await? || !text.trace.fits(&at.marks) {
+        return Ok(Likeness::Other);
+    }
+    Ok(if text.read_to(at.next + 1).await? { Likeness::Same } else { Likeness::Read })
+}
+
+/// Whether a gzip file says of itself that its text has this length (modulo 2^32).
+async fn has_length(file: &SourceFile, length: u64) -> Result<bool> {
+    let said = chunks::get(file, file.size.saturating_sub(4)..file.size, false).await?;
+    Ok(*said == (length as u32).to_le_bytes())
+}
+
+/// Whether `file` holds nothing but what `other` begins with, as a copy does that is being made or was just made.
+///
+/// # Errors
+/// When a file cannot be read.
+pub(crate) async fn is_copy(file: &SourceFile, other: &SourceFile, at: &Progress) -> Result<bool> {
+    let Some(head) = at.marks.head.filter(|head| head.bytes <= file.size && file.size <= other.size) else {
+        return Ok(false);
+    };
+    let copied = async {
+        let last = file.size.saturating_sub(TAIL)..file.size;
+        Ok(hash(&chunks::get(file, 0..head.bytes, true).await?) == head.hash
+            && chunks::get(file, last.clone(), true).await? == chunks::get(other, last, true).await?)
+    };
+    unless_gone(copied.await, false)
+}
+
+/// The id of a generation.
+pub(crate) fn id(url: &str, generation: u64) -> Arc<str> {
+    if generation == 0 { url.into() } else { format!("{url}#@{generation}").into() }
+}
+
+/// The URL under which a log was first read, and which of those that have had this name it is. `None` for a piece of a file.
+pub(crate) fn generation(id: &str) -> Option<(&str, u64)> {
+    match id.split_once('#') {
+        None => Some((id, 0)),
+        Some((url, number)) => Some((url, number.strip_prefix('@')?.parse().ok()?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_are_known_again_also_where_they_were_taken_of_less() {
+        let text: Vec<u8> = (0..3000_u32).flat_map(u32::to_le_bytes).collect();
+        for read in [1, 10, 64, 100, 1024, 5000] {
+            let mut trace = Trace::default();
+            text[..read].chunks(7).for_each(|piece| trace.push(piece));
+            let marks = trace.marks();
+            let again = Trace::of(&text[..read.min(1024)], &text[read.saturating_sub(64)..read]);
+            assert!(again.fits(&marks), "{read}");
+            let short = Marks { tail: Print::of(&text[read - 1..read]), head: None };
+            assert!(again.fits(&short) && !Trace::of(b"other", b"other").fits(&short), "{read}");
+        }
+    }
+
+    #[test]
+    fn a_generation_is_no_piece() {
+        assert_eq!(generation("file:///a.log"), Some(("file:///a.log", 0)));
+        assert_eq!(generation(&id("file:///a.log", 3)), Some(("file:///a.log", 3)));
+        assert_eq!(generation("file:///a.log#0-100"), None);
+    }
+}

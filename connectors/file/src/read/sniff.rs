@@ -1,0 +1,356 @@
+//! How one text file is read: as the settings say, and where they say nothing, as its first bytes tell. Files of one source may have been
+//! saved by different people, so each tells for itself.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use conveyor_formats::sniff::{self, Shape};
+use conveyor_formats::{CsvOptions, TextFormat};
+use conveyor_model::{Error, Result};
+use serde_json::Value;
+
+use crate::base::buffer_pool::make_room;
+use crate::base::chunks;
+use crate::base::config::{FileFormat, SourceConfig};
+use crate::base::decompress::{Compression, Packed, decompress};
+use crate::base::dialect::Shaped;
+use crate::base::listing::SourceFile;
+
+/// Bytes of a file that tell its shape, or more, if its first record is longer.
+const SHAPE: usize = 128 << 10;
+/// Most bytes that are looked at for the end of a first record.
+const LONGEST: u64 = 2 << 20;
+/// Among the settings that stand before a bad record, the columns whose numbers are unclear.
+pub(crate) const UNCLEAR: &str = "unclear";
+/// Among them, that all values stand in quotes.
+pub(crate) const QUOTES_ALL: &str = "quotesAll";
+
+/// The start of a file.
+#[derive(Default)]
+pub(crate) struct Start {
+    pub(crate) bytes: Vec<u8>,
+    /// It is all of the file.
+    pub(crate) complete: bool,
+}
+
+/// How a file is read.
+pub(crate) struct Reading {
+    pub(crate) format: FileFormat,
+    /// What has to stand before its bad records, so that they can be read again without it.
+    pub(crate) preface: Vec<u8>,
+    /// All of it, if that is plain text which was read just now.
+    pub(crate) whole: Option<Bytes>,
+}
+
+/// Finds out how a file is read. `columns` are those that it should have.
+///
+/// # Errors
+/// `BadInput` if its text can be read in two ways, or is none.
+pub(crate) async fn reading(
+    file: &Arc<SourceFile>,
+    config: &SourceConfig,
+    columns: &[String],
+) -> Result<Reading> {
+    let planned = file.format(config)?;
+    // What grows tells something else tomorrow.
+    if config.follow || file.size == 0 || !matches!(planned, FileFormat::Text(..)) {
+        return Ok(Reading { format: planned, preface: Vec::new(), whole: None });
+    }
+    let (shaped, start) = match config.shapes.get(file) {
+        Some(known) => (known, Start::default()),
+        None => {
+            let (shaped, start) = look(file, config, columns, 0).await?;
+            config.shapes.put(file, shaped.clone());
+            (shaped, start)
+        }
+    };
+    let preface = shaped.preface(&planned);
+    let whole = start.complete && shaped.compression == Compression::None;
+    Ok(Reading {
+        format: FileFormat::Text(shaped.format, shaped.compression),
+        preface,
+        whole: whole.then(|| start.bytes.into()),
+    })
+}
+
+/// The format of a file as it is read.
+///
+/// # Errors
+/// As [`reading`].
+pub(crate) async fn format_of(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<FileFormat> {
+    reading(file, config, &[]).await.map(|reading| reading.format)
+}
+
+/// Whether a file can be read in pieces. One that cannot be read at all is opened as a whole, and says why.
+pub(crate) async fn has_pieces(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<bool> {
+    let planned = file.format(config)?;
+    if config.follow || !matches!(planned, FileFormat::Text(..)) {
+        return Ok(super::has_pieces(&planned));
+    }
+    match look(file, config, &[], 0).await {
+        Ok((shaped, _)) => Ok(super::has_pieces(&FileFormat::Text(shaped.format, shaped.compression))),
+        Err(e) if super::quarantine::is_about_content(&e) => Ok(false),
+        Err(e) => Err(e),
+    }
+}
+
+/// Looks at the start of a text file, at `most` bytes of it if that is more than its shape takes.
+///
+/// # Errors
+/// As [`reading`].
+pub(crate) async fn look(
+    file: &Arc<SourceFile>,
+    config: &SourceConfig,
+    columns: &[String],
+    most: u64,
+) -> Result<(Shaped, Start)> {
+    tell(file, config, columns, most.max(SHAPE as u64)).await.map_err(|e| e.in_split(&file.url))
+}
+
+/// What is known of a file while it is looked at.
+struct Look<'a> {
+    file: &'a Arc<SourceFile>,
+    /// What a person has set, and what the file has told so far.
+    text: BTreeMap<String, Value>,
+    own: SourceConfig,
+    begin: Start,
+    most: u64,
+    told: Shape,
+}
+
+impl Look<'_> {
+    /// Takes what the file tells, and reads its start again in that way.
+    async fn learn(&mut self, name: &'static str, value: Value) -> Result<()> {
+        self.told.settings.insert(name, value.clone());
+        self.text.insert(name.to_owned(), value);
+        self.own = self.own.written(self.text.clone())?;
+        self.begin = start(self.file, &self.own, self.most).await?;
+        Ok(())
+    }
+
+    /// Finds out in which encoding the text is.
+    async fn encoding(&mut self, given: Option<Value>) -> Result<()> {
+        let text = &self.begin.bytes;
+        // A mark says more than a setting that is meant for many files.
+        let marked =
+            [&b"\xEF\xBB\xBF"[..], b"\xFF\xFE", b"\xFE\xFF"].iter().any(|mark| text.starts_with(mark));
+        let found = sniff::encoding(text)?.filter(|_| marked || given.is_none());
+        match (found, given) {
+            (Some(found), _) => self.learn("encoding", found.into()).await,
+            (None, None) => sniff::check_utf8(head(&self.begin).0),
+            (None, Some(given)) => {
+                let utf8 = marked
+                    || sniff::is_utf8_after_all(given.as_str().unwrap_or_default(), head(&self.begin).0);
+                self.learn("encoding", if utf8 { "utf-8".into() } else { given }).await
+            }
+        }
+    }
+}
+
+async fn tell(
+    file: &Arc<SourceFile>,
+    config: &SourceConfig,
+    columns: &[String],
+    most: u64,
+) -> Result<(Shaped, Start)> {
+    let given = config.given();
+    let mut text = given.clone();
+    let encoding = text.remove("encoding");
+    let is_unpacked = is_unpacked(file, config).await?;
+    let mut own = config.written(text.clone())?;
+    if let Some(plain) = own.packed(Packed::None).filter(|_| is_unpacked) {
+        own = plain;
+    }
+    let mut begin = start(file, &own, most).await?;
+    if let Some(packed) = unexpected(&begin.bytes).and_then(|packed| own.packed(packed)) {
+        own = packed;
+        begin = start(file, &own, most).await?;
+    }
+    let lines = matches!(file.format(&own)?, FileFormat::Text(TextFormat::Lines, _));
+    sniff::check_text(&begin.bytes, lines)?;
+    let mut look = Look { file, text, own, begin, most, told: Shape::default() };
+    look.encoding(encoding).await?;
+    if !given.contains_key("lineEnds") && sniff::ends_with_returns(&look.begin.bytes) {
+        look.learn("lineEnds", "cr".into()).await?;
+    }
+    match file.format(&look.own)? {
+        FileFormat::Text(TextFormat::Ndjson, _)
+            if !given.contains_key("multiline") && sniff::json_is_spread(&look.begin.bytes) =>
+        {
+            look.learn("multiline", true.into()).await?;
+        }
+        FileFormat::Text(TextFormat::Csv(csv), _) => {
+            let found = sniff::csv(&csv, |name| given.contains_key(name), columns, head(&look.begin))?;
+            let before = std::mem::replace(&mut look.told, found);
+            look.told.settings.extend(before.settings);
+        }
+        _ => {}
+    }
+    Ok((settle(file, config, &look.own, look.told)?, look.begin))
+}
+
+/// Whether a file is plain text although its name says that it is compressed: browsers unpack what they download and keep the name.
+async fn is_unpacked(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<bool> {
+    match file.format(config)? {
+        FileFormat::Text(_, compression) if compression.packed() != Packed::None => {
+            let begin = chunks::get(file, 0..file.size.min(512), true).await?;
+            Ok(sniff::kind_of(&begin).is_some_and(|(what, _)| what == "text"))
+        }
+        _ => Ok(false),
+    }
+}
+
+/// How a file is compressed whose name says nothing of it.
+fn unexpected(start: &[u8]) -> Option<Packed> {
+    match sniff::packed(start)? {
+        "gzip" => Some(Packed::Gzip),
+        _ => Some(Packed::Zstd),
+    }
+}
+
+/// Puts together what a person has set, what the file tells, and what other files have told of all.
+fn settle(
+    file: &Arc<SourceFile>,
+    config: &SourceConfig,
+    own: &SourceConfig,
+    mut told: Shape,
+) -> Result<Shaped> {
+    let mut text: BTreeMap<String, Value> = config.given();
+    let of_all = config.found().into_iter().filter(|(name, _)| match name.as_str() {
+        "decimal" | "thousands" => !told.own.contains(&"decimal"),
+        "dateOrder" => !told.own.contains(&"dateOrder"),
+        _ => false,
+    });
+    let mut of_all: BTreeMap<String, Value> = of_all.collect();
+    if let Some(decimal) = of_all.get("decimal") {
+        if *decimal == "," && !told.unclear.is_empty() {
+            of_all.entry("thousands".to_owned()).or_insert(".".into());
+        }
+        told.unclear.clear();
+    }
+    text.extend(of_all);
+    text.extend(told.settings.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
+    let FileFormat::Text(mut format, compression) = file.format(&own.written(text.clone())?)? else {
+        return Err(Error::runtime("shape-of-no-text", "a file that is no text was taken for one"));
+    };
+    if let TextFormat::Csv(csv) = &mut format {
+        csv.unclear.clone_from(&told.unclear);
+        csv.quotes_all = told.quotes_all;
+    }
+    Ok(Shaped { format, compression, text, own: own.clone(), told })
+}
+
+impl Shaped {
+    /// A byte order mark and a line with the settings of this file, if CSV is written in another way than the plan says.
+    fn preface(&self, planned: &FileFormat) -> Vec<u8> {
+        let (TextFormat::Csv(csv), FileFormat::Text(TextFormat::Csv(of_plan), _)) = (&self.format, planned)
+        else {
+            return Vec::new();
+        };
+        if (CsvOptions { skip_lines: 0, ..csv.clone() }) == (CsvOptions { skip_lines: 0, ..of_plan.clone() })
+        {
+            return Vec::new();
+        }
+        let mut text = self.text.clone();
+        ["encoding", "lineEnds", "multiline", "skipLines"].iter().for_each(|name| drop(text.remove(*name)));
+        if !csv.unclear.is_empty() {
+            text.insert(UNCLEAR.to_owned(), csv.unclear.clone().into());
+        }
+        if csv.quotes_all {
+            text.insert(QUOTES_ALL.to_owned(), true.into());
+        }
+        let line = serde_json::to_string(&text).unwrap_or_default();
+        ["\u{feff}", &line, "\n"].concat().into_bytes()
+    }
+
+    /// The same file beside others that have told more, or something else.
+    ///
+    /// # Errors
+    /// If the settings cannot go together.
+    pub(crate) fn beside(self, file: &Arc<SourceFile>, config: &SourceConfig) -> Result<Self> {
+        settle(file, config, &self.own, self.told)
+    }
+}
+
+/// As much of a file's start as tells its shape, whatever more was read: it must tell the same each time.
+fn head(start: &Start) -> (&[u8], bool) {
+    let mut most = SHAPE;
+    while most < start.bytes.len() && (most as u64) < LONGEST && !holds_record(&start.bytes[..most]) {
+        most *= 2;
+    }
+    match most < start.bytes.len() {
+        true => (&start.bytes[..most], false),
+        false => (&start.bytes, start.complete),
+    }
+}
+
+/// Whether a record is there to its end: a line behind the first one, which may be a header.
+pub(crate) fn holds_record(sample: &[u8]) -> bool {
+    let text = sample.trim_ascii_start();
+    memchr::memchr_iter(b'\n', text).nth(usize::from(!text.starts_with(b"{"))).is_some()
+}
+
+/// Adds a piece to a file's start. Returns whether it has a line end, and a whole record is there.
+fn append(start: &mut Vec<u8>, piece: &[u8], longest: u64) -> bool {
+    make_room(start, piece.len(), usize::try_from(longest).unwrap_or(usize::MAX));
+    start.extend_from_slice(piece);
+    memchr::memchr(b'\n', piece).is_some() && holds_record(start)
+}
+
+/// The first bytes of a file's text.
+async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Result<Start> {
+    let FileFormat::Text(_, compression) = file.format(config)? else {
+        return Ok(Start { bytes: Vec::new(), complete: true });
+    };
+    // One record of the first file is looked at, however long it may be.
+    let longest = if most < LONGEST { LONGEST } else { most.max(config.max_record_bytes.saturating_add(1)) };
+    if compression == Compression::None {
+        let (mut most, mut bytes) = (most, Vec::new());
+        loop {
+            let piece = chunks::get(file, bytes.len() as u64..file.size.min(most), true).await?;
+            if append(&mut bytes, &piece, longest.min(file.size)) || file.size <= most || most >= longest {
+                return Ok(Start { bytes, complete: file.size <= most });
+            }
+            most = (most + most.min(LONGEST)).min(longest);
+        }
+    }
+    let mut stream = decompress(file, compression, config.limits());
+    let (mut bytes, mut has_record) = (Vec::new(), false);
+    while let Some(piece) = stream.next().await {
+        match piece {
+            Ok(piece) => has_record |= append(&mut bytes, &piece, longest),
+            // What came before the damage is a sample too; reading the file will tell of the damage.
+            Err(_) if !bytes.is_empty() => return Ok(Start { bytes, complete: false }),
+            Err(e) => return Err(e),
+        }
+        let length = bytes.len() as u64;
+        if length >= longest || length >= most && has_record {
+            return Ok(Start { bytes, complete: false });
+        }
+    }
+    Ok(Start { bytes, complete: true })
+}
+
+/// The error of a columnar file, or what the file is instead.
+pub(crate) async fn not_columnar(file: &Arc<SourceFile>, config: &SourceConfig, error: Error) -> Error {
+    let mark: &[u8] = match file.format(config) {
+        Ok(FileFormat::Parquet) => b"PAR1",
+        Ok(FileFormat::Ipc) => b"ARROW1",
+        Ok(FileFormat::Avro) => b"Obj\x01",
+        _ => return error,
+    };
+    if !super::quarantine::is_about_content(&error) {
+        return error;
+    }
+    let Ok(begin) = chunks::get(file, 0..file.size.min(512), true).await else { return error };
+    match sniff::kind_of(&begin).filter(|_| !begin.starts_with(mark) && !mark.starts_with(&begin)) {
+        Some((what, help)) => Error::bad_input(
+            "file-format",
+            format!("the file is not of the format that its name says: it is {what}"),
+        )
+        .in_split(&file.url)
+        .help(help),
+        None => error,
+    }
+}

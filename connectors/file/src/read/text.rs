@@ -1,0 +1,474 @@
+//! Reads a split of a text file: finds where its first record starts, keeps a record that spans two chunks together, and
+//! stops with the record in which the split's last byte lies.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use conveyor_formats::read::{BadRecord, Piece, ReadRequest};
+use conveyor_formats::{DecodeOptions, Decoded, RejectedRecord, TextDecoder, TextFormat};
+use conveyor_model::origin::RowIds;
+use conveyor_model::{Error, Result};
+
+use super::fingerprint::Content;
+use super::identity::{self, Marks, Trace};
+use super::split::Split;
+use super::{Next, SplitReader};
+use crate::base::blocking::Blocking;
+use crate::base::buffer_pool::make_room;
+use crate::base::chunks::Chunks;
+use crate::base::config::SourceConfig;
+use crate::base::decompress::{Compression, decompress};
+use crate::base::listing::SourceFile;
+
+/// Bytes that are looked at first for what the start of a file tells.
+const HEAD: u64 = 64 << 10;
+
+enum Input {
+    Plain(Chunks),
+    Compressed(Blocking<Bytes>),
+}
+
+/// Reads one split of a text file.
+pub(crate) struct TextReader {
+    split: Split,
+    /// The file may grow: its end is none, and a half line is to wait.
+    grows: bool,
+    /// The first and the last bytes that were read, of a file that may be renamed.
+    trace: Option<Trace>,
+    /// What was read.
+    content: Option<Content>,
+    decoder: Box<dyn TextDecoder>,
+    from: Input,
+    /// Bytes at hand; the first is at `offset` of the (decompressed) text.
+    input: Bytes,
+    offset: u64,
+    /// First byte of the next split, if there is one.
+    end: Option<u64>,
+    /// The input starts before the split, whose first record is to be found: bytes between the two.
+    before: u64,
+    /// The decoder has not seen the file's first bytes, which tell it what its columns are.
+    unlearned: bool,
+    /// The input starts in the middle of a record that was too long.
+    skipping: bool,
+    /// The input starts before the position to go on from.
+    discard: u64,
+    /// Longest record.
+    longest: u64,
+    eof: bool,
+    /// Bytes of the file that were read, at the last report.
+    reported: u64,
+    read: u64,
+    /// What stands before the bytes of each bad record: how this file is written, if not as the plan says.
+    preface: Vec<u8>,
+}
+
+impl TextReader {
+    /// Opens a split; `from` is a restored position.
+    ///
+    /// # Errors
+    /// As [`TextFormat::decoder`].
+    pub(crate) fn open(
+        split: &Split,
+        config: &SourceConfig,
+        wanted: &ReadRequest,
+        format: &TextFormat,
+        compression: Compression,
+        from: Option<u64>,
+    ) -> Result<Self> {
+        let decoder = format.decoder(DecodeOptions {
+            full_schema: wanted.full_schema.clone(),
+            projection: wanted.projection.clone(),
+            predicate: wanted.predicate.clone(),
+            batch_rows: wanted.batch_rows,
+            max_record_bytes: usize::try_from(config.max_record_bytes).unwrap_or(usize::MAX),
+        })?;
+        let file = &split.file;
+        let start = split.piece.map_or(0, |p| p.start);
+        let end = split.piece.filter(|p| p.end < p.total).map(|p| p.end);
+        let learns = decoder.learns();
+        let before = if from.is_none() { start.min(decoder.lookback()) } else { 0 };
+        let mut reader = Self {
+            split: split.clone(),
+            grows: wanted.grows && compression == Compression::None,
+            trace: wanted.grows.then(Trace::default),
+            content: None,
+            decoder,
+            from: Input::Plain(Chunks::new(file.clone(), 0, 0, 0, false)),
+            input: Bytes::new(),
+            // What lies before the split tells where its first record starts.
+            offset: from.unwrap_or(start - before),
+            end,
+            before,
+            unlearned: from.unwrap_or(start) > 0 && learns,
+            skipping: false,
+            discard: 0,
+            longest: config.max_record_bytes,
+            eof: false,
+            reported: 0,
+            read: 0,
+            preface: Vec::new(),
+        };
+        if compression == Compression::None {
+            let soft_end = end.unwrap_or(file.size);
+            reader.from =
+                Input::Plain(Chunks::new(file.clone(), reader.offset, soft_end, file.size, wanted.grows));
+        } else {
+            reader.from = Input::Compressed(decompress(file, compression, config.limits()));
+            reader.discard = std::mem::take(&mut reader.offset);
+        }
+        Ok(reader)
+    }
+
+    /// The same reader, with what stands before the bytes of each bad record, and all of the file if it was read already.
+    pub(crate) fn knowing(mut self, preface: Vec<u8>, whole: Option<Bytes>) -> Self {
+        self.preface = preface;
+        if let Input::Plain(chunks) = self.from {
+            self.from = Input::Plain(chunks.known(whole));
+        }
+        self
+    }
+
+    /// The next bytes, and how many of them were there before; `None` at the end.
+    async fn more(&mut self) -> Result<Option<(Bytes, usize)>> {
+        match &mut self.from {
+            Input::Plain(chunks) => {
+                let chunk = chunks.next().await?;
+                self.read += chunk.as_ref().map_or(0, |c| (c.bytes.len() - c.overlap) as u64);
+                Ok(chunk.map(|c| (c.bytes, c.overlap)))
+            }
+            Input::Compressed(blocking) => {
+                let bytes = blocking.next().await.transpose()?;
+                self.read = blocking.bytes();
+                Ok(bytes.map(|bytes| (bytes, 0)))
+            }
+        }
+    }
+
+    /// Makes the input longer. Sets `eof` when nothing is left.
+    async fn fill(&mut self) -> Result<()> {
+        let Some((bytes, overlap)) = self.more().await? else { return self.ended().await };
+        let rest = self.input.len();
+        if rest <= overlap {
+            self.input = bytes.slice(overlap - rest..);
+            return Ok(());
+        }
+        // A line that is not whole is looked at again when its end is there, another record when there is twice as much of it: so a byte costs
+        // the same, however long its record is. One that is longer than allowed is known by its first bytes.
+        let longest = usize::try_from(self.before.saturating_add(self.longest)).unwrap_or(usize::MAX);
+        let too_long = rest.max(longest).saturating_add(1);
+        let enough = if self.decoder.is_line() { too_long } else { too_long.min(2 * rest) };
+        let mut joined = Vec::with_capacity(enough.min(2 * rest) + bytes.len());
+        joined.extend_from_slice(&self.input);
+        joined.extend_from_slice(&bytes[overlap..]);
+        let mut seen = rest;
+        while joined.len() < enough && !self.may_end(&joined, seen) {
+            let Some((bytes, overlap)) = self.more().await? else { break };
+            seen = joined.len();
+            make_room(&mut joined, bytes.len(), enough);
+            joined.extend_from_slice(&bytes[overlap..]);
+        }
+        self.input = joined.into();
+        Ok(())
+    }
+
+    /// Whether a record may end in the bytes from `from` on, or there is no use in reading on for it.
+    fn may_end(&self, input: &[u8], from: usize) -> bool {
+        let passed = self.before > 0 && self.end.is_some_and(|end| self.offset + input.len() as u64 >= end);
+        self.decoder.is_line() && (passed || memchr::memchr(b'\n', &input[from..]).is_some())
+    }
+
+    /// Whether no record starts in the split: where each is a line, one starts behind a line end.
+    fn starts_none(&self) -> bool {
+        let Some(end) = self.end.filter(|_| self.decoder.is_line()) else { return false };
+        let starts = usize::try_from(end - 1 - self.offset).unwrap_or(usize::MAX);
+        self.input.get(..starts).is_some_and(|before| memchr::memchr(b'\n', before).is_none())
+    }
+
+    async fn ended(&mut self) -> Result<()> {
+        self.eof = true;
+        if self.trace.is_none() && !self.split.file.same(&self.split.file.now().await?) {
+            return Err(crate::base::store::file_changed(&self.split.file.url));
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        if let Some(trace) = &mut self.trace {
+            trace.push(&self.input[..bytes]);
+        }
+        if self.before == 0 {
+            let content = self.content.get_or_insert(Content::begin(self.offset));
+            content.push(self.offset, &self.input[..bytes]);
+        }
+        self.input = self.input.slice(bytes..);
+        self.offset += bytes as u64;
+    }
+
+    /// Drops what was delivered before a restart (compressed text is read anew from its start).
+    async fn drop_restored(&mut self) -> Result<()> {
+        while self.offset < self.discard && !(self.eof && self.input.is_empty()) {
+            if self.input.is_empty() {
+                self.fill().await?;
+            }
+            let wanted = usize::try_from(self.discard - self.offset).unwrap_or(usize::MAX);
+            self.advance(self.input.len().min(wanted));
+        }
+        if self.offset < self.discard {
+            return Err(crate::base::store::file_changed(&self.split.file.url)
+                .at_position(format!("byte {} of the decompressed data", self.discard)));
+        }
+        Ok(())
+    }
+
+    /// Shows the decoder the start of the file, where it does not come by it anyway.
+    async fn learn(&mut self) -> Result<()> {
+        let mut most = HEAD;
+        while self.unlearned {
+            let (head, whole) = match &mut self.from {
+                Input::Plain(chunks) => {
+                    let size = self.split.file.size.max(self.offset);
+                    (chunks.peek(0..size.min(most)).await?, size <= most)
+                }
+                // A position in it is reached from its start.
+                Input::Compressed(_) => {
+                    while !self.eof && (self.input.len() as u64) < most {
+                        self.fill().await?;
+                    }
+                    (self.input.clone(), self.eof)
+                }
+            };
+            let learned = self.decoder.learn(&head, whole).map_err(|e| e.in_split(&self.split.file.url))?;
+            self.unlearned = !learned && !whole;
+            most *= 8;
+        }
+        Ok(())
+    }
+
+    /// Moves to the first record that starts in the split.
+    async fn align(&mut self) -> Result<()> {
+        while self.before > 0 {
+            if self.starts_none() {
+                // The record that covers all of it belongs to the split in which it starts.
+                self.offset = self.end.unwrap_or(self.offset);
+                self.input = Bytes::new();
+                self.before = 0;
+                return Ok(());
+            }
+            // Where no record has ended after so many bytes, it is one that is too long, and ends with its line.
+            let far = self.input.len() as u64 > self.before + self.longest;
+            let at = usize::try_from(self.before).expect("little is looked at before a split");
+            let first = match self.input.len() >= at {
+                true if !far => self.decoder.first_record(&self.input, at, self.eof),
+                true => memchr::memchr(b'\n', &self.input[at - 1..]).map(|end| at + end),
+                false => None,
+            };
+            match first {
+                Some(first) => {
+                    self.advance(first);
+                    self.before = 0;
+                }
+                None if self.eof => {
+                    self.advance(self.input.len());
+                    self.before = 0;
+                }
+                None if far => {
+                    // Nothing but a part of that record: none of it is kept but the last byte.
+                    self.advance(self.input.len() - 1);
+                    self.before = 1;
+                    self.longest = 0;
+                    self.fill().await?;
+                }
+                None => {
+                    if self.decoder.is_line() && memchr::memchr(b'\n', &self.input).is_none() {
+                        // All of it belongs to a line of an earlier split.
+                        self.advance(self.input.len().saturating_sub(1));
+                    }
+                    self.fill().await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads past the end of a record that was too long.
+    async fn skip(&mut self) -> Result<()> {
+        while self.skipping {
+            if self.input.is_empty() {
+                if self.eof {
+                    // The end of a record that still grows is skipped when it is there.
+                    self.skipping = self.grows;
+                    return Ok(());
+                }
+                self.fill().await?;
+            }
+            match self.decoder.skip(&self.input) {
+                Some(n) => {
+                    self.advance(n);
+                    self.skipping = false;
+                }
+                None => self.advance(self.input.len()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Bytes of the input up to the end of its first record, which spans lines at the split's end.
+    fn first_end(&self) -> Option<usize> {
+        self.decoder.first_end(&self.input, self.eof && !self.grows)
+    }
+
+    /// The next split finds its first record by what lies before it; a record that began long before would not be seen.
+    fn check_reach(&self) -> Result<()> {
+        match self.end.is_some_and(|end| end - self.offset >= self.decoder.lookback()) {
+            false => Ok(()),
+            true => Err(Error::bad_input(
+                "csv-long-record",
+                "a record with line ends in it is longer than 256 KiB, the most in a file that is read in pieces",
+            )
+            .in_split(&self.split.file.url)
+            .at_position(format!("byte {}", self.offset))
+            .help("set `multiline: true`, which reads the file in one piece")),
+        }
+    }
+
+    /// Bytes of the input that belong to the split, and whether the last record may lack a line end.
+    fn limit(&self) -> (usize, bool) {
+        let all = self.input.len();
+        let last = self.eof && !self.grows;
+        let Some(end) = self.end else { return (all, last) };
+        let before_end = usize::try_from((end - 1).saturating_sub(self.offset)).unwrap_or(usize::MAX);
+        if before_end >= all {
+            return (all, last);
+        }
+        match memchr::memchr(b'\n', &self.input[before_end..]) {
+            Some(at) => (before_end + at + 1, false),
+            None => (all, last),
+        }
+    }
+
+    fn finished(&self) -> bool {
+        self.end.is_some_and(|end| self.offset >= end)
+    }
+
+    fn bad(&self, record: RejectedRecord) -> BadRecord {
+        let bytes =
+            if self.preface.is_empty() { record.bytes } else { [&self.preface[..], &record.bytes].concat() };
+        BadRecord { at: record.offset, error: record.error, bytes }
+    }
+
+    async fn piece(&mut self, decoded: Decoded) -> Result<Next> {
+        self.advance(decoded.consumed);
+        if decoded.overlong {
+            self.skipping = true;
+            self.skip().await?;
+        }
+        let rejected = decoded.rejected.into_iter();
+        let bytes = self.read - self.reported;
+        self.reported = self.read;
+        Ok(Next::Rows(Piece {
+            rows: decoded.rows,
+            ids: RowIds::Listed { at: decoded.at, sub: None },
+            rejected: rejected.map(|r| self.bad(r)).collect(),
+            pruned: decoded.pruned,
+            bytes,
+        }))
+    }
+}
+
+#[async_trait]
+impl SplitReader for TextReader {
+    async fn next(&mut self, rows: usize) -> Result<Next> {
+        self.decoder.set_batch_rows(rows);
+        self.learn().await?;
+        self.drop_restored().await?;
+        self.align().await?;
+        self.skip().await?;
+        loop {
+            if self.finished() {
+                return Ok(Next::End);
+            }
+            let (limit, last) = self.limit();
+            if limit == 0 {
+                if self.eof {
+                    return Ok(if self.grows { Next::Wait } else { Next::End });
+                }
+                self.fill().await?;
+                continue;
+            }
+            let mut part = self.input.slice(..limit);
+            if limit < self.input.len()
+                && !self.decoder.is_line()
+                && let Some(end) = self.first_end().filter(|end| *end > limit)
+            {
+                self.check_reach()?;
+                part = self.input.slice(..end);
+            }
+            let decoded = self
+                .decoder
+                .decode(&part, self.offset, last)
+                .map_err(|e| e.in_split(&self.split.file.url).at_position(format!("byte {}", self.offset)))?;
+            if decoded.consumed > 0 {
+                return self.piece(decoded).await;
+            }
+            if self.eof {
+                if self.grows {
+                    return Ok(Next::Wait);
+                }
+                return Err(Error::runtime("decoder-stuck", "a decoder did not take the end of its input")
+                    .in_split(&self.split.file.url)
+                    .at_position(format!("byte {}", self.offset)));
+            }
+            self.fill().await?;
+        }
+    }
+
+    fn position(&self) -> u64 {
+        self.offset.max(self.discard)
+    }
+
+    fn grown(&mut self, size: u64) {
+        if let Input::Plain(chunks) = &mut self.from {
+            chunks.grown(size);
+            self.eof = false;
+        }
+    }
+
+    fn marks(&self) -> Marks {
+        self.trace.as_ref().map(Trace::marks).unwrap_or_default()
+    }
+
+    fn content(&self) -> Option<Content> {
+        Some(self.content.unwrap_or(Content::begin(self.position())))
+    }
+
+    async fn recalls(&mut self, marks: &Marks) -> Result<bool> {
+        // Compressed text is read from its start anyway.
+        let (Input::Plain(chunks), Some(trace)) = (&self.from, &mut self.trace) else { return Ok(true) };
+        let first = chunks.peek(0..self.offset.min(identity::HEAD)).await?;
+        let last = chunks.peek(self.offset.saturating_sub(identity::TAIL)..self.offset).await?;
+        *trace = Trace::of(&first, &last);
+        Ok(trace.fits(marks))
+    }
+
+    async fn moved(&mut self, file: &Arc<SourceFile>) -> Result<bool> {
+        let Input::Plain(chunks) = &mut self.from else { return Ok(false) };
+        let here = chunks.moved(file).await?;
+        if here {
+            self.split.file = file.clone();
+        }
+        Ok(here)
+    }
+
+    async fn apart(&mut self) -> Result<Option<bool>> {
+        let Input::Plain(chunks) = &mut self.from else { return Ok(None) };
+        let more = chunks.apart().await?;
+        self.eof &= more != Some(true);
+        Ok(more)
+    }
+
+    fn grows_no_more(&mut self) {
+        // What has no line end by now gets none.
+        self.grows = false;
+    }
+}

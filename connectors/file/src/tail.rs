@@ -1,0 +1,328 @@
+//! Files that grow and are rotated, as logs are: each is read once, whatever its name is by now.
+//!
+//! One subtask reads them all. Only who knows all of them can tell a file that was renamed from a new one.
+
+mod older;
+mod scan;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use conveyor_formats::read::ReadRequest;
+use conveyor_model::secret::Secrets;
+use conveyor_model::source::{Read, Source, SourceContext};
+use conveyor_model::{Positions, Result, SplitState};
+
+use self::older::Pauses;
+use super::watch;
+use crate::base::config::SourceConfig;
+use crate::base::listing::SourceFile;
+use crate::base::store::Location;
+use crate::read::identity::{self, GONE};
+use crate::read::split::{Progress, Split, fold, url_of};
+use crate::read::{self, Next, SplitReader, resume};
+use crate::watch::quiescence::Settling;
+use crate::watch::source::{IDLE, wanted};
+
+/// Reads files that grow.
+pub(crate) struct LogSource {
+    context: SourceContext,
+    config: SourceConfig,
+    wanted: Arc<ReadRequest>,
+    /// Rows to aim at in one read.
+    batch_rows: usize,
+    locations: Vec<Location>,
+    /// By their splits.
+    logs: BTreeMap<Arc<str>, Log>,
+    /// Restored splits of files that were read in pieces, and are not there.
+    pieces: Positions,
+    /// All files that the last look has found, by URL.
+    listed: BTreeMap<Arc<str>, Arc<SourceFile>>,
+    /// Logs that have more to read.
+    turns: VecDeque<Arc<str>>,
+    /// Compressed files that somebody may still be writing.
+    packing: Settling,
+    /// Files that may be copies of a log, made to cut it or to compress it.
+    copies: Settling,
+    next_look_us: u64,
+    draining: bool,
+}
+
+/// One log: what was written into one growing file.
+struct Log {
+    /// As positions have it.
+    state: SplitState,
+    at: Progress,
+    /// The URL at which it lies; `None` where no name leads to it that we know.
+    place: Option<Arc<str>>,
+    /// As it was listed last, under the name that its rows are known by. `None` until a look finds it.
+    file: Option<Arc<SourceFile>>,
+    reader: Option<Box<dyn SplitReader>>,
+    /// Where that was opened.
+    from: Option<Progress>,
+    pauses: Pauses,
+    /// Since when it has neither a name nor more to read, in monotonic microseconds.
+    lost_us: Option<u64>,
+    /// The rest of it was looked for among files that the path does not name.
+    sought: bool,
+}
+
+/// Whether a log is read to its end.
+#[derive(Clone, Copy)]
+enum Done {
+    /// There may be more.
+    No,
+    /// There may be more, but nobody waits for it.
+    Rotated,
+    /// It has an end.
+    Ended,
+}
+
+impl Log {
+    /// A log of which a part was read.
+    fn restored(id: &str, state: SplitState) -> Result<Self> {
+        let at = Progress::read(id, &state)?;
+        let pauses = Pauses::read(&state);
+        Ok(Self {
+            state,
+            at,
+            place: None,
+            file: None,
+            reader: None,
+            from: None,
+            pauses,
+            lost_us: None,
+            sought: false,
+        })
+    }
+
+    /// Notes how far it is read.
+    fn note(&mut self, split: &Split, done: Done) {
+        if let Some(reader) = &self.reader {
+            let marks = Some(reader.marks()).filter(|marks| !marks.are_none()).unwrap_or(self.at.marks);
+            let content = reader.content().and_then(|read| read.behind(self.from.as_ref()));
+            self.at = Progress { marks, content, ..Progress::of(split, reader.position()) };
+        }
+        if matches!(done, Done::Ended) {
+            self.at.total = Some(self.at.next);
+        }
+        self.state = SplitState {
+            event_time_max_us: self.state.event_time_max_us,
+            ..self.at.state(!matches!(done, Done::No))
+        };
+        self.pauses.write(&mut self.state);
+    }
+}
+
+impl LogSource {
+    /// Opens a subtask: finds the logs that were read before, whatever happened to them meanwhile.
+    ///
+    /// # Errors
+    /// `BadInput` if the files cannot be listed, or one of them was half read in pieces.
+    pub(crate) async fn open(mut context: SourceContext, secrets: &dyn Secrets) -> Result<Self> {
+        let config: SourceConfig = crate::settings::parse("file", &context.config)?;
+        let wanted = wanted(&context, true)?;
+        let restored = std::mem::take(&mut context.restore);
+        let restored = watch::by_name(&context, &config, secrets, restored).await?;
+        let mut source = Self {
+            locations: config.locations(secrets)?,
+            config,
+            batch_rows: wanted.batch_rows,
+            wanted,
+            logs: BTreeMap::new(),
+            pieces: Positions::new(),
+            listed: BTreeMap::new(),
+            turns: VecDeque::new(),
+            packing: Settling::default(),
+            copies: Settling::default(),
+            next_look_us: 0,
+            draining: false,
+            context,
+        };
+        if source.reads() {
+            source.restore(resume::recall(restored))?;
+            source.look().await?;
+            if let Some(id) = source.pieces.keys().find(|id| source.listed.contains_key(url_of(id))) {
+                return Err(resume::layout_changed(id));
+            }
+        }
+        Ok(source)
+    }
+
+    /// Whether this is the subtask that reads.
+    fn reads(&self) -> bool {
+        self.context.subtask == 0
+    }
+
+    fn restore(&mut self, mut restored: Positions) -> Result<()> {
+        let urls: BTreeSet<String> = restored.keys().map(|id| url_of(id).to_owned()).collect();
+        urls.iter().for_each(|url| fold(&mut restored, url));
+        for (id, state) in restored {
+            match identity::generation(&id) {
+                Some(_) => drop(self.logs.insert(id.as_str().into(), Log::restored(&id, state)?)),
+                None => drop(self.pieces.insert(id, state)),
+            }
+        }
+        for url in urls {
+            let Some(newest) = self.newest(&url) else { continue };
+            // Earlier versions kept the others as they were when the process had started, finished or not.
+            let is_old = |id: &str| identity::generation(id).is_some_and(|(of, n)| of == url && n < newest);
+            self.logs.retain(|id, log| !is_old(id) || log.at.marks.have_head());
+            // The newest has the name, as far as we know.
+            if let Some(log) = self.logs.get_mut(&*identity::id(&url, newest)) {
+                log.place = Some(url.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The newest of the logs that were first read under this name.
+    fn newest(&self, url: &str) -> Option<u64> {
+        let (first, last) = (format!("{url}#@"), format!("{url}#A"));
+        let later = self.logs.range::<str, _>((Bound::Included(&*first), Bound::Excluded(&*last)));
+        let later = later.filter_map(|(id, _)| identity::generation(id)).map(|(_, generation)| generation);
+        later.max().or_else(|| self.logs.contains_key(url).then_some(0))
+    }
+
+    /// Whether a log has lost the name under which it was first read: little is to be expected of it, and nobody waits for its
+    /// event time.
+    fn is_rotated(&self, id: &str) -> bool {
+        let newest = identity::generation(id).is_some_and(|(url, n)| self.newest(url) == Some(n));
+        !newest || self.logs.get(id).is_none_or(|log| log.place.as_deref() != Some(url_of(id)))
+    }
+
+    /// Has a log read on when its turn comes.
+    fn queue(&mut self, id: &Arc<str>) {
+        if !self.turns.contains(id) {
+            self.turns.push_back(id.clone());
+        }
+    }
+
+    /// Opens a log where it is to be read on. False if another file lies there by now: the next look tells more.
+    async fn open_log(&mut self, id: &Arc<str>) -> Result<bool> {
+        let Some(log) = self.logs.get_mut(id) else { return Ok(false) };
+        let Some(file) = log.file.clone().filter(|_| log.place.is_some()) else { return Ok(false) };
+        let split = Split { id: id.clone(), ..Split::whole(&file) };
+        let from = (log.at.next > 0).then_some(log.at.next);
+        let mut reader = read::open(&split, &self.config, &self.wanted, from).await?;
+        let known = match from {
+            Some(_) => reader.recalls(&log.at.marks).await?,
+            // Logs may be rotated between a look and their turn.
+            None => !file.store.local || file.now().await?.inode() == file.inode(),
+        };
+        if known {
+            log.reader = Some(reader);
+            log.from = from.map(|_| log.at);
+        } else {
+            log.file = None;
+        }
+        Ok(known)
+    }
+
+    /// Reads on in a log; `None` if it has nothing more for now.
+    async fn read_log(&mut self, id: &Arc<str>) -> Result<Option<Read>> {
+        let opened = match self.logs.get(id).is_some_and(|log| log.reader.is_some()) {
+            true => Ok(true),
+            false => self.open_log(id).await,
+        };
+        let next = match (opened, self.logs.get_mut(id).and_then(|log| log.reader.as_mut())) {
+            (Ok(true), Some(reader)) => reader.next(self.batch_rows).await,
+            (Ok(_), _) => return Ok(None),
+            (Err(error), _) => Err(error),
+        };
+        let done = match &next {
+            Ok(Next::End) => Done::Ended,
+            Ok(Next::Wait) if self.is_rotated(id) => Done::Rotated,
+            _ => Done::No,
+        };
+        let Some(log) = self.logs.get_mut(id) else { return Ok(None) };
+        let split = log.file.as_ref().map(|file| Split { id: id.clone(), ..Split::whole(file) });
+        match next {
+            Ok(next) => {
+                split.iter().for_each(|split| log.note(split, done));
+                match next {
+                    Next::Rows(piece) => {
+                        return piece
+                            .delivered(&self.context.name, id, id)
+                            .map(|rows| Some(Read::Rows(rows)));
+                    }
+                    Next::Wait => {
+                        log.pauses.add(log.at.next, log.at.content);
+                        log.pauses.write(&mut log.state);
+                    }
+                    Next::End => log.reader = None,
+                }
+                Ok(None)
+            }
+            // A retry opens it again at its position.
+            Err(error) => {
+                log.reader = None;
+                match GONE.contains(&error.code()) {
+                    true => {
+                        tracing::debug!(%error, "a followed file was renamed, deleted or cut while it was read");
+                        Ok(None)
+                    }
+                    false => Err(error),
+                }
+            }
+        }
+    }
+
+    async fn read_any(&mut self) -> Result<Read> {
+        loop {
+            if self.draining || !self.reads() {
+                return Ok(Read::End);
+            }
+            if let Some(id) = self.turns.front().cloned() {
+                if let Some(read) = self.read_log(&id).await? {
+                    return Ok(read);
+                }
+                self.turns.pop_front();
+                continue;
+            }
+            let now = self.context.clock.monotonic_us();
+            if now >= self.next_look_us {
+                self.look().await?;
+                if !self.turns.is_empty() {
+                    continue;
+                }
+            }
+            let wait = Duration::from_micros(self.next_look_us.saturating_sub(now));
+            tokio::time::sleep(wait.clamp(Duration::from_millis(1), IDLE)).await;
+            return Ok(Read::Idle);
+        }
+    }
+}
+
+#[async_trait]
+impl Source for LogSource {
+    fn schema(&self) -> SchemaRef {
+        self.wanted.schema.clone()
+    }
+
+    async fn read(&mut self) -> Result<Read> {
+        let name = self.context.name.clone();
+        self.read_any().await.map_err(|e| e.at(name))
+    }
+
+    fn positions_are_whole(&self) -> bool {
+        true
+    }
+
+    fn positions(&self) -> Positions {
+        let logs = self.logs.iter().map(|(id, log)| (id.to_string(), log.state.clone()));
+        logs.chain(self.pieces.clone()).collect()
+    }
+
+    fn set_batch_rows(&mut self, rows: usize) {
+        self.batch_rows = rows.max(1);
+    }
+
+    fn drain(&mut self) {
+        self.draining = true;
+    }
+}

@@ -1,0 +1,241 @@
+//! What one folder of the local file system holds, in one pass over its names.
+
+use std::fs::{self, DirEntry, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path as FsPath;
+use std::time::UNIX_EPOCH;
+
+use conveyor_connector_sdk::hash::hash;
+use conveyor_model::Result;
+use object_store::path::Path;
+
+use super::census::Birth;
+use super::sketch::Known;
+use crate::base::listing::SourceFile;
+use crate::base::store::{Store, io_error, store_error};
+
+/// The system's number for links that lead in a circle.
+const ELOOP: i32 = 40;
+
+/// A file as the file system tells it.
+pub(super) struct Entry {
+    /// Its name within the folder.
+    pub(super) name: Box<str>,
+    /// Length in bytes.
+    pub(super) size: u64,
+    /// Time of the last change of its content, microseconds since 1970; anybody can set it.
+    pub(super) modified_us: i64,
+    /// Time of the last change of anything about it, its name too. Only the system sets it.
+    pub(super) changed_us: i64,
+    /// When it was made; 0 where the file system does not tell.
+    pub(super) born_us: i64,
+    inode: u64,
+    /// It may have other names: links lead to it, or it is one.
+    pub(super) linked: bool,
+    /// An object's tag.
+    tag: Option<Box<str>>,
+}
+
+/// What tells that names were added to a folder or taken away. A folder that takes the place of another has another inode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stamp {
+    pub(super) node: (u64, u64),
+    /// It is a folder, not a file.
+    pub(super) folder: bool,
+    pub(super) birth: Birth,
+    modified: (i64, i64),
+    changed: (i64, i64),
+}
+
+/// A folder's content.
+pub(super) struct Content {
+    pub(super) stamp: Stamp,
+    pub(super) files: Vec<Entry>,
+    pub(super) folders: Vec<Box<str>>,
+}
+
+impl Stamp {
+    fn of(data: &Metadata) -> Self {
+        let entry = Entry::of("", data);
+        Self {
+            birth: (entry.born_us, entry.node() as u32),
+            node: (data.dev(), data.ino()),
+            folder: data.is_dir(),
+            modified: (data.mtime(), data.mtime_nsec()),
+            changed: (data.ctime(), data.ctime_nsec()),
+        }
+    }
+
+    /// The stamp of what is at `path`; `None` if nothing is.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub(super) fn now(path: &FsPath) -> io::Result<Option<Self>> {
+        Ok(present(fs::metadata(path))?.map(|data| Self::of(&data)))
+    }
+}
+
+/// `None` for what is not there.
+fn present<T>(found: io::Result<T>) -> io::Result<Option<T>> {
+    match found {
+        Ok(found) => Ok(Some(found)),
+        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        Err(e) => Err(e),
+    }
+}
+
+impl Entry {
+    fn of(name: &str, data: &Metadata) -> Self {
+        let micros = |seconds: i64, nanos: i64| seconds.saturating_mul(1_000_000) + nanos / 1000;
+        let born = data.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Self {
+            name: name.into(),
+            size: data.len(),
+            modified_us: micros(data.mtime(), data.mtime_nsec()),
+            changed_us: micros(data.ctime(), data.ctime_nsec()),
+            born_us: born.map_or(0, |time| i64::try_from(time.as_micros()).unwrap_or(0)),
+            inode: data.ino(),
+            linked: data.nlink() > 1,
+            tag: None,
+        }
+    }
+
+    /// An object. Its whole path is its name.
+    pub(super) fn listed(file: &SourceFile) -> Self {
+        Self {
+            name: file.path.as_ref().into(),
+            size: file.size,
+            modified_us: file.modified_us,
+            changed_us: file.modified_us,
+            born_us: 0,
+            inode: 0,
+            linked: false,
+            tag: file.etag.as_deref().map(Box::from),
+        }
+    }
+
+    /// The file at `path`; `None` if there is none.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub(super) fn now(path: &FsPath) -> io::Result<Option<Self>> {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let link = present(fs::symlink_metadata(path))?.is_some_and(|data| data.is_symlink());
+        let file = present(fs::metadata(path))?.filter(Metadata::is_file).map(|data| Self::of(&name, &data));
+        Ok(file.map(|file| Self { linked: link || file.linked, ..file }))
+    }
+
+    /// The same where the path of its folder is its whole name.
+    pub(super) fn named_by_folder(self) -> Self {
+        Self { name: "".into(), ..self }
+    }
+
+    /// What it is known by.
+    pub(super) fn known(&self, url: &str) -> Known {
+        Known { name: hash(url), version: version(self.size, self.modified_us), node: self.node() }
+    }
+
+    /// A number of the disk is given anew when its file is gone, and tells one only together with its birth.
+    fn node(&self) -> u64 {
+        match self.born_us {
+            0 => 0,
+            born => hash([self.inode.to_le_bytes(), born.to_le_bytes()].concat()) >> 32,
+        }
+    }
+
+    /// As it is listed elsewhere, too.
+    pub(super) fn file(&self, store: &Store, path: Path) -> SourceFile {
+        let Self { size, modified_us, inode, .. } = self;
+        // What a store itself says of the file when it is read.
+        let local = || format!("{inode:x}-{:x}-{size:x}", (*modified_us).max(0));
+        SourceFile {
+            url: store.url(&path),
+            store: store.clone(),
+            path,
+            size: *size,
+            modified_us: *modified_us,
+            changed_us: self.changed_us,
+            node: self.node(),
+            etag: if store.local { Some(local()) } else { self.tag.as_deref().map(str::to_owned) },
+        }
+    }
+}
+
+/// What tells one content of a name from another.
+pub(crate) fn version(size: u64, modified_us: i64) -> u64 {
+    hash([size.to_le_bytes(), modified_us.to_le_bytes()].concat())
+}
+
+/// Reads a folder; `None` if there is none.
+///
+/// # Errors
+/// `file-name-unusable` for a name that cannot stand in a URL, or what the system says.
+pub(super) fn read(folder: &str) -> Result<Option<Content>> {
+    let place = FsPath::new("/").join(folder);
+    let failed = |e| io_error(e, &format!("file://{}", place.display()));
+    // Before the names: what comes while they are read gives it another stamp.
+    let stamp = Stamp::now(&place).map_err(failed)?.filter(|stamp| stamp.folder);
+    let Some(stamp) = stamp else { return Ok(None) };
+    let Some(names) = present(fs::read_dir(&place)).map_err(failed)? else { return Ok(None) };
+    let mut content = Content { stamp, files: Vec::new(), folders: Vec::new() };
+    for entry in names {
+        let entry = entry.map_err(failed)?;
+        let Ok(name) = entry.file_name().into_string() else {
+            let unusable = Path::from_absolute_path(entry.path()).err();
+            let source =
+                unusable.unwrap_or(object_store::path::Error::EmptySegment { path: folder.to_owned() });
+            return Err(store_error(
+                object_store::Error::InvalidPath { source },
+                &format!("file:///{folder}"),
+            ));
+        };
+        let link = entry.file_type().map_err(failed)?.is_symlink();
+        match data_of(&entry).map_err(failed)? {
+            Some(data) if data.is_dir() => content.folders.push(name.into()),
+            Some(data) if data.is_file() && !is_staged(&name) => {
+                let file = Entry::of(&name, &data);
+                content.files.push(Entry { linked: link || file.linked, ..file });
+            }
+            Some(data) if data.is_file() => {
+                static TOLD: std::sync::Once = std::sync::Once::new();
+                TOLD.call_once(|| {
+                    tracing::warn!(file = %entry.path().display(),
+                        "a name that ends in `#` and digits marks an unfinished upload, and such files are not read; rename it if it is data");
+                });
+            }
+            _ => {}
+        }
+    }
+    Ok(Some(content))
+}
+
+/// What a name leads to, through links; `None` if it leads nowhere.
+fn data_of(entry: &DirEntry) -> io::Result<Option<Metadata>> {
+    let data = match entry.file_type()?.is_symlink() {
+        true => fs::metadata(entry.path()),
+        false => entry.metadata(),
+    };
+    match data {
+        // A link to itself leads nowhere either.
+        Err(e) if e.raw_os_error() == Some(ELOOP) => Ok(None),
+        data => present(data),
+    }
+}
+
+/// Whether the store takes a name for one of its own that it has not finished, `x#1`.
+pub(super) fn is_staged(name: &str) -> bool {
+    name.split_once('#').is_some_and(|(_, n)| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()))
+}
+
+/// The path of a name in a folder of the store.
+///
+/// # Errors
+/// As [`read`].
+pub(super) fn path(store: &Store, folder: &str, name: &str) -> Result<Path> {
+    let slash = if folder.is_empty() || name.is_empty() { "" } else { "/" };
+    let path = format!("{folder}{slash}{name}");
+    Path::parse(&path).map_err(|source| {
+        store_error(object_store::Error::InvalidPath { source }, &format!("{}/{path}", store.base))
+    })
+}

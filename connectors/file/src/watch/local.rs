@@ -1,0 +1,305 @@
+//! What a path of the local file system names, folder by folder, and what has changed since the last look.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path as FsPath, PathBuf};
+use std::sync::Arc;
+
+use conveyor_model::Result;
+
+use super::census::Birth;
+use super::events::{Heard, Notes};
+use super::folder::{self, Content, Entry, Stamp};
+use super::matcher::Shape;
+use super::sketch::Known;
+use super::{Changes, Found};
+use crate::base::store::{Location, Store, io_error};
+
+/// How long names may be added to a folder without its stamp telling it: some file systems count in two seconds.
+const TICK_US: u64 = 3_000_000;
+
+/// A folder as it was at the last look.
+struct Folder {
+    stamp: Stamp,
+    /// Since when it has this stamp, in monotonic microseconds.
+    since_us: u64,
+    /// Files that were told, by the hashes of their URLs: version and node.
+    files: HashMap<u64, (u64, u32)>,
+}
+
+/// All folders of a path.
+pub(super) struct Local {
+    /// Which of the local paths it is.
+    place: u32,
+    store: Arc<Store>,
+    shape: Arc<Shape>,
+    /// Paths before this one in the manifest: a file that several name is found under the first.
+    before: Vec<Arc<Shape>>,
+    folders: BTreeMap<String, Folder>,
+    notes: Option<Notes>,
+    /// A look has failed, so that something may have been passed over.
+    torn: bool,
+}
+
+impl Local {
+    /// Nothing is looked at yet.
+    ///
+    /// # Errors
+    /// `BadInput` for a wildcard that is not well-formed.
+    pub(super) fn new(location: &Location, before: &[Local], watched: bool) -> Result<Self> {
+        let shape = Arc::new(Shape::new(&location.path)?);
+        let notes = if watched { Notes::begin(&on_disk(&shape.base)) } else { None };
+        Ok(Self {
+            place: before.len() as u32,
+            store: Arc::new(location.store.clone()),
+            shape,
+            before: before.iter().map(|local| local.shape.clone()).collect(),
+            folders: BTreeMap::new(),
+            notes,
+            torn: false,
+        })
+    }
+
+    /// Where the path begins, if it names a folder or a file that must be there and is not.
+    pub(super) fn missing(&self) -> Option<Arc<str>> {
+        (self.shape.plain && self.folders.is_empty()).then(|| format!("file:///{}", self.shape.base).into())
+    }
+
+    /// Whether the file system tells what happens.
+    pub(super) fn is_told(&self) -> bool {
+        self.notes.is_some()
+    }
+
+    /// Looks at what may have changed, or at `all` that there is; always at files that are `young`.
+    ///
+    /// # Errors
+    /// When a folder cannot be read. What was found until then stands.
+    pub(super) fn look(
+        &mut self,
+        all: bool,
+        young: &[Found],
+        now_us: u64,
+        changes: &mut Changes,
+    ) -> Result<()> {
+        let all = all || self.torn;
+        self.torn = true;
+        let base = self.shape.base.clone();
+        let stamp = Stamp::now(&on_disk(&base)).map_err(|e| io_error(e, &format!("file:///{base}")))?;
+        let known = self.folders.get(&base).map(|folder| folder.stamp.node);
+        if known.is_some() && stamp.map(|stamp| stamp.node) != known {
+            self.lose(&base, changes);
+        }
+        let heard = self.notes.as_ref().map(Notes::take);
+        let there = self.folders.contains_key(&base) && stamp.is_some_and(|stamp| stamp.folder);
+        match heard {
+            _ if all || !there => {
+                self.scan(base, true, now_us, changes)?;
+            }
+            Some(Heard { all: true, .. }) => self.scan(base, true, now_us, changes)?,
+            Some(Heard { paths, .. }) => {
+                paths.iter().try_for_each(|path| self.touch(path, now_us, changes))?;
+            }
+            None => self.look_at_stamps(now_us, changes)?,
+        }
+        let place = self.place;
+        for found in young.iter().filter(|found| found.place == place) {
+            self.touch(&on_disk(found.path().as_ref()), now_us, changes)?;
+        }
+        self.torn = false;
+        Ok(())
+    }
+
+    /// Reads the folders to which names were added or from which they were taken.
+    fn look_at_stamps(&mut self, now_us: u64, changes: &mut Changes) -> Result<()> {
+        let mut changed = Vec::new();
+        for (path, folder) in &self.folders {
+            let stamp = Stamp::now(&on_disk(path)).map_err(|e| io_error(e, &format!("file:///{path}")))?;
+            if stamp != Some(folder.stamp) || now_us.saturating_sub(folder.since_us) < TICK_US {
+                changed.push(path.clone());
+            }
+        }
+        for path in changed {
+            // Its parent may have been found to lack it.
+            if self.folders.contains_key(&path) {
+                self.scan(path, false, now_us, changes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks at something of which the system says that it has changed.
+    fn touch(&mut self, place: &FsPath, now_us: u64, changes: &mut Changes) -> Result<()> {
+        let Some(path) = place.to_str().map(|path| path.trim_start_matches('/').to_owned()) else {
+            return Ok(());
+        };
+        let failed = |e| io_error(e, &format!("file:///{path}"));
+        let stamp = Stamp::now(place).map_err(failed)?.filter(|stamp| stamp.folder);
+        if stamp.is_none() && path == self.shape.base {
+            // The one file that is meant is looked at every time.
+            return Ok(());
+        }
+        let known = self.folders.get(&path).map(|folder| folder.stamp.node);
+        if known.is_some() && stamp.map(|stamp| stamp.node) != known {
+            self.lose(&path, changes);
+        }
+        if stamp.is_some() {
+            return self.scan(path, false, now_us, changes);
+        }
+        let Some((parent, name)) = path.rsplit_once('/').filter(|_| self.names(&path)) else { return Ok(()) };
+        let entry = Entry::now(place).map_err(failed)?.filter(|_| !folder::is_staged(name));
+        let url = self.store.url(&folder::path(&self.store, parent, name)?);
+        let found = self.finder();
+        let Some(folder) = self.folders.get_mut(parent) else { return Ok(()) };
+        match entry {
+            Some(entry) => {
+                let known = entry.known(&url);
+                let before = folder.files.get(&known.name).copied();
+                changes.compare(before, found(known, parent.into(), entry));
+            }
+            None => {
+                let name = conveyor_connector_sdk::hash::hash(&*url);
+                changes.gone.extend(folder.files.remove(&name).map(|held| known_as(name, held)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes findings of this path.
+    fn finder(&self) -> impl Fn(Known, Arc<str>, Entry) -> Found + use<> {
+        let (place, store) = (self.place, self.store.clone());
+        move |known, folder, entry| Found { known, place, store: store.clone(), folder, entry }
+    }
+
+    /// Whether a file is this path's.
+    fn names(&self, path: &str) -> bool {
+        self.shape.names_path(path) && !self.before.iter().any(|shape| shape.names_path(path))
+    }
+
+    /// The files that were told, by their numbers on the disk and versions.
+    pub(super) fn by_node(&self) -> impl Iterator<Item = ((u32, u64), u64)> {
+        let files = self.folders.values().flat_map(|folder| &folder.files);
+        files.filter(|(_, (_, node))| *node != 0).map(|(name, (version, node))| ((*node, *version), *name))
+    }
+
+    /// The folders that are there.
+    pub(super) fn births(&self) -> impl Iterator<Item = Birth> {
+        self.folders.values().map(|folder| folder.stamp.birth)
+    }
+
+    /// A file was told: from here on only its changes are.
+    pub(super) fn told(&mut self, folder: &str, known: &Known) {
+        if let Some(folder) = self.folders.get_mut(folder) {
+            folder.files.insert(known.name, (known.version, known.node as u32));
+        }
+    }
+
+    /// Forgets a folder and all below it.
+    fn lose(&mut self, path: &str, changes: &mut Changes) {
+        let below = join(path, "");
+        let lost: Vec<String> = std::iter::once(path.to_owned())
+            .chain(
+                self.folders
+                    .range(below.clone()..)
+                    .map(|(path, _)| path.clone())
+                    .take_while(|p| p.starts_with(&below)),
+            )
+            .collect();
+        for path in lost {
+            let Some(folder) = self.folders.remove(&path) else { continue };
+            if let Some(notes) = &mut self.notes {
+                notes.leave(&on_disk(&path));
+            }
+            changes.gone.extend(folder.files.into_iter().map(|(name, held)| known_as(name, held)));
+        }
+    }
+
+    /// Reads a folder, and those below it that are new, or all of them.
+    fn scan(&mut self, start: String, all: bool, now_us: u64, changes: &mut Changes) -> Result<()> {
+        let mut open = vec![start];
+        while let Some(path) = open.pop() {
+            if !self.shape.below(&path).is_some_and(|names| self.shape.enters(&names)) {
+                continue;
+            }
+            // First, so that nothing comes unheard behind the last name that is read.
+            if self.notes.as_mut().is_some_and(|notes| !notes.enter(&on_disk(&path))) {
+                self.notes = None;
+            }
+            let Some(content) = self.read(&path)? else {
+                self.lose(&path, changes);
+                continue;
+            };
+            for name in &content.folders {
+                let below = join(&path, name);
+                if all || !self.folders.contains_key(&below) {
+                    open.push(below);
+                }
+            }
+            self.lose_folders(&path, &content, changes);
+            self.compare(&path, content, now_us, changes)?;
+        }
+        Ok(())
+    }
+
+    /// What is at a path: a folder, or the one file that is meant.
+    fn read(&self, path: &str) -> Result<Option<Content>> {
+        let content = folder::read(path)?;
+        if content.is_some() || !self.shape.plain || path != self.shape.base {
+            return Ok(content);
+        }
+        let failed = |e| io_error(e, &format!("file:///{path}"));
+        let Some(stamp) = Stamp::now(&on_disk(path)).map_err(failed)? else { return Ok(None) };
+        let file = Entry::now(&on_disk(path)).map_err(failed)?;
+        let files = file.map(|file| vec![file.named_by_folder()]);
+        Ok(files.map(|files| Content { stamp, files, folders: Vec::new() }))
+    }
+
+    /// Forgets the folders that are not in this one any more.
+    fn lose_folders(&mut self, path: &str, content: &Content, changes: &mut Changes) {
+        let below = join(path, "");
+        let there: std::collections::HashSet<&str> = content.folders.iter().map(|name| &**name).collect();
+        let known = self.folders.range(below.clone()..).take_while(|(path, _)| path.starts_with(&below));
+        let gone = known.filter_map(|(path, _)| {
+            let name = path[below.len()..].split('/').next().unwrap_or_default();
+            (!there.contains(name)).then(|| format!("{below}{name}"))
+        });
+        let gone: std::collections::BTreeSet<String> = gone.collect();
+        gone.iter().for_each(|path| self.lose(path, changes));
+    }
+
+    fn compare(&mut self, path: &str, content: Content, now_us: u64, changes: &mut Changes) -> Result<()> {
+        let before = self.folders.remove(path);
+        let since_us = match &before {
+            Some(folder) if folder.stamp == content.stamp => folder.since_us,
+            _ => now_us,
+        };
+        let mut before = before.map(|folder| folder.files).unwrap_or_default();
+        let mut files = HashMap::with_capacity(before.len());
+        let (folder, found): (Arc<str>, _) = (path.into(), self.finder());
+        for entry in content.files {
+            let file = folder::path(&self.store, path, &entry.name)?;
+            if !self.names(file.as_ref()) {
+                continue;
+            }
+            let known = entry.known(&self.store.url(&file));
+            let held = before.remove(&known.name);
+            files.extend(held.map(|held| (known.name, held)));
+            changes.compare(held, found(known, folder.clone(), entry));
+        }
+        changes.gone.extend(before.into_iter().map(|(name, held)| known_as(name, held)));
+        self.folders.insert(path.to_owned(), Folder { stamp: content.stamp, since_us, files });
+        Ok(())
+    }
+}
+
+fn known_as(name: u64, (version, node): (u64, u32)) -> Known {
+    Known { name, version, node: u64::from(node) }
+}
+
+/// A name below a folder of the store.
+fn join(folder: &str, name: &str) -> String {
+    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
+}
+
+/// A path of the store as the system has it.
+fn on_disk(path: &str) -> PathBuf {
+    FsPath::new("/").join(path)
+}

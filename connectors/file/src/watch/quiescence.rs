@@ -1,0 +1,81 @@
+//! New files of a watched folder that somebody may still be writing: they are left alone until they rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use conveyor_model::{Clock, Result};
+
+use crate::base::chunks;
+use crate::base::config::{FileFormat, SourceConfig};
+use crate::base::decompress::Compression;
+use crate::base::listing::SourceFile;
+
+/// How many times longer a file has to rest whose end says that more is to come.
+pub(crate) const OPEN_END: u64 = 10;
+
+/// Files that were seen and not begun, each with the moment since when it has been as it is, in monotonic microseconds.
+#[derive(Default)]
+pub(crate) struct Settling(BTreeMap<Arc<str>, (Arc<SourceFile>, u64)>);
+
+impl Settling {
+    /// How long a file has been seen as it is, in microseconds.
+    pub(crate) fn seen_us(&mut self, file: &Arc<SourceFile>, clock: &dyn Clock) -> u64 {
+        let now = clock.monotonic_us();
+        let seen = self.0.entry(file.url.clone()).or_insert_with(|| (file.clone(), now));
+        if !seen.0.same(file) {
+            *seen = (file.clone(), now);
+        }
+        now - seen.1
+    }
+
+    /// Forgets all files but these.
+    pub(crate) fn keep(&mut self, files: &BTreeMap<Arc<str>, Arc<SourceFile>>) {
+        self.0.retain(|url, _| files.contains_key(url));
+    }
+
+    /// Forgets all files but those with these URLs.
+    pub(crate) fn keep_only(&mut self, urls: &BTreeSet<Arc<str>>) {
+        self.0.retain(|url, _| urls.contains(url));
+    }
+
+    /// Whether a new file has rested long enough to be read. An empty one never has: it is about to be written.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or its format is unknown.
+    pub(crate) async fn rests(
+        &mut self,
+        file: &Arc<SourceFile>,
+        config: &SourceConfig,
+        clock: &dyn Clock,
+    ) -> Result<bool> {
+        let seen_us = self.seen_us(file, clock);
+        // What was there before the pipeline ran need not wait, where the clocks agree.
+        let age = u64::try_from(clock.wall_us().saturating_sub(file.modified_us)).unwrap_or(0);
+        let rest = age.max(seen_us);
+        let least = config.poll_interval * 1000;
+        let rests =
+            file.size > 0 && rest >= least && (rest >= least * OPEN_END || has_end(file, config).await?);
+        if rests {
+            self.0.remove(&file.url);
+        }
+        Ok(rests)
+    }
+}
+
+/// Whether the last bytes are those of a whole file, as far as the format tells.
+async fn has_end(file: &SourceFile, config: &SourceConfig) -> Result<bool> {
+    // Whoever reads it finds out what it is.
+    let Ok(format) = config.format_of(&file.url) else { return Ok(true) };
+    let end: &[u8] = match format {
+        FileFormat::Text(_, Compression::None) => b"\n",
+        FileFormat::Parquet => b"PAR1",
+        FileFormat::Ipc => b"ARROW1",
+        FileFormat::Text(..) | FileFormat::Avro => return Ok(true),
+    };
+    let start = file.size.saturating_sub(end.len() as u64);
+    match chunks::get(file, start..file.size, false).await {
+        Ok(bytes) => Ok(*bytes == *end),
+        Err(e) if ["file-changed", "file-vanished"].contains(&e.code()) => Ok(false),
+        Err(e) => Err(e),
+    }
+}

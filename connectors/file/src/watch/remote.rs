@@ -1,0 +1,131 @@
+//! Objects of a store that a source reads. Its list is all that tells what has changed.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, LazyLock};
+
+use conveyor_model::Result;
+use futures::TryStreamExt as _;
+use object_store::path::Path;
+
+use super::folder::Entry;
+use super::matcher::Shape;
+use super::{Changes, Found};
+use crate::base::listing::{self, SourceFile};
+use crate::base::store::{Location, Store, store_error};
+
+/// How many times longer than a whole list takes nobody asks for the next.
+const REST: u64 = 10;
+
+/// An object's name is its whole path.
+static EMPTY: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
+
+/// A path or URL that is listed.
+struct Place {
+    location: Location,
+    store: Arc<Store>,
+    shape: Shape,
+    /// The greatest name that was listed. Names mostly hold a time: what is new sorts behind.
+    last: Option<Path>,
+}
+
+/// All of them.
+pub(super) struct Remote {
+    places: Vec<Place>,
+    /// Versions of the objects that were told, by the hashes of their URLs.
+    told: HashMap<u64, u64>,
+    /// When all is listed again, in monotonic microseconds.
+    next_us: u64,
+}
+
+impl Remote {
+    /// Nothing is listed yet.
+    ///
+    /// # Errors
+    /// `BadInput` for a wildcard that is not well-formed.
+    pub(super) fn new(locations: Vec<Location>) -> Result<Self> {
+        let places = locations.into_iter().map(|location| {
+            let shape = Shape::new(&location.path)?;
+            let store = Arc::new(location.store.clone());
+            Ok(Place { location, store, shape, last: None })
+        });
+        Ok(Self { places: places.collect::<Result<_>>()?, told: HashMap::new(), next_us: 0 })
+    }
+
+    /// An object was told: from here on only its changes are.
+    pub(super) fn told(&mut self, found: &super::Known) {
+        self.told.insert(found.name, found.version);
+    }
+
+    /// Lists what may be new, and from time to time everything. `absent` says that a place may not be there yet.
+    ///
+    /// # Errors
+    /// When the store does not list.
+    pub(super) async fn look(
+        &mut self,
+        now_us: impl Fn() -> u64 + Send,
+        absent: bool,
+        changes: &mut Changes,
+    ) -> Result<()> {
+        let began_us = now_us();
+        if began_us < self.next_us {
+            return self.look_behind(changes).await;
+        }
+        let mut files: BTreeMap<Arc<str>, Found> = BTreeMap::new();
+        for place in &mut self.places {
+            match listing::list(&place.location).await {
+                Ok(listed) => {
+                    place.last = listed.iter().map(|file| &file.path).max().cloned().or(place.last.take());
+                    files.extend(
+                        listed.iter().map(|file| (file.url.clone(), Found::object(&place.store, file))),
+                    );
+                }
+                Err(e) if e.code() == "file-not-found" && absent => {}
+                Err(e) => return Err(e),
+            }
+        }
+        self.next_us = now_us() + (now_us() - began_us) * REST;
+        let mut before = std::mem::take(&mut self.told);
+        for found in files.into_values() {
+            let version = before.remove(&found.known.name);
+            self.told.extend(version.map(|version| (found.known.name, version)));
+            changes.compare(version.map(|version| (version, 0)), found);
+        }
+        let gone = before.into_iter().map(|(name, version)| super::Known { name, version, node: 0 });
+        changes.gone.extend(gone);
+        Ok(())
+    }
+
+    /// Lists what sorts behind all that was listed.
+    async fn look_behind(&mut self, changes: &mut Changes) -> Result<()> {
+        for place in &mut self.places {
+            let store = &place.store;
+            let (Some(last), true) = (&place.last, store.lists) else { continue };
+            let base = Path::parse(&place.shape.base).unwrap_or_default();
+            let failed = |e| store_error(e, &store.url(&base));
+            let mut listed = store.objects.list_with_offset(Some(&base), last);
+            let mut greatest = last.clone();
+            while let Some(meta) = listed.try_next().await.map_err(failed)? {
+                greatest = greatest.max(meta.location.clone());
+                if meta.size == 0 || !place.shape.names_path(meta.location.as_ref()) {
+                    continue;
+                }
+                let found = Found::object(store, &SourceFile::listed(store, meta));
+                changes.compare(self.told.get(&found.known.name).map(|version| (*version, 0)), found);
+            }
+            drop(listed);
+            place.last = Some(greatest);
+        }
+        Ok(())
+    }
+}
+
+impl Found {
+    fn object(store: &Arc<Store>, file: &SourceFile) -> Self {
+        let known = super::Known {
+            name: conveyor_connector_sdk::hash::hash(&*file.url),
+            version: super::version(file.size, file.modified_us),
+            node: 0,
+        };
+        Self { known, place: 0, store: store.clone(), folder: EMPTY.clone(), entry: Entry::listed(file) }
+    }
+}

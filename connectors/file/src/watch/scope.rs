@@ -1,0 +1,169 @@
+//! What the paths of a source name, and what a file is called as seen from the folder in which the pipeline was started: a project that is
+//! copied or moved as a whole keeps these names.
+
+use std::path::Component;
+use std::sync::Arc;
+
+use conveyor_model::Result;
+use conveyor_model::secret::Secrets;
+use object_store::path::Path;
+
+use super::matcher::Shape;
+use crate::base::config::SourceConfig;
+use crate::base::store::{Location, unescape};
+
+/// One path.
+struct Place {
+    /// What all its URLs begin with.
+    base: Arc<str>,
+    shape: Shape,
+    /// As it is remembered.
+    whole: String,
+    /// Its end as the manifest has it, if that does not begin at the root, and the URL of the folder in which that lies.
+    tail: Option<(String, Arc<str>)>,
+}
+
+/// What the paths of a source name, whether it is there or not.
+pub(crate) struct Scope(Vec<Place>);
+
+/// Folders whose files are those of others: what URLs begin with, as it is and as it was.
+pub(crate) type Homes = Vec<(Arc<str>, Arc<str>)>;
+
+/// A path as it is remembered, wherever the process runs.
+fn whole(at: &Location) -> String {
+    let base = if at.store.local { "" } else { &*at.store.base };
+    format!("{base}/{}", at.path)
+}
+
+/// The paths of these locations as they are remembered.
+pub(crate) fn places(locations: &[Location]) -> Vec<String> {
+    locations.iter().map(whole).collect()
+}
+
+/// What a relative path names below some folder; `None` for an absolute one.
+fn tail(pattern: &str) -> Option<String> {
+    let mut parts: Vec<&str> = Vec::new();
+    for part in std::path::Path::new(pattern).components() {
+        match part {
+            Component::Normal(part) => parts.push(part.to_str()?),
+            Component::ParentDir => drop(parts.pop()),
+            Component::CurDir => {}
+            _ => return None,
+        }
+    }
+    (!pattern.contains("://")).then(|| parts.join("/"))
+}
+
+/// A path without its end.
+fn above<'a>(path: &'a str, tail: &str) -> Option<&'a str> {
+    let above = path.strip_suffix(tail)?;
+    if tail.is_empty() { Some(above) } else { above.strip_suffix('/').or(above.is_empty().then_some("")) }
+}
+
+fn url_of(at: &Location, path: &str) -> Option<Arc<str>> {
+    let path = path.trim_matches('/');
+    if path.is_empty() {
+        Some(at.store.base.clone())
+    } else {
+        Path::parse(path).ok().map(|path| at.store.url(&path))
+    }
+}
+
+impl Scope {
+    /// That of these settings.
+    ///
+    /// # Errors
+    /// `BadInput` for a path that cannot be used.
+    pub(crate) fn new(config: &SourceConfig, secrets: &dyn Secrets) -> Result<Self> {
+        let places = config.patterns()?.into_iter().zip(config.locations(secrets)?).map(|(pattern, at)| {
+            let tail = tail(&pattern).filter(|_| at.store.local);
+            let tail = tail.and_then(|tail| {
+                let home = url_of(&at, above(&at.path, &tail)?)?;
+                Some((tail, home))
+            });
+            Ok(Place { base: at.store.base.clone(), shape: Shape::new(&at.path)?, whole: whole(&at), tail })
+        });
+        places.collect::<Result<_>>().map(Self)
+    }
+
+    fn place(&self, url: &str) -> Option<&Place> {
+        self.0.iter().find(|place| {
+            let below = url.strip_prefix(&*place.base).and_then(|rest| rest.strip_prefix('/')).map(unescape);
+            below.is_some_and(|path| place.shape.names_path(&path))
+        })
+    }
+
+    /// Whether they name a file.
+    pub(crate) fn names(&self, url: &str) -> bool {
+        self.place(url).is_some()
+    }
+
+    /// The name of a file as seen from where the pipeline was started, if the manifest names it so.
+    pub(crate) fn relative<'a>(&self, url: &'a str) -> Option<&'a str> {
+        let (_, home) = self.place(url)?.tail.as_ref()?;
+        url.strip_prefix(&**home)?.strip_prefix('/')
+    }
+
+    /// Where the folders of today were when the same paths, which are relative, were `before`. `None` if these are others.
+    pub(crate) fn homes(&self, before: &[String]) -> Option<Homes> {
+        if before.len() != self.0.len() {
+            return None;
+        }
+        let mut homes = Homes::new();
+        for (place, before) in self.0.iter().zip(before) {
+            if place.whole == *before {
+                continue;
+            }
+            let (tail, home) = place.tail.as_ref()?;
+            let above = above(before, tail)?.trim_matches('/');
+            let was = if above.is_empty() { place.base.clone() } else { escaped(&place.base, above)? };
+            homes.push((home.clone(), was));
+        }
+        Some(homes)
+    }
+}
+
+fn escaped(base: &str, path: &str) -> Option<Arc<str>> {
+    let store = crate::base::store::local(std::path::Path::new("/")).ok()?.store;
+    Path::parse(path).ok().filter(|_| *store.base == *base).map(|path| store.url(&path))
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_objects::EnvSecrets;
+    use serde_json::json;
+
+    use super::*;
+
+    fn scope(path: &str) -> Scope {
+        let config = crate::settings::parse("file", &json!({"path": path})).unwrap();
+        Scope::new(&config, &EnvSecrets).unwrap()
+    }
+
+    #[test]
+    fn a_relative_path_keeps_its_names_where_its_project_is_moved() {
+        let here = std::env::current_dir().unwrap().display().to_string();
+        for (path, name) in [
+            ("in/*.csv", "in/a%20b.csv"),
+            ("./in", "in/a%20b.csv"),
+            ("x/../in/**", "in/a%20b.csv"),
+            (".", "in/a%20b.csv"),
+        ] {
+            let scope = scope(path);
+            assert_eq!(scope.relative(&format!("file://{here}/in/a%20b.csv")), Some(name), "{path}");
+        }
+        let scope = scope("in/*.csv");
+        let homes = scope.homes(&["/old place/in/*.csv".to_owned()]).unwrap();
+        assert_eq!(homes, [(format!("file://{here}").into(), "file:///old%20place".into())]);
+        assert_eq!(scope.homes(&["/old/other/*.csv".to_owned()]), None);
+        assert_eq!(scope.homes(&[format!("{here}/in/*.csv")]), Some(Vec::new()));
+    }
+
+    #[test]
+    fn an_absolute_path_has_no_other_name() {
+        let scope = scope("/data/in/*.csv");
+        assert!(scope.names("file:///data/in/a.csv"));
+        assert_eq!(scope.relative("file:///data/in/a.csv"), None);
+        assert_eq!(scope.homes(&["/old/data/in/*.csv".to_owned()]), None);
+    }
+}

@@ -1,0 +1,339 @@
+//! One subtask of the file sink: rows go into staged objects that no reader looks at; the committer publishes them.
+
+pub(crate) mod config;
+pub(crate) mod encode;
+pub(crate) mod layout;
+mod overflow;
+mod partition;
+pub(crate) mod publish;
+pub(crate) mod reconcile;
+mod spill;
+pub(crate) mod target;
+
+use std::collections::HashMap;
+
+use arrow::array::RecordBatch;
+use arrow::compute::take_record_batch;
+use async_trait::async_trait;
+use conveyor_connector_sdk::plain::Pace;
+use conveyor_formats::Encoder;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::plan::Delivery;
+use conveyor_model::secret::Secrets;
+use conveyor_model::sink::{Refused, Sink, SinkContext};
+use conveyor_model::{Batch, Epoch, Error, Kind, Result};
+use conveyor_objects::Writer;
+
+use self::config::SinkPlan;
+use self::layout::Layout;
+use self::spill::Waiting;
+use self::target::Target;
+use crate::base::store::locate;
+
+/// Encoded bytes gathered before they are handed to the target.
+const FLUSH: usize = 1 << 20;
+/// Partitions that have an open file at most; rows of all others wait for the end of the epoch.
+const MAX_OPEN: usize = 64;
+/// Memory for what open files of partitions take beside their rows: where they take much, fewer are open.
+const OPEN_BYTES: usize = 128 << 20;
+/// Bytes that an upload holds back.
+const UPLOAD_BYTES: usize = 8 << 20;
+/// Row groups of all open files together take no more than so many times the size of one.
+const ROW_GROUPS: u64 = 8;
+
+/// An object that takes rows.
+struct Open {
+    encoder: Box<dyn Encoder>,
+    writer: Writer,
+    buffer: Vec<u8>,
+    staged: String,
+    number: u64,
+    rows: u64,
+    /// Bytes handed to the writer.
+    bytes: u64,
+    /// Bytes noted against the limit on bytes a second.
+    noted: f64,
+    opened_us: u64,
+    /// Memory that the encoder takes for rows.
+    memory: usize,
+}
+
+impl Open {
+    /// Hands the writer what is encoded, if it is worth it. Returns how much that was.
+    async fn flush(&mut self) -> Result<u64> {
+        let written = self.buffer.len() as u64;
+        if self.buffer.len() < FLUSH {
+            return Ok(0);
+        }
+        self.writer.write(&mut self.buffer).await?;
+        self.bytes += written;
+        Ok(written)
+    }
+
+    /// Notes what the object has grown by; `held` bytes of it are still with the encoder.
+    fn note(&mut self, held: f64, pace: &mut Pace) {
+        let size = self.bytes as f64 + self.buffer.len() as f64 + held;
+        pace.note(size - std::mem::replace(&mut self.noted, size));
+    }
+}
+
+/// An object that is complete.
+struct Closed {
+    staged: String,
+    folder: String,
+    number: u64,
+    rows: u64,
+    bytes: u64,
+}
+
+/// Writes files.
+pub(crate) struct FileSink {
+    context: SinkContext,
+    plan: SinkPlan,
+    layout: Layout,
+    target: Target,
+    open: HashMap<String, Open>,
+    /// How many there may be.
+    most_open: usize,
+    closed: Vec<Closed>,
+    /// Number of the next object of this subtask and incarnation.
+    next_number: u64,
+    /// Rows of partitions without an open file.
+    waiting: Waiting,
+    /// Tells which of them the format cannot hold.
+    judge: Option<Box<dyn Encoder>>,
+    bytes: u64,
+    pace: Pace,
+    /// What a file gets for each byte that its encoder holds back, by the last one that was closed.
+    packed: f64,
+    /// A write has failed: rows of this epoch may be gone, so that only a restart from the last commit helps.
+    broken: Option<(Kind, String)>,
+}
+
+impl FileSink {
+    /// Opens a subtask. Nothing is written before the first row.
+    ///
+    /// # Errors
+    /// `BadInput` as [`SinkPlan::new`].
+    pub(crate) fn open(context: SinkContext, secrets: &dyn Secrets) -> Result<Self> {
+        let plan = SinkPlan::new(&context.config, &context.schema, context.mode)?;
+        let location = locate(&plan.folder, &plan.config.store, secrets)?;
+        // A local target has room for what is to be written there anyway.
+        let scratch =
+            location.local_path().map_or_else(std::env::temp_dir, |path| path.join(layout::STAGING));
+        let target = Target::new(location)?;
+        let upload = if matches!(target, Target::Remote(..)) { UPLOAD_BYTES } else { 0 };
+        let most_open = OPEN_BYTES / (encode::idle_bytes(&plan) + upload).max(1);
+        let most_open = most_open.clamp(1, MAX_OPEN);
+        let layout = Layout::new(&context, &plan);
+        let bytes_per_second = plan.config.bytes_per_second;
+        let waiting = Waiting::new(plan.file_schema.clone(), scratch);
+        Ok(Self {
+            context,
+            plan,
+            layout,
+            target,
+            open: HashMap::new(),
+            most_open,
+            closed: Vec::new(),
+            next_number: 0,
+            waiting,
+            judge: None,
+            bytes: 0,
+            pace: Pace::new(bytes_per_second),
+            packed: 1.0,
+            broken: None,
+        })
+    }
+
+    async fn start(&mut self) -> Result<Open> {
+        let encoder = encode::encoder(&self.plan, self.plan.single.is_none())?;
+        let number = self.next_number;
+        self.next_number += 1;
+        let staged = self.layout.staged(self.context.incarnation, self.context.subtask, number);
+        let writer = self.target.create(&staged, self.plan.config.roll_size).await?;
+        Ok(Open {
+            encoder,
+            writer,
+            buffer: Vec::new(),
+            staged,
+            number,
+            rows: 0,
+            bytes: 0,
+            noted: 0.0,
+            opened_us: self.context.clock.monotonic_us(),
+            memory: 0,
+        })
+    }
+
+    async fn write_to(&mut self, folder: &str, rows: &RecordBatch) -> Result<Refused> {
+        if !self.open.contains_key(folder) {
+            let fresh = self.start().await?;
+            self.open.insert(folder.to_owned(), fresh);
+        }
+        let Some(open) = self.open.get_mut(folder) else { return Err(unreachable_folder()) };
+        let refused = open.encoder.encode(rows, &mut open.buffer)?;
+        open.rows += (rows.num_rows() - refused.len()) as u64;
+        self.bytes += open.flush().await?;
+        open.memory = open.encoder.memory();
+        // Noted as rows come, not as files do: what was taken at once would be paid for at once, and a barrier would wait for it.
+        let held = open.encoder.buffered();
+        open.note(held as f64 * self.packed, &mut self.pace);
+        let size = open.bytes + (open.buffer.len() + held) as u64;
+        let age_ms = (self.context.clock.monotonic_us() - open.opened_us) / 1000;
+        if size >= self.plan.config.roll_size || self.plan.config.roll_time.is_some_and(|t| age_ms >= t) {
+            self.close(folder).await?;
+        }
+        self.ease().await?;
+        Ok(refused)
+    }
+
+    /// Has the fullest files write their rows out while all of them together hold too many.
+    async fn ease(&mut self) -> Result<()> {
+        let room = self.plan.config.max_row_group_bytes.saturating_mul(ROW_GROUPS);
+        while self.open.values().map(|open| open.memory as u64).sum::<u64>() > room {
+            let Some(fullest) = self.open.values_mut().max_by_key(|open| open.memory) else { break };
+            if !fullest.encoder.ease(&mut fullest.buffer)? {
+                break;
+            }
+            fullest.memory = 0;
+            self.bytes += fullest.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Completes the object of a folder and makes it durable.
+    async fn close(&mut self, folder: &str) -> Result<()> {
+        let Some(mut open) = self.open.remove(folder) else { return Ok(()) };
+        let (held, before) = (open.encoder.buffered(), open.buffer.len());
+        open.encoder.finish(&mut open.buffer)?;
+        if held > 0 {
+            // Small files are mostly footer.
+            self.packed = ((open.buffer.len() - before) as f64 / held as f64).min(1.0);
+        }
+        open.note(0.0, &mut self.pace);
+        let left = open.buffer.len() as u64;
+        if left > 0 {
+            open.writer.write(&mut open.buffer).await?;
+            open.bytes += left;
+            self.bytes += left;
+        }
+        open.writer.finish().await?;
+        self.closed.push(Closed {
+            staged: open.staged,
+            folder: folder.to_owned(),
+            number: open.number,
+            rows: open.rows,
+            bytes: open.bytes,
+        });
+        Ok(())
+    }
+}
+
+fn unreachable_folder() -> Error {
+    Error::runtime("sink-lost-file", "a file sink lost track of an open file")
+}
+
+#[async_trait]
+impl Sink for FileSink {
+    async fn write(&mut self, batch: Batch) -> Result<Refused> {
+        self.check_broken()?;
+        self.pace.ready().await;
+        let written = self.write_batch(batch.rows()).await;
+        self.broken = written.as_ref().err().map(|e| (e.kind(), e.to_string()));
+        written.map_err(|e| e.at(&self.context.name))
+    }
+
+    async fn prepare(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>> {
+        self.check_broken()?;
+        let staged = self.stage(epoch).await;
+        self.broken = staged.as_ref().err().map(|e| (e.kind(), e.to_string()));
+        staged.map_err(|e| e.at(&self.context.name))
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+impl FileSink {
+    /// What is lost comes again with the next incarnation alone: whoever tries again later must not take this for something that
+    /// passes.
+    fn check_broken(&self) -> Result<()> {
+        let Some((kind, why)) = &self.broken else { return Ok(()) };
+        let e = Error::new(
+            if *kind == Kind::Unavailable { Kind::Runtime } else { *kind },
+            "sink-broken",
+            "an earlier write has failed, so rows of this epoch may be missing",
+        );
+        let e = e.because(why.clone());
+        Err(e
+            .at(&self.context.name)
+            .help("the pipeline has to go on from its last committed epoch: start it again"))
+    }
+
+    async fn write_batch(&mut self, rows: &RecordBatch) -> Result<Refused> {
+        if rows.num_rows() == 0 {
+            return Ok(Refused::new());
+        }
+        let failed = |e| Error::runtime("project-failed", "columns could not be taken").because(e);
+        let in_file = rows.project(&self.plan.file_columns).map_err(failed)?;
+        if self.plan.partition_columns.is_empty() {
+            return self.write_to("", &in_file).await;
+        }
+        let schema = self.context.schema.clone();
+        let names: Vec<&str> =
+            self.plan.partition_columns.iter().map(|&i| schema.field(i).name().as_str()).collect();
+        let columns: Vec<_> = self.plan.partition_columns.iter().map(|&i| rows.column(i).clone()).collect();
+        let partition::Groups { folders, mut refused } =
+            partition::group(&names, &columns, |folder| self.target.has_room(folder))?;
+        let mut others = Vec::new();
+        for (folder, indices) in folders {
+            let opens = self.open.len() < self.most_open && !self.waiting.has(&folder);
+            if !opens && !self.open.contains_key(&folder) {
+                others.push((folder, indices));
+                continue;
+            }
+            let part = take_record_batch(&in_file, &indices).map_err(failed)?;
+            let of_part = self.write_to(&folder, &part).await?;
+            refused.extend(of_part.into_iter().map(|(row, error)| (indices.value(row) as usize, error)));
+        }
+        refused.extend(self.wait(&in_file, others).await?);
+        refused.sort_by_key(|r| r.0);
+        Ok(refused)
+    }
+
+    async fn stage(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>> {
+        let mut folders: Vec<String> = self.open.keys().cloned().collect();
+        folders.sort_unstable();
+        for folder in folders {
+            self.close(&folder).await?;
+        }
+        self.write_waiting().await?;
+        if self.closed.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.target.sync(layout::STAGING).await?;
+        fail::fail_point!("file-stage-after-folder-sync");
+        let mut refs = Vec::with_capacity(self.closed.len());
+        for closed in std::mem::take(&mut self.closed) {
+            let publish = self.layout.publish(
+                &closed.folder,
+                epoch,
+                self.context.incarnation,
+                self.context.subtask,
+                closed.number,
+            );
+            refs.push(StagedRef { staged: closed.staged, publish, rows: closed.rows, bytes: closed.bytes });
+        }
+        // One file is made of all parts at the end, whatever the delivery.
+        if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() {
+            publish::publish(&self.target, &refs).await?;
+            return Ok(Vec::new());
+        }
+        Ok(refs)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,445 @@
+//! Encoders of a file sink: text with compression around it, Parquet, Arrow IPC and Avro.
+
+mod wide;
+
+use std::io::{self, Write};
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use arrow_avro::compression::CompressionCodec;
+use arrow_avro::writer::AvroWriter;
+use arrow_avro::writer::format::AvroOcfFormat;
+use arrow_ipc::writer::{FileWriter, IpcWriteOptions};
+use conveyor_formats::portable::{self, Fit, Form};
+use conveyor_formats::{Encoder, TextFormat};
+use conveyor_model::sink::Refused;
+use conveyor_model::{Error, Result};
+use parking::Shared;
+use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_writer::ArrowWriterOptions;
+use parquet::basic::{Compression as ParquetCodec, ZstdLevel};
+use parquet::file::metadata::KeyValue;
+use parquet::file::properties::WriterProperties;
+
+use self::wide::WideEncoder;
+use super::config::{Codec, Encoding, SinkConfig, SinkPlan};
+use crate::base::decompress::{Compression, Packed};
+use crate::read::parquet::intervals;
+
+/// A Parquet column with more distinct values than fit into this is written plain. Every column of every open file first
+/// tries, which costs several times this much memory until it is known.
+const DICTIONARY_BYTES: usize = 512 << 10;
+/// What the writer takes for the table of such a column's values before it has any.
+const TABLE_BYTES: usize = 64 << 10;
+/// Where all these tables together take more than so many row groups, no column gets one.
+const TABLES: usize = 4;
+/// zstd level of text and Parquet: the fastest that still halves the size.
+const ZSTD_LEVEL: i32 = 1;
+
+/// The encoder of one file. `header` is false for the parts of one CSV file.
+///
+/// # Errors
+/// `BadInput` if the format cannot hold a column's type.
+pub(crate) fn encoder(plan: &SinkPlan, header: bool) -> Result<Box<dyn Encoder>> {
+    let schema = &plan.file_schema;
+    match &plan.encoding {
+        Encoding::Text(format, compression) => text(format, *compression, header, schema),
+        Encoding::Parquet(codec) => {
+            let SinkConfig { max_row_group_rows, max_row_group_bytes, .. } = plan.config;
+            ParquetEncoder::open(schema, *codec, max_row_group_rows, max_row_group_bytes)
+        }
+        Encoding::Ipc(codec) => Ok(Box::new(IpcEncoder::new(schema, *codec)?)),
+        Encoding::Avro(codec) => Ok(Box::new(AvroEncoder::new(schema, *codec)?)),
+    }
+}
+
+/// Bytes that an encoder takes before it has any row, about.
+pub(crate) fn idle_bytes(plan: &SinkPlan) -> usize {
+    match &plan.encoding {
+        Encoding::Parquet(_) => plan.file_schema.flattened_fields().len() * TABLE_BYTES,
+        _ => 0,
+    }
+}
+
+/// An encoder that only tells which rows the others of a sink refuse.
+///
+/// # Errors
+/// As [`encoder`].
+pub(crate) fn judge(plan: &SinkPlan) -> Result<Box<dyn Encoder>> {
+    let form = match &plan.encoding {
+        Encoding::Text(format, _) => return format.encoder(&plan.file_schema),
+        Encoding::Parquet(_) => Form::Parquet,
+        Encoding::Ipc(_) => Form::Ipc,
+        Encoding::Avro(_) => Form::Avro,
+    };
+    Ok(Box::new(Judge(Fit::new(&plan.file_schema, form)?)))
+}
+
+struct Judge(Fit);
+
+impl Encoder for Judge {
+    fn encode(&mut self, rows: &RecordBatch, _out: &mut Vec<u8>) -> Result<Refused> {
+        self.0.rows(rows).map(|(_, refused)| refused).map_err(|e| failed("a file", e))
+    }
+
+    fn finish(&mut self, _out: &mut Vec<u8>) -> Result<()> {
+        Ok(())
+    }
+
+    fn buffered(&self) -> usize {
+        0
+    }
+}
+
+/// The encoder of a file that nobody else reads.
+///
+/// # Errors
+/// As [`encoder`].
+pub(crate) fn scratch(schema: &SchemaRef) -> Result<Box<dyn Encoder>> {
+    Ok(Box::new(IpcEncoder::new(schema, Codec::Lz4)?))
+}
+
+fn text(
+    format: &TextFormat,
+    compression: Compression,
+    header: bool,
+    schema: &SchemaRef,
+) -> Result<Box<dyn Encoder>> {
+    let mut format = format.clone();
+    if let TextFormat::Csv(csv) = &mut format {
+        csv.header &= header;
+    }
+    let inner = format.encoder(schema)?;
+    let sink = Shared::default();
+    let stream = match compression.packed() {
+        Packed::None => return Ok(inner),
+        Packed::Gzip => {
+            Stream::Gzip(flate2::write::GzEncoder::new(sink.clone(), flate2::Compression::fast()))
+        }
+        Packed::Zstd => {
+            Stream::Zstd(zstd::Encoder::new(sink.clone(), ZSTD_LEVEL).map_err(|e| failed("zstd", e))?)
+        }
+    };
+    Ok(Box::new(Compressed { inner, plain: Vec::new(), stream: Some(stream), sink }))
+}
+
+/// What every file of this encoding begins with when it is made of parts: a CSV header or nothing.
+///
+/// # Errors
+/// As [`encoder`].
+pub(crate) fn head(plan: &SinkPlan) -> Result<Vec<u8>> {
+    let mut head = Vec::new();
+    if let Encoding::Text(TextFormat::Csv(csv), _) = &plan.encoding
+        && csv.header
+    {
+        let mut encoder = encoder(plan, true)?;
+        encoder.encode(&RecordBatch::new_empty(plan.file_schema.clone()), &mut head)?;
+        encoder.finish(&mut head)?;
+    }
+    Ok(head)
+}
+
+fn failed(format: &str, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::runtime("encode-failed", format!("rows could not be written as {format}")).because(e)
+}
+
+fn unfit(format: &str, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::bad_input("format-type", format!("{format} cannot hold a column of these rows"))
+        .because(e)
+        .help("cast the column to another type, or drop it")
+}
+
+mod parking {
+    //! A byte buffer with two owners: the library that writes into it and the encoder that empties it.
+
+    use std::sync::{Arc, Mutex, PoisonError};
+
+    /// Largest empty buffer that is kept.
+    const KEPT: usize = 4 << 20;
+
+    /// The buffer.
+    #[derive(Clone, Default)]
+    pub(crate) struct Shared(Arc<Mutex<Vec<u8>>>);
+
+    impl Shared {
+        /// Moves what is there to the end of `out`.
+        pub(crate) fn drain_into(&self, out: &mut Vec<u8>) {
+            let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if held.is_empty() {
+                return;
+            }
+            if out.is_empty() {
+                std::mem::swap(&mut *held, out);
+            } else {
+                out.append(&mut held);
+            }
+            // Whoever writes much at once makes room for it again; until then it would lie idle.
+            if held.capacity() > KEPT {
+                *held = Vec::new();
+            }
+        }
+
+        /// Makes room for `bytes` more.
+        pub(crate) fn reserve(&self, bytes: usize) {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).reserve(bytes);
+        }
+    }
+
+    impl std::io::Write for Shared {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+}
+
+enum Stream {
+    Gzip(flate2::write::GzEncoder<Shared>),
+    Zstd(zstd::Encoder<'static, Shared>),
+}
+
+impl Stream {
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Stream::Gzip(gzip) => gzip.write_all(bytes),
+            Stream::Zstd(zstd) => zstd.write_all(bytes),
+        }
+    }
+
+    fn finish(self) -> io::Result<()> {
+        match self {
+            Stream::Gzip(gzip) => gzip.finish().map(drop),
+            Stream::Zstd(zstd) => zstd.finish().map(drop),
+        }
+    }
+}
+
+struct Compressed {
+    inner: Box<dyn Encoder>,
+    plain: Vec<u8>,
+    stream: Option<Stream>,
+    sink: Shared,
+}
+
+impl Compressed {
+    fn compress(&mut self, out: &mut Vec<u8>) -> Result<()> {
+        if let Some(stream) = &mut self.stream {
+            stream.write_all(&self.plain).map_err(|e| failed("compressed text", e))?;
+        }
+        self.plain.clear();
+        self.sink.drain_into(out);
+        Ok(())
+    }
+}
+
+impl Encoder for Compressed {
+    fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
+        let refused = self.inner.encode(rows, &mut self.plain)?;
+        self.compress(out)?;
+        Ok(refused)
+    }
+
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<()> {
+        self.inner.finish(&mut self.plain)?;
+        self.compress(out)?;
+        if let Some(stream) = self.stream.take() {
+            stream.finish().map_err(|e| failed("compressed text", e))?;
+        }
+        self.sink.drain_into(out);
+        Ok(())
+    }
+
+    fn buffered(&self) -> usize {
+        self.plain.len() + self.inner.buffered()
+    }
+}
+
+struct ParquetEncoder {
+    writer: ArrowWriter<Shared>,
+    fit: Fit,
+    sink: Shared,
+    /// A row group is closed when its rows take so many bytes in memory, however few they are.
+    row_group_bytes: usize,
+    /// What the writer takes for a row group without rows: tables for the values of each column above all.
+    empty_bytes: usize,
+}
+
+impl ParquetEncoder {
+    fn open(schema: &SchemaRef, codec: Codec, rows: usize, bytes: u64) -> Result<Box<dyn Encoder>> {
+        let codec = match codec {
+            Codec::Zstd => {
+                ParquetCodec::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL).map_err(|e| failed("Parquet", e))?)
+            }
+            Codec::Snappy => ParquetCodec::SNAPPY,
+            _ => ParquetCodec::UNCOMPRESSED,
+        };
+        let fit = Fit::new(schema, Form::Parquet)?;
+        let types = portable::arrow_schema(fit.schema());
+        let row_group_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let is_wide =
+            fit.schema().flattened_fields().len() * TABLE_BYTES > row_group_bytes.saturating_mul(TABLES);
+        let properties = WriterProperties::builder()
+            .set_key_value_metadata(types.map(|(key, value)| vec![KeyValue::new(key, value)]))
+            .set_compression(codec)
+            .set_max_row_group_row_count(Some(rows.max(1)))
+            .set_dictionary_page_size_limit(DICTIONARY_BYTES)
+            .set_dictionary_enabled(!is_wide)
+            .set_created_by("conveyor".to_owned())
+            .build();
+        let sink = Shared::default();
+        // The writer would describe our own types, which other programs hardly know.
+        let mut options =
+            ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
+        if let Some(schema) = intervals::written(fit.schema()).map_err(|e| unfit("Parquet", e))? {
+            options = options.with_parquet_schema(schema);
+        }
+        let writer = ArrowWriter::try_new_with_options(sink.clone(), fit.schema().clone(), options)
+            .map_err(|e| unfit("Parquet", e))?;
+        if is_wide {
+            let wide = WideEncoder::new(writer, fit, sink, row_group_bytes);
+            return Ok(Box::new(wide.map_err(|e| unfit("Parquet", e))?));
+        }
+        Ok(Box::new(Self { writer, fit, sink, row_group_bytes, empty_bytes: 0 }))
+    }
+
+    /// Makes room for the row group that is about to be written: a buffer that grows by doubling would be there twice, and
+    /// half empty afterwards.
+    fn make_room(&self) {
+        self.sink.reserve(self.writer.in_progress_size());
+    }
+}
+
+impl Encoder for ParquetEncoder {
+    fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
+        let (mut rows, refused) = self.fit.rows(rows).map_err(|e| failed("Parquet", e))?;
+        if self.writer.in_progress_rows() == 0 && rows.num_rows() > 1 {
+            // The first row tells what the others do not add to.
+            self.writer.write(&rows.slice(0, 1)).map_err(|e| failed("Parquet", e))?;
+            self.empty_bytes = self.writer.memory_size();
+            rows = rows.slice(1, rows.num_rows() - 1);
+        }
+        self.writer.write(&rows).map_err(|e| failed("Parquet", e))?;
+        if self.memory() > self.row_group_bytes {
+            self.ease(out)?;
+        }
+        self.sink.drain_into(out);
+        Ok(refused)
+    }
+
+    fn memory(&self) -> usize {
+        self.writer.memory_size().saturating_sub(self.empty_bytes)
+    }
+
+    fn ease(&mut self, out: &mut Vec<u8>) -> Result<bool> {
+        if self.writer.in_progress_rows() == 0 {
+            return Ok(false);
+        }
+        self.make_room();
+        self.writer.flush().map_err(|e| failed("Parquet", e))?;
+        self.sink.drain_into(out);
+        Ok(true)
+    }
+
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<()> {
+        self.make_room();
+        self.writer.finish().map_err(|e| failed("Parquet", e))?;
+        self.sink.drain_into(out);
+        Ok(())
+    }
+
+    fn buffered(&self) -> usize {
+        self.writer.in_progress_size()
+    }
+}
+
+struct IpcEncoder {
+    writer: FileWriter<Shared>,
+    fit: Fit,
+    sink: Shared,
+}
+
+impl IpcEncoder {
+    fn new(schema: &SchemaRef, codec: Codec) -> Result<Self> {
+        let codec = match codec {
+            Codec::Lz4 => Some(arrow_ipc::CompressionType::LZ4_FRAME),
+            Codec::Zstd => Some(arrow_ipc::CompressionType::ZSTD),
+            _ => None,
+        };
+        let options =
+            IpcWriteOptions::default().try_with_compression(codec).map_err(|e| failed("Arrow IPC", e))?;
+        let sink = Shared::default();
+        let fit = Fit::new(schema, Form::Ipc)?;
+        let writer = FileWriter::try_new_with_options(sink.clone(), fit.schema(), options)
+            .map_err(|e| unfit("Arrow IPC", e))?;
+        Ok(Self { writer, fit, sink })
+    }
+}
+
+impl Encoder for IpcEncoder {
+    fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
+        let (rows, refused) = self.fit.rows(rows).map_err(|e| failed("Arrow IPC", e))?;
+        if rows.num_rows() > 0 {
+            self.writer.write(&rows).map_err(|e| failed("Arrow IPC", e))?;
+        }
+        self.sink.drain_into(out);
+        Ok(refused)
+    }
+
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<()> {
+        self.writer.finish().map_err(|e| failed("Arrow IPC", e))?;
+        self.sink.drain_into(out);
+        Ok(())
+    }
+
+    fn buffered(&self) -> usize {
+        0
+    }
+}
+
+struct AvroEncoder {
+    writer: AvroWriter<Shared>,
+    fit: Fit,
+    sink: Shared,
+}
+
+impl AvroEncoder {
+    fn new(schema: &SchemaRef, codec: Codec) -> Result<Self> {
+        let codec = match codec {
+            Codec::Zstd => Some(CompressionCodec::ZStandard),
+            Codec::Snappy => Some(CompressionCodec::Snappy),
+            _ => None,
+        };
+        let fit = Fit::new(schema, Form::Avro)?;
+        let sink = Shared::default();
+        let writer = arrow_avro::writer::WriterBuilder::new(fit.schema().as_ref().clone())
+            .with_compression(codec)
+            .build::<_, AvroOcfFormat>(sink.clone())
+            .map_err(|e| unfit("Avro", e))?;
+        Ok(Self { writer, fit, sink })
+    }
+}
+
+impl Encoder for AvroEncoder {
+    fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
+        let (rows, refused) = self.fit.rows(rows).map_err(|e| failed("Avro", e))?;
+        if rows.num_rows() > 0 {
+            self.writer.write(&rows).map_err(|e| failed("Avro", e))?;
+        }
+        self.sink.drain_into(out);
+        Ok(refused)
+    }
+
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<()> {
+        self.writer.finish().map_err(|e| failed("Avro", e))?;
+        self.sink.drain_into(out);
+        Ok(())
+    }
+
+    fn buffered(&self) -> usize {
+        0
+    }
+}

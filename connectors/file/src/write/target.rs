@@ -1,0 +1,46 @@
+//! Where a file sink writes: a folder whose objects its other modules can read again as sources read them.
+
+use std::fs::File;
+
+use conveyor_model::Result;
+
+pub(crate) use conveyor_objects::Folder as Target;
+pub(crate) use conveyor_objects::files::aside;
+
+use crate::base::listing::SourceFile;
+use crate::base::ranges::Remote;
+use crate::base::store::store_error;
+
+/// A part of ours.
+pub(crate) enum PartName {
+    /// On the local file system.
+    File(File),
+    /// From an object store.
+    Remote(Remote),
+}
+
+/// Opens an object to read its rows.
+///
+/// # Errors
+/// When it is not there or cannot be read.
+pub(crate) async fn part(target: &Target, name: &str) -> Result<PartName> {
+    match target {
+        Target::Local(root) => aside(root.join(name), |path| File::open(path)).await.map(PartName::File),
+        Target::Remote(..) => {
+            let file = file(target, name).await?;
+            Ok(PartName::Remote(Remote::new(file, tokio::runtime::Handle::current())))
+        }
+    }
+}
+
+/// An object as sources see it.
+///
+/// # Errors
+/// When it is not there.
+pub(crate) async fn file(target: &Target, name: &str) -> Result<SourceFile> {
+    use object_store::ObjectStoreExt as _;
+
+    let (store, path) = target.place(name)?;
+    let meta = store.objects.head(&path).await.map_err(|e| store_error(e, &target.display(name)))?;
+    Ok(SourceFile::listed(&store, meta))
+}

@@ -1,0 +1,288 @@
+//! Where puts come in: the sources that are open in this process, and what waits for each.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use conveyor_formats::declared::fit;
+use conveyor_model::credit::cost;
+use conveyor_model::{Epoch, Error, Kind, PipelineId, Positions, Result};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use super::ledger::{Ledger, Share, Verdict, subtask_of};
+
+/// Batches from this size on are converted where it is in nobody's way, in bytes.
+const LARGE: usize = 256 << 10;
+/// So many listeners are kept whether they are there or gone.
+const FEW_LISTENERS: usize = 64;
+
+/// A source: its pipeline, and its name in the manifest.
+type Key = (PipelineId, String);
+
+/// The `flight` sources that run in this process. One a process, shared by its Arrow Flight service and the connector.
+#[derive(Default)]
+pub struct Intake {
+    /// By source, one for each subtask that is here.
+    open: Mutex<BTreeMap<Key, Vec<Weak<Desk>>>>,
+}
+
+/// A batch that a client puts.
+#[derive(Debug, Clone)]
+pub struct Offered {
+    /// Name of the source in the manifest.
+    pub source: String,
+    /// Who puts it, where the client numbers its batches.
+    pub producer: Option<String>,
+    /// Its number among the producer's batches, from 1; none without a producer.
+    pub sequence: Option<u64>,
+    /// The rows, with the columns that the manifest declares.
+    pub rows: RecordBatch,
+}
+
+/// A batch that was taken.
+pub struct Accepted {
+    /// Resolves once the rows are committed, with the epoch that they are part of; without one if they were committed when
+    /// they were put again.
+    pub committed: BoxFuture<'static, Result<Option<Epoch>>>,
+}
+
+impl Intake {
+    /// Takes a batch; none where the subtask that takes it is not in this process. Waits while that has no room. Cancel-safe: a
+    /// batch is taken whole or not at all.
+    ///
+    /// # Errors
+    /// `BadInput` if the rows are not those that the source takes; `Unavailable` if it has ended or is about to.
+    pub async fn put(&self, pipeline: &PipelineId, offered: Offered) -> Result<Option<Accepted>> {
+        let key = (pipeline.clone(), offered.source.clone());
+        let Some(desk) = self.desk(&key, offered.producer.as_deref()) else { return Ok(None) };
+        desk.put(offered).await.map(Some).map_err(|e| e.in_pipeline(pipeline).at(&key.1))
+    }
+
+    /// The subtask that has the producer's line; for rows without one, the subtask for which least waits.
+    fn desk(&self, key: &Key, producer: Option<&str>) -> Option<Arc<Desk>> {
+        let desks: Vec<Arc<Desk>> = self.open.lock().get(key)?.iter().filter_map(Weak::upgrade).collect();
+        let mut open = desks.into_iter().filter(|desk| !desk.inner.lock().closed);
+        match producer {
+            Some(name) => open.find(|desk| subtask_of(name, desk.share.subtasks) == desk.share.subtask),
+            None => open.min_by_key(|desk| desk.inner.lock().bytes),
+        }
+    }
+
+    /// Opens a subtask of a source.
+    pub(super) fn open(&self, pipeline: &PipelineId, source: &str, desk: &Arc<Desk>) {
+        let mut open = self.open.lock();
+        for desks in open.values_mut() {
+            desks.retain(|desk| desk.strong_count() > 0);
+        }
+        open.retain(|_, desks| !desks.is_empty());
+        open.entry((pipeline.clone(), source.to_owned())).or_default().push(Arc::downgrade(desk));
+    }
+}
+
+/// What waits for one subtask of a source.
+pub(super) struct Desk {
+    share: Share,
+    schema: SchemaRef,
+    /// Bytes that may wait.
+    room: u64,
+    inner: Mutex<Inner>,
+    /// There is room, or never will be.
+    emptied: Notify,
+    /// There is something to read, or never will be.
+    filled: Notify,
+}
+
+struct Inner {
+    ledger: Ledger,
+    queue: VecDeque<Waiting>,
+    bytes: u64,
+    listeners: Listeners,
+    draining: bool,
+    closed: bool,
+}
+
+/// A batch that waits to be read.
+pub(super) struct Waiting {
+    /// Its split.
+    pub(super) split: Arc<str>,
+    /// Position of its first row.
+    pub(super) start: u64,
+    /// All declared columns.
+    pub(super) rows: RecordBatch,
+    /// What it costs.
+    pub(super) cost: u64,
+}
+
+/// Who is to be told of which batch's commit.
+#[derive(Default)]
+struct Listeners {
+    all: Vec<Listener>,
+    /// Before there are more than this, those that have gone are left out: a client that comes back again and again puts the same
+    /// batches each time.
+    look_at: usize,
+}
+
+struct Listener {
+    split: Arc<str>,
+    sequence: u64,
+    tell: oneshot::Sender<Epoch>,
+}
+
+impl Listeners {
+    fn add(&mut self, listener: Listener) {
+        if self.all.len() >= self.look_at {
+            self.all.retain(|listener| !listener.tell.is_closed());
+            self.look_at = FEW_LISTENERS.max(2 * self.all.len());
+        }
+        self.all.push(listener);
+    }
+}
+
+impl Desk {
+    pub(super) fn new(schema: SchemaRef, room: u64, ledger: Ledger) -> Self {
+        let share = ledger.share();
+        let inner = Inner {
+            ledger,
+            queue: VecDeque::new(),
+            bytes: 0,
+            listeners: Listeners::default(),
+            draining: false,
+            closed: false,
+        };
+        Self { share, schema, room, inner: Mutex::new(inner), emptied: Notify::new(), filled: Notify::new() }
+    }
+
+    async fn put(&self, offered: Offered) -> Result<Accepted> {
+        let rows = self.fit(offered.rows).await?;
+        let split = self.inner.lock().ledger.split(offered.producer.as_deref())?;
+        loop {
+            let emptied = self.emptied.notified();
+            tokio::pin!(emptied);
+            // From now on no word is missed.
+            emptied.as_mut().enable();
+            if let Some(accepted) = self.try_put(&split, offered.sequence, &rows)? {
+                return Ok(accepted);
+            }
+            emptied.await;
+        }
+    }
+
+    /// The rows with the source's columns. The threads that serve connections have other things to do than to convert large ones.
+    async fn fit(&self, rows: RecordBatch) -> Result<RecordBatch> {
+        if rows.schema_ref() == &self.schema || rows.get_array_memory_size() < LARGE {
+            return fit(&self.schema, &rows);
+        }
+        let schema = self.schema.clone();
+        let fitted = tokio::task::spawn_blocking(move || fit(&schema, &rows)).await;
+        fitted.unwrap_or_else(|e| {
+            Err(Error::runtime("rows-unfit", "converting what a client put ended in a panic").because(e))
+        })
+    }
+
+    /// Takes a batch if there is room.
+    fn try_put(
+        &self,
+        split: &Arc<str>,
+        sequence: Option<u64>,
+        rows: &RecordBatch,
+    ) -> Result<Option<Accepted>> {
+        let mut inner = self.inner.lock();
+        if inner.closed || inner.draining {
+            return Err(ended());
+        }
+        let count = rows.num_rows() as u64;
+        let number = match inner.ledger.judge(split, sequence)? {
+            Verdict::Committed => {
+                return Ok(Some(Accepted { committed: Box::pin(async { Ok(None) }) }));
+            }
+            Verdict::Pending => sequence.unwrap_or_default(),
+            Verdict::Next { sequence, start } => {
+                let cost = cost(rows);
+                // A batch larger than all the room goes alone.
+                if inner.bytes > 0 && inner.bytes + cost > self.room {
+                    return Ok(None);
+                }
+                inner.bytes += cost;
+                inner.ledger.take(split, count);
+                inner.queue.push_back(Waiting { split: split.clone(), start, rows: rows.clone(), cost });
+                self.filled.notify_one();
+                sequence
+            }
+        };
+        let (tell, told) = oneshot::channel();
+        inner.listeners.add(Listener { split: split.clone(), sequence: number, tell });
+        let committed = async move { told.await.map(Some).map_err(|_| ended()) };
+        Ok(Some(Accepted { committed: Box::pin(committed) }))
+    }
+
+    /// The next batch; `None` at the end. Cancel-safe.
+    pub(super) async fn next(&self) -> Option<Waiting> {
+        loop {
+            {
+                let mut inner = self.inner.lock();
+                if let Some(next) = inner.queue.pop_front() {
+                    inner.bytes -= next.cost;
+                    inner.ledger.read(&next.split, next.rows.num_rows() as u64);
+                    self.emptied.notify_waiters();
+                    return Some(next);
+                }
+                if inner.draining {
+                    return None;
+                }
+            }
+            self.filled.notified().await;
+        }
+    }
+
+    /// How many wait to be told of a commit.
+    #[cfg(test)]
+    pub(super) fn listeners(&self) -> usize {
+        self.inner.lock().listeners.all.len()
+    }
+
+    /// Positions behind what was read.
+    pub(super) fn positions(&self) -> Positions {
+        self.inner.lock().ledger.positions()
+    }
+
+    /// Tells those who wait for it that an epoch is committed.
+    pub(super) fn commit(&self, epoch: Epoch, positions: &Positions) {
+        let done: Vec<Listener> = {
+            let mut inner = self.inner.lock();
+            inner.ledger.commit(positions);
+            let Inner { ledger, listeners, .. } = &mut *inner;
+            listeners.all.extract_if(.., |l| l.sequence <= ledger.committed(&l.split)).collect()
+        };
+        for listener in done {
+            // Whoever went away puts the batch again, and is told then.
+            listener.tell.send(epoch).ok();
+        }
+    }
+
+    /// Takes nothing more; what was taken is still read.
+    pub(super) fn drain(&self) {
+        self.inner.lock().draining = true;
+        self.emptied.notify_waiters();
+        self.filled.notify_one();
+    }
+
+    /// The task is gone: what is not committed is forgotten, and those who wait are told so.
+    pub(super) fn close(&self) {
+        let listeners = {
+            let mut inner = self.inner.lock();
+            inner.closed = true;
+            inner.queue.clear();
+            std::mem::take(&mut inner.listeners)
+        };
+        drop(listeners);
+        self.emptied.notify_waiters();
+    }
+}
+
+fn ended() -> Error {
+    Error::new(Kind::Unavailable, "source-ended", "the source takes nothing more here")
+        .help("put what was not acknowledged again once the pipeline runs; GetFlightInfo says where")
+}

@@ -1,0 +1,168 @@
+//! The settings of all that make requests: the URL, credentials and patience.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use conveyor_model::Result;
+use conveyor_model::secret::{SecretRef, Secrets as _};
+use conveyor_objects::EnvSecrets;
+use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
+use reqwest::Url;
+use serde::Deserialize;
+
+use super::invalid;
+use conveyor_connector_sdk::tls::{Tls, is_loopback};
+
+/// A server and how it is asked. Times are in milliseconds.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Endpoint {
+    pub(super) url: String,
+    token: Option<SecretRef>,
+    username: Option<String>,
+    password: Option<SecretRef>,
+    headers: BTreeMap<String, String>,
+    secret_headers: BTreeMap<String, SecretRef>,
+    pub(super) tls: Tls,
+    insecure: bool,
+    pub(super) timeout: u64,
+    pub(super) retry_on: Vec<u16>,
+    pub(super) retry_timeout: u64,
+}
+
+impl Default for Endpoint {
+    fn default() -> Self {
+        Self {
+            url: String::new(),
+            token: None,
+            username: None,
+            password: None,
+            headers: BTreeMap::new(),
+            secret_headers: BTreeMap::new(),
+            tls: Tls::default(),
+            insecure: false,
+            timeout: 30_000,
+            retry_on: vec![408, 425, 429, 500, 502, 503, 504],
+            retry_timeout: 15 * 60_000,
+        }
+    }
+}
+
+impl Endpoint {
+    /// Checks the settings without reading a secret, and gives the URL.
+    ///
+    /// # Errors
+    /// `BadInput` with the setting that is wrong.
+    pub(super) fn check(&self) -> Result<Url> {
+        let url = Url::parse(&self.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url =
+            url.ok_or_else(|| invalid("`url` is no URL of HTTP").help("write it like `https://host/path`"))?;
+        if !url.username().is_empty() || url.password().is_some() {
+            return Err(invalid("`url` holds credentials").help("give them as `username` and `password`"));
+        }
+        if self.token.is_some() && self.username.is_some()
+            || self.password.is_some() && self.username.is_none()
+        {
+            return Err(invalid("the credentials do not go together")
+                .help("give `token`, or `username` and `password`"));
+        }
+        let has_secrets = self.token.is_some() || self.password.is_some() || !self.secret_headers.is_empty();
+        if url.scheme() == "http" && has_secrets && !self.insecure && !is_loopback(&url) {
+            return Err(invalid("credentials would cross the network without TLS")
+                .help("use `https://`, or set `insecure: true`"));
+        }
+        if url.scheme() == "http" && self.tls != Tls::default() {
+            return Err(invalid("`tls` is set, but `url` begins with `http://`").help("use `https://`"));
+        }
+        for (name, value) in &self.headers {
+            if header_name(name)? == AUTHORIZATION {
+                return Err(invalid("`headers` holds credentials, which plans would show")
+                    .help("use `token` or `secretHeaders`"));
+            }
+            header_value(name, value.as_bytes())?;
+        }
+        self.secret_headers.keys().try_for_each(|name| header_name(name).map(drop))?;
+        Ok(url)
+    }
+
+    /// The same for a person who waits for the answer.
+    pub(super) fn impatient(&self) -> Self {
+        Self { retry_timeout: self.retry_timeout.min(5_000), ..self.clone() }
+    }
+
+    /// The headers of a request, with the secrets as they are now; and those secrets, to keep them out of messages.
+    ///
+    /// # Errors
+    /// `BadInput` if a secret is missing or cannot stand in a header.
+    pub(super) fn headers(&self) -> Result<(HeaderMap, Vec<String>)> {
+        let mut secrets = Vec::new();
+        let mut resolve = |reference: &SecretRef| -> Result<String> {
+            let secret = String::from_utf8_lossy(&EnvSecrets.resolve(reference)?).into_owned();
+            secrets.push(secret.clone());
+            Ok(secret)
+        };
+        let mut all: Vec<_> =
+            self.headers.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
+        for (name, reference) in &self.secret_headers {
+            all.push((name, resolve(reference)?));
+        }
+        if let Some(token) = &self.token {
+            all.push(("authorization", format!("Bearer {}", resolve(token)?)));
+        }
+        if let Some(user) = &self.username {
+            let password = self.password.as_ref().map(resolve).transpose()?.unwrap_or_default();
+            let both = BASE64_STANDARD.encode(format!("{user}:{password}"));
+            all.push(("authorization", format!("Basic {both}")));
+            secrets.insert(0, both);
+        }
+        let headers =
+            all.iter().map(|(name, value)| Ok((header_name(name)?, header_value(name, value.as_bytes())?)));
+        Ok((headers.collect::<Result<_>>()?, secrets))
+    }
+}
+
+/// # Errors
+/// `BadInput` if no header can have this name.
+pub(super) fn header_name(name: &str) -> Result<HeaderName> {
+    name.parse()
+        .map_err(|_| invalid(format!("`{name}` is no name of a header")).help("use letters, digits and `-`"))
+}
+
+fn header_value(name: &str, value: &[u8]) -> Result<HeaderValue> {
+    let mut value = HeaderValue::from_bytes(value).map_err(|_| {
+        invalid(format!("the value of the header `{name}` has a control character"))
+            .help("write it in one line")
+    })?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+/// A URL for messages: without its query, which may hold a key.
+pub(super) fn shown(url: &Url) -> String {
+    format!("{}{}", url.origin().ascii_serialization(), url.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn credentials_stay_out_of_plans_and_off_open_lines() {
+        let check = |config| serde_json::from_value::<Endpoint>(config).unwrap().check();
+        let token = json!({"secret": {"env": "T"}});
+        for config in [
+            json!({"url": "https://me:hidden@api.invalid/"}),
+            json!({"url": "https://api.invalid/", "headers": {"Authorization": "hidden"}}),
+            json!({"url": "http://api.invalid/", "token": token}),
+            json!({"url": "api.invalid:80?key=hidden"}),
+        ] {
+            assert!(!check(config).unwrap_err().to_string().contains("hidden"));
+        }
+        check(json!({"url": "http://api.invalid/", "token": token, "insecure": true})).unwrap();
+        check(json!({"url": "http://[::1]/", "token": token})).unwrap();
+    }
+}

@@ -1,0 +1,179 @@
+//! Parts of JSON documents as they are written, so that numbers keep every digit.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use arrow::datatypes::FieldRef;
+use conveyor_formats::ndjson::{Spread, is_list};
+use conveyor_model::{Error, Result};
+use serde::Deserializer as _;
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+/// The byte order mark.
+pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
+
+/// How deep records are looked for in a body that has none at its top.
+const ENVELOPE_DEPTH: usize = 2;
+/// What APIs call their list of records. Only the name tells what an empty list is.
+const USUAL_NAMES: [&str; 7] = ["data", "items", "records", "results", "rows", "value", "values"];
+
+/// The members of an object, not parsed.
+type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// The value at a place: a member's name, or a path of names as in RFC 6901.
+pub(super) fn find<'a>(document: &'a [u8], place: &str) -> Option<&'a [u8]> {
+    let document = document.strip_prefix(MARK).unwrap_or(document);
+    let Some(path) = place.strip_prefix('/') else { return member(document, place) };
+    path.split('/')
+        .try_fold(document, |value, name| member(value, &name.replace("~1", "/").replace("~0", "~")))
+}
+
+/// The string or number at a place, as text. An empty string is none.
+pub(super) fn scalar(document: &[u8], place: &str) -> Option<String> {
+    let value = find(document, place)?;
+    match value.first()? {
+        b'"' => serde_json::from_slice(value).ok().filter(|text: &String| !text.is_empty()),
+        b'-' | b'0'..=b'9' => String::from_utf8(value.to_vec()).ok(),
+        _ => None,
+    }
+}
+
+/// The records of a document, one a line.
+///
+/// # Errors
+/// `BadInput` if it is no JSON, or has nothing at `records`.
+pub(super) fn lines(document: &[u8], records: Option<&str>) -> Result<Vec<u8>> {
+    let document = document.strip_prefix(MARK).unwrap_or(document).trim_ascii();
+    if document.is_empty() {
+        return Ok(Vec::new());
+    }
+    let checked = if records.is_some() || is_list(document) == Some(true) {
+        serde_json::from_slice::<IgnoredAny>(document).map(drop)
+    } else {
+        serde_json::Deserializer::from_slice(document)
+            .into_iter::<IgnoredAny>()
+            .try_for_each(|one| one.map(drop))
+    };
+    checked.map_err(|e| {
+        Error::bad_input("http-body", "the body is not JSON")
+            .because(e)
+            .help("check `Content-Type`, or the setting `format`")
+    })?;
+    let found = match records {
+        None => document,
+        Some(place) => find(document, place).ok_or_else(|| {
+            Error::bad_input("http-body", format!("the body has nothing at `{place}`"))
+                .help("name a member of the body, or a path such as `/data/items`")
+        })?,
+    };
+    let mut lines = if found == b"null" { Vec::new() } else { found.to_vec() };
+    Spread::default().rewrite(&mut lines);
+    Ok(lines)
+}
+
+/// The lines that are not blank, without blanks around them.
+pub(super) fn records(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
+    lines.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty())
+}
+
+/// Refuses an object that has none of the columns, and seems to wrap records: it would be read as one row of nulls.
+///
+/// # Errors
+/// `BadInput`, with the place of the records.
+pub(super) fn refuse_envelope(object: &[u8], columns: &[FieldRef]) -> Result<()> {
+    let Ok(members) = serde_json::from_slice::<Members>(object) else { return Ok(()) };
+    if columns.is_empty() || columns.iter().any(|column| members.contains_key(column.name())) {
+        return Ok(());
+    }
+    let Some(place) = place_of_records(&members, columns, ENVELOPE_DEPTH) else { return Ok(()) };
+    Err(Error::bad_input(
+        "http-body",
+        format!("the body has none of the columns; its records seem to be at `{place}`"),
+    )
+    .help(format!("set `records: {place}`")))
+}
+
+/// The path to the first record, list of records, or empty list of a usual name.
+fn place_of_records(members: &Members, columns: &[FieldRef], depth: usize) -> Option<String> {
+    // One name in common, such as `id`, says little.
+    let is_record = |record: &Members| {
+        columns.iter().filter(|column| record.contains_key(column.name())).count() >= columns.len().min(2)
+    };
+    members.iter().find_map(|(name, value)| {
+        let here = || format!("/{}", name.replace('~', "~0").replace('/', "~1"));
+        let Some(items) = value.get().strip_prefix('[') else {
+            let inner: Members = serde_json::from_str(value.get()).ok()?;
+            if is_record(&inner) {
+                return Some(here());
+            }
+            return place_of_records(&inner, columns, depth.checked_sub(1)?).map(|below| here() + &below);
+        };
+        if items.trim_start() == "]" {
+            return USUAL_NAMES.contains(&name.as_str()).then(here);
+        }
+        let first = serde_json::Deserializer::from_str(items).into_iter::<Members>().next()?.ok()?;
+        is_record(&first).then(here)
+    })
+}
+
+fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    serde_json::Deserializer::from_slice(object).deserialize_map(FieldPicker(name)).ok()?
+}
+
+/// Walks over an object and keeps one member.
+struct FieldPicker<'n>(&'n str);
+
+impl<'a> Visitor<'a> for FieldPicker<'_> {
+    type Value = Option<&'a [u8]>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'a>>(self, mut members: M) -> Result<Self::Value, M::Error> {
+        let mut found = None;
+        while let Some(name) = members.next_key::<&RawValue>()? {
+            let quoted = name.get();
+            let is_wanted = quoted.get(1..quoted.len() - 1) == Some(self.0)
+                || quoted.contains('\\')
+                    && serde_json::from_str::<String>(quoted).is_ok_and(|name| name == self.0);
+            if is_wanted {
+                found = Some(members.next_value::<&RawValue>()?.get().as_bytes());
+            } else {
+                members.next_value::<IgnoredAny>()?;
+            }
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_found_by_name_or_path_and_keep_their_digits() {
+        let document = br#"{"a.b": "x\u0079", "a": {"b\/c": 123456789012345678901234567890.10}, "n": null}"#;
+        assert_eq!(scalar(document, "a.b").unwrap(), "xy");
+        assert_eq!(scalar(document, "/a/b~1c").unwrap(), "123456789012345678901234567890.10");
+        assert_eq!(
+            [scalar(document, "n"), scalar(document, "/n/x"), scalar(document, "z")],
+            [None, None, None]
+        );
+    }
+
+    #[test]
+    fn a_document_is_taken_whole_or_not_at_all() {
+        let count =
+            |text: &str, place| lines(text.as_bytes(), place).ok().map(|lines| records(&lines).count());
+        assert_eq!(count("[{\"a\":\n1}, {}]", None), Some(2));
+        assert_eq!(count("{}\n{}{}", None), Some(3));
+        assert_eq!(count(r#"{"d": null}"#, Some("d")), Some(0));
+        for (text, place) in
+            [("[{}, {", None), ("[{}]{}", None), ("{}", Some("d")), (r#"{"d":[]}{"d":[{}]}"#, Some("d"))]
+        {
+            assert_eq!(count(text, place), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! HTTP: a server that takes rows, and a client that polls for them, sends them and looks them up.
+//!
+//! `client` makes and repeats requests, `body` turns bodies into rows; `server`, `poll`, `sink` and `lookup` are built on those two.
+
+mod body;
+mod client;
+mod endpoint;
+mod fields;
+mod ipc;
+mod json;
+mod lookup;
+mod paging;
+mod poll;
+mod server;
+mod sink;
+mod source;
+
+use std::sync::Arc;
+
+use conveyor_connector_sdk::settings;
+use conveyor_model::Error;
+use conveyor_model::connector::Registry;
+
+pub use lookup::HttpLookup;
+pub use sink::HttpSink;
+pub use source::HttpSource;
+
+/// Adds this connector to a registry.
+pub fn register(registry: &mut Registry) {
+    registry.sources.insert("http", Arc::new(HttpSource));
+    registry.sinks.insert("http", Arc::new(HttpSink));
+    registry.lookups.insert("http", Arc::new(HttpLookup));
+}
+
+/// Its name in manifests.
+const NAME: &str = "http";
+
+/// Settings that have the right types and still cannot be used.
+fn invalid(why: impl std::fmt::Display) -> Error {
+    Error::bad_input("settings-invalid", format!("the settings of connector `http` are not valid: {why}"))
+}
+
+/// The first `N` bytes of the SHA-256 of some bytes.
+fn digest<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    use sha2::Digest as _;
+    *sha2::Sha256::digest(bytes).first_chunk().expect("no caller asks for more than 32 bytes")
+}

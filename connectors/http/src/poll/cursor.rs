@@ -1,0 +1,202 @@
+//! Which polled records are new, pure.
+//!
+//! A poll asks from the greatest value of the polls before it. Servers differ in whether they include that value, and more records may
+//! come with it: so those that have it are remembered by their hashes. So are records without a usable value.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+
+use arrow::compute::kernels::cast_utils::{parse_decimal, string_to_timestamp_nanos};
+use arrow::datatypes::Decimal128Type;
+use conveyor_model::{Error, Kind, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::{digest, invalid, json};
+
+/// Most hashes in one set. All are part of each checkpoint.
+const MOST_HASHES: usize = 20_000;
+
+/// The setting `incremental`.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct Incremental {
+    pub(super) column: String,
+    pub(super) param: Option<String>,
+    start: Option<String>,
+    id: Option<String>,
+    #[serde(default)]
+    text: bool,
+}
+
+/// A value in a form that compares: numbers in billionths, times in nanoseconds.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Number(i128),
+    Time(i64),
+    Text(String),
+}
+
+impl Incremental {
+    /// # Errors
+    /// `BadInput` if the settings do not fit the lines of the first page.
+    pub(super) fn check(&self, lines: &[u8]) -> Result<()> {
+        let first = json::records(lines).find_map(|record| self.value_of(record));
+        if first.is_none() && json::records(lines).next().is_some() {
+            let what = format!("no record of the first page has a number, date or time in `{}`", self.column);
+            return Err(Error::bad_input("http-cursor", what)
+                .help("check `incremental.column`; for text that sorts, set `incremental.text: true`"));
+        }
+        let Some(start) = &self.start else { return Ok(()) };
+        match self.rank(start) {
+            Some(start) if first.is_none_or(|(_, rank)| discriminant(&rank) == discriminant(&start)) => {
+                Ok(())
+            }
+            _ => Err(invalid("`incremental.start` cannot be compared with the records")
+                .help("write it as the server does")),
+        }
+    }
+
+    /// `None` for a value that has no order.
+    fn rank(&self, value: &str) -> Option<Rank> {
+        if self.text {
+            return Some(Rank::Text(value.to_owned()));
+        }
+        match value.parse::<f64>() {
+            Ok(number) if number.abs() < 1e28 => {
+                let plain = if value.contains(['e', 'E']) || value.len() > 38 {
+                    &format!("{number:.9}")
+                } else {
+                    value
+                };
+                parse_decimal::<Decimal128Type>(plain, 38, 9).ok().map(Rank::Number)
+            }
+            _ => string_to_timestamp_nanos(value).ok().map(Rank::Time),
+        }
+    }
+
+    /// The value of a record, as the server writes it and as it compares.
+    fn value_of(&self, record: &[u8]) -> Option<(String, Rank)> {
+        let value = json::scalar(record, &self.column)?;
+        self.rank(&value).map(|rank| (value, rank))
+    }
+
+    fn hash(&self, record: &[u8]) -> u64 {
+        let id = self.id.as_ref().and_then(|id| json::find(record, id)).filter(|id| *id != b"null");
+        u64::from_le_bytes(digest(id.unwrap_or(record)))
+    }
+}
+
+/// What has been read. Part of a stored position.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    /// The greatest value.
+    pub(super) value: Option<String>,
+    /// Records that have it.
+    at: BTreeSet<u64>,
+    /// Records that have none.
+    without: BTreeSet<u64>,
+}
+
+impl Cursor {
+    /// Before the first poll.
+    pub(super) fn start(settings: &Incremental) -> Self {
+        Self { value: settings.start.clone(), ..Self::default() }
+    }
+
+    /// The lines that were not read up to this cursor. They are noted in `reached`, which began as its copy; their order does not matter.
+    ///
+    /// # Errors
+    /// `Exhausted` if too many records have to be remembered.
+    pub(super) fn new_lines(
+        &self,
+        settings: &Incremental,
+        lines: &[u8],
+        reached: &mut Self,
+    ) -> Result<Vec<u8>> {
+        let rank = |cursor: &Self| cursor.value.as_deref().and_then(|value| settings.rank(value));
+        let (since, mut greatest) = (rank(self), rank(reached));
+        let (mut new, mut at_greatest) = (Vec::new(), Vec::new());
+        for record in json::records(lines) {
+            // A time among numbers, or the reverse, must not move the cursor beyond all that is to come.
+            let is_alike =
+                |rank: &Rank| greatest.as_ref().is_none_or(|other| discriminant(other) == discriminant(rank));
+            let (value, rank) = settings.value_of(record).filter(|(_, rank)| is_alike(rank)).unzip();
+            let is_new = match rank.cmp(&since) {
+                _ if rank.is_none() => {
+                    let hash = settings.hash(record);
+                    reached.without.insert(hash);
+                    !self.without.contains(&hash)
+                }
+                Ordering::Less => false,
+                Ordering::Equal => !self.at.contains(&settings.hash(record)),
+                Ordering::Greater => true,
+            };
+            if is_new {
+                new.extend_from_slice(record);
+                new.push(b'\n');
+            }
+            if rank > greatest {
+                reached.at.clear();
+                at_greatest.clear();
+                at_greatest.push(record);
+                (reached.value, greatest) = (value, rank);
+            } else if rank.is_some() && rank == greatest {
+                at_greatest.push(record);
+            }
+        }
+        reached.at.extend(at_greatest.into_iter().map(|record| settings.hash(record)));
+        if reached.at.len().max(reached.without.len()) > MOST_HASHES {
+            let what = format!(
+                "more than {MOST_HASHES} records have the same value in `{}`, or none",
+                settings.column
+            );
+            return Err(Error::new(Kind::Exhausted, "http-cursor", what)
+                .help("choose a finer `incremental.column`, such as a serial number"));
+        }
+        Ok(new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+
+    use super::*;
+
+    fn settings() -> Incremental {
+        serde_json::from_value(serde_json::json!({"column": "v"})).unwrap()
+    }
+
+    #[test]
+    fn values_compare_by_what_they_mean() {
+        for (less, more) in [
+            ("9", "10"),
+            ("9007199254740992", "9007199254740993"),
+            ("1e-300", "1.5"),
+            ("2026-01-01T12:00:00+02:00", "2026-01-01T11:00:00Z"),
+            ("2026-01-01", "2026-01-01T00:00:00.5Z"),
+        ] {
+            assert!(settings().rank(less).unwrap() < settings().rank(more).unwrap(), "{less} {more}");
+        }
+        assert_eq!(["01/02/2026", "NaN", "1e99"].map(|value| settings().rank(value)), [None, None, None]);
+    }
+
+    proptest::proptest! {
+        /// The server gives all that it has, newest first and in pages of three; `None` is a record without a value.
+        #[test]
+        fn each_record_is_new_once(polls in vec(vec(proptest::option::of(0..2_u32), 0..6), 1..6)) {
+            let (mut cursor, mut table, mut value) = (Cursor::default(), Vec::new(), 8);
+            for steps in polls {
+                for step in &steps {
+                    value += step.unwrap_or(0);
+                    table.insert(0, format!("{}\n", serde_json::json!({"id": table.len(), "v": step.map(|_| value)})));
+                }
+                let mut reached = cursor.clone();
+                let read = |page: &[String]| cursor.new_lines(&settings(), page.concat().as_bytes(), &mut reached).unwrap();
+                let new: Vec<u8> = table.chunks(3).flat_map(read).collect();
+                proptest::prop_assert_eq!(String::from_utf8(new).unwrap(), table[..steps.len()].concat());
+                cursor = reached;
+            }
+        }
+    }
+}

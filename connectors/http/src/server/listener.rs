@@ -1,0 +1,148 @@
+//! The server's port and connections: how many, how long, and their TLS.
+
+use std::convert::Infallible;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conveyor_connector_sdk::tls::{Tls, key_mismatch, provider};
+use conveyor_model::{Error, Kind, Result};
+use futures::FutureExt as _;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustls::ServerConfig;
+use rustls::server::WebPkiClientVerifier;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use super::request::Service;
+use crate::invalid;
+
+/// How long the incarnation before this one may take to give up the port.
+const BIND_WITHIN: Duration = Duration::from_secs(5);
+/// Time for a handshake, and for the head of the next request.
+const HEAD_WITHIN: Duration = Duration::from_secs(30);
+/// A connection of this age ends after its current request, so that those beyond `maxConnections` get their turn.
+const LIFETIME: Duration = Duration::from_secs(600);
+/// Time for the last answers when the server ends.
+const LAST_ANSWERS: Duration = Duration::from_secs(3);
+/// Certificates of this age are read again.
+const RELOAD_AFTER: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(50);
+/// Bytes of a connection's buffer, and so of a request's head.
+const BUFFER: usize = 64 << 10;
+
+/// # Errors
+/// `Unavailable` if the address stays taken, or is not this machine's.
+pub(super) async fn bind(address: SocketAddr) -> Result<TcpListener> {
+    let began = Instant::now();
+    loop {
+        match TcpListener::bind(address).await {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && began.elapsed() < BIND_WITHIN => {
+                sleep(PAUSE).await
+            }
+            bound => return bound.map_err(|e| unbound(address, e)),
+        }
+    }
+}
+
+/// The error of an address that cannot be served.
+pub(super) fn unbound(address: SocketAddr, cause: std::io::Error) -> Error {
+    Error::new(Kind::Unavailable, "http-listen", format!("cannot listen on {address}"))
+        .because(cause)
+        .help("set `listen` to an address of this machine and a port that no other process or source has")
+}
+
+/// The server's side of TLS, from the files as they are now.
+///
+/// # Errors
+/// `BadInput` if one cannot be used.
+pub(super) fn acceptor(tls: &Tls) -> Result<TlsAcceptor> {
+    let (chain, key) = tls.identity()?.ok_or_else(|| invalid("a server's `tls` needs `cert` and `key`"))?;
+    let clients = match tls.ca_cert {
+        Some(_) => WebPkiClientVerifier::builder_with_provider(tls.roots()?.into(), provider())
+            .build()
+            .map_err(invalid)?,
+        None => WebPkiClientVerifier::no_client_auth(),
+    };
+    let builder = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(invalid)?;
+    let config =
+        builder.with_client_cert_verifier(clients).with_single_cert(chain, key).map_err(key_mismatch)?;
+    Ok(Arc::new(config).into())
+}
+
+/// Serves until the sender of `running` is dropped, and then gives the last answers.
+pub(super) async fn serve(
+    listener: TcpListener,
+    mut tls: Option<TlsAcceptor>,
+    service: Arc<Service>,
+    mut running: watch::Receiver<()>,
+) {
+    let (mut connections, mut loaded) = (JoinSet::new(), Instant::now());
+    loop {
+        let has_room = connections.len() < service.config.max_connections;
+        // All three are cancel-safe.
+        let accepted = tokio::select! {
+            biased;
+            _ = running.changed() => break,
+            Some(_) = connections.join_next() => continue,
+            accepted = listener.accept(), if has_room => accepted,
+        };
+        if let Some(files) = service.config.tls.as_ref().filter(|_| loaded.elapsed() > RELOAD_AFTER) {
+            let renewed = acceptor(files)
+                .inspect_err(|error| tracing::warn!(%error, "the old certificate stays in use"));
+            (tls, loaded) = (renewed.ok().or(tls), Instant::now());
+        }
+        match accepted {
+            Ok((stream, _)) => {
+                drop(connections.spawn(connect(stream, tls.clone(), service.clone(), running.clone())))
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a connection cannot be accepted");
+                sleep(PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    timeout(LAST_ANSWERS, async { while connections.join_next().await.is_some() {} }).await.ok();
+}
+
+async fn connect(
+    stream: TcpStream,
+    tls: Option<TlsAcceptor>,
+    service: Arc<Service>,
+    running: watch::Receiver<()>,
+) {
+    stream.set_nodelay(true).ok();
+    let Some(tls) = tls else { return converse(stream, service, running).await };
+    match timeout(HEAD_WITHIN, tls.accept(stream)).await.unwrap_or_else(|late| Err(late.into())) {
+        Ok(stream) => converse(stream, service, running).await,
+        Err(error) => tracing::debug!(%error, "a TLS handshake has failed"),
+    }
+}
+
+async fn converse(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    service: Arc<Service>,
+    mut running: watch::Receiver<()>,
+) {
+    let last_request = LIFETIME + Duration::from_millis(service.config.commit_timeout);
+    let answer = service_fn(move |request| service.clone().answer(request).map(Ok::<_, Infallible>));
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN).max_buf_size(BUFFER);
+    let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), answer));
+    // Cancel-safe: the connection is only borrowed. How it ends is the client's concern.
+    tokio::select! {
+        _ = &mut connection => return,
+        _ = timeout(LIFETIME, running.changed()) => connection.as_mut().graceful_shutdown(),
+    }
+    timeout(last_request, connection).await.ok();
+}

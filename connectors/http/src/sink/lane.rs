@@ -1,0 +1,147 @@
+//! Sends rows in their order, one request at a time, until each is taken or refused.
+
+use std::io::Write as _;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::sink::Refused;
+use conveyor_model::{Error, Result};
+use hyper::HeaderMap;
+use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
+use uuid::Uuid;
+
+use super::rows::{self, Row};
+use super::{Compression, Config, Format, Idempotency, Results};
+use crate::client::{Answer, Client, Request, Tries};
+use crate::endpoint::{header_name, shown};
+use crate::{invalid, json};
+
+/// What the lanes of a subtask share.
+pub(super) struct Sender {
+    pub(super) config: Config,
+    pub(super) client: Client,
+    /// Bytes of the bodies that the server has taken.
+    pub(super) bytes: AtomicU64,
+}
+
+impl Sender {
+    /// Sends the rows of a lane, and returns those that the server refuses.
+    ///
+    /// # Errors
+    /// As for [`Client::send`], and if results by row cannot be read.
+    pub(super) async fn send(&self, mut lane: &[Row<'_>]) -> Result<Refused> {
+        let mut refused = Refused::new();
+        while !lane.is_empty() {
+            let (rows, rest) = lane.split_at(rows::next_request(&self.config, lane));
+            self.settle(rows, &mut refused).await?;
+            lane = rest;
+        }
+        Ok(refused)
+    }
+
+    async fn settle(&self, rows: &[Row<'_>], refused: &mut Refused) -> Result<()> {
+        // The last one is sent next.
+        let mut parts = vec![rows.to_vec()];
+        let mut tries = None;
+        while let Some(mut part) = parts.pop() {
+            let request = self.request(&part)?;
+            let answer = self.client.send(&request, &self.config.reject_on).await?;
+            if !answer.status.is_success() {
+                match part[..] {
+                    [row] => refused.push((row.index, rejection(&answer.reason()))),
+                    _ => parts.extend([part.split_off(part.len() / 2), part]),
+                }
+                continue;
+            }
+            self.bytes.fetch_add(request.body.len() as u64, Relaxed);
+            let Some(results) = &self.config.results else { continue };
+            let (later, reason) = self.sort_out(results, &answer, &part, refused)?;
+            if later.len() < part.len() {
+                tries = None;
+            }
+            if !later.is_empty() {
+                let tries = tries.get_or_insert_with(|| Tries::new(&self.client));
+                tries.pause(self.client.busy(&reason), &answer.headers).await?;
+                parts.push(later);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the result of each row. Returns the rows that are to be sent again, and why.
+    fn sort_out<'a>(
+        &self,
+        results: &Results,
+        answer: &Answer,
+        rows: &[Row<'a>],
+        refused: &mut Refused,
+    ) -> Result<(Vec<Row<'a>>, String)> {
+        let unreadable = || {
+            let what =
+                format!("the answer of {} has no status for each of {} rows", shown(&answer.url), rows.len());
+            Error::bad_input("http-results", what)
+                .because(answer.reason())
+                .help("check `results.list` and `results.status`")
+        };
+        let lines = json::lines(&answer.body, results.list.as_deref()).map_err(|_| unreadable())?;
+        if json::records(&lines).count() != rows.len() {
+            return Err(unreadable());
+        }
+        let place = results.status.as_deref().unwrap_or("status");
+        let (mut later, mut reason) = (Vec::new(), String::new());
+        for (row, result) in rows.iter().zip(json::records(&lines)) {
+            let status = match json::find(result, place) {
+                Some(b"true") => continue,
+                Some(b"false") => None,
+                _ => Some(
+                    json::scalar(result, place).and_then(|text| text.parse().ok()).ok_or_else(unreadable)?,
+                ),
+            };
+            match status {
+                Some(200..300) => {}
+                Some(status) if self.client.endpoint.retry_on.contains(&status) => {
+                    later.push(*row);
+                    reason = answer.quote(result);
+                }
+                _ => refused.push((row.index, rejection(&answer.quote(result)))),
+            }
+        }
+        Ok((later, reason))
+    }
+
+    fn request(&self, rows: &[Row<'_>]) -> Result<Request> {
+        let config = &self.config;
+        let media = if config.format == Format::Ndjson { "application/x-ndjson" } else { "application/json" };
+        let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(media))]);
+        let key = match config.idempotency {
+            // Not made of the rows. After a restart they are cut into other requests, and a server that skipped only those that happen
+            // to be the same would end with the older row of a key.
+            Idempotency::Request => Some(Uuid::new_v4()),
+            Idempotency::Row => Some(Uuid::from_u128(rows[0].id)),
+            Idempotency::None => None,
+        };
+        if let Some(key) = key {
+            headers.insert(
+                header_name(&config.idempotency_header)?,
+                key.to_string().parse().expect("a UUID is plain text"),
+            );
+        }
+        let mut body = rows::body(config, rows);
+        if config.compression == Compression::Gzip {
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            body =
+                encoder.write_all(&body).and_then(|()| encoder.finish()).expect("a vector takes everything");
+            headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        }
+        Ok(Request {
+            method: config.method.parse().map_err(invalid)?,
+            url: self.client.url.clone(),
+            headers,
+            body: body.into(),
+        })
+    }
+}
+
+fn rejection(reason: &str) -> RowError {
+    RowError::new("http-rejected", format!("the server refuses the row with {reason}"))
+}

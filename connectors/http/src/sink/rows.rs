@@ -1,0 +1,143 @@
+//! A batch as JSON objects, and which of them go into which request; pure.
+
+use std::collections::HashSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::Write as _;
+
+use arrow::array::RecordBatch;
+use conveyor_model::sink::Refused;
+use conveyor_model::{Batch, Result};
+use sha2::{Digest as _, Sha256};
+
+use super::{Config, Format, Idempotency};
+use crate::invalid;
+use conveyor_formats::TextFormat;
+
+/// Bytes of an id in a body, without its name: quotes, colon, 32 digits and a comma.
+const ID_BYTES: usize = 38;
+
+/// A row that is to be sent.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Row<'a> {
+    /// Its place in the batch.
+    pub(super) index: usize,
+    object: &'a [u8],
+    /// Hash of its key columns.
+    key: u64,
+    /// Hash of the sink, the row's origin and its content, where the settings need it.
+    pub(super) id: u128,
+}
+
+/// The rows of a batch by lane: those of one lane are sent in their order. `lines` are all rows but the `refused`, as NDJSON.
+///
+/// # Errors
+/// `BadInput` if a key column is not there.
+pub(super) fn lanes<'a>(
+    config: &Config,
+    sink: &str,
+    batch: &Batch,
+    lines: &'a [u8],
+    refused: &Refused,
+) -> Result<Vec<Vec<Row<'a>>>> {
+    let keys = key_hashes(config, batch.rows())?;
+    let has_ids = config.id_field.is_some() || config.idempotency == Idempotency::Row;
+    let mut lanes = vec![Vec::new(); config.concurrency.max(1)];
+    for (index, object) in objects(lines, refused) {
+        let key = keys.get(index).copied();
+        let lane = key.map_or(index / config.most_rows(), |key| key as usize) % lanes.len();
+        let id = if has_ids { id(sink, batch, index, object) } else { 0 };
+        lanes[lane].push(Row { index, object, key: key.unwrap_or(index as u64), id });
+    }
+    Ok(lanes)
+}
+
+/// How many of the first rows make the next request.
+pub(super) fn next_request(config: &Config, rows: &[Row<'_>]) -> usize {
+    let id_bytes = config.id_field.as_ref().map_or(0, |name| name.len() + ID_BYTES);
+    let (mut bytes, mut keys) = (1, HashSet::new());
+    let fits = |row: &&Row<'_>| {
+        bytes += row.object.len() + id_bytes + 1;
+        // A server that judges row by row could put off one row of a key and take the next.
+        bytes <= config.batch_bytes && (config.results.is_none() || keys.insert(row.key))
+    };
+    rows.iter().take(config.most_rows()).take_while(fits).count().max(1)
+}
+
+/// The body of a request, not compressed.
+pub(super) fn body(config: &Config, rows: &[Row<'_>]) -> Vec<u8> {
+    let (open, between, close) = match config.format {
+        Format::Json => ("[", ",", "]"),
+        Format::Ndjson => ("", "\n", "\n"),
+        Format::Object => ("", "", ""),
+    };
+    let id_name = config.id_field.as_deref().map(serde_json::Value::from);
+    let mut body = Vec::with_capacity(rows.iter().map(|row| row.object.len() + 1).sum::<usize>() + 1);
+    for (number, row) in rows.iter().enumerate() {
+        body.extend_from_slice(if number == 0 { open } else { between }.as_bytes());
+        body.extend_from_slice(row.object);
+        if let Some(name) = &id_name {
+            body.pop();
+            let comma = if row.object == b"{}" { "" } else { "," };
+            write!(body, "{comma}{name}:\"{:032x}\"}}", row.id).expect("a vector takes everything");
+        }
+    }
+    body.extend_from_slice(close.as_bytes());
+    body
+}
+
+/// Each line with the place of its row in the batch.
+fn objects<'a>(lines: &'a [u8], refused: &Refused) -> impl Iterator<Item = (usize, &'a [u8])> {
+    let indices = (0..).filter(|index| refused.binary_search_by_key(index, |(at, _)| *at).is_err());
+    let mut start = 0;
+    indices.zip(
+        memchr::memchr_iter(b'\n', lines).map(move |end| &lines[std::mem::replace(&mut start, end + 1)..end]),
+    )
+}
+
+/// Keys are equal when the server sees them as equal: in JSON.
+fn key_hashes(config: &Config, rows: &RecordBatch) -> Result<Vec<u64>> {
+    if config.key.is_empty() {
+        return Ok(Vec::new());
+    }
+    let columns: Result<Vec<_>, _> = config.key.iter().map(|name| rows.schema_ref().index_of(name)).collect();
+    let keys = columns.and_then(|columns| rows.project(&columns)).map_err(invalid)?;
+    let (mut lines, mut hashes) = (Vec::new(), vec![0; rows.num_rows()]);
+    let refused = TextFormat::Ndjson.encoder(keys.schema_ref())?.encode(&keys, &mut lines)?;
+    for (index, key) in objects(&lines, &refused) {
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        hashes[index] = hasher.finish();
+    }
+    Ok(hashes)
+}
+
+/// The content is part of it because some sources give the positions of uncommitted rows to other rows after a restart.
+fn id(sink: &str, batch: &Batch, index: usize, object: &[u8]) -> u128 {
+    let origin = batch.origin().get(index);
+    let mut hasher =
+        Sha256::new().chain_update(origin.position.to_le_bytes()).chain_update(origin.sub.to_le_bytes());
+    for part in [sink.as_bytes(), origin.source.as_bytes(), origin.split.as_bytes(), object] {
+        hasher.update(part);
+        hasher.update([0]);
+    }
+    u128::from_be_bytes(*hasher.finalize().first_chunk().expect("SHA-256 has 32 bytes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_as_large_as_its_limit_allows() {
+        let rows = [Row { index: 0, object: br#"{"n":1}"#, key: 0, id: 7 }; 20];
+        for batch_bytes in 1..400 {
+            let config = Config { batch_bytes, id_field: Some("id".into()), ..Config::default() };
+            let count = next_request(&config, &rows);
+            let size = |count| body(&config, &rows[..count]).len();
+            assert!(
+                (count == 1 || size(count) <= batch_bytes) && size(count + 1) > batch_bytes,
+                "{batch_bytes}"
+            );
+        }
+    }
+}

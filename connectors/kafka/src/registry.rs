@@ -1,0 +1,250 @@
+//! A client of Confluent's schema registry API.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use conveyor_connector_sdk::tls::Tls;
+use conveyor_model::secret::SecretRef;
+use conveyor_model::{Error, Kind, Result};
+use futures::FutureExt as _;
+use reqwest::Url;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Value, json};
+
+use super::config::{invalid, reveal};
+use super::values::renumbered;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_ANSWER: usize = 16 << 20;
+const MAX_REFERENCES: usize = 1000;
+/// Newest versions of a subject that a Protobuf schema is compared with.
+const MAX_VERSIONS: usize = 100;
+
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct RegistryConfig {
+    url: String,
+    subject: Option<String>,
+    username: Option<String>,
+    password: Option<SecretRef>,
+    #[serde(default)]
+    tls: Tls,
+}
+
+impl RegistryConfig {
+    pub(super) fn url(&self) -> Result<Url> {
+        let plain = |url: &Url| {
+            matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
+        };
+        Url::parse(&self.url).ok().filter(plain).ok_or_else(|| {
+            invalid("`registry.url` is not an HTTP URL without credentials")
+                .help("write it as `http://registry:8081`, and credentials under `username` and `password`")
+        })
+    }
+}
+
+/// A schema with all that it refers to.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Registered {
+    pub(super) schema: String,
+    /// Texts by the names under which they are referred to, directly or not.
+    #[serde(skip)]
+    pub(super) imports: BTreeMap<String, String>,
+    references: Option<Vec<Reference>>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    version: i64,
+}
+
+#[derive(Deserialize)]
+struct Id {
+    id: u32,
+}
+
+fn incompatible(subject: &str) -> Error {
+    Error::bad_input(
+        "registry-incompatible",
+        format!("the subject `{subject}` does not take the schema of these rows"),
+    )
+    .help("keep the columns' types, change the subject's compatibility, or name another `registry.subject`")
+}
+
+pub(super) struct Registry {
+    config: RegistryConfig,
+    url: Url,
+    http: reqwest::Client,
+}
+
+impl Registry {
+    pub(super) fn new(config: &RegistryConfig) -> Result<Self> {
+        let url = config.url()?;
+        // Requests are rare, and those of a replay come from runtimes that end.
+        let http = config.tls.http_client(&url)?.timeout(TIMEOUT).pool_max_idle_per_host(0).build();
+        let http = http.map_err(|e| invalid("`registry.tls` cannot be used").because(e))?;
+        Ok(Self { config: config.clone(), url, http })
+    }
+
+    pub(super) fn subject(&self, topic: &str) -> String {
+        self.config.subject.clone().unwrap_or_else(|| format!("{topic}-value"))
+    }
+
+    pub(super) async fn by_id(&self, id: u32) -> Result<Option<Registered>> {
+        if i32::try_from(id).is_err() {
+            return Ok(None);
+        }
+        self.whole(&["schemas", "ids", &id.to_string()]).await
+    }
+
+    pub(super) async fn latest(&self, subject: &str) -> Result<Option<Registered>> {
+        self.whole(&["subjects", subject, "versions", "latest"]).await
+    }
+
+    /// The id of a schema under a subject. It is looked up first, which needs no right to write.
+    pub(super) async fn register(&self, subject: &str, kind: &str, schema: &str) -> Result<u32> {
+        let body = json!({"schema": schema, "schemaType": kind});
+        if let Some(Id { id }) = self.ask(&["subjects", subject], Some(&body)).await? {
+            return Ok(id);
+        }
+        self.check_readers(subject, kind, schema).await?;
+        let registered = self.ask(&["subjects", subject, "versions"], Some(&body)).await?;
+        registered
+            .map(|Id { id }| id)
+            .ok_or_else(|| self.strange("it does not find a schema that is being registered"))
+    }
+
+    /// Fails if the subject's newest version rules out this schema. Registers nothing.
+    pub(super) async fn check(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
+        let body = json!({"schema": schema, "schemaType": kind});
+        if self.latest(subject).await?.is_none()
+            || self.ask::<Id>(&["subjects", subject], Some(&body)).await?.is_some()
+        {
+            return Ok(());
+        }
+        self.check_readers(subject, kind, schema).await?;
+        match self
+            .ask::<Value>(&["compatibility", "subjects", subject, "versions", "latest"], Some(&body))
+            .await?
+        {
+            Some(verdict) if verdict["is_compatible"] == false => Err(incompatible(subject)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses what registries accept, but consumers would misread: another format, or a Protobuf field under the number of another.
+    async fn check_readers(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
+        let Some(newest) = self.latest(subject).await? else { return Ok(()) };
+        // Not every registry names a schema's type.
+        let is_protobuf = serde_json::from_str::<IgnoredAny>(&newest.schema).is_err();
+        if is_protobuf != (kind == "PROTOBUF") {
+            return Err(incompatible(subject)
+                .because("its newest version is in another format")
+                .help("keep the sink's `format`, or write to another topic"));
+        }
+        if !is_protobuf {
+            return Ok(());
+        }
+        let ours = Registered { schema: schema.to_owned(), ..Registered::default() };
+        let versions = self.ask::<Vec<u64>>(&["subjects", subject, "versions"], None).await?;
+        for version in versions.unwrap_or_default().iter().rev().take(MAX_VERSIONS) {
+            let old = self.whole(&["subjects", subject, "versions", &version.to_string()]).await?;
+            if let Some(why) = old.and_then(|old| renumbered(&old, &ours)) {
+                return Err(incompatible(subject).because(format!("it contradicts version {version}: {why}")).help(
+                    "keep the names and the order of the columns with `select`, and one that is gone as null; add new ones at the end. Or name another `registry.subject`",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn whole(&self, path: &[&str]) -> Result<Option<Registered>> {
+        let Some(mut found) = self.ask::<Registered>(path, None).await? else { return Ok(None) };
+        let mut wanted = found.references.take().unwrap_or_default();
+        while let Some(Reference { name, subject, version }) = wanted.pop() {
+            if found.imports.contains_key(&name) || found.imports.len() >= MAX_REFERENCES {
+                continue;
+            }
+            // What stays missing is named when the schema is parsed.
+            if let Some(import) = self
+                .ask::<Registered>(&["subjects", &subject, "versions", &version.to_string()], None)
+                .await?
+            {
+                wanted.extend(import.references.unwrap_or_default());
+                found.imports.insert(name, import.schema);
+            }
+        }
+        Ok(Some(found))
+    }
+
+    /// `None` only if the registry itself says that there is no such thing: the 404 of a wrong URL must not reject records.
+    async fn ask<T: DeserializeOwned>(&self, path: &[&str], body: Option<&Value>) -> Result<Option<T>> {
+        let (status, bytes) = self.exchange(path, body).boxed().await?;
+        if status == 200 {
+            return serde_json::from_slice(&bytes).map(Some).map_err(|e| self.strange(&e.to_string()));
+        }
+        let answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let said = format!("status {status} {:.500}", answer["message"].as_str().unwrap_or_default());
+        match status {
+            404 if matches!(answer["error_code"].as_u64(), Some(40400..=40499)) => Ok(None),
+            // Credentials expire and are renewed.
+            401 | 403 => Err(Error::new(
+                Kind::Unavailable,
+                "registry-denied",
+                format!("the schema registry {} denies access", self.url),
+            )
+            .because(said)
+            .help("check `username` and `password` under `registry`, and their rights")),
+            409 | 422 if body.is_some() => {
+                let subject = path.iter().skip_while(|part| **part != "subjects").nth(1);
+                Err(incompatible(subject.unwrap_or(&"")).because(said))
+            }
+            408 | 429 | 500.. => Err(self.away().because(said)),
+            _ => Err(self.strange(&said)),
+        }
+    }
+
+    async fn exchange(&self, path: &[&str], body: Option<&Value>) -> Result<(u16, Vec<u8>)> {
+        let mut url = self.url.clone();
+        url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
+        let request = match body {
+            Some(body) => self
+                .http
+                .post(url)
+                .header("content-type", "application/vnd.schemaregistry.v1+json")
+                .body(body.to_string()),
+            None => self.http.get(url),
+        };
+        let request = match (&self.config.username, self.config.password.as_ref().map(reveal).transpose()?) {
+            (Some(user), password) => request.basic_auth(user, password),
+            (None, Some(token)) => request.bearer_auth(token),
+            (None, None) => request,
+        };
+        let away = |error: reqwest::Error| self.away().because(error.without_url());
+        let (mut answer, mut bytes) = (request.send().await.map_err(away)?, Vec::new());
+        while let Some(chunk) = answer.chunk().await.map_err(away)? {
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() > MAX_ANSWER {
+                return Err(self.strange("the answer is too long"));
+            }
+        }
+        Ok((answer.status().as_u16(), bytes))
+    }
+
+    fn away(&self) -> Error {
+        Error::new(
+            Kind::Unavailable,
+            "registry-unreachable",
+            format!("the schema registry {} does not answer", self.url),
+        )
+        .help("check that it runs, and `registry.url`")
+    }
+
+    fn strange(&self, cause: &str) -> Error {
+        Error::bad_input("registry-answer", format!("{} does not answer as a schema registry does", self.url))
+            .because(cause.to_owned())
+            .help("check `registry.url`: `/subjects` must be right below it")
+    }
+}

@@ -1,0 +1,107 @@
+//! Records into the batches of one topic's partitions.
+
+use conveyor_model::dead_letter::RowError;
+
+use super::config::SinkConfig;
+use crate::wire::batch::{Builder, Content};
+use crate::wire::codec::Codec;
+use crate::wire::{Packed, Rules, Topic, partition_of};
+
+pub(super) struct Packer {
+    pub(super) topic: Topic,
+    pub(super) rules: Rules,
+    /// The id of the values' schema under this topic's subject.
+    pub(super) schema_id: Option<u32>,
+    /// Where records without a key go. It moves on with each of their batches.
+    pub(super) turn: usize,
+    codec: Codec,
+    batch_bytes: usize,
+    /// For [`Packed::among`].
+    among: i32,
+    open: Vec<Option<Builder>>,
+    memory: usize,
+}
+
+impl Packer {
+    pub(super) fn new(config: &SinkConfig, topic: Topic, rules: Rules) -> Self {
+        Self {
+            codec: config.compression,
+            batch_bytes: config.connection.properties.batch_bytes.min(rules.max_bytes),
+            among: if config.partition_column.is_some() { 0 } else { topic.partitions() },
+            open: topic.leaders.iter().map(|_| None).collect(),
+            topic,
+            rules,
+            schema_id: None,
+            turn: 0,
+            memory: 0,
+        }
+    }
+
+    /// Bytes that open batches hold.
+    pub(super) fn memory(&self) -> usize {
+        self.memory
+    }
+
+    /// Takes a record, unless the topic would not. A batch that is full goes to `out`.
+    pub(super) fn push(
+        &mut self,
+        record: Content<'_>,
+        partition: Option<i64>,
+        out: &mut Vec<Packed>,
+    ) -> Result<(), RowError> {
+        let (name, count, size) = (&self.topic.name, self.open.len(), record.size_alone());
+        if size > self.rules.max_bytes {
+            let why = format!(
+                "the record takes {size} bytes, and `{name}` allows {} (`max.message.bytes`)",
+                self.rules.max_bytes
+            );
+            return Err(RowError::new("kafka-too-large", why));
+        }
+        if self.rules.compacts && record.key.is_none() {
+            return Err(RowError::new(
+                "kafka-key-missing",
+                format!("`{name}` is compacted and takes no record without a key"),
+            ));
+        }
+        let at = match (partition, record.key) {
+            (Some(number), _) => usize::try_from(number).ok().filter(|at| *at < count).ok_or_else(|| {
+                RowError::new(
+                    "kafka-partition-missing",
+                    format!("`{name}` has the partitions 0 to {}, and not {number}", count - 1),
+                )
+            })?,
+            (None, Some(key)) => partition_of(key, self.topic.partitions()) as usize,
+            (None, None) => self.turn % count,
+        };
+        let full = self.open[at].as_ref().is_some_and(|open| open.size() + size > self.batch_bytes);
+        if full {
+            self.close(at, out);
+            self.turn += 1;
+        }
+        let before = self.open[at].as_ref().map_or(0, Builder::memory);
+        // Keys that have filled one batch are likely to fill the next.
+        let capacity = if full && record.key.is_some() { self.batch_bytes } else { size };
+        let open = self.open[at].get_or_insert_with(|| Builder::with_capacity(capacity));
+        open.push(record);
+        self.memory += open.memory() - before;
+        Ok(())
+    }
+
+    /// Closes all batches.
+    pub(super) fn flush(&mut self, out: &mut Vec<Packed>) {
+        self.turn += usize::from(self.memory > 0);
+        (0..self.open.len()).for_each(|at| self.close(at, out));
+    }
+
+    fn close(&mut self, at: usize, out: &mut Vec<Packed>) {
+        if let Some(open) = self.open[at].take() {
+            self.memory -= open.memory();
+            out.push(Packed {
+                topic: self.topic.name.clone(),
+                partition: at as i32,
+                among: self.among,
+                batch: open.finish(self.codec),
+            });
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Finished record batches as staged rows, one a row. Their bytes are not copied in either direction.
+
+use std::sync::Arc;
+
+use arrow::array::{
+    ArrayRef, AsArray, BinaryViewArray, BinaryViewBuilder, Int32Array, RecordBatch, StringArray,
+};
+use arrow::datatypes::Int32Type;
+use bytes::Bytes;
+use conveyor_model::{Error, Kind, Result};
+
+use crate::values::internal;
+use crate::wire::Packed;
+use crate::wire::batch::RawBatch;
+
+/// The column of the batches. Its name is the version of this form.
+const BATCH: &str = "batch/1";
+
+pub(super) fn rows(all: &[Packed]) -> Result<RecordBatch> {
+    let mut batches = BinaryViewBuilder::with_capacity(all.len());
+    for bytes in all.iter().map(|packed| packed.batch.bytes()) {
+        let block = batches.append_block(bytes.clone().into());
+        batches.try_append_view(block, 0, bytes.len() as u32).map_err(internal)?;
+    }
+    let columns: [(&str, ArrayRef); 4] = [
+        ("topic", Arc::new(StringArray::from_iter_values(all.iter().map(|packed| &*packed.topic)))),
+        ("partition", Arc::new(Int32Array::from_iter_values(all.iter().map(|packed| packed.partition)))),
+        ("among", Arc::new(Int32Array::from_iter_values(all.iter().map(|packed| packed.among)))),
+        (BATCH, Arc::new(batches.finish())),
+    ];
+    RecordBatch::try_from_iter(columns).map_err(internal)
+}
+
+pub(super) fn batches(all: &[RecordBatch]) -> Result<Vec<Packed>> {
+    all.iter().map(read).collect::<Option<Vec<_>>>().map(|all| all.concat()).ok_or_else(|| {
+        Error::new(Kind::Corrupt, "staged-rows", "staged rows are no record batches that this release knows")
+            .help("let the release that has staged them publish them")
+    })
+}
+
+struct Value(Arc<BinaryViewArray>, usize);
+
+impl AsRef<[u8]> for Value {
+    fn as_ref(&self) -> &[u8] {
+        self.0.value(self.1)
+    }
+}
+
+fn read(rows: &RecordBatch) -> Option<Vec<Packed>> {
+    let numbers = |name| rows.column_by_name(name)?.as_primitive_opt::<Int32Type>();
+    let (topics, partitions, among) =
+        (rows.column_by_name("topic")?.as_string_opt::<i32>()?, numbers("partition")?, numbers("among")?);
+    let batches = Arc::new(rows.column_by_name(BATCH)?.as_binary_view_opt()?.clone());
+    let packed = |row| {
+        let batch = RawBatch::split(&mut Bytes::from_owner(Value(batches.clone(), row))).ok()??;
+        Some(Packed {
+            topic: topics.value(row).into(),
+            partition: partitions.value(row),
+            among: among.value(row),
+            batch,
+        })
+    };
+    (0..rows.num_rows()).map(packed).collect()
+}

@@ -1,0 +1,82 @@
+//! The topics that a sink writes: making them, and fitting batches to a topic that has changed since they were made.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+use conveyor_model::{Error, Kind, Result};
+
+use super::config::SinkConfig;
+use super::packer::Packer;
+use crate::config::topic_missing;
+use crate::patience::briefly;
+use crate::wire::{Client, Packed, topic_away};
+
+/// Topics by name, as they were when they were looked at.
+pub(super) type Packers = BTreeMap<Arc<str>, Packer>;
+
+pub(super) struct Target {
+    pub(super) config: SinkConfig,
+    pub(super) client: Arc<Client>,
+}
+
+impl Target {
+    pub(super) fn new(config: SinkConfig) -> Self {
+        Self { client: Client::new(&config.connection), config }
+    }
+
+    /// Makes sure that `topic` exists, or with `trial` that it could be made.
+    pub(super) async fn ensure(&self, trial: bool) -> Result<()> {
+        let Some(name) = &self.config.topic else { return Ok(()) };
+        briefly(|| async {
+            match self.client.topic(name).await? {
+                Some(_) => return Ok(()),
+                None if self.config.create_topic == Some(false) => return Err(topic_missing(name)),
+                None => self.client.create(name, self.config.partitions, &[], trial).await?,
+            }
+            // Looked for again until the brokers know it.
+            if trial { Ok(()) } else { Err(topic_away(name)) }
+        })
+        .await
+    }
+
+    /// For a topic as it is now, if it exists.
+    pub(super) async fn packer(&self, name: &str) -> Result<Option<Packer>> {
+        let Some(topic) = self.client.topic(name).await? else { return Ok(None) };
+        Ok(Some(Packer::new(&self.config, topic, self.client.rules(name).await?)))
+    }
+
+    /// The same records in the same order for each key, packed again where a topic now has other partitions or a lower limit.
+    pub(super) async fn fit(&self, batches: &[Packed], known: &mut Packers) -> Result<Vec<Packed>> {
+        let mut out = Vec::with_capacity(batches.len());
+        for packed in batches {
+            let packer = match known.entry(packed.topic.clone()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(self.packer(&packed.topic).await?.ok_or_else(|| topic_away(&packed.topic))?)
+                }
+            };
+            let (count, named) = (packer.topic.partitions(), packed.among == 0);
+            let placed = if named { packed.partition < count } else { packed.among == count };
+            if placed && packed.batch.bytes().len() <= packer.rules.max_bytes {
+                out.push(packed.clone());
+                continue;
+            }
+            for record in packed.batch.records()? {
+                packer.push(record?.content(), named.then_some(packed.partition.into()), &mut out).map_err(
+                    |why| {
+                        Error::new(
+                            Kind::Unavailable,
+                            "kafka-topic-changed",
+                            "the topic no longer takes a row that was accepted for it",
+                        )
+                        .because(why.message)
+                        .help("the row is kept: change the topic back until it is written")
+                    },
+                )?;
+            }
+            packer.flush(&mut out);
+        }
+        Ok(out)
+    }
+}

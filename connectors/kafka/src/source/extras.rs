@@ -1,0 +1,79 @@
+//! Columns that come from a record as it is, without a format: key, headers, place, time, and the raw value.
+
+use std::sync::Arc;
+
+use arrow::array::{
+    ArrayRef, BinaryViewArray, BooleanArray, Int32Array, Int64Array, StringViewArray,
+    TimestampMicrosecondArray,
+};
+use arrow::datatypes::{DataType, Field, TimeUnit};
+use conveyor_formats::columnar::convert;
+use conveyor_model::Result;
+
+use crate::wire::batch::Record;
+
+#[derive(Debug, Clone)]
+pub(super) enum Extra {
+    Value,
+    Key,
+    Header(String),
+    Topic,
+    Partition,
+    Offset,
+    Timestamp,
+    Tombstone,
+}
+
+impl Extra {
+    /// Its type unless another is declared.
+    pub(super) fn data_type(&self) -> DataType {
+        match self {
+            Self::Value => DataType::BinaryView,
+            Self::Key | Self::Header(_) | Self::Topic => DataType::Utf8View,
+            Self::Partition => DataType::Int32,
+            Self::Offset => DataType::Int64,
+            Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
+            Self::Tombstone => DataType::Boolean,
+        }
+    }
+
+    /// The column of these records, and the rows whose value the field's type cannot hold.
+    pub(super) fn column(
+        &self,
+        field: &Field,
+        place: (&str, i32),
+        records: &[&Record],
+    ) -> Result<(ArrayRef, Vec<usize>)> {
+        let to = |column: &ArrayRef, field: &Field| {
+            convert(column, &Field::new(field.name(), column.data_type().clone(), true), field)
+        };
+        let found = self.found(place, records);
+        let column = match found.data_type().is_binary() && !field.data_type().is_binary() {
+            true => to(&to(&found, &Field::new(field.name(), DataType::Utf8View, true))?, field)?,
+            false => to(&found, field)?,
+        };
+        let rows = if column.null_count() > found.null_count() { column.len() } else { 0 };
+        let lost = (0..rows).filter(|row| column.is_null(*row) && found.is_valid(*row)).collect();
+        Ok((column, lost))
+    }
+
+    fn found(&self, (topic, partition): (&str, i32), records: &[&Record]) -> ArrayRef {
+        let all = records.iter();
+        match self {
+            Self::Value => Arc::new(BinaryViewArray::from_iter(all.map(|record| record.value.as_deref()))),
+            Self::Key => Arc::new(BinaryViewArray::from_iter(all.map(|record| record.key.as_deref()))),
+            Self::Header(name) => Arc::new(BinaryViewArray::from_iter(all.map(|record| record.header(name)))),
+            Self::Topic => Arc::new(StringViewArray::from_iter_values(all.map(|_| topic))),
+            Self::Partition => Arc::new(Int32Array::from_value(partition, records.len())),
+            Self::Offset => Arc::new(Int64Array::from_iter_values(all.map(|record| record.offset))),
+            Self::Timestamp => {
+                let times =
+                    all.map(|record| record.time_ms.checked_mul(1000).filter(|_| record.time_ms != -1));
+                Arc::new(TimestampMicrosecondArray::from_iter(times).with_timezone("UTC"))
+            }
+            Self::Tombstone => {
+                Arc::new(BooleanArray::from_iter(all.map(|record| Some(record.value.is_none()))))
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The task that fetches ahead of a subtask: one request to each leader at a time, so that a quiet or absent one holds up no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use conveyor_model::{Error, Result};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::partitions::Partitions;
+use super::place::Place;
+use crate::patience::Patience;
+use crate::wire::batch::RawBatch;
+use crate::wire::fetch::{FetchPosition, Fetched, Limits};
+use crate::wire::topic_away;
+
+/// Longest that a job's fetch waits: its records are there already.
+const JOB_WAIT_MS: u64 = 50;
+
+/// What comes next in one split.
+pub(super) struct Chunk {
+    pub(super) split: Arc<str>,
+    pub(super) batches: std::vec::IntoIter<RawBatch>,
+    /// Its place when these are read.
+    pub(super) then: Place,
+}
+
+struct Answer {
+    leader: i32,
+    splits: Vec<Arc<str>>,
+    wanted: Vec<FetchPosition>,
+    fetched: Result<Vec<Result<Fetched>>>,
+}
+
+pub(super) struct Fetcher {
+    partitions: Partitions,
+    patience: Patience,
+    fetches: JoinSet<Answer>,
+    /// Leaders that have a fetch.
+    asked: BTreeSet<i32>,
+    answers: u64,
+    next_look: Instant,
+    look_failed: bool,
+}
+
+impl Fetcher {
+    pub(super) fn new(partitions: Partitions, patience: Patience) -> Self {
+        let next_look =
+            Instant::now() + Duration::from_millis(partitions.config.connection.properties.metadata_ms);
+        Self {
+            partitions,
+            patience,
+            fetches: JoinSet::new(),
+            asked: BTreeSet::new(),
+            answers: 0,
+            next_look,
+            look_failed: false,
+        }
+    }
+
+    /// Sends the chunks of one answer at a time, and fetches no more while `out` is full. Ends with an error or with the receiver.
+    pub(super) async fn run(mut self, out: mpsc::Sender<Result<Vec<Chunk>>>) {
+        self.partitions.moved.clear();
+        loop {
+            self.ask();
+            // Both are cancel-safe.
+            let chunks = tokio::select! {
+                Some(answer) = self.fetches.join_next() => match answer {
+                    Ok(answer) => self.take(answer),
+                    Err(_) => return,
+                },
+                () = tokio::time::sleep_until(self.next_look) => self.look().await,
+            };
+            if !self.look_failed && !self.partitions.all.values().any(|one| one.failing) {
+                self.patience.done();
+            }
+            let (failed, empty) = (chunks.is_err(), chunks.as_ref().is_ok_and(Vec::is_empty));
+            if !empty && (out.send(chunks).await.is_err() || failed) {
+                return;
+            }
+        }
+    }
+
+    fn ask(&mut self) {
+        let Partitions { all, client, config, job, .. } = &mut self.partitions;
+        let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
+        for (split, one) in
+            all.iter_mut().filter(|(_, one)| !one.fetching && !one.out_of_range && !one.place.is_done())
+        {
+            if let Some(leader) = one.leader.filter(|leader| !self.asked.contains(leader)) {
+                by_leader.entry(leader).or_default().push((split, one));
+            }
+        }
+        self.asked.extend(by_leader.keys());
+        let properties = &config.connection.properties;
+        let limits = Limits {
+            bytes: properties.fetch_bytes.div_ceil(self.asked.len().max(1)),
+            wait_ms: if *job { JOB_WAIT_MS } else { properties.fetch_wait_ms },
+            committed: properties.reads_committed(),
+        };
+        for (leader, mut led) in by_leader {
+            // The first ones fill the answer, so those come first that have waited longest.
+            led.sort_by_key(|(_, one)| one.served);
+            let (mut splits, mut wanted, client) = (Vec::new(), Vec::new(), client.clone());
+            for (split, one) in led {
+                one.fetching = true;
+                splits.push(split.clone());
+                wanted.push(FetchPosition {
+                    topic: one.topic.clone(),
+                    id: one.id,
+                    partition: one.number,
+                    offset: one.place.offset,
+                });
+            }
+            self.fetches.spawn(async move {
+                let fetched = client.fetch(leader, &wanted, limits).await;
+                Answer { leader, splits, wanted, fetched }
+            });
+        }
+    }
+
+    fn take(&mut self, Answer { leader, splits, wanted, fetched }: Answer) -> Result<Vec<Chunk>> {
+        self.asked.remove(&leader);
+        self.answers += 1;
+        let (mut fetched, mut errors) = match fetched {
+            Ok(fetched) => (fetched.into_iter(), Vec::new()),
+            Err(error) => (Vec::new().into_iter(), vec![error]),
+        };
+        let mut chunks = Vec::new();
+        for (split, wanted) in splits.into_iter().zip(wanted) {
+            let one = self.partitions.all.get_mut(&split).expect("no partition is ever removed");
+            (one.fetching, one.failing) = (false, false);
+            match fetched.next() {
+                _ if (one.id, one.place.offset) != (wanted.id, wanted.offset) => {}
+                Some(Ok(Fetched::Batches(_, next))) if next == wanted.offset => {}
+                Some(Ok(Fetched::Batches(batches, next))) => {
+                    one.place.offset = next.min(one.place.end.unwrap_or(next));
+                    (one.served, one.from_oldest) = (self.answers, false);
+                    chunks.push(Chunk { split, batches: batches.into_iter(), then: one.place.clone() });
+                }
+                Some(Ok(Fetched::OutOfRange)) => (one.out_of_range, self.next_look) = (true, Instant::now()),
+                failed => {
+                    (one.leader, one.failing) = (None, true);
+                    errors.extend(failed.and_then(Result::err));
+                }
+            }
+        }
+        errors.into_iter().try_for_each(|error| self.look_again(error))?;
+        Ok(chunks)
+    }
+
+    /// Asks for leaders and new partitions.
+    async fn look(&mut self) -> Result<Vec<Chunk>> {
+        let mut errors = Vec::new();
+        for name in self.partitions.config.topics.clone() {
+            errors.extend(self.look_at(&name).await.err());
+        }
+        self.next_look =
+            Instant::now() + Duration::from_millis(self.partitions.config.connection.properties.metadata_ms);
+        self.look_failed = !errors.is_empty();
+        errors.into_iter().try_for_each(|error| self.look_again(error))?;
+        let Partitions { moved, all, .. } = &mut self.partitions;
+        Ok(moved
+            .drain(..)
+            .map(|split| Chunk { then: all[&split].place.clone(), split, batches: Vec::new().into_iter() })
+            .collect())
+    }
+
+    async fn look_at(&mut self, name: &str) -> Result<()> {
+        let topic = self.partitions.client.topic(name).await?.ok_or_else(|| topic_away(name))?;
+        if !self.partitions.job {
+            self.partitions.add_new(&topic);
+        }
+        self.partitions.follow(&topic)?;
+        self.partitions.bring_in_range(&topic).await
+    }
+
+    fn look_again(&mut self, error: Error) -> Result<()> {
+        self.next_look = self.next_look.min(Instant::now() + self.patience.after(error)?);
+        Ok(())
+    }
+}

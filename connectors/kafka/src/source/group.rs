@@ -1,0 +1,58 @@
+//! Shows committed positions as the offsets of a consumer group, without holding up the rows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::patience::briefly;
+use crate::wire::Client;
+
+/// By topic, partitions with their offsets.
+pub(super) type Offsets = BTreeMap<String, Vec<(i32, i64)>>;
+
+/// When offsets are sent again after a failure.
+const RETRY: Duration = Duration::from_secs(5);
+/// When they are sent again anyway: brokers forget those of a group without members.
+const REFRESH: Duration = Duration::from_secs(3600);
+/// How long the end of a source waits for its last offsets.
+const LAST: Duration = Duration::from_secs(10);
+
+pub(super) struct Group {
+    wanted: watch::Sender<Offsets>,
+    tried: watch::Receiver<Offsets>,
+}
+
+impl Group {
+    /// A group, and the task that sends its offsets.
+    pub(super) fn new(client: Arc<Client>, name: String) -> (Self, impl Future<Output = ()>) {
+        let ((wanted, mut newest), (sent, tried)) =
+            (watch::channel(Offsets::new()), watch::channel(Offsets::new()));
+        let task = async move {
+            let mut failed = false;
+            while !matches!(
+                tokio::time::timeout(if failed { RETRY } else { REFRESH }, newest.changed()).await,
+                Ok(Err(_))
+            ) {
+                let offsets = newest.borrow_and_update().clone();
+                let outcome = briefly(|| client.commit_offsets(&name, &offsets)).await;
+                if let (false, Err(error)) = (std::mem::replace(&mut failed, outcome.is_err()), outcome) {
+                    tracing::warn!(group = name, %error, "the group's offsets stay behind, which changes no rows; it must have no other consumers");
+                }
+                sent.send_replace(offsets);
+            }
+        };
+        (Self { wanted, tried }, task)
+    }
+
+    /// With `last` it waits until they are sent.
+    pub(super) async fn show(&mut self, offsets: Offsets, last: bool) {
+        if *self.wanted.borrow() != offsets {
+            self.wanted.send_replace(offsets.clone());
+        }
+        if last {
+            drop(tokio::time::timeout(LAST, self.tried.wait_for(|tried| *tried == offsets)).await);
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Splits and their positions, as epochs store them.
+
+use conveyor_model::{Error, Kind, Position, Result, SplitState};
+use serde::{Deserialize, Serialize};
+
+/// Where a partition is read next.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Place {
+    pub(super) offset: i64,
+    /// The topic that the offset belongs to; empty where brokers give no ids.
+    pub(super) topic_id: String,
+    /// How often offsets have begun to repeat. It is a part of the rows' identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) generation: Option<u32>,
+    /// The offset before which a job ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) end: Option<i64>,
+}
+
+impl Place {
+    pub(super) fn of(split: &str, state: &SplitState) -> Result<Self> {
+        Self::deserialize(&state.position.0).map_err(|e| {
+            Error::new(
+                Kind::Corrupt,
+                "kafka-position",
+                "a saved position is no offset that this release knows",
+            )
+            .in_split(split)
+            .because(e)
+            .help("use the release that has saved it, or reset the pipeline")
+        })
+    }
+
+    pub(super) fn state(&self) -> SplitState {
+        let position = Position(serde_json::to_value(self).expect("numbers and text are JSON"));
+        SplitState { position, done: self.is_done(), event_time_max_us: None }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.end.is_some_and(|end| self.offset >= end)
+    }
+
+    /// The offsets from here on have meant other records before.
+    pub(super) fn repeat(&mut self) {
+        self.generation = Some(self.generation.unwrap_or(1) + 1);
+    }
+}
+
+/// Topic and partition of a split (`orders/3`), or of the origin of its rows (`orders/3#2` in its second generation).
+pub(super) fn parts(split: &str) -> (&str, i32) {
+    let (topic, rest) = split.split_once('/').unwrap_or((split, ""));
+    (topic, rest.split('#').next().and_then(|number| number.parse().ok()).unwrap_or(0))
+}
+
+/// The subtask that reads a split. Partitions go round, so that a few of them are spread evenly, too.
+pub(super) fn reader(split: &str, parallelism: u32) -> u32 {
+    let (topic, partition) = parts(split);
+    ((conveyor_connector_sdk::hash::hash(topic) >> 32).wrapping_add(partition as u64)
+        % u64::from(parallelism.max(1))) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_stays() {
+        let place = Place { offset: 7, topic_id: "id".into(), generation: Some(2), end: Some(9) };
+        assert_eq!(
+            place.state().position.0.to_string(),
+            r#"{"offset":7,"topicId":"id","generation":2,"end":9}"#
+        );
+        assert_eq!(Place::of("orders/3", &place.state()).unwrap(), place);
+        assert_eq!(parts("orders/3#2"), ("orders", 3));
+    }
+}

@@ -1,0 +1,150 @@
+//! Records into rows: the columns of their values, joined with those of key, headers and place.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch, new_null_array};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::{Schema, SchemaRef};
+use conveyor_formats::read::{BadRecord, Piece};
+use conveyor_model::Result;
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::origin::RowIds;
+use conveyor_model::source::SourceContext;
+use conveyor_model::types::type_name;
+
+use super::config::SourceConfig;
+use super::extras::Extra;
+use super::letter;
+use super::place::parts;
+use crate::config::Format;
+use crate::registry::Registry;
+use crate::values::{Decoded, JsonReader, SchemaReader, batch, internal};
+use crate::wire::batch::Record;
+
+/// The column of the format `raw`.
+pub(super) const RAW: &str = "value";
+
+enum Values {
+    Raw,
+    Json(JsonReader),
+    Registered(Box<SchemaReader>),
+}
+
+pub(super) struct Rows {
+    schema: SchemaRef,
+    /// For each column; `None` for the next one of `of_values`.
+    extras: Vec<Option<Extra>>,
+    of_values: SchemaRef,
+    values: Values,
+    keeps_tombstones: bool,
+    /// A dead letter needs more than the value to become its row.
+    whole_letters: bool,
+}
+
+impl Rows {
+    pub(super) fn new(config: &SourceConfig, context: &SourceContext) -> Result<Self> {
+        let mut named: BTreeMap<String, Extra> = config.extras().into_iter().collect();
+        let whole_letters = !named.is_empty();
+        named.extend((config.format == Format::Raw).then(|| (RAW.to_owned(), Extra::Value)));
+        let project = |names: &[String]| {
+            let fields = names.iter().map(|name| context.full_schema.field_with_name(name).cloned());
+            fields
+                .collect::<Result<Vec<_>, _>>()
+                .map(|fields| Arc::new(Schema::new(fields)))
+                .map_err(internal)
+        };
+        let mut options = conveyor_connector_sdk::reread::options(context);
+        options.projection.retain(|name| !named.contains_key(name));
+        let of_values = project(&options.projection)?;
+        let values = match (config.format, &config.registry) {
+            (Format::Json, _) => Values::Json(JsonReader::new(options)?),
+            (Format::Raw, _) | (_, None) => Values::Raw,
+            (format, Some(registry)) => Values::Registered(Box::new(SchemaReader::new(
+                format,
+                Registry::new(registry)?,
+                options,
+                of_values.clone(),
+            ))),
+        };
+        let extras = context.projection.iter().map(|name| named.get(name).cloned()).collect();
+        let (schema, keeps_tombstones) = (project(&context.projection)?, config.keeps_tombstones());
+        Ok(Self { schema, extras, of_values, values, keeps_tombstones, whole_letters })
+    }
+
+    pub(super) fn schema(&self) -> SchemaRef {
+        self.schema.clone()
+    }
+
+    /// Whether [`Rows::learn`] would ask the registry.
+    pub(super) fn must_learn(&self, records: &[Record]) -> bool {
+        matches!(&self.values, Values::Registered(reader) if !reader.unknown(records).is_empty())
+    }
+
+    /// Gets the schemas of these records, before they are decoded.
+    pub(super) async fn learn(&mut self, records: &[Record]) -> Result<()> {
+        match &mut self.values {
+            Values::Registered(reader) => reader.learn(records).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Each record becomes a row, is rejected, or is counted as left out.
+    pub(super) fn decode(&mut self, split: &str, records: &[Record]) -> Result<Piece> {
+        let (values, from, mut bad) = self.values(records)?.merged(&self.of_values)?;
+        let mut kept: Vec<&Record> = from.iter().map(|at| &records[*at]).collect();
+        let (mut values, mut columns, mut keep) =
+            (values.columns().iter(), Vec::new(), vec![true; kept.len()]);
+        for (extra, field) in self.extras.iter().zip(self.schema.fields()) {
+            let Some(extra) = extra else {
+                columns.extend(values.next().cloned());
+                continue;
+            };
+            let (column, lost) = extra.column(field, parts(split), &kept)?;
+            for row in lost.into_iter().filter(|row| std::mem::take(&mut keep[*row])) {
+                let why = format!(
+                    "`{}` is no {}; the type `binary` takes any bytes",
+                    field.name(),
+                    type_name(field.data_type())
+                );
+                bad.push((from[row], RowError::new("cast-failed", why).column(field.name())));
+            }
+            columns.push(column);
+        }
+        let mut rows = batch(&self.schema, columns, kept.len()).map_err(internal)?;
+        if keep.contains(&false) {
+            kept = kept.into_iter().zip(&keep).filter_map(|(record, keep)| keep.then_some(record)).collect();
+            rows = filter_record_batch(&rows, &BooleanArray::from(keep)).map_err(internal)?;
+        }
+        bad.sort_by_key(|(at, _)| *at);
+        let pruned = (records.len() - kept.len() - bad.len()) as u64;
+        let rejected = bad.into_iter().map(|(at, error)| BadRecord {
+            at: records[at].offset as u64,
+            error,
+            bytes: letter::write(&records[at], self.whole_letters),
+        });
+        let ids = RowIds::Listed { at: kept.iter().map(|record| record.offset as u64).collect(), sub: None };
+        Ok(Piece { rows, ids, rejected: rejected.collect(), pruned, bytes: 0 })
+    }
+
+    fn values(&mut self, records: &[Record]) -> Result<Decoded> {
+        let mut decoded = Decoded::default();
+        match &mut self.values {
+            Values::Raw => {}
+            Values::Json(reader) => reader.decode(records, &mut decoded)?,
+            Values::Registered(reader) => reader.decode(records, &mut decoded),
+        }
+        if self.keeps_tombstones {
+            let raw = matches!(self.values, Values::Raw);
+            let from: Vec<usize> =
+                (0..records.len()).filter(|at| raw || records[*at].value.is_none()).collect();
+            decoded.add(self.nulls(from.len())?, from);
+        }
+        Ok(decoded)
+    }
+
+    fn nulls(&self, rows: usize) -> Result<RecordBatch> {
+        let columns = self.of_values.fields().iter().map(|field| new_null_array(field.data_type(), rows));
+        batch(&self.of_values, columns.collect(), rows).map_err(internal)
+    }
+}

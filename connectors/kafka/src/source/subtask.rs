@@ -1,0 +1,232 @@
+//! One subtask of a source: takes what is fetched, and moves a position only when it hands on the rows before it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use conveyor_model::source::{Read, Source, SourceContext};
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Epoch, Error, Positions, Result, SplitState};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::config::SourceConfig;
+use super::fetcher::{Chunk, Fetcher};
+use super::group::{Group, Offsets};
+use super::partitions::Partitions;
+use super::place::{Place, parts, reader};
+use super::rows::Rows;
+use crate::patience::{Patience, briefly};
+use crate::wire::Client;
+use crate::wire::batch::{Record, Records};
+
+/// How long a read waits for records.
+const WAIT: Duration = Duration::from_millis(100);
+/// Bytes from which on a read takes no further record.
+const READ_BYTES: usize = 2 << 20;
+
+type Fetch = Result<Vec<Chunk>>;
+
+pub(super) struct Subtask {
+    name: Arc<str>,
+    job: bool,
+    batch_rows: usize,
+    rows: Rows,
+    places: BTreeMap<Arc<str>, Place>,
+    /// Restored splits of topics that are not read now.
+    others: Positions,
+    /// For the fetcher, which starts with the first read.
+    unstarted: Option<(Partitions, mpsc::Sender<Fetch>)>,
+    tasks: JoinSet<()>,
+    fetched: mpsc::Receiver<Fetch>,
+    chunks: VecDeque<Chunk>,
+    /// Of the first chunk: the rest of its current batch, and the records that become rows next.
+    records: Records,
+    taken: Vec<Record>,
+    group: Option<Group>,
+    patience: Patience,
+    /// When a registry that has failed is asked again.
+    ask_at: Option<Instant>,
+    ended: bool,
+    failed: Option<Error>,
+}
+
+impl Subtask {
+    pub(super) async fn open(config: &SourceConfig, context: &SourceContext) -> Result<Self> {
+        let (rows, client) = (Rows::new(config, context)?, Client::new(&config.connection));
+        let partitions = briefly(|| Partitions::open(&client, config, context)).await?;
+        let others = context.restore.iter().filter(|(split, _)| {
+            reader(split, context.parallelism) == context.subtask
+                && !partitions.all.contains_key(split.as_str())
+        });
+        let mut tasks = JoinSet::new();
+        let usual = || format!("conveyor.{}.{}", context.pipeline, context.name).replace('/', ".");
+        let group =
+            Some(config.group.clone().unwrap_or_else(usual)).filter(|name| !name.is_empty()).map(|name| {
+                let (group, task) = Group::new(client, name);
+                tasks.spawn(task);
+                group
+            });
+        let (out, fetched) = mpsc::channel(1);
+        Ok(Self {
+            name: context.name.clone(),
+            job: partitions.job,
+            batch_rows: context.batch_rows.max(1),
+            rows,
+            places: partitions.all.iter().map(|(split, one)| (split.clone(), one.place.clone())).collect(),
+            others: others
+                .map(|(split, state)| (split.clone(), SplitState { done: true, ..state.clone() }))
+                .collect(),
+            unstarted: Some((partitions, out)),
+            tasks,
+            fetched,
+            chunks: VecDeque::new(),
+            records: Records::default(),
+            taken: Vec::new(),
+            group,
+            patience: config.connection.patience(),
+            ask_at: None,
+            ended: false,
+            failed: None,
+        })
+    }
+
+    async fn next(&mut self) -> Result<Read> {
+        self.ended |= self.job && self.places.values().all(Place::is_done);
+        if self.ended {
+            self.fetched.close();
+            return Ok(Read::End);
+        }
+        if let Some((partitions, out)) = self.unstarted.take() {
+            self.tasks.spawn(Fetcher::new(partitions, self.patience.clone()).run(out));
+        }
+        if self.chunks.is_empty() {
+            let Ok(chunks) = tokio::time::timeout(WAIT, self.fetched.recv()).await else {
+                return Ok(Read::Idle);
+            };
+            self.chunks = chunks
+                .ok_or_else(|| Error::runtime("kafka-fetcher", "the task that fetches records has ended"))??
+                .into();
+        }
+        let split = self.chunks[0].split.clone();
+        let (bytes, whole) = self.take().map_err(|e| e.in_split(&split))?;
+        if !self.learn().await? {
+            return Ok(Read::Idle);
+        }
+        let mut place = self.chunks[0].then.clone();
+        let origin = place
+            .generation
+            .map_or_else(|| split.clone(), |generation| format!("{split}#{generation}").into());
+        // Also without records: that a position has moved is something to commit.
+        let mut rows = self.rows.decode(&split, &self.taken)?.delivered(&self.name, &split, &origin)?;
+        rows.bytes = bytes as u64;
+        match self.taken.last().filter(|_| !whole) {
+            Some(last) => place.offset = last.offset + 1,
+            None => drop(self.chunks.pop_front()),
+        }
+        self.places.insert(split, place);
+        self.taken.clear();
+        Ok(Read::Rows(rows))
+    }
+
+    /// Takes records of the first chunk. Returns their bytes, and whether they are its last.
+    fn take(&mut self) -> Result<(usize, bool)> {
+        let chunk = &mut self.chunks[0];
+        let wanted = self.places.get(&chunk.split).map_or(0, |place| place.offset)..chunk.then.offset;
+        let mut bytes = self.taken.iter().map(|record| record.content().size()).sum();
+        while self.taken.len() < self.batch_rows && bytes < READ_BYTES {
+            match self.records.next().transpose()? {
+                Some(record) if wanted.contains(&record.offset) => {
+                    bytes += record.content().size();
+                    self.taken.push(record);
+                }
+                Some(_) => {}
+                None => {
+                    self.records = Records::default();
+                    let Some(batch) = chunk.batches.next() else { return Ok((bytes, true)) };
+                    self.records = batch.records()?;
+                }
+            }
+        }
+        Ok((bytes, false))
+    }
+
+    /// Whether the schemas of the taken records are known. Barriers pass while the registry is away.
+    async fn learn(&mut self) -> Result<bool> {
+        if self.ask_at.is_some_and(|at| at > Instant::now()) {
+            tokio::time::sleep(WAIT).await;
+            return Ok(false);
+        }
+        self.ask_at = match self.rows.learn(&self.taken).await {
+            Ok(()) => None,
+            Err(error) => Some(Instant::now() + self.patience.after(error)?),
+        };
+        if self.ask_at.is_none() {
+            self.patience.done();
+        }
+        Ok(self.ask_at.is_none())
+    }
+}
+
+#[async_trait]
+impl Source for Subtask {
+    fn schema(&self) -> SchemaRef {
+        self.rows.schema()
+    }
+
+    async fn read(&mut self) -> Result<Read> {
+        // What was fetched may be incomplete after an error, so there is no going on.
+        let error = match self.failed.take() {
+            Some(error) => error,
+            None => match self.next().await {
+                Ok(read) => return Ok(read),
+                Err(error) => error,
+            },
+        };
+        let again = Error::new(error.kind(), error.code(), error.message());
+        let again = error.cause_text().into_iter().fold(again, Error::because);
+        self.failed = Some(error.help_text().into_iter().fold(again, Error::help));
+        Err(error)
+    }
+
+    fn positions(&self) -> Positions {
+        self.places
+            .iter()
+            .map(|(split, place)| (split.to_string(), place.state()))
+            .chain(self.others.clone())
+            .collect()
+    }
+
+    fn positions_are_whole(&self) -> bool {
+        true
+    }
+
+    async fn committed(&mut self, _epoch: Epoch, positions: &Positions) -> Result<()> {
+        let Some(group) = &mut self.group else { return Ok(()) };
+        let mut offsets = Offsets::new();
+        for (split, state) in positions.iter().filter(|(split, _)| !self.others.contains_key(*split)) {
+            let (topic, partition) = parts(split);
+            offsets.entry(topic.to_owned()).or_default().push((partition, Place::of(split, state)?.offset));
+        }
+        group.show(offsets, self.ended).await;
+        Ok(())
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        if let Some((partitions, _)) = &self.unstarted {
+            partitions.client.tell(&waiting);
+        }
+        self.patience.tell(waiting);
+    }
+
+    fn set_batch_rows(&mut self, rows: usize) {
+        self.batch_rows = rows.max(1);
+    }
+
+    fn drain(&mut self) {
+        self.ended = true;
+    }
+}

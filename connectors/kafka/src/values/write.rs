@@ -1,0 +1,125 @@
+//! Rows as the values of records.
+
+use std::ops::Range;
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use arrow::error::ArrowError;
+use arrow_avro::schema::{AvroSchema, SCHEMA_METADATA_KEY};
+use arrow_avro::writer::WriterBuilder;
+use arrow_avro::writer::format::AvroBinaryFormat;
+use conveyor_formats::portable::{Fit, Form};
+use conveyor_formats::{Encoder, TextFormat};
+use conveyor_model::Result;
+use conveyor_model::sink::Refused;
+use serde_json::Value;
+
+use super::{internal, protobuf_write};
+use crate::config::{Format, invalid};
+
+/// The values of some rows.
+#[derive(Default)]
+pub(crate) struct Encoded {
+    pub(super) bytes: Vec<u8>,
+    /// One for each row that is not refused.
+    pub(super) values: Vec<Range<usize>>,
+    pub(crate) refused: Refused,
+}
+
+impl Encoded {
+    /// The value of the `nth` row that is not refused, under the schema id that its topic has.
+    pub(crate) fn value(&mut self, nth: usize, schema_id: Option<u32>) -> &[u8] {
+        let value = &mut self.bytes[self.values[nth].clone()];
+        if let Some(id) = schema_id {
+            value[1..5].copy_from_slice(&id.to_be_bytes());
+        }
+        value
+    }
+
+    /// Begins a value with room for its schema id, and says where.
+    pub(super) fn frame(&mut self) -> usize {
+        self.bytes.extend([0; 5]);
+        self.bytes.len() - 5
+    }
+}
+
+pub(crate) enum ValueWriter {
+    Json(Box<dyn Encoder>),
+    Avro(Fit, Box<arrow_avro::writer::Encoder>, String),
+    Protobuf(String),
+}
+
+impl ValueWriter {
+    /// `None` for `raw`, whose values are those of a column.
+    pub(crate) fn new(format: Format, columns: &SchemaRef) -> Result<Option<Self>> {
+        Ok(Some(match format {
+            Format::Raw => return Ok(None),
+            Format::Json => Self::Json(TextFormat::Ndjson.encoder(columns)?),
+            Format::Protobuf => Self::Protobuf(protobuf_write::schema(columns)?),
+            Format::Avro => avro(Fit::new(columns, Form::Avro)?).map_err(|e| {
+                invalid("the columns make no Avro schema").because(e).help("cast or leave out the column")
+            })?,
+        }))
+    }
+
+    /// Type and text of the schema to register.
+    pub(crate) fn schema(&self) -> Option<(&'static str, String)> {
+        match self {
+            Self::Json(_) => None,
+            Self::Avro(.., text) => Some(("AVRO", text.clone())),
+            Self::Protobuf(text) => Some(("PROTOBUF", text.clone())),
+        }
+    }
+
+    /// Replaces what `out` holds.
+    pub(crate) fn encode(&mut self, rows: &RecordBatch, out: &mut Encoded) -> Result<()> {
+        out.bytes.clear();
+        out.values.clear();
+        out.refused.clear();
+        match self {
+            Self::Json(encoder) => {
+                out.refused = encoder.encode(rows, &mut out.bytes)?;
+                let mut start = 0;
+                out.values.extend(
+                    memchr::memchr_iter(b'\n', &out.bytes)
+                        .map(|end| std::mem::replace(&mut start, end + 1)..end),
+                );
+            }
+            Self::Avro(fit, encoder, _) => {
+                let (rows, refused) = fit.rows(rows).map_err(internal)?;
+                encoder.encode(&rows).map_err(|e| internal(e.into()))?;
+                out.refused = refused;
+                for value in encoder.flush().iter() {
+                    let start = out.frame();
+                    out.bytes.extend_from_slice(&value);
+                    out.values.push(start..out.bytes.len());
+                }
+            }
+            Self::Protobuf(_) => protobuf_write::encode(rows, out).map_err(internal)?,
+        }
+        assert_eq!(out.values.len() + out.refused.len(), rows.num_rows(), "each row is one value or refused");
+        Ok(())
+    }
+}
+
+fn avro(fit: Fit) -> Result<ValueWriter, ArrowError> {
+    let mut columns = fit.schema().as_ref().clone();
+    let schema = serde_json::from_str(&AvroSchema::try_from(&columns)?.json_string);
+    let mut schema: Value = schema.map_err(|e| ArrowError::JsonError(e.to_string()))?;
+    add_defaults(&mut schema);
+    columns.metadata.insert(SCHEMA_METADATA_KEY.to_owned(), schema.to_string());
+    let encoder = WriterBuilder::new(columns).build_encoder::<AvroBinaryFormat>()?;
+    Ok(ValueWriter::Avro(fit, Box::new(encoder), schema.to_string()))
+}
+
+/// Gives nullable fields the default null: a registry then takes a schema with a column more or less as compatible.
+fn add_defaults(schema: &mut Value) {
+    if schema["name"].is_string() && schema["type"][0] == "null" {
+        schema["default"] = Value::Null;
+    }
+    match schema {
+        Value::Array(all) => all.iter_mut().for_each(add_defaults),
+        Value::Object(all) => all.values_mut().for_each(add_defaults),
+        _ => {}
+    }
+}

@@ -1,0 +1,249 @@
+//! Connections to the brokers of one cluster, made when they are needed.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Error, Result};
+use futures::FutureExt;
+use krafka::__private::network::{BrokerConnection, ConnectionConfig};
+use krafka::__private::protocol::{
+    ApiKey, FindCoordinatorRequest, FindCoordinatorResponse, MetadataBroker, VersionedDecode, VersionedEncode,
+};
+use krafka::auth::{AuthConfig, TlsConfig};
+use parking_lot::Mutex;
+
+use super::errors::{broken, check, unanswered};
+use crate::config::{Connection, Mechanism, reveal};
+
+/// How long a broker may be silent before the status says so.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// A request's kind, with its oldest and newest version that may be used.
+pub(super) type Api = (ApiKey, i16, i16);
+
+/// Who keeps the state of a name.
+#[derive(Clone, Copy)]
+pub(super) enum Coordinator {
+    Group = 0,
+    Transaction = 1,
+}
+
+/// A cluster.
+pub(crate) struct Client {
+    pub(super) settings: Connection,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// By address, and whether it is for fetches: a broker answers in order, and holds a fetch until there are records.
+    connections: HashMap<(String, bool), Arc<BrokerConnection>>,
+    brokers: BTreeMap<i32, String>,
+    /// Who has last answered a request that any broker can answer.
+    answered: Option<String>,
+    waiting: Option<Waiting>,
+    /// By address.
+    silences: BTreeMap<String, Weak<Waiting>>,
+}
+
+impl Client {
+    /// Not connected yet.
+    pub(crate) fn new(settings: &Connection) -> Arc<Self> {
+        Arc::new(Self { settings: settings.clone(), known: Mutex::default() })
+    }
+
+    /// From now on a silent broker is reported long before its request times out.
+    pub(crate) fn tell(&self, waiting: &Waiting) {
+        self.known.lock().waiting = Some(waiting.another());
+    }
+
+    /// Awaits an answer that a broker may rightly hold back for `held_ms`.
+    async fn watched<T, E>(
+        &self,
+        address: &str,
+        held_ms: u64,
+        answer: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let mut answer = std::pin::pin!(answer);
+        let mut silence = self.known.lock().silences.get(address).and_then(Weak::upgrade);
+        let answer = match tokio::time::timeout(SILENCE + Duration::from_millis(held_ms), &mut answer).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                let waiting = silence.get_or_insert_with(|| self.silence(address));
+                waiting.begin(format_args!(
+                    "the broker {address} is silent; each request waits for `request.timeout.ms`"
+                ));
+                let answer = answer.await;
+                if answer.is_err() {
+                    // The next try takes it over, so that the status counts from the first.
+                    let waiting = waiting.clone();
+                    tokio::spawn(tokio::time::sleep(SILENCE).map(|()| drop(waiting)));
+                }
+                answer
+            }
+        };
+        silence.filter(|_| answer.is_ok()).inspect(|over| over.end());
+        answer
+    }
+
+    /// Where a broker's silence is told, for as long as somebody holds it.
+    fn silence(&self, address: &str) -> Arc<Waiting> {
+        let mut known = self.known.lock();
+        let waiting = Arc::new(known.waiting.as_ref().map_or_else(Waiting::unseen, Waiting::another));
+        known.silences.insert(address.to_owned(), Arc::downgrade(&waiting));
+        waiting
+    }
+
+    /// Number of brokers that the cluster has last named.
+    pub(crate) fn brokers(&self) -> usize {
+        self.known.lock().brokers.len()
+    }
+
+    pub(super) fn note_brokers(&self, brokers: &[MetadataBroker]) {
+        self.known.lock().brokers = brokers.iter().map(|b| (b.node_id, address(&b.host, b.port))).collect();
+    }
+
+    /// Address of a partition's leader.
+    pub(super) fn leader(&self, broker: i32, topic: &str) -> Result<String> {
+        let found = self.known.lock().brokers.get(&broker).cloned();
+        found.ok_or_else(|| unanswered(format_args!("name a leader for each partition of `{topic}`")))
+    }
+
+    /// Address of the coordinator of a group or a transactional id.
+    pub(super) async fn coordinator(&self, of: Coordinator, name: &str) -> Result<String> {
+        let request = FindCoordinatorRequest { key: name.to_owned(), key_type: of as i8 };
+        let found: FindCoordinatorResponse = self.ask_any((ApiKey::FindCoordinator, 1, 3), &request).await?;
+        let what = match of {
+            Coordinator::Group => "group",
+            Coordinator::Transaction => "transactional id",
+        };
+        check(found.error_code, format_args!("use the {what} `{name}`"))?;
+        Ok(address(&found.host, found.port))
+    }
+
+    /// Asks one broker after the other until one answers.
+    pub(super) async fn ask_any<A: VersionedDecode>(
+        &self,
+        api: Api,
+        request: &(impl VersionedEncode + Sync),
+    ) -> Result<A> {
+        let all: Vec<String> = {
+            let known = self.known.lock();
+            known
+                .answered
+                .iter()
+                .chain(&self.settings.brokers)
+                .chain(known.brokers.values())
+                .cloned()
+                .collect()
+        };
+        let mut first = None;
+        for (at, address) in all.iter().enumerate() {
+            if all[..at].contains(address) {
+                continue;
+            }
+            match self.ask(address, api, request).await {
+                Ok(answer) => {
+                    self.known.lock().answered = Some(address.clone());
+                    return Ok(answer);
+                }
+                Err(error) => first = first.or(Some(error)),
+            }
+        }
+        Err(first.expect("the settings name a broker"))
+    }
+
+    pub(super) async fn ask<A: VersionedDecode>(
+        &self,
+        address: &str,
+        api: Api,
+        request: &(impl VersionedEncode + Sync),
+    ) -> Result<A> {
+        self.ask_with(address, api, |version, out| request.encode_versioned(version, out)).await
+    }
+
+    /// Sends the request that `write` makes in the given version, once.
+    pub(super) async fn ask_with<A: VersionedDecode>(
+        &self,
+        address: &str,
+        (key, oldest, newest): Api,
+        write: impl FnOnce(i16, &mut BytesMut) -> krafka::Result<()> + Send,
+    ) -> Result<A> {
+        let name = (address.to_owned(), key == ApiKey::Fetch);
+        // `boxed` hides the library's futures. Otherwise the compiler proves them `Send` again for every caller, which takes many seconds.
+        let connection = self.watched(address, 0, self.connection(&name).boxed()).await?;
+        let version = connection.negotiate_api_version(key, newest, oldest).ok_or_else(|| {
+            let why = format!(
+                "the broker {address} has none of the versions {oldest} to {newest} of the request {key:?}"
+            );
+            Error::bad_input("kafka-version", why)
+                .help("use Kafka 2.5 or newer, and name brokers, not controllers")
+        })?;
+        let held_ms = if key == ApiKey::Fetch { self.settings.properties.fetch_wait_ms } else { 0 };
+        let request = connection.send_request(key, version, |out| write(version, out)).boxed();
+        let answer = self.watched(address, held_ms, request).await;
+        answer.and_then(|mut bytes| A::decode_versioned(version, &mut bytes)).map_err(|error| {
+            self.known.lock().connections.remove(&name);
+            broken(address, error, true)
+        })
+    }
+
+    async fn connection(&self, name: &(String, bool)) -> Result<Arc<BrokerConnection>> {
+        let (open, worked) = {
+            let known = self.known.lock();
+            (known.connections.get(name).cloned(), known.answered.is_some())
+        };
+        if let Some(open) = open.filter(|open| open.is_usable()) {
+            return Ok(open);
+        }
+        let properties = &self.settings.properties;
+        let config = ConnectionConfig::builder()
+            .client_id(&properties.client_id)
+            .connect_timeout(Duration::from_millis(properties.connect_ms.min(properties.request_ms)))
+            .request_timeout(Duration::from_millis(properties.request_ms))
+            .socket_send_buffer(properties.send_buffer)
+            .socket_receive_buffer(properties.receive_buffer)
+            .max_in_flight_requests(5)
+            .auth(self.login()?);
+        let failed = |error| broken(&name.0, error, worked);
+        let connecting = Box::pin(BrokerConnection::connect(&name.0, config.build().map_err(failed)?));
+        let connection = Arc::new(connecting.await.map_err(failed)?);
+        self.known.lock().connections.insert(name.clone(), connection.clone());
+        Ok(connection)
+    }
+
+    /// Secrets and certificates are read for each connection, so that renewed ones are used.
+    fn login(&self) -> Result<AuthConfig> {
+        let login = match &self.settings.sasl {
+            None => AuthConfig::plaintext(),
+            Some(sasl) => {
+                let (user, password) = (&sasl.username, reveal(&sasl.password)?);
+                match sasl.mechanism {
+                    Mechanism::Plain => AuthConfig::sasl_plain(user, password),
+                    Mechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(user, password),
+                    Mechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(user, password),
+                    Mechanism::Bearer => AuthConfig::sasl_oauthbearer(password),
+                }
+            }
+        };
+        let Some(tls) = &self.settings.tls else { return Ok(login) };
+        // For its errors, which name the setting.
+        tls.client_config()?;
+        let mut config = match &tls.ca_cert {
+            Some(path) => TlsConfig::new().with_ca_cert(path),
+            None => TlsConfig::new().with_native_roots(),
+        };
+        if let (Some(path), Some(key)) = (&tls.cert, &tls.key) {
+            config = config
+                .with_client_cert_pem(std::fs::read(path).unwrap_or_default(), reveal(key)?.into_bytes());
+        }
+        Ok(login.with_tls(config))
+    }
+}
+
+fn address(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}

@@ -1,0 +1,276 @@
+//! An idempotent producer of finished batches, with or without transactions.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::{BufMut, BytesMut};
+use conveyor_model::{Error, Result};
+use futures::future::join_all;
+use krafka::__private::protocol::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic, ApiKey, EndTxnRequest,
+    EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, ProduceResponse, VersionedEncode,
+};
+use krafka::error::ErrorCode;
+
+use super::batch::{RawBatch, sign};
+use super::client::Coordinator;
+use super::errors::{check, is_unreachable, topic_away, unanswered};
+use super::{Client, Topic};
+use crate::patience::{Patience, briefly};
+
+/// Bytes from which on a request takes no further batch.
+const REQUEST_BYTES: usize = 4 << 20;
+/// The acknowledgements that a request waits for.
+const ALL_REPLICAS: i16 = -1;
+
+/// A batch with its destination.
+#[derive(Debug, Clone)]
+pub(crate) struct Packed {
+    pub(crate) topic: Arc<str>,
+    pub(crate) partition: i32,
+    /// Among how many partitions this one was chosen; 0 where the rows have named it.
+    pub(crate) among: i32,
+    pub(crate) batch: RawBatch,
+}
+
+type Partition = (Arc<str>, i32);
+type Queues<'a> = BTreeMap<Partition, VecDeque<&'a Packed>>;
+
+/// After any error it is not known what the brokers have taken: the producer must be dropped.
+pub(crate) struct Producer {
+    client: Arc<Client>,
+    transactional_id: Option<String>,
+    coordinator: String,
+    /// Id and epoch, as the brokers have given them.
+    identity: (i64, i16),
+    /// The next sequence number of each partition that this identity writes.
+    sequences: HashMap<Partition, i32>,
+    topics: HashMap<Arc<str>, Topic>,
+}
+
+impl Producer {
+    /// A new producer. When this returns, all earlier ones of the transactional id are fenced and their transactions have ended.
+    pub(crate) async fn start(client: Arc<Client>, transactional_id: Option<String>) -> Result<Self> {
+        let (coordinator, sequences, topics) = Default::default();
+        let mut producer =
+            Self { client, transactional_id, coordinator, identity: (-1, -1), sequences, topics };
+        producer.renew().await?;
+        Ok(producer)
+    }
+
+    /// Whether this user may know of a transactional id. Fences no producer.
+    pub(crate) async fn probe(client: &Client, transactional_id: &str) -> Result<()> {
+        client.coordinator(Coordinator::Transaction, transactional_id).await.map(drop)
+    }
+
+    /// Whether this user may write a topic. It sends nothing to a partition that cannot exist: brokers check the right first.
+    pub(crate) async fn probe_topic(client: &Client, topic: &str) -> Result<()> {
+        let answer: ProduceResponse = client.ask_any((ApiKey::Produce, 7, 8), &Nothing(topic)).await?;
+        let all =
+            answer.responses.iter().flat_map(|topic| &topic.partition_responses).map(|one| one.error_code);
+        all.filter(|answer| *answer == ErrorCode::TopicAuthorizationFailed)
+            .try_for_each(|answer| check(answer, format_args!("write to `{topic}`")))
+    }
+
+    /// Writes batches, those of a partition in their order, and returns when all replicas in sync have them.
+    pub(crate) async fn send(&mut self, batches: &[Packed], patience: &mut Patience) -> Result<()> {
+        let mut queues = Queues::new();
+        for packed in batches {
+            queues.entry((packed.topic.clone(), packed.partition)).or_default().push_back(packed);
+        }
+        self.enlist(&queues).await?;
+        while !queues.is_empty() {
+            match self.round(&mut queues).await {
+                Ok(()) => patience.gets_on(),
+                // Sent again with the same sequence number, a batch is stored once.
+                Err(error) if is_unreachable(&error) || error.code() == "kafka-not-ready" => {
+                    self.topics.clear();
+                    patience.pause(error).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits what was sent, and returns when consumers can see it.
+    pub(crate) async fn commit(&mut self) -> Result<()> {
+        let Some(transactional_id) = self.transactional_id.clone() else { return Ok(()) };
+        let (producer_id, producer_epoch) = self.identity;
+        let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: true };
+        let answer: EndTxnResponse =
+            self.client.ask(&self.coordinator, (ApiKey::EndTxn, 1, 3), &request).await?;
+        check(answer.error_code, "commit a transaction")?;
+        // This waits for the markers, and no late request of this transaction can become a part of the next.
+        self.renew().await
+    }
+
+    async fn renew(&mut self) -> Result<()> {
+        (self.coordinator, self.identity) = briefly(|| self.next_identity()).await?;
+        self.sequences.clear();
+        Ok(())
+    }
+
+    async fn next_identity(&self) -> Result<(String, (i64, i16))> {
+        let request = InitProducerIdRequest {
+            transactional_id: self.transactional_id.clone(),
+            transaction_timeout_ms: self.client.settings.properties.transaction_ms,
+            producer_id: self.identity.0,
+            producer_epoch: self.identity.1,
+            enable_2pc: false,
+            keep_prepared_txn: false,
+        };
+        // From version 3 on a fenced producer gets no new epoch for its old one.
+        let api = (ApiKey::InitProducerId, 3, 4);
+        let Some(id) = &self.transactional_id else {
+            let answer: InitProducerIdResponse = self.client.ask_any(api, &request).await?;
+            check(answer.error_code, "start an idempotent producer")?;
+            return Ok((String::new(), (answer.producer_id, answer.producer_epoch)));
+        };
+        let coordinator = self.client.coordinator(Coordinator::Transaction, id).await?;
+        let answer: InitProducerIdResponse = self.client.ask(&coordinator, api, &request).await?;
+        check(answer.error_code, format_args!("use the transactional id `{id}`"))?;
+        Ok((coordinator, (answer.producer_id, answer.producer_epoch)))
+    }
+
+    /// Adds partitions to the transaction before they are first written.
+    async fn enlist(&mut self, queues: &Queues<'_>) -> Result<()> {
+        let new: Vec<Partition> =
+            queues.keys().filter(|key| !self.sequences.contains_key(key)).cloned().collect();
+        self.sequences.extend(new.iter().map(|key| (key.clone(), 0)));
+        let Some(transactional_id) = self.transactional_id.clone().filter(|_| !new.is_empty()) else {
+            return Ok(());
+        };
+        let topics = new
+            .chunk_by(|a, b| a.0 == b.0)
+            .map(|run| AddPartitionsToTxnTopic {
+                name: run[0].0.to_string(),
+                partitions: run.iter().map(|key| key.1).collect(),
+            })
+            .collect();
+        let (producer_id, producer_epoch) = self.identity;
+        let request = AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics };
+        let answer: AddPartitionsToTxnResponse =
+            self.client.ask(&self.coordinator, (ApiKey::AddPartitionsToTxn, 1, 3), &request).await?;
+        let mut all: Vec<_> = answer
+            .results
+            .iter()
+            .flat_map(|t| t.partitions.iter().map(|p| (&t.name, p.partition, p.error_code)))
+            .collect();
+        all.sort_by_key(|(.., answer)| *answer == ErrorCode::OperationNotAttempted);
+        all.into_iter().try_for_each(|(topic, partition, answer)| {
+            check(answer, format_args!("write to `{topic}/{partition}`"))
+        })
+    }
+
+    /// Sends one request to each leader, with the first batch of its partitions, and takes what is stored from the queues.
+    async fn round(&mut self, queues: &mut Queues<'_>) -> Result<()> {
+        let mut requests = BTreeMap::<i32, (usize, Vec<&Packed>)>::new();
+        for queue in queues.values() {
+            let (bytes, batches) = requests.entry(self.leader(queue[0]).await?).or_default();
+            if *bytes < REQUEST_BYTES {
+                *bytes += queue[0].batch.bytes().len();
+                batches.push(queue[0]);
+            }
+        }
+        let sent: Vec<_> =
+            requests.iter().map(|(leader, (_, batches))| self.produce(*leader, batches)).collect();
+        let mut outcome = Ok(());
+        for stored in
+            join_all(sent).await.into_iter().flat_map(|answer| answer.unwrap_or_else(|e| vec![Err(e)]))
+        {
+            let Ok(key) = stored else {
+                outcome = outcome.and(stored.map(drop));
+                continue;
+            };
+            let packed =
+                queues.get_mut(&key).and_then(VecDeque::pop_front).expect("it was sent from its queue");
+            let sequence = self.sequences.entry(key).or_default();
+            *sequence = sequence.wrapping_add(packed.batch.count()) & i32::MAX;
+        }
+        queues.retain(|_, queue| !queue.is_empty());
+        outcome
+    }
+
+    async fn leader(&mut self, Packed { topic, partition, .. }: &Packed) -> Result<i32> {
+        let of = |topic: &Topic| topic.leaders.get(*partition as usize).copied();
+        if let Some(leader) = self.topics.get(topic).and_then(of) {
+            return Ok(leader);
+        }
+        let found = self.client.topic(topic).await?.ok_or_else(|| topic_away(topic))?;
+        let leader = of(&found);
+        self.topics.insert(topic.clone(), found);
+        leader.ok_or_else(|| {
+            let why = format!("the topic `{topic}` no longer has a partition {partition}");
+            Error::new(conveyor_model::Kind::Unavailable, "kafka-partition-away", why)
+                .help("add partitions to it")
+        })
+    }
+
+    /// For each batch its partition if it is stored.
+    async fn produce(&self, leader: i32, batches: &[&Packed]) -> Result<Vec<Result<Partition>>> {
+        let address = self.client.leader(leader, &batches[0].topic)?;
+        let write = |_, out: &mut BytesMut| {
+            self.write_request(batches, out);
+            Ok(())
+        };
+        let answer: ProduceResponse = self.client.ask_with(&address, (ApiKey::Produce, 7, 8), write).await?;
+        let all = answer
+            .responses
+            .iter()
+            .flat_map(|t| t.partition_responses.iter().map(|p| ((&*t.name, p.index), p.error_code)));
+        let all: HashMap<_, _> = all.collect();
+        let stored = |Packed { topic, partition, .. }: &&Packed| {
+            let action = format_args!("write to `{topic}/{partition}`");
+            match all.get(&(&**topic, *partition)) {
+                Some(ErrorCode::DuplicateSequenceNumber) => {}
+                Some(answer) => check(*answer, action)?,
+                None => return Err(unanswered(action)),
+            }
+            Ok((topic.clone(), *partition))
+        };
+        Ok(batches.iter().map(stored).collect())
+    }
+
+    /// Written here, so that each batch is copied once and signed where it lands.
+    fn write_request(&self, batches: &[&Packed], out: &mut BytesMut) {
+        text(out, self.transactional_id.as_deref());
+        out.put_i16(ALL_REPLICAS);
+        out.put_i32(self.client.settings.properties.request_ms as i32);
+        let topics = || batches.chunk_by(|a, b| a.topic == b.topic);
+        out.put_i32(topics().count() as i32);
+        out.reserve(batches.iter().map(|packed| packed.batch.bytes().len() + packed.topic.len() + 16).sum());
+        for run in topics() {
+            text(out, Some(&run[0].topic));
+            out.put_i32(run.len() as i32);
+            for Packed { topic, partition, batch, .. } in run {
+                out.put_i32(*partition);
+                out.put_i32(batch.bytes().len() as i32);
+                let at = out.len();
+                out.put_slice(batch.bytes());
+                let sequence = self.sequences[&(topic.clone(), *partition)];
+                sign(&mut out[at..], self.identity, sequence, self.transactional_id.is_some());
+            }
+        }
+    }
+}
+
+/// A request to write no records to a topic.
+struct Nothing<'a>(&'a str);
+
+impl VersionedEncode for Nothing<'_> {
+    fn encode_versioned(&self, _version: i16, out: &mut impl BufMut) -> krafka::Result<()> {
+        let (timeout_ms, topics, partitions, partition, bytes) = (1000, 1, 1, i32::MAX, 0);
+        text(out, None);
+        out.put_i16(ALL_REPLICAS);
+        [timeout_ms, topics].into_iter().for_each(|number| out.put_i32(number));
+        text(out, Some(self.0));
+        [partitions, partition, bytes].into_iter().for_each(|number| out.put_i32(number));
+        Ok(())
+    }
+}
+
+fn text(out: &mut impl BufMut, text: Option<&str>) {
+    out.put_i16(text.map_or(-1, |text| text.len() as i16));
+    out.put_slice(text.unwrap_or_default().as_bytes());
+}

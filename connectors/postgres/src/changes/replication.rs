@@ -1,0 +1,238 @@
+//! The replication connection, which the client library does not have: login, commands, and the stream of changes.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use conveyor_model::{Clock, Error, Result};
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::watch;
+
+use crate::connection::Owned;
+use crate::fault::{Fault, Refusal, malformed, unreachable};
+use crate::server::{READER, SESSION, Server, Stream};
+use crate::sql::{joined, quoted};
+use crate::types::MILLENNIUM_US;
+
+/// Time between two reports to the server, which ends a stream that is silent for `wal_sender_timeout`.
+const REPORT: Duration = Duration::from_millis(500);
+/// Room for one read from the socket.
+const READ_BYTES: usize = 256 << 10;
+/// SQLSTATE of a slot that another session holds.
+pub(super) const IN_USE: &str = "55006";
+
+/// A place in the log as the server writes it.
+pub(super) fn lsn_text(lsn: u64) -> String {
+    format!("{:X}/{:X}", lsn >> 32, lsn as u32)
+}
+
+/// The reverse.
+pub(super) fn parse_lsn(text: &str) -> Result<u64> {
+    let half = |hex| u32::from_str_radix(hex, 16).ok().map(u64::from);
+    let lsn = text.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?));
+    lsn.ok_or_else(|| malformed(format_args!("`{text}` is no place in the log")))
+}
+
+/// A session that takes replication commands.
+pub(super) struct Replication {
+    incoming: Incoming,
+    outgoing: WriteHalf<Box<dyn Stream>>,
+}
+
+/// Messages of the server.
+pub(super) struct Incoming {
+    server: Arc<Server>,
+    socket: ReadHalf<Box<dyn Stream>>,
+    buffer: BytesMut,
+}
+
+impl Replication {
+    /// Connects and logs in.
+    pub(super) async fn open(server: &Arc<Server>) -> Result<Self> {
+        let (socket, outgoing) = tokio::io::split(server.stream().await?);
+        let mut session =
+            Self { incoming: Incoming { server: server.clone(), socket, buffer: BytesMut::new() }, outgoing };
+        server.connecting(session.log_in(server)).await??;
+        session.command::<0>(SESSION).await?;
+        Ok(session)
+    }
+
+    /// Runs a command, and gives the first values of its row.
+    pub(super) async fn command<const N: usize>(&mut self, command: &str) -> Result<[String; N], Fault> {
+        self.send(|out| frontend::query(command, out)).await?;
+        let mut values = [const { String::new() }; N];
+        loop {
+            match self.incoming.next().await? {
+                (b'D', mut row) => {
+                    row.try_get_u16().map_err(malformed)?;
+                    for value in &mut values {
+                        let length = usize::try_from(row.try_get_i32().map_err(malformed)?).unwrap_or(0);
+                        *value = String::from_utf8_lossy(&row.split_to(length.min(row.len()))).into_owned();
+                    }
+                }
+                // Ready for the next command, or streaming.
+                (b'Z' | b'W', _) => return Ok(values),
+                _ => {}
+            }
+        }
+    }
+
+    /// Takes the slot and starts its stream.
+    pub(super) async fn start(mut self, slot: &str, publication: &str, lsn: u64) -> Result<Self, Fault> {
+        let publication = quoted(publication).replace('\'', "''");
+        let options = format!("proto_version '1', publication_names '{publication}'");
+        self.command::<0>(&format!(
+            "START_REPLICATION SLOT {} LOGICAL {} ({options})",
+            quoted(slot),
+            lsn_text(lsn)
+        ))
+        .await?;
+        Ok(self)
+    }
+
+    /// The started stream, and a task that reports `confirmed` to the server, also while no message is taken.
+    pub(super) fn report(self, confirmed: watch::Receiver<u64>, clock: Arc<dyn Clock>) -> (Incoming, Owned) {
+        (self.incoming, Owned(tokio::spawn(report(self.outgoing, confirmed, clock))))
+    }
+
+    async fn log_in(&mut self, server: &Server) -> Result<(), Fault> {
+        let (config, password) = (&server.config, server.password()?);
+        let user = config.get_user().unwrap_or_default();
+        let parameters = [
+            ("user", user),
+            ("database", config.get_dbname().unwrap_or_default()),
+            ("options", config.get_options().unwrap_or_default()),
+            ("application_name", READER),
+            ("client_encoding", "UTF8"),
+            ("replication", "database"),
+        ];
+        self.send(|out| frontend::startup_message(parameters, out)).await?;
+        loop {
+            let mut request = match self.incoming.next().await? {
+                (b'R', request) => request,
+                (b'Z', _) => return Ok(()),
+                _ => continue,
+            };
+            match request.try_get_u32().map_err(malformed)? {
+                0 => {}
+                3 => self.send(|out| frontend::password_message(&password, out)).await?,
+                5 => {
+                    let hash = md5_hash(
+                        user.as_bytes(),
+                        &password,
+                        request.try_get_u32().map_err(malformed)?.to_be_bytes(),
+                    );
+                    self.send(|out| frontend::password_message(hash.as_bytes(), out)).await?;
+                }
+                10 => {
+                    let mut scram = ScramSha256::new(&password, ChannelBinding::unsupported());
+                    self.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out))
+                        .await?;
+                    scram
+                        .update(self.incoming.next().await?.1.get(4..).unwrap_or_default())
+                        .map_err(malformed)?;
+                    self.send(|out| frontend::sasl_response(scram.message(), out)).await?;
+                    scram
+                        .finish(self.incoming.next().await?.1.get(4..).unwrap_or_default())
+                        .map_err(malformed)?;
+                }
+                _ => {
+                    return Err(malformed("it asks for a login other than by password or certificate").into());
+                }
+            }
+        }
+    }
+
+    async fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
+        let mut message = BytesMut::new();
+        write(&mut message).map_err(malformed)?;
+        let sent = self.outgoing.write_all(&message).await.and(self.outgoing.flush().await);
+        sent.map_err(|error| unreachable(&self.incoming.server.place, error))
+    }
+}
+
+async fn report(
+    mut socket: WriteHalf<Box<dyn Stream>>,
+    mut confirmed: watch::Receiver<u64>,
+    clock: Arc<dyn Clock>,
+) {
+    while !matches!(tokio::time::timeout(REPORT, confirmed.changed()).await, Ok(Err(_))) {
+        let lsn = *confirmed.borrow_and_update();
+        let mut status = b"d\0\0\0\x26r".to_vec();
+        // Written, flushed, applied, the time; and the wish for an answer, which shows that the server lives.
+        [lsn, lsn, lsn, (clock.wall_us() - MILLENNIUM_US) as u64]
+            .into_iter()
+            .for_each(|number| status.put_u64(number));
+        status.put_u8(1);
+        if socket.write_all(&status).await.and(socket.flush().await).is_err() {
+            // The reading side meets the same failure.
+            return;
+        }
+    }
+}
+
+impl Incoming {
+    /// The content of the stream's next message, if it has arrived.
+    pub(super) fn arrived(&mut self) -> Result<Option<Bytes>> {
+        while let Some((tag, body)) = self.buffered()? {
+            match tag {
+                b'd' => return Ok(Some(body)),
+                b'c' | b'C' => return Err(self.ended()),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits for more bytes, and says how many came. Cancel-safe.
+    pub(super) async fn receive(&mut self) -> Result<usize> {
+        if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
+            self.buffer.reserve(READ_BYTES);
+        }
+        match self.server.answer(self.socket.read_buf(&mut self.buffer)).await? {
+            Ok(0) => Err(self.ended()),
+            read => read.map_err(|error| unreachable(&self.server.place, error)),
+        }
+    }
+
+    fn ended(&self) -> Error {
+        unreachable(&self.server.place, "the server has closed the connection")
+    }
+
+    async fn next(&mut self) -> Result<(u8, Bytes), Fault> {
+        loop {
+            if let Some(message) = self.buffered()? {
+                return Ok(message);
+            }
+            self.receive().await?;
+        }
+    }
+
+    fn buffered(&mut self) -> Result<Option<(u8, Bytes)>, Fault> {
+        let Some(&[tag, a, b, c, d]) = self.buffer.first_chunk() else { return Ok(None) };
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        let length = length.checked_sub(4).ok_or_else(|| malformed("a message is too short"))?;
+        if self.buffer.len() < 5 + length {
+            return Ok(None);
+        }
+        self.buffer.advance(5);
+        let body = self.buffer.split_to(length).freeze();
+        if tag != b'E' {
+            return Ok(Some((tag, body)));
+        }
+        let text = String::from_utf8_lossy(&body);
+        let fields =
+            |letters: &[char]| joined(text.split('\0').filter_map(|f| f.strip_prefix(letters)), ": ");
+        let place = self.server.place.clone();
+        Err(Fault::Server(Box::new(Refusal {
+            state: fields(&['C']),
+            reason: fields(&['M', 'D']),
+            place,
+            ..Refusal::default()
+        })))
+    }
+}

@@ -1,0 +1,208 @@
+//! The changes of a slot from a position on. A batch may end within a transaction, so that its size does not matter.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conveyor_model::Result;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::batch::{Change, Pending};
+use super::pgoutput::{self, Attribute, Cell, Message, Transaction};
+use super::relation::Relation;
+use super::replication::{Incoming, Replication};
+use super::setup::when_released;
+use super::{Copied, Progress, Session};
+use crate::fault::{malformed, unreachable};
+use crate::source::Feed;
+
+/// Longest time that changes wait for others to share a batch with.
+const LINGER: Duration = Duration::from_millis(20);
+/// The server sends each change by itself. After a read of fewer bytes than this, a short pause saves many system calls.
+const SMALL_READ: usize = 16 << 10;
+
+/// Delivers the transactions whose commit record begins before `until`.
+pub(super) async fn follow(
+    session: &Session<'_>,
+    feed: &mut Feed,
+    at: &mut Progress,
+    until: u64,
+) -> Result<()> {
+    let (lsn, server) = (at.lsn, &session.connection.server);
+    if lsn >= until {
+        return Ok(());
+    }
+    let start =
+        || async { Replication::open(server).await?.start(&session.slot, &session.publication, lsn).await };
+    let started = when_released(start).await;
+    // Only now can no other reader move the slot.
+    session.check_slot(lsn).await?;
+    let (incoming, _reporter) = started?.report(session.confirmed.clone(), feed.context.clock.clone());
+    server.proceeds();
+    let mut stream = Stream {
+        session,
+        feed,
+        at,
+        until,
+        described: BTreeMap::new(),
+        relations: BTreeMap::new(),
+        transaction: None,
+        number: 0,
+        pending: Pending::default(),
+        sent: lsn,
+    };
+    // A server that shuts down ends ordinary sessions, and then waits until each stream has confirmed everything or is closed.
+    let shutdown = async {
+        while !session.connection.is_closed() {
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    // Cancelling the stream is safe: the next one starts from the position that the source has taken.
+    tokio::select! {
+        ended = stream.run(incoming) => ended,
+        () = shutdown => Err(unreachable(&server.place, "the server has closed the connection")),
+    }
+}
+
+struct Stream<'a> {
+    session: &'a Session<'a>,
+    feed: &'a mut Feed,
+    /// The position after the pending changes.
+    at: &'a mut Progress,
+    until: u64,
+    /// Columns and keys that the server has announced. They are judged with the first change that is not skipped.
+    described: BTreeMap<u32, (Vec<Attribute>, Option<Vec<usize>>)>,
+    relations: BTreeMap<u32, Arc<Relation<'a>>>,
+    transaction: Option<Transaction>,
+    /// Changes of that transaction so far, of all tables of the publication.
+    number: u64,
+    pending: Pending<'a>,
+    /// The place in the log that was handed over last.
+    sent: u64,
+}
+
+impl<'a> Stream<'a> {
+    async fn run(&mut self, mut incoming: Incoming) -> Result<()> {
+        let heartbeat = Duration::from_millis(self.session.settings.heartbeat.unwrap_or(10_000));
+        let (mut beat, mut due) = (Instant::now() + heartbeat, None);
+        loop {
+            while let Some(data) = incoming.arrived()? {
+                let bytes = data.len();
+                self.take(pgoutput::parse(data)?)?;
+                self.pending.count(bytes);
+                if self.at.lsn >= self.until {
+                    return self.flush().await;
+                }
+                if self.pending.is_full(self.feed.batch_rows()) {
+                    self.flush().await?;
+                    due = None;
+                }
+            }
+            let now = Instant::now();
+            // Without rows the new position still has to be committed, or the slot would keep the log of all other tables.
+            if due.is_some_and(|due| now >= due) || now >= beat && self.at.lsn > self.sent {
+                self.flush().await?;
+                due = None;
+            }
+            if now >= beat {
+                self.session.check_tables(self.at).await?;
+                self.feed.quiet().await;
+                beat = now + heartbeat;
+            }
+            let received = match self.pending.is_empty() {
+                true => incoming.receive().await?,
+                false => {
+                    timeout_at(*due.get_or_insert(now + LINGER), incoming.receive()).await.unwrap_or(Ok(0))?
+                }
+            };
+            if received < SMALL_READ {
+                sleep(Duration::from_millis(1)).await;
+            }
+        }
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        let rows = std::mem::take(&mut self.pending).into_rows(self.session).await?;
+        self.sent = self.at.lsn;
+        super::send(self.feed, rows, self.at).await
+    }
+
+    fn take(&mut self, message: Message) -> Result<()> {
+        match message {
+            Message::Keepalive(lsn) if self.transaction.is_none() => self.at.reach(lsn.min(self.until)),
+            Message::Begin(transaction) => {
+                self.at.reach(transaction.lsn.min(self.until));
+                (self.transaction, self.number) = (Some(transaction), 0);
+            }
+            Message::Commit(end) => {
+                self.at.reach(end);
+                self.transaction = None;
+            }
+            Message::Relation { oid, columns, key } => drop(self.described.insert(oid, (columns, key))),
+            Message::Row { tag, oid, old, new } => {
+                if let Some(transaction) = self.unread()?
+                    && let Some(relation) = self.relation(oid)?
+                {
+                    for (kind, cells) in rows(tag, &relation.key, old, new).into_iter().flatten() {
+                        self.pending.push(Change { kind, transaction, relation: relation.clone(), cells });
+                    }
+                }
+            }
+            Message::Truncate(oids) => {
+                let Some(transaction) = self.unread()? else { return Ok(()) };
+                for oid in oids {
+                    let Some(relation) = self.relation(oid)? else { continue };
+                    self.pending.push(Change { kind: "truncate", transaction, relation, cells: Vec::new() });
+                }
+            }
+            Message::Keepalive(_) | Message::Other => {}
+        }
+        Ok(())
+    }
+
+    /// Counts a change, and gives its transaction unless the change was read before a restart.
+    fn unread(&mut self) -> Result<Option<Transaction>> {
+        let transaction = self.transaction.ok_or_else(|| malformed("a change is outside a transaction"))?;
+        self.number += 1;
+        if (transaction.lsn, self.number) <= (self.at.lsn, self.at.skip) {
+            return Ok(None);
+        }
+        self.at.skip = self.number;
+        Ok(Some(transaction))
+    }
+
+    /// `None` for a table of which no change is wanted.
+    fn relation(&mut self, oid: u32) -> Result<Option<Arc<Relation<'a>>>> {
+        if let Some(described) = self.described.remove(&oid)
+            && let Some(table) = self.session.tables.iter().find(|table| table.oid == oid)
+            && self.at.of(table).copied != Copied::Nothing
+        {
+            let relation =
+                Relation::new(self.session, &self.feed.context, table, self.at.of(table), described)?;
+            self.relations.insert(oid, Arc::new(relation));
+        }
+        Ok(self.relations.get(&oid).cloned())
+    }
+}
+
+/// The rows of one change. An update of the key is a delete and an insert, so that each row concerns one key.
+fn rows(
+    tag: u8,
+    key: &[usize],
+    old: Option<Vec<Cell>>,
+    mut new: Option<Vec<Cell>>,
+) -> [Option<(&'static str, Vec<Cell>)>; 2] {
+    let mut same_key = tag == b'U';
+    if let (Some(old), Some(new)) = (&old, &mut new) {
+        for (new, old) in
+            new.iter_mut().zip(old).filter(|(new, old)| **new == Cell::Unchanged && **old != Cell::Null)
+        {
+            *new = old.clone();
+        }
+        same_key = !key.is_empty() && key.iter().all(|at| old.get(*at) == new.get(*at));
+    }
+    match same_key {
+        true => [None, new.map(|cells| ("update", cells))],
+        false => [old.map(|cells| ("delete", cells)), new.map(|cells| ("insert", cells))],
+    }
+}

@@ -1,0 +1,33 @@
+//! PostgreSQL: a source of changes or of a query's rows, a sink, and a lookup.
+//!
+//! `docs/systems/postgres.md` has the guarantees, `docs/adr/0021-postgresql.md` the reasons for the design.
+
+mod catalog;
+mod changes;
+mod connection;
+mod fault;
+mod lookup;
+mod query;
+mod rows;
+mod server;
+mod sink;
+mod source;
+mod sql;
+mod types;
+mod values;
+
+use std::sync::Arc;
+
+use conveyor_connector_sdk::settings;
+use conveyor_model::connector::Registry;
+
+pub use lookup::PostgresLookup;
+pub use sink::PostgresSink;
+pub use source::PostgresSource;
+
+/// Adds this connector to a registry.
+pub fn register(registry: &mut Registry) {
+    registry.sources.insert("postgres", Arc::new(PostgresSource));
+    registry.sinks.insert("postgres", Arc::new(PostgresSink));
+    registry.lookups.insert("postgres", Arc::new(PostgresLookup));
+}

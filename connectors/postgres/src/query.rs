@@ -1,0 +1,315 @@
+//! The rows of a query: once, or again and again by a column that grows.
+//!
+//! A poll notes the column's greatest value, waits for the transactions that are open at that moment, and then reads up to that value.
+//! Rows with equal values are told apart by a digest.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use conveyor_connector_sdk::hash::hash;
+use conveyor_model::plan::Mode;
+use conveyor_model::{Error, Result};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::connection::Connection;
+use super::fault::malformed;
+use super::rows::Texts;
+use super::server::READER;
+use super::source::Feed;
+use super::sql::{digest, list, literal, names, quoted, subquery};
+use super::types::{Type, no_column};
+
+/// Names of the [`Settings`], the required one first.
+pub(super) const SETTINGS: &[&str] = &["query", "incremental", "key", "pollInterval", "lateCommits"];
+
+/// Most rows of one value that a position names one by one.
+const TIES: usize = 10_000;
+
+/// Settings of `mode: query`.
+#[derive(Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Settings {
+    pub(super) query: String,
+    incremental: Option<String>,
+    #[serde(default)]
+    key: Vec<String>,
+    poll_interval: Option<u64>,
+    late_commits: Option<u64>,
+}
+
+impl Settings {
+    /// The query's columns.
+    pub(super) async fn columns(&self, connection: &Connection) -> Result<Vec<(String, Type)>> {
+        let columns = columns(connection, &subquery(&self.query)).await?;
+        let known = || columns.iter().map(|(name, _)| name);
+        match self.incremental.iter().chain(&self.key).find(|name| !known().any(|known| known == *name)) {
+            Some(name) => Err(no_column(name, known())),
+            None => Ok(columns),
+        }
+    }
+
+    /// What is probably not meant.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let query = self.query.to_lowercase();
+        let volatile =
+            ["now(", "current_time", "_timestamp()", "random"].iter().any(|call| query.contains(call));
+        let warning = "if a column of the query differs from poll to poll, its newest rows are read again each time: name \
+            the columns that identify a row in `key`";
+        Vec::from_iter(
+            (volatile && self.incremental.is_some() && self.key.is_empty()).then(|| warning.to_owned()),
+        )
+    }
+}
+
+/// The columns of a table or a subquery.
+pub(super) async fn columns(connection: &Connection, from: &str) -> Result<Vec<(String, Type)>> {
+    let columns = connection.describe(&format!("SELECT * FROM {from}")).await?;
+    let mut seen = BTreeSet::new();
+    if let Some((name, _)) = columns.iter().find(|(name, _)| !seen.insert(name)) {
+        return Err(Error::bad_input("postgres-settings", format!("the query has two columns `{name}`"))
+            .help("rename one with `AS`"));
+    }
+    Ok(columns)
+}
+
+/// Checks the right to read a table or a subquery.
+pub(super) async fn probe(connection: &Connection, from: &str) -> Result<()> {
+    Ok(connection.run(&format!("SELECT * FROM {from} LIMIT 0")).await?)
+}
+
+/// How far a query is read.
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Progress {
+    /// Rows with a lower value of the incremental column are read. Null is the lowest.
+    value: Option<String>,
+    /// Digests of the rows with that value that are read, ascending, once for each row.
+    seen: Vec<u64>,
+    /// Where those were too many: all with a digest below this one are read, too.
+    floor: Option<u64>,
+    /// Rows with that value are no longer looked for; without an incremental column, all rows are read.
+    closed: bool,
+    /// Hash of the expression that made the digests.
+    digest_of: u64,
+    /// Without an incremental column: the sum of the hashes of the rows read.
+    sum: u64,
+}
+
+impl Progress {
+    /// Notes a row, and says whether it is new. Rows come by value and digest; `copy` counts those before it that have the same of both.
+    fn admits(&mut self, digest: u64, copy: usize) -> bool {
+        let mut at = self.seen.partition_point(|seen| *seen < digest);
+        if self.floor > Some(digest) || self.seen.get(at + copy) == Some(&digest) {
+            return false;
+        }
+        if self.seen.len() >= TIES {
+            self.seen.drain(..at);
+            (self.floor, at) = (Some(digest), 0);
+        }
+        self.seen.insert(at + copy, digest);
+        true
+    }
+
+    fn move_to(&mut self, value: &str) {
+        value.clone_into(self.value.get_or_insert_default());
+        self.seen.clear();
+        (self.floor, self.closed) = (None, false);
+    }
+}
+
+/// Reads from a position on.
+pub(super) async fn read(settings: &Settings, feed: &mut Feed, at: Progress) -> Result<()> {
+    let connection = Connection::open(&feed.server).await?;
+    connection.run("SET default_transaction_read_only = on").await?;
+    let columns = feed.context.full_schema.fields().iter().map(|field| field.name().clone()).collect();
+    let mut query = Query { settings, connection, feed, from: subquery(&settings.query), columns, at };
+    match &settings.incremental {
+        Some(column) => query.follow(&quoted(column)).await,
+        None => query.once().await,
+    }
+}
+
+struct Query<'a> {
+    settings: &'a Settings,
+    connection: Connection,
+    feed: &'a mut Feed,
+    from: String,
+    columns: Vec<String>,
+    at: Progress,
+}
+
+impl Query<'_> {
+    /// After a restart the rows that were delivered are skipped, provided that they are still the first ones.
+    async fn once(&mut self) -> Result<()> {
+        if self.at.closed {
+            return Ok(());
+        }
+        self.connection
+            .run("SET synchronize_seqscans = off; SET max_parallel_workers_per_gather = 0")
+            .await?;
+        let mut rows =
+            self.connection.stream(&format!("SELECT {} FROM {}", names(&self.columns), self.from)).await?;
+        let hash_of = |row: &tokio_postgres::SimpleQueryRow| {
+            (0..row.len()).fold(0, |all: u64, at| hash((all ^ row.get(at).map_or(0, hash)).to_le_bytes()))
+        };
+        let mut skipped = 0_u64;
+        for _ in 0..self.feed.rows {
+            let Some(row) = rows.next().await? else { break };
+            skipped = skipped.wrapping_add(hash_of(&row));
+        }
+        if skipped != self.at.sum {
+            return Err(Error::bad_input("postgres-query-changed", "the query no longer begins with the rows that were read before it was interrupted")
+                .help("read it from the beginning with `--reset`; `incremental` lets a query go on while its rows change"));
+        }
+        let mut texts = Texts::new(self.columns.len());
+        while let Some(row) = rows.next().await? {
+            texts.push(|at| row.get(at));
+            self.at.sum = self.at.sum.wrapping_add(hash_of(&row));
+            if texts.is_full(self.feed.batch_rows()) {
+                self.feed.send(texts.take(&self.columns), &self.at).await?;
+            }
+        }
+        self.at.closed = true;
+        self.feed.send(texts.take(&self.columns), &self.at).await
+    }
+
+    async fn follow(&mut self, column: &str) -> Result<()> {
+        let digest = digest(if self.settings.key.is_empty() { &self.columns } else { &self.settings.key });
+        // Digests of other columns say nothing of the rows that were read.
+        let digest_of = hash(&digest);
+        if std::mem::replace(&mut self.at.digest_of, digest_of) != digest_of && !self.at.seen.is_empty() {
+            tracing::warn!(
+                "the query's columns have changed: the rows with the last value of `incremental` are read again"
+            );
+            (self.at.seen, self.at.floor) = (Vec::new(), None);
+        }
+        self.warn_if_behind(column).await?;
+        loop {
+            if self.at.value.is_none() && !self.at.closed {
+                self.read_where(&format!("{column} IS NULL"), column, &digest).await?;
+            }
+            let rest = match &self.at.value {
+                Some(value) => {
+                    format!("{column} {} {}", if self.at.closed { ">" } else { ">=" }, literal(value))
+                }
+                None => format!("{column} IS NOT NULL"),
+            };
+            let greatest = format!("SELECT {column} FROM {} WHERE {rest} ORDER BY 1 DESC LIMIT 1", self.from);
+            if let Some(greatest) = self.connection.value(&greatest).await? {
+                if self.at.value.as_ref() != Some(&greatest) {
+                    self.await_open_transactions().await?;
+                }
+                self.read_where(&format!("{rest} AND {column} <= {}", literal(&greatest)), column, &digest)
+                    .await?;
+            }
+            if self.feed.context.mode == Mode::Job {
+                return Ok(());
+            }
+            self.feed.quiet().await;
+            sleep(Duration::from_millis(self.settings.poll_interval.unwrap_or(1000))).await;
+        }
+    }
+
+    /// A sequence that was restarted gives rows that are never read.
+    async fn warn_if_behind(&self, column: &str) -> Result<()> {
+        let Some(value) = &self.at.value else { return Ok(()) };
+        let greatest =
+            format!("SELECT {column} FROM {} WHERE {column} IS NOT NULL ORDER BY 1 DESC LIMIT 1", self.from);
+        if self.connection.is(&format!("({greatest}) < {}", literal(value))).await? {
+            tracing::warn!(
+                "all values of {column} are below {value}, up to which the query was read: if the table was filled again, use `--reset`"
+            );
+        }
+        Ok(())
+    }
+
+    async fn read_where(&mut self, condition: &str, column: &str, digest: &str) -> Result<()> {
+        let width = self.columns.len();
+        // The server says which values are equal: `1.0` and `1.00` are.
+        let tied =
+            format!("{column} IS NOT DISTINCT FROM {}", super::sql::nullable(self.at.value.as_deref()));
+        let extra = format!("{column}, {digest}, {tied}, dense_rank() OVER (ORDER BY {column})");
+        let query = format!(
+            "SELECT {}, {extra} FROM {} WHERE {condition} ORDER BY {}, {}",
+            names(&self.columns),
+            self.from,
+            width + 1,
+            width + 2
+        );
+        let mut rows = self.connection.stream(&query).await?;
+        let (mut texts, mut last, mut copy) = (Texts::new(width), (0, 0), 0);
+        while let Some(row) = rows.next().await? {
+            let digest = row.get(width + 1).and_then(|hex| u64::from_str_radix(hex.get(..16)?, 16).ok());
+            let rank = row.get(width + 3).and_then(|rank| rank.parse::<u64>().ok());
+            let (rank, digest) = rank.zip(digest).ok_or_else(|| malformed("a row has no digest"))?;
+            if rank != last.0 && row.get(width + 2) == Some("f") {
+                self.at.move_to(row.get(width).unwrap_or_default());
+            }
+            copy = if std::mem::replace(&mut last, (rank, digest)) == last { copy + 1 } else { 0 };
+            if self.at.admits(digest, copy) {
+                texts.push(|at| row.get(at));
+            }
+            if texts.is_full(self.feed.batch_rows()) {
+                self.feed.send(texts.take(&self.columns), &self.at).await?;
+            }
+        }
+        if self.at.floor.take().is_some() {
+            let value = self.at.value.as_deref().unwrap_or("null");
+            tracing::warn!(
+                value,
+                "over {TIES} rows share a value of `incremental`: rows that get this value from now on are not read"
+            );
+            (self.at.closed, self.at.seen) = (true, Vec::new());
+        } else if texts.rows == 0 {
+            return Ok(());
+        }
+        self.feed.send(texts.take(&self.columns), &self.at).await
+    }
+
+    /// A transaction that is open now may have drawn a lower value than one that has committed, even if it has written nothing yet.
+    async fn await_open_transactions(&self) -> Result<()> {
+        let open = format!(
+            "SELECT virtualxid, pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'virtualxid' AND mode = 'ExclusiveLock'
+                AND datname = current_database() AND usesysid IS NOT NULL AND application_name NOT IN ('{READER}', 'pg_dump')"
+        );
+        let (began, limit) =
+            (Instant::now(), Duration::from_millis(self.settings.late_commits.unwrap_or(600_000)));
+        let mut left = if limit.is_zero() { Vec::new() } else { self.connection.rows(&open).await? };
+        while !left.is_empty() {
+            let processes = list(left.iter().filter_map(|row| row.get(1)));
+            if began.elapsed() >= limit {
+                tracing::warn!(
+                    processes,
+                    "transactions are open for longer than `lateCommits`: rows that they commit may be missed"
+                );
+                break;
+            }
+            self.feed.server.waits(format_args!(
+                "open transactions may yet commit older rows (PostgreSQL's processes {processes})"
+            ));
+            sleep((began.elapsed() / 2).clamp(Duration::from_millis(5), Duration::from_secs(1))).await;
+            let same = list(left.iter().filter_map(|row| row.get(0)).map(literal));
+            left = self.connection.rows(&format!("{open} AND virtualxid IN ({same})")).await?;
+        }
+        self.feed.server.proceeds();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_of_one_value_are_admitted_once_however_many_they_are() {
+        let mut at = Progress::default();
+        assert!(at.admits(5, 0) && at.admits(5, 1) && at.admits(9, 0));
+        let again = [(3, 0), (5, 0), (5, 1), (5, 2), (9, 0)].map(|(digest, copy)| at.admits(digest, copy));
+        assert_eq!(again, [true, false, false, true, false]);
+        at.move_to("next");
+        let many = 5 * TIES as u64 / 2;
+        assert!((0..many).all(|digest| at.admits(digest, 0)) && at.seen.len() <= TIES);
+        assert_eq!((0..many + 7).filter(|digest| at.admits(*digest, 0)).count(), 7);
+    }
+}

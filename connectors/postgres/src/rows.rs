@@ -1,0 +1,294 @@
+//! From the server's text to Arrow, a column at a time. A row with a value that its column cannot hold is rejected as a JSON object of texts.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryViewBuilder, BooleanArray, ListArray, RecordBatch, RecordBatchOptions,
+    StringViewArray, StringViewBuilder,
+};
+use arrow::buffer::OffsetBuffer;
+use arrow::compute::{cast, filter_record_batch};
+use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
+use arrow::error::ArrowError;
+use bytes::Bytes;
+use conveyor_formats::typed;
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::source::{Reread, Rereader};
+use conveyor_model::types::type_name;
+use conveyor_model::{Error, Result};
+use serde_json::{Map, Value};
+
+use super::changes::{EXTRA, MISSING, missing};
+
+/// Bytes of text after which a batch ends, however few rows it has.
+pub(super) const BATCH_BYTES: usize = 4 << 20;
+
+/// Rows being gathered.
+pub(super) struct Texts {
+    columns: Vec<StringViewBuilder>,
+    pub(super) rows: usize,
+    pub(super) bytes: usize,
+}
+
+impl Texts {
+    /// For rows of so many values.
+    pub(super) fn new(width: usize) -> Self {
+        Self { columns: (0..width).map(|_| StringViewBuilder::with_capacity(0)).collect(), rows: 0, bytes: 0 }
+    }
+
+    /// Adds a row, given the value for each column's number.
+    pub(super) fn push<'a>(&mut self, value: impl Fn(usize) -> Option<&'a str>) {
+        for (at, column) in self.columns.iter_mut().enumerate() {
+            let value = value(at);
+            self.bytes += value.map_or(0, str::len) + 1;
+            column.append_option(value);
+        }
+        self.rows += 1;
+    }
+
+    /// Whether they make a batch.
+    pub(super) fn is_full(&self, batch_rows: usize) -> bool {
+        self.rows >= batch_rows || self.bytes >= BATCH_BYTES
+    }
+
+    /// Takes the rows, and gives their columns these names.
+    pub(super) fn take(&mut self, names: &[String]) -> Untyped {
+        let Self { columns, rows, bytes } = std::mem::replace(self, Self::new(names.len()));
+        let arrays = columns.into_iter().map(|mut column| Arc::new(column.finish()) as ArrayRef);
+        Untyped { columns: names.iter().cloned().zip(arrays).collect(), rows, bytes, errors: BTreeMap::new() }
+    }
+}
+
+/// Named columns, of text or of their final type.
+#[derive(Default)]
+pub(super) struct Untyped {
+    pub(super) columns: Vec<(String, ArrayRef)>,
+    pub(super) rows: usize,
+    pub(super) bytes: usize,
+    /// Rows that are rejected whatever their values are.
+    pub(super) errors: BTreeMap<usize, RowError>,
+}
+
+/// Rows of a pipeline.
+pub(super) struct Typed {
+    pub(super) rows: RecordBatch,
+    /// Which of the untyped rows they are, unless all.
+    pub(super) kept: Option<BooleanArray>,
+    /// The others: number, reason, record.
+    pub(super) rejected: Vec<(usize, RowError, Vec<u8>)>,
+}
+
+impl Untyped {
+    /// The rows with this schema. A column that they lack is null.
+    pub(super) fn typed(self, schema: &SchemaRef) -> Result<Typed> {
+        let Self { columns, rows: count, mut errors, .. } = self;
+        let mut arrays = Vec::new();
+        for field in schema.fields() {
+            arrays.push(match columns.iter().find(|(name, _)| name == field.name()) {
+                None => arrow::array::new_null_array(field.data_type(), count),
+                Some((_, array)) if array.data_type() == field.data_type() => array.clone(),
+                Some((_, array)) => parse_column(array.as_string_view(), field, &mut errors)?,
+            });
+        }
+        let options = RecordBatchOptions::new().with_row_count(Some(count));
+        let rows = RecordBatch::try_new_with_options(schema.clone(), arrays, &options).map_err(broken)?;
+        if errors.is_empty() {
+            return Ok(Typed { rows, kept: None, rejected: Vec::new() });
+        }
+        let kept: BooleanArray = (0..count).map(|row| Some(!errors.contains_key(&row))).collect();
+        let rejected = errors.into_iter().map(|(row, error)| Ok((row, error, record(&columns, row)?)));
+        let rows = filter_record_batch(&rows, &kept).map_err(broken)?;
+        Ok(Typed { rows, kept: Some(kept), rejected: rejected.collect::<Result<_>>()? })
+    }
+}
+
+/// These columns of a schema, in this order.
+pub(super) fn project(schema: &Schema, names: &[String]) -> Result<SchemaRef> {
+    let places: Result<Vec<_>, _> = names.iter().map(|name| schema.index_of(name)).collect();
+    places.and_then(|places| schema.project(&places)).map(Arc::new).map_err(broken)
+}
+
+/// Arrow has refused what should be right by construction.
+pub(super) fn broken(error: ArrowError) -> Error {
+    Error::runtime("postgres-columns", "columns cannot be converted for PostgreSQL").because(error)
+}
+
+fn record(columns: &[(String, ArrayRef)], row: usize) -> Result<Vec<u8>> {
+    let mut object = Map::new();
+    for (name, array) in columns.iter().filter(|(_, array)| array.is_valid(row)) {
+        let text = cast(&array.slice(row, 1), &DataType::Utf8View).map_err(broken)?;
+        object.insert(name.clone(), text.as_string_view().value(0).into());
+    }
+    Ok(Value::Object(object).to_string().into_bytes())
+}
+
+fn parse_column(
+    texts: &StringViewArray,
+    field: &FieldRef,
+    errors: &mut BTreeMap<usize, RowError>,
+) -> Result<ArrayRef> {
+    let values = parse(texts, field.data_type())?;
+    if values.null_count() > texts.null_count() {
+        let (name, kind) = (field.name(), type_name(field.data_type()));
+        for row in (0..texts.len()).filter(|row| texts.is_valid(*row) && values.is_null(*row)) {
+            let message = format!(
+                "column `{name}`: {kind} cannot hold `{:.60}`; declare the column as a string to keep such values",
+                texts.value(row)
+            );
+            errors.entry(row).or_insert(RowError::new("postgres-value", message).column(name));
+        }
+    }
+    Ok(values)
+}
+
+/// Null where a text is no value of the type.
+fn parse(texts: &StringViewArray, kind: &DataType) -> Result<ArrayRef> {
+    match kind {
+        DataType::Utf8View => Ok(Arc::new(texts.clone())),
+        DataType::BinaryView => Ok(parse_bytes(texts)),
+        DataType::List(item) => parse_lists(texts, item),
+        _ => typed(texts, kind),
+    }
+}
+
+fn parse_bytes(texts: &StringViewArray) -> ArrayRef {
+    let (mut values, mut bytes) = (BinaryViewBuilder::with_capacity(texts.len()), Vec::new());
+    let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16).map(|digit| digit as u8);
+    for text in texts {
+        bytes.clear();
+        let hex = text.and_then(|text| text.strip_prefix("\\x"));
+        let pairs = hex.unwrap_or_default().as_bytes().chunks(2);
+        bytes.extend(pairs.map_while(|pair| Some(digit(pair.first())? << 4 | digit(pair.get(1))?)));
+        values.append_option(hex.filter(|hex| hex.len() == 2 * bytes.len()).map(|_| &bytes));
+    }
+    Arc::new(values.finish())
+}
+
+fn parse_lists(texts: &StringViewArray, item: &FieldRef) -> Result<ArrayRef> {
+    let (mut items, mut lengths, mut valid) = (StringViewBuilder::new(), Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    for text in texts {
+        valid.push(text.and_then(|text| elements(text, item.data_type().is_nested(), &mut found)).is_some());
+        lengths.push(found.len());
+        items.extend(found.drain(..));
+    }
+    let (items, offsets) = (items.finish(), OffsetBuffer::<i32>::from_lengths(lengths));
+    let values = parse(&items, item.data_type())?;
+    if values.null_count() > items.null_count() {
+        for (valid, ends) in valid.iter_mut().zip(offsets.windows(2)) {
+            *valid &=
+                (ends[0] as usize..ends[1] as usize).all(|at| items.is_valid(at) == values.is_valid(at));
+        }
+    }
+    Ok(Arc::new(ListArray::try_new(item.clone(), offsets, values, Some(valid.into())).map_err(broken)?))
+}
+
+/// Splits `{a,"b c",NULL}`. `None` if the array does not begin at index 1, or has more dimensions than its column.
+fn elements<'a>(text: &'a str, nested: bool, found: &mut Vec<Option<Cow<'a, str>>>) -> Option<()> {
+    let inner = text.strip_prefix('{')?.strip_suffix('}')?;
+    let (mut depth, mut in_quotes, mut escaped) = (0, false, false);
+    let is_comma = |letter| {
+        match letter {
+            _ if escaped => escaped = false,
+            '\\' => escaped = true,
+            '"' => in_quotes = !in_quotes,
+            '{' if !in_quotes => depth += 1,
+            '}' if !in_quotes => depth -= 1,
+            ',' => return !in_quotes && depth == 0,
+            _ => {}
+        }
+        false
+    };
+    for element in inner.split_terminator(is_comma) {
+        found.push(match element.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            Some(quoted) => Some(unescaped(quoted)),
+            None if element == "NULL" => None,
+            None if element.starts_with('{') && !nested => return None,
+            None => Some(element.into()),
+        });
+    }
+    Some(())
+}
+
+fn unescaped(text: &str) -> Cow<'_, str> {
+    if !text.contains('\\') {
+        return text.into();
+    }
+    let mut letters = text.chars();
+    std::iter::from_fn(|| letters.next().and_then(|c| if c == '\\' { letters.next() } else { Some(c) }))
+        .collect()
+}
+
+/// Reads rejected records again, into rows of this schema.
+pub(super) struct Records(pub(super) SchemaRef);
+
+impl Rereader for Records {
+    fn reread(&mut self, record: &Bytes) -> Result<Reread> {
+        let mut row = Untyped { rows: 1, ..Untyped::default() };
+        let mut object = serde_json::from_slice::<Map<String, Value>>(record).unwrap_or_else(|error| {
+            row.errors
+                .insert(0, RowError::new("postgres-value", format!("the record is no JSON object: {error}")));
+            Map::new()
+        });
+        // Columns that were new then may be in the plan now.
+        let extra: Option<Map<String, Value>> =
+            object.remove(EXTRA).and_then(|extra| serde_json::from_str(extra.as_str()?).ok());
+        let (planned, unknown): (Map<_, _>, Map<_, _>) =
+            extra.into_iter().flatten().partition(|(name, _)| self.0.index_of(name).is_ok());
+        object.extend(planned);
+        object.extend((!unknown.is_empty()).then(|| (EXTRA.to_owned(), unknown.into())));
+        for (name, value) in object.into_iter().filter(|(_, value)| !value.is_null()) {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            if name == MISSING {
+                row.errors.insert(0, missing(&text));
+            }
+            row.columns.push((name, Arc::new(StringViewArray::from(vec![text]))));
+        }
+        let Typed { rows, rejected, .. } = row.typed(&self.0)?;
+        Ok(Reread {
+            rows,
+            rejected: rejected.into_iter().map(|(_, error, _)| (error, record.clone())).collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::datatypes::TimeUnit;
+    use arrow::util::display::array_value_to_string;
+
+    use super::*;
+
+    fn read(text: &str, kind: &DataType) -> Option<String> {
+        let values = parse(&vec![text].into(), kind).unwrap();
+        values.is_valid(0).then(|| array_value_to_string(&values, 0).unwrap())
+    }
+
+    #[test]
+    fn arrays_keep_their_elements_or_are_rejected() {
+        let texts = DataType::new_list(DataType::Utf8View, true);
+        assert_eq!(read(r#"{a,"b,\"}\\",NULL,"NULL"}"#, &texts).unwrap(), r#"[a, b,"}\, , NULL]"#);
+        assert_eq!(read("{}", &texts).unwrap(), "[]");
+        assert_eq!(read("{{a},{b}}", &texts), None);
+        assert_eq!(read("[0:1]={a,b}", &texts), None);
+        assert_eq!(read("{{a,b},{c,d}}", &DataType::new_list(texts, true)).unwrap(), "[[a, b], [c, d]]");
+        assert_eq!(read("{2024-01-01,infinity}", &DataType::new_list(DataType::Date32, true)), None);
+    }
+
+    #[test]
+    fn values_without_a_counterpart_are_rejected() {
+        let instant = DataType::Timestamp(TimeUnit::Microsecond, Some("+00:00".into()));
+        for (text, kind) in [
+            ("0044-03-15 BC", &DataType::Date32),
+            ("0044-03-15 12:00:00+00 BC", &instant),
+            ("-infinity", &instant),
+            ("24:00:00", &DataType::Time64(TimeUnit::Microsecond)),
+            ("NaN", &DataType::Decimal128(9, 2)),
+            ("\\x0", &DataType::BinaryView),
+        ] {
+            assert_eq!(read(text, kind), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Writes the rows of a committed epoch and its ledger entry in one transaction. After any failure the ledger says whether it took place.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use async_trait::async_trait;
+use conveyor_model::batch::BATCH_ROWS;
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::life::Holder;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::sink::{Committer, Refused, SinkContext, Staging};
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Epoch, Error, Kind, Result};
+
+use super::direct::Direct;
+use super::doubt::{self, Doubt};
+use super::ledger::Ledger;
+use super::lines::Action;
+use super::merge::{BATCH, apply, load};
+use super::span::Span;
+use super::target::Target;
+use super::{Settings, WriteMode};
+use crate::connection::Connection;
+use crate::fault::Fault;
+use crate::rows::broken;
+use crate::server::Outage;
+
+/// The committer of the sink.
+pub(super) struct Publisher {
+    settings: Settings,
+    context: SinkContext,
+    staging: Arc<dyn Staging>,
+    ledger: Ledger,
+    /// Dropped after any failure, together with what it had begun.
+    connection: Option<Connection>,
+    /// The statement that has made the connection's temporary table.
+    temporary: String,
+    holder: Option<Holder>,
+    /// The newest epoch that was seen in the ledger.
+    newest: Option<Epoch>,
+    outage: Outage,
+}
+
+impl Publisher {
+    /// Connects, and changes nothing.
+    pub(super) async fn open(context: SinkContext, staging: Arc<dyn Staging>) -> Result<Self> {
+        let settings = Settings::parse(&context.config)?;
+        Ok(Self {
+            ledger: Ledger::new(&settings, &context.pipeline, &context.name),
+            connection: Some(settings.connect().await?),
+            temporary: String::new(),
+            holder: None,
+            newest: None,
+            outage: Outage::default(),
+            settings,
+            context,
+            staging,
+        })
+    }
+
+    async fn take_connection(&mut self) -> Result<Connection> {
+        if let Some(connection) = self.connection.take().filter(|connection| !connection.is_closed()) {
+            return Ok(connection);
+        }
+        self.temporary.clear();
+        self.settings.connect().await
+    }
+
+    async fn publish(&mut self, epoch: Epoch, staged: &[StagedRef]) -> Result<()> {
+        let connection = self.take_connection().await?;
+        let entry = self.ledger.begin(&connection).await?;
+        let next = entry.committed(epoch, self.context.incarnation, self.holder.as_ref())?;
+        if entry.epoch < self.newest {
+            return Err(Error::new(
+                Kind::Corrupt,
+                "postgres-ledger-behind",
+                "the database has lost epochs that were written \
+                to it: it was restored, or a standby has taken over",
+            )
+            .in_split(&self.settings.server.place)
+            .help("write all rows again with `--reset`; a plain restart goes on without the lost ones"));
+        }
+        if let Some(next) = next {
+            self.ledger.create(&connection).await?;
+            let refused = if staged.is_empty() { 0 } else { self.write(&connection, epoch, staged).await? };
+            if refused > 0 {
+                let (table, aside) = (&self.settings.table, &self.ledger.refused);
+                tracing::error!(%epoch, "{table} has changed since rows were checked, and refuses {refused} of them: they \
+                    are kept in {aside} with the reason");
+            }
+            self.ledger.commit(&connection, &next).await?;
+        } else {
+            connection.run("ROLLBACK").await?;
+        }
+        (self.connection, self.newest) = (Some(connection), entry.epoch.max(Some(epoch)));
+        Ok(())
+    }
+
+    /// Returns how many rows were set aside.
+    async fn write(&mut self, connection: &Connection, epoch: Epoch, staged: &[StagedRef]) -> Result<usize> {
+        let target = match Target::open(connection, &self.settings, &self.context.schema).await {
+            Err(error) if error.code() == "postgres-table-misfit" => {
+                Err(RowError::new(error.code(), error.message()))
+            }
+            target => Ok(target?),
+        };
+        if let Ok(target) = &target {
+            if !target.existed {
+                self.settings.warn_of_loss();
+            }
+            if target.mode == WriteMode::Append
+                && !target.rules.rewrites
+                && all_or_none(connection, self.copy(connection, target, staged)).await?
+            {
+                return Ok(0);
+            }
+            if self.temporary != target.temporary(BATCH) {
+                self.temporary = target.temporary(BATCH);
+                connection.run(&self.temporary).await?;
+            }
+        }
+        let (mut count, mut used) = (0, false);
+        for part in staged {
+            let batches = self.staging.get(part).await?;
+            // Rows that can be in each other's way are written as they were tried.
+            for rows in
+                if target.as_ref().is_ok_and(Target::rows_interact) { batches } else { regrouped(batches)? }
+            {
+                let refused = match &target {
+                    Ok(target) if copy_new(connection, target, &rows).await? => Refused::new(),
+                    Ok(target) => {
+                        merge(connection, target, &rows, std::mem::replace(&mut used, true)).await?
+                    }
+                    Err(misfit) => (0..rows.num_rows()).map(|row| (row, misfit.clone())).collect(),
+                };
+                if !refused.is_empty() {
+                    self.ledger.set_aside(connection, epoch, &rows, &refused).await?;
+                }
+                count += refused.len();
+            }
+        }
+        Ok(count)
+    }
+
+    /// Copies straight into the table, and returns whether all rows could be sent.
+    async fn copy(
+        &self,
+        connection: &Connection,
+        target: &Target,
+        staged: &[StagedRef],
+    ) -> Result<bool, Fault> {
+        let mut direct = Direct::new(connection, target, None);
+        for part in staged {
+            for rows in self.staging.get(part).await? {
+                if !direct.send(&rows).await? {
+                    return direct.finish().await.map(|()| false);
+                }
+            }
+        }
+        direct.finish().await.map(|()| true)
+    }
+}
+
+/// Takes a copy back if it did not send all rows, or one was refused. Returns whether it stays.
+async fn all_or_none(
+    connection: &Connection,
+    copy: impl Future<Output = Result<bool, Fault>>,
+) -> Result<bool> {
+    connection.run("SAVEPOINT append").await?;
+    let copied = copy.await.or_else(|fault| fault.of_rows().map(|_| false))?;
+    connection.run(if copied { "RELEASE append" } else { "ROLLBACK TO append; RELEASE append" }).await?;
+    Ok(copied)
+}
+
+/// Copies a batch straight into the table if all of it is new there, and returns whether it did.
+async fn copy_new(connection: &Connection, target: &Target, rows: &RecordBatch) -> Result<bool> {
+    let Some(span) = Span::of(target, rows) else { return Ok(false) };
+    let actions = Action::of(target, rows)?;
+    let plain = actions.iter().all(|action| *action == Action::Write)
+        && doubt::about(target, rows, &actions) != Doubt::Table;
+    if !plain || !span.is_new(connection, target).await? {
+        return Ok(false);
+    }
+    all_or_none(connection, Direct::new(connection, target, None).send_last(rows)).await
+}
+
+/// Writes rows through the temporary table, which this transaction may have `used` before.
+async fn merge(connection: &Connection, target: &Target, rows: &RecordBatch, used: bool) -> Result<Refused> {
+    if used {
+        connection.run(&format!("TRUNCATE {BATCH}")).await?;
+    }
+    let mut refused = load(connection, target, rows).await?;
+    let by_table = apply(connection, 0..rows.num_rows(), |part| target.merge(BATCH, part)).await?;
+    refused.extend(by_table.into_iter().map(|(row, refusal)| (row, refusal.row_error())));
+    refused.sort_by_key(|(row, _)| *row);
+    Ok(refused)
+}
+
+/// Joins small batches. Larger ones stay apart, and so do the spans of their keys.
+fn regrouped(batches: Vec<RecordBatch>) -> Result<Vec<RecordBatch>> {
+    let mut rows = 0;
+    let is_last = |batch: &RecordBatch| {
+        rows = if rows < BATCH_ROWS / 4 { rows } else { 0 } + batch.num_rows();
+        rows >= BATCH_ROWS / 4
+    };
+    batches
+        .split_inclusive(is_last)
+        .map(|group| concat_batches(group[0].schema_ref(), group).map_err(broken))
+        .collect()
+}
+
+#[async_trait]
+impl Committer for Publisher {
+    async fn ledger(&mut self) -> Result<Option<Epoch>> {
+        let connection = self.take_connection().await?;
+        self.newest = self.ledger.read(&connection).await?.epoch;
+        self.connection = Some(connection);
+        Ok(self.newest)
+    }
+
+    fn place(&self) -> Option<String> {
+        Some(format!("{}, table {}", self.settings.server.place, self.ledger.table))
+    }
+
+    async fn owner(&mut self) -> Result<Option<String>> {
+        let connection = self.take_connection().await?;
+        let life = self.ledger.read(&connection).await?.life;
+        self.connection = Some(connection);
+        Ok(Some(life).filter(|life| !life.is_empty()))
+    }
+
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        let connection = self.take_connection().await?;
+        let claimed = self.ledger.begin(&connection).await?.claimed(by, &self.ledger.release());
+        let entry = claimed.map_err(|error| error.in_split(&self.settings.server.place))?;
+        self.ledger.create(&connection).await?;
+        self.ledger.commit(&connection, &entry).await?;
+        let has_written = entry.epoch > self.context.forgotten;
+        if has_written && self.settings.create && !connection.is(&self.settings.table.exists()).await? {
+            self.settings.warn_of_loss();
+        }
+        if let Some(refused) = self.ledger.refused_so_far(&connection).await? {
+            tracing::warn!(sink = %self.context.name, "{refused}");
+        }
+        (self.connection, self.holder) = (Some(connection), Some(by.clone()));
+        Ok(())
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.settings.server.set_waiting(waiting);
+    }
+
+    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _last: bool) -> Result<()> {
+        while let Err(error) = self.publish(epoch, staged).await {
+            tokio::time::sleep(self.outage.pause(&self.settings.server, error)?).await;
+        }
+        self.outage.end(&self.settings.server);
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! The sink's own tables in the database: the ledger, and the rows that were refused when it was too late for a dead letter.
+
+use arrow::array::{Array, RecordBatch};
+use conveyor_connector_sdk::hash::hash;
+use conveyor_connector_sdk::staged::Entry;
+use conveyor_model::sink::Refused;
+use conveyor_model::{Epoch, PipelineId, Result};
+use serde_json::Value;
+
+use super::Settings;
+use crate::connection::Connection;
+use crate::sql::{TableName, list, literal, nullable};
+use crate::types::{Builtin, Type, declaration};
+use crate::values::texts;
+
+/// The ledger's row of one sink.
+pub(super) struct Ledger {
+    pub(super) table: TableName,
+    pub(super) refused: TableName,
+    /// Target, pipeline and sink as values in SQL.
+    key: String,
+    /// Number of the advisory lock that all sinks of the target share.
+    lock: i64,
+}
+
+impl Ledger {
+    pub(super) fn new(settings: &Settings, pipeline: &PipelineId, sink: &str) -> Self {
+        let table = settings.ledger.clone();
+        let key = list([&settings.table.to_string(), &pipeline.to_string(), sink].map(literal));
+        Self {
+            refused: table.sibling(&format!("{:.55}_refused", table.name)),
+            lock: lock(&settings.table),
+            table,
+            key,
+        }
+    }
+
+    /// Begins a transaction next to which no trial and no commit of the target runs, and reads the entry. The lock also waits for a
+    /// commit whose client has lost its connection.
+    pub(super) async fn begin(&self, connection: &Connection) -> Result<Entry> {
+        connection
+            .run(&format!(
+                "BEGIN; SET CONSTRAINTS ALL IMMEDIATE; SELECT pg_advisory_xact_lock({})",
+                self.lock
+            ))
+            .await?;
+        self.read(connection).await
+    }
+
+    /// The entry as it is committed now.
+    pub(super) async fn read(&self, connection: &Connection) -> Result<Entry> {
+        if !connection.is(&self.table.exists()).await? {
+            return Ok(Entry::default());
+        }
+        Ok(connection
+            .records(&format!("SELECT * {}", self.ours(&self.table)))
+            .await?
+            .pop()
+            .unwrap_or_default())
+    }
+
+    /// Creates the two tables, unless they are there. Only that needs the right to create.
+    pub(super) async fn create(&self, connection: &Connection) -> Result<()> {
+        if connection.is(&format!("{} AND {}", self.table.exists(), self.refused.exists())).await? {
+            return Ok(());
+        }
+        let (ledger, refused, lock) = (self.table.sql(), self.refused.sql(), lock(&self.table));
+        let create = format!(
+            "SELECT pg_advisory_xact_lock({lock});
+            CREATE TABLE IF NOT EXISTS {ledger} (target text, pipeline text, sink text, format integer NOT NULL, life text NOT NULL,
+                incarnation bigint NOT NULL, start text NOT NULL, epoch bigint, PRIMARY KEY (target, pipeline, sink));
+            CREATE TABLE IF NOT EXISTS {refused} (target text, pipeline text, sink text, epoch bigint, reason text, data json,
+                id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY)"
+        );
+        Ok(connection.run(&create).await?)
+    }
+
+    /// Writes the entry and commits the transaction.
+    pub(super) async fn commit(&self, connection: &Connection, entry: &Entry) -> Result<()> {
+        let epoch = nullable(entry.epoch.map(|epoch| epoch.0.to_string()).as_deref());
+        let values = format!(
+            "{}, {}, {}, {}, {epoch}",
+            entry.format,
+            literal(&entry.life),
+            entry.incarnation.0,
+            literal(&entry.start)
+        );
+        let upsert = format!(
+            "INSERT INTO {} VALUES ({}, {values})
+            ON CONFLICT (target, pipeline, sink) DO UPDATE SET (format, life, incarnation, start, epoch) = ({values}); COMMIT",
+            self.table.sql(),
+            self.key
+        );
+        Ok(connection.run(&upsert).await?)
+    }
+
+    /// Statements that change nothing, and fail if the user may not write the tables.
+    pub(super) fn try_rights(&self) -> String {
+        let (ledger, refused) = (self.table.sql(), self.refused.sql());
+        format!(
+            "INSERT INTO {ledger} SELECT WHERE false; UPDATE {ledger} SET epoch = epoch WHERE false; INSERT INTO {refused} SELECT WHERE false"
+        )
+    }
+
+    /// Tells people how to remove the entry.
+    pub(super) fn release(&self) -> String {
+        format!("run `DELETE {}`", self.ours(&self.table))
+    }
+
+    /// Keeps refused rows as JSON objects of texts.
+    pub(super) async fn set_aside(
+        &self,
+        connection: &Connection,
+        epoch: Epoch,
+        rows: &RecordBatch,
+        refused: &Refused,
+    ) -> Result<()> {
+        let mut columns = Vec::new();
+        for (field, array) in rows.schema_ref().fields().iter().zip(rows.columns()) {
+            let is_array = declaration(field).is_some_and(|kind| kind.ends_with("[]"));
+            let kind = Type::of(if is_array { &Builtin::TEXT_ARRAY } else { &Builtin::TEXT }, -1);
+            columns.push((field.name(), texts(array, kind)?));
+        }
+        let values = list(refused.iter().map(|(row, error)| {
+            let data: Value =
+                columns.iter().map(|(name, of)| (*name, of.is_valid(*row).then(|| of.value(*row)))).collect();
+            format!(
+                "({}, {}, {}, {})",
+                self.key,
+                epoch.0,
+                literal(&error.message),
+                literal(&data.to_string())
+            )
+        }));
+        Ok(connection.run(&format!("INSERT INTO {} VALUES {values}", self.refused.sql())).await?)
+    }
+
+    /// A few words about the rows that were set aside, if there are any.
+    pub(super) async fn refused_so_far(&self, connection: &Connection) -> Result<Option<String>> {
+        let count =
+            connection.value(&format!("SELECT nullif(count(*), 0) {}", self.ours(&self.refused))).await?;
+        Ok(count
+            .map(|count| format!("{count} rows that were refused at their commit are in {}", self.refused)))
+    }
+
+    fn ours(&self, table: &TableName) -> String {
+        format!("FROM {} WHERE (target, pipeline, sink) = ({})", table.sql(), self.key)
+    }
+}
+
+fn lock(table: &TableName) -> i64 {
+    (hash(format!("conveyor {table}")) >> 1) as i64
+}

@@ -1,0 +1,231 @@
+//! The sink's table, created for the rows or checked against them.
+
+use arrow::datatypes::{DataType, Schema};
+use conveyor_model::types::type_name;
+use conveyor_model::{Error, Result};
+use serde::Deserialize;
+
+use super::{Settings, WriteMode};
+use crate::catalog::{Column, Index, Table};
+use crate::changes::MISSING;
+use crate::connection::Connection;
+use crate::sql::{list, names, quoted};
+use crate::types::declaration;
+
+/// A table that takes rows of one schema.
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) table: Table,
+    pub(super) mode: WriteMode,
+    /// The columns that are written, each after the number of its field.
+    pub(super) columns: Vec<(usize, Column)>,
+    /// Empty for `append`.
+    pub(super) key: Vec<String>,
+    /// With `mode: changes`, the fields that name the change and the values that it lacks.
+    pub(super) change: Option<usize>,
+    pub(super) missing: Option<usize>,
+    pub(super) rules: Rules,
+    /// It was there before this look at it.
+    pub(super) existed: bool,
+}
+
+/// What else can make the table refuse a row, apart from its columns and unique indexes.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+pub(super) struct Rules {
+    /// Foreign keys, triggers, partitions, indexes of expressions, or an encoding that lacks characters.
+    pub(super) needs_trial: bool,
+    /// All `CHECK` constraints as one, and the numbers of the columns that they use.
+    pub(super) condition: Option<String>,
+    pub(super) checked: Vec<i16>,
+    /// Rules or policies, which `COPY` does not apply.
+    pub(super) rewrites: bool,
+    pub(super) exclusion: bool,
+    /// A foreign key to the table itself.
+    pub(super) references_itself: bool,
+    /// A delete changes other rows, by a foreign key.
+    pub(super) cascades: bool,
+    /// The sink may look at the rows, which `append` does not need.
+    pub(super) readable: bool,
+}
+
+const RULES: &str = "
+    SELECT relhastriggers OR relkind = 'p' OR relispartition OR current_setting('server_encoding') <> 'UTF8'
+            OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL)) AS needs_trial,
+        (SELECT string_agg('(' || pg_get_expr(conbin, conrelid) || ') IS NOT FALSE', ' AND ' ORDER BY conname)
+            FROM pg_constraint WHERE conrelid = c.oid AND contype = 'c') AS condition,
+        ARRAY(SELECT DISTINCT unnest(coalesce(conkey, '{0}')) FROM pg_constraint WHERE conrelid = c.oid AND contype = 'c' ORDER BY 1) AS checked,
+        relhasrules OR relrowsecurity AS rewrites,
+        EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisexclusion) AS exclusion,
+        EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND confrelid = c.oid) AS references_itself,
+        EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')) AS cascades,
+        has_table_privilege(c.oid, 'SELECT') AS readable
+    FROM pg_class c";
+
+impl Target {
+    /// The table as it is now, and stays until the caller's transaction ends.
+    pub(super) async fn open(connection: &Connection, settings: &Settings, schema: &Schema) -> Result<Self> {
+        let existed = connection.is(&settings.table.exists()).await?;
+        if existed {
+            connection.run(&format!("LOCK ONLY {} IN ROW EXCLUSIVE MODE", settings.table.sql())).await?;
+        } else if settings.create {
+            connection.run(&create(settings, schema)?).await?;
+        }
+        let table = Table::get(connection, &settings.table).await?;
+        let rules = rules(connection, &table).await?;
+        let here = |error: Error| error.in_split(&settings.server.place);
+        let field = |name: &str| schema.index_of(name).ok().filter(|_| settings.mode == WriteMode::Changes);
+        Ok(Self {
+            columns: columns(settings, schema, &table).map_err(here)?,
+            key: key(settings, schema, &table).map_err(here)?,
+            change: field(&settings.change_column),
+            missing: field(MISSING),
+            mode: settings.mode,
+            table,
+            rules,
+            existed,
+        })
+    }
+
+    /// Whether the table's definition is still the same.
+    pub(super) async fn is_current(&self, connection: &Connection) -> Result<bool> {
+        let table = Table::find(connection, &self.table.name).await?;
+        Ok(table.as_ref() == Some(&self.table) && rules(connection, &self.table).await? == self.rules)
+    }
+
+    /// The written columns in SQL.
+    pub(super) fn names(&self) -> String {
+        names(self.columns.iter().map(|(_, column)| &column.name))
+    }
+
+    /// The unique indexes that rows can violate: not that of the key, and none that the server fills by itself.
+    pub(super) fn unique(&self) -> impl Iterator<Item = &Index> {
+        let is_ours = |name: &String| self.columns.iter().any(|(_, column)| column.name == *name);
+        let counts = move |key: &Vec<String>| !same(key, &self.key) && key.iter().any(is_ours);
+        self.table.indexes.iter().filter(move |index| index.key.as_ref().is_none_or(counts))
+    }
+
+    /// Whether its `CHECK` constraints use only columns that get the values of the rows.
+    pub(super) fn rows_decide_checks(&self) -> bool {
+        let is_ours =
+            |number: &i16| self.columns.iter().any(|(_, c)| c.number == *number && !c.always_identity);
+        self.rules.checked.iter().all(is_ours)
+    }
+
+    /// Whether it depends on other rows of the table if a row is taken.
+    pub(super) fn rows_interact(&self) -> bool {
+        self.unique().next().is_some() || self.rules.exclusion || self.rules.references_itself
+    }
+}
+
+async fn rules(connection: &Connection, table: &Table) -> Result<Rules> {
+    Ok(connection.records(&format!("{RULES} WHERE oid = {}", table.oid)).await?.pop().unwrap_or_default())
+}
+
+fn same(one: &[String], other: &[String]) -> bool {
+    one.len() == other.len() && one.iter().all(|name| other.contains(name))
+}
+
+fn create(settings: &Settings, schema: &Schema) -> Result<String> {
+    if settings.mode != WriteMode::Append && settings.key.is_empty() {
+        return Err(Error::bad_input(
+            "postgres-settings",
+            format!("the table `{}` cannot be created without a key", settings.table),
+        )
+        .help("name its columns in `key`"));
+    }
+    let fields = schema.fields().iter().filter(|field| !settings.is_optional(field.name()));
+    let columns =
+        fields.filter_map(|field| Some(format!("{} {}", quoted(field.name()), declaration(field)?)));
+    let key = settings.key.first().map(|_| format!("PRIMARY KEY ({})", names(&settings.key)));
+    Ok(format!("CREATE TABLE {} ({})", settings.table.sql(), list(columns.chain(key))))
+}
+
+fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(usize, Column)>> {
+    let (mut columns, of) = (Vec::new(), &table.name);
+    for (number, field) in schema.fields().iter().enumerate() {
+        let name = field.name();
+        match table.column(name) {
+            // The server would store the letters of base64, and not the bytes that they stand for.
+            Some(column) if field.data_type().is_string() && column.base.arrow().is_binary() => {
+                let message = format!("the column `{name}` of `{of}` is bytea, and the rows have text");
+                return Err(Error::bad_input("postgres-table-misfit", message).help(format!(
+                    "for base64, as JSON has it, say `schema: {{{name}: binary}}` in the source; otherwise compute it with \
+                     `decode({name}, 'hex')`, or `CAST({name} AS BYTEA)` for the text itself"
+                )));
+            }
+            Some(column) if !column.generated && converts(field.data_type(), &column.base.arrow()) => {
+                columns.push((number, column.clone()))
+            }
+            Some(column) => {
+                let kind = if column.generated { "generated" } else { &column.sql };
+                let message = format!(
+                    "the column `{name}` of `{of}` is {kind}, and takes no {}",
+                    type_name(field.data_type())
+                );
+                return Err(Error::bad_input("postgres-table-misfit", message)
+                    .help("cast or drop it in a step, or alter the table"));
+            }
+            None if settings.is_optional(name) => {}
+            None if *name == settings.change_column => {
+                return Err(Error::bad_input(
+                    "postgres-table-misfit",
+                    format!("the rows are changes, and `{of}` has no column `{name}`"),
+                )
+                .help("`mode: changes` applies them to the table, deletes included"));
+            }
+            None => {
+                let add =
+                    format!("{} ADD {} {}", of.sql(), quoted(name), declaration(field).unwrap_or_default());
+                return Err(Error::bad_input(
+                    "postgres-table-misfit",
+                    format!("the table `{of}` has no column `{name}`"),
+                )
+                .help(format!("drop or rename it in a step, or run `ALTER TABLE {add}`")));
+            }
+        }
+    }
+    if let Some(column) =
+        table.columns.iter().find(|c| c.not_null && !c.has_default && schema.index_of(&c.name).is_err())
+    {
+        return Err(Error::bad_input(
+            "postgres-table-misfit",
+            format!("the table `{of}` needs a value for `{}`, which the rows lack", column.name),
+        )
+        .help("compute it in a step, or give the column a default"));
+    }
+    Ok(columns)
+}
+
+/// Whether some values of one type are values of the other. Text can be anything.
+fn converts(from: &DataType, to: &DataType) -> bool {
+    let family = |kind: &DataType| match kind {
+        DataType::Dictionary(..) => None,
+        DataType::Boolean => Some("bool"),
+        _ if kind.is_numeric() => Some("number"),
+        _ if kind.is_temporal() => Some("time"),
+        _ if kind.is_nested() => Some("nested"),
+        _ if kind.is_binary() => Some("binary"),
+        _ => None,
+    };
+    family(from).zip(family(to)).is_none_or(|(from, to)| from == to)
+}
+
+fn key(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<String>> {
+    if settings.mode == WriteMode::Append {
+        return Ok(Vec::new());
+    }
+    let key = if settings.key.is_empty() { table.key() } else { &settings.key };
+    let unique = table.indexes.iter().filter_map(|index| index.key.as_ref()).any(|of| same(of, key));
+    if !unique || key.iter().any(|name| schema.index_of(name).is_err()) {
+        return Err(Error::bad_input(
+            "postgres-table-misfit",
+            format!(
+                "the table `{}` has no unique index on the rows' key ({})",
+                table.name,
+                list(&settings.key)
+            ),
+        )
+        .help("name the columns of its primary key or of a unique index in `key`, or create such an index"));
+    }
+    Ok(key.to_vec())
+}

@@ -1,0 +1,192 @@
+//! Asks the table which rows it refuses, by writing them and rolling back.
+//!
+//! Rows that are staged and not yet published count as if they were in the table. Where rows can be in each other's way, the session
+//! keeps those in a temporary table, and a trial writes the ones that matter first.
+
+use std::ops::Range;
+
+use arrow::array::RecordBatch;
+use conveyor_model::Result;
+use conveyor_model::sink::Refused;
+
+use super::WriteMode;
+use super::checks::Checks;
+use super::merge::{BATCH, apply};
+use super::span::Span;
+use super::target::Target;
+use crate::catalog::Index;
+use crate::connection::Connection;
+use crate::sql::{joined, list, quoted};
+
+/// The unpublished rows, numbered in the order in which the sink took them.
+const STAGED: &str = "pg_temp.conveyor_staged";
+
+/// The temporary tables of one session, made for one state of the target.
+pub(super) struct Trial {
+    pub(super) target: Target,
+    pub(super) checks: Option<Checks>,
+    /// Queries for the staged rows that share a unique value with a row of the batch.
+    collisions: Vec<String>,
+    /// The table has a constraint for which there is no such query.
+    any_may_collide: bool,
+    /// Staged rows before this number are deleted.
+    forgotten: usize,
+    /// Their room is not free yet.
+    untidy: bool,
+    /// The keys of unpublished batches, each after the number that its rows end before.
+    spans: Vec<(usize, Span)>,
+    /// Rows before this number may have passed by their span alone, and are not in the temporary table.
+    untried: usize,
+}
+
+impl Trial {
+    /// Called within a transaction, as are all methods that use them but [`Trial::tidy`].
+    pub(super) async fn new(connection: &Connection, target: Target) -> Result<Self> {
+        connection.run(&format!("{}; {}", target.temporary(BATCH), target.temporary(STAGED))).await?;
+        let (mut collisions, mut any_may_collide) = (Vec::new(), target.rules.exclusion);
+        for index in target.unique().collect::<Vec<_>>() {
+            let expressions = list(index.expressions.iter().map(|expression| format!("({expression})")));
+            let create = format!(
+                "SAVEPOINT part; CREATE INDEX ON {STAGED} ({expressions}) WHERE {}; RELEASE part",
+                index.condition
+            );
+            match connection.run(&create).await {
+                Ok(()) => collisions.push(colliding(&target, index)),
+                // It uses a column that the server fills.
+                Err(fault) if fault.state() == "42703" => {
+                    connection.run("ROLLBACK TO part; RELEASE part").await?;
+                    any_may_collide = true;
+                }
+                Err(fault) => return Err(fault.into()),
+            }
+        }
+        Ok(Self {
+            checks: Checks::new(connection, &target).await?,
+            target,
+            collisions,
+            any_may_collide,
+            forgotten: 0,
+            untidy: false,
+            spans: Vec::new(),
+            untried: 0,
+        })
+    }
+
+    /// Lets rows pass without a trial if neither the table nor the `staged` rows have one of their keys.
+    pub(super) async fn pass(
+        &mut self,
+        connection: &Connection,
+        rows: &RecordBatch,
+        staged: Range<usize>,
+    ) -> Result<bool> {
+        let Some(span) = Span::of(&self.target, rows) else { return Ok(false) };
+        self.spans.retain(|(end, _)| *end > staged.start);
+        if self.spans.iter().any(|(_, other)| span.overlaps(other))
+            || !span.is_new(connection, &self.target).await?
+        {
+            return Ok(false);
+        }
+        self.untried = staged.end + rows.num_rows();
+        self.spans.push((self.untried, span));
+        Ok(true)
+    }
+
+    /// Whether the temporary table has all rows from this number on, as [`Trial::run`] needs it.
+    pub(super) fn has_all(&self, published: usize) -> bool {
+        self.untried <= published
+    }
+
+    /// Which of the `rows` rows in [`BATCH`] the table refuses once it has the `staged` ones.
+    pub(super) async fn run(
+        &self,
+        connection: &Connection,
+        rows: usize,
+        staged: Range<usize>,
+    ) -> Result<Refused> {
+        let target = &self.target;
+        let matter = target.rows_interact() && !staged.is_empty();
+        // An appended row can only be in the way. Others can also make way, or be referred to.
+        let can_help = matter && (target.mode != WriteMode::Append || target.rules.references_itself);
+        let (mut all, mut some) = (matter && self.any_may_collide, String::new());
+        if matter && !all && !self.collisions.is_empty() {
+            some =
+                list(connection.rows(&self.collisions.join("; ")).await?.iter().filter_map(|row| row.get(0)));
+            all = can_help && !some.is_empty();
+        }
+        loop {
+            connection.run("SAVEPOINT trial").await?;
+            if all || !some.is_empty() {
+                let which = if all { "true".to_owned() } else { format!("conveyor_row IN ({some})") };
+                // Staged rows that are refused by now are the committer's concern.
+                apply(connection, staged.clone(), |part| {
+                    target.merge(STAGED, &format!("{part} AND {which}"))
+                })
+                .await?;
+            }
+            let refused = apply(connection, 0..rows, |part| target.merge_each(part)).await?;
+            connection.run("ROLLBACK TO trial; RELEASE trial").await?;
+            // A unique or a foreign key.
+            let by_other_rows =
+                refused.iter().any(|(_, why)| matches!(why.state.as_str(), "23505" | "23503"));
+            if all || !can_help || !by_other_rows {
+                return Ok(refused.into_iter().map(|(row, why)| (row, why.row_error())).collect());
+            }
+            all = true;
+        }
+    }
+
+    /// Keeps the `rows` in [`BATCH`] that were not refused, numbered from `first` on.
+    pub(super) async fn keep(
+        &mut self,
+        connection: &Connection,
+        first: usize,
+        rows: &RecordBatch,
+        refused: &Refused,
+    ) -> Result<()> {
+        self.spans
+            .extend(Span::of(&self.target, rows).map(|span| (first + rows.num_rows() - refused.len(), span)));
+        let (columns, refused) = (self.target.names(), list(refused.iter().map(|(row, _)| row)));
+        let number = format!("{first} - 1 + row_number() OVER (ORDER BY conveyor_row)");
+        let insert = format!(
+            "INSERT INTO {STAGED} SELECT {number}, conveyor_action, {columns} FROM {BATCH} WHERE conveyor_row <> ALL ('{{{refused}}}')"
+        );
+        Ok(connection.run(&insert).await?)
+    }
+
+    /// Drops the rows that are published.
+    pub(super) async fn forget(&mut self, connection: &Connection, published: usize) -> Result<()> {
+        self.spans.retain(|(end, _)| *end > published);
+        if published > self.forgotten {
+            connection.run(&format!("DELETE FROM {STAGED} WHERE conveyor_row < {published}")).await?;
+            (self.forgotten, self.untidy) = (published, true);
+        }
+        Ok(())
+    }
+
+    /// The server does not vacuum temporary tables by itself.
+    pub(super) async fn tidy(&mut self, connection: &Connection) -> Result<()> {
+        if std::mem::take(&mut self.untidy) {
+            connection.run(&format!("VACUUM {STAGED}")).await?;
+        }
+        Ok(())
+    }
+}
+
+/// For each row of the batch, a staged row with the same values in `index` that it does not replace.
+fn colliding(target: &Target, index: &Index) -> String {
+    let equal = index.expressions.iter().map(|expression| format!("({expression})"));
+    let values: Vec<_> = equal.chain(target.key.iter().map(|name| quoted(name))).collect();
+    let named = list(values.iter().enumerate().map(|(at, value)| format!("{value} AS conveyor_{at}")));
+    let same =
+        |which: Range<usize>| joined(which.map(|at| format!("{} = conveyor_{at}", values[at])), " AND ");
+    let (count, condition) = (index.expressions.len(), &index.condition);
+    let replaces = if target.key.is_empty() { "false".to_owned() } else { same(count..values.len()) };
+    // Without statistics the planner would scan all staged rows for each row of the batch.
+    format!(
+        "SET LOCAL enable_seqscan = off;
+        SELECT conveyor_row FROM (SELECT DISTINCT {named} FROM {BATCH} WHERE {condition}) batch,
+            LATERAL (SELECT conveyor_row FROM {STAGED} WHERE {} AND {condition} AND NOT ({replaces}) LIMIT 1) staged;
+        RESET enable_seqscan",
+        same(0..count)
+    )
+}

@@ -1,0 +1,132 @@
+//! The way from the task that reads the server to the source. Each batch travels with the position that follows it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use arrow::datatypes::SchemaRef;
+use conveyor_model::dead_letter::Rejected;
+use conveyor_model::origin::RowIds;
+use conveyor_model::source::{SourceContext, SourceRows};
+use conveyor_model::{Batch, Error, Kind, Origin, Position, Result, RowRef};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use crate::rows::{Typed, Untyped};
+use crate::server::Server;
+
+/// Version of the stored form of positions.
+const FORMAT: u32 = 1;
+
+/// A position as it is stored.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Stored<T> {
+    format: u32,
+    /// Rows read so far, which is the identity of the next one.
+    pub(super) rows: u64,
+    pub(super) at: T,
+}
+
+impl<T: DeserializeOwned + Default> Stored<T> {
+    /// Reads a position; without one, the beginning.
+    pub(super) fn of(position: Option<&Position>) -> Result<Self> {
+        let Some(Position(stored)) = position else { return Ok(Self::default()) };
+        Self::deserialize(stored).ok().filter(|stored| stored.format == FORMAT).ok_or_else(|| {
+            Error::new(
+                Kind::Corrupt,
+                "postgres-position",
+                "the saved position has a form that this release does not know",
+            )
+            .help("use the release that has written it")
+        })
+    }
+}
+
+/// What the task says.
+pub(super) enum Event {
+    Rows(SourceRows, Position),
+    /// The server answers, and has nothing new.
+    Quiet,
+    Ended(Result<()>),
+}
+
+/// The task's end of the way.
+pub(crate) struct Feed {
+    pub(crate) server: Arc<Server>,
+    pub(crate) context: Arc<SourceContext>,
+    /// Identity of the next row.
+    pub(crate) rows: u64,
+    pub(super) schema: SchemaRef,
+    pub(super) split: Arc<str>,
+    pub(super) batch_rows: Arc<AtomicUsize>,
+    /// Holds one batch; the task waits while it is full.
+    pub(super) events: mpsc::Sender<Event>,
+}
+
+impl Feed {
+    /// Rows to aim at in the next batch.
+    pub(crate) fn batch_rows(&self) -> usize {
+        self.batch_rows.load(Relaxed).max(1)
+    }
+
+    /// Hands over rows, or none, and where reading goes on after them.
+    pub(crate) async fn send(&mut self, untyped: Untyped, at: &(impl Serialize + Sync)) -> Result<()> {
+        let (start, len, bytes) = (self.rows, untyped.rows, untyped.bytes as u64);
+        let Typed { rows, kept, rejected } = untyped.typed(&self.schema)?;
+        let (source, split) = (&self.context.name, &self.split);
+        let all = Origin::new(source.clone(), split.clone(), RowIds::Range { start, len });
+        let origin = kept.map_or_else(|| all.clone(), |kept| all.filter(kept.values()));
+        let row = |at: usize| RowRef {
+            source: source.clone(),
+            split: split.clone(),
+            position: start + at as u64,
+            sub: 0,
+        };
+        let rejected =
+            rejected.into_iter().map(|(at, error, bytes)| Rejected { row: row(at), error, bytes }).collect();
+        self.rows += len as u64;
+        let stored = serde_json::to_value(Stored { format: FORMAT, rows: self.rows, at })
+            .expect("a position is plain data");
+        let rows =
+            SourceRows { batch: Batch::new(rows, origin), split: split.clone(), rejected, pruned: 0, bytes };
+        self.tell(Event::Rows(rows, Position(stored))).await;
+        Ok(())
+    }
+
+    /// Says that the server answers, which ends an outage.
+    pub(crate) async fn quiet(&self) {
+        self.tell(Event::Quiet).await;
+    }
+
+    pub(super) async fn tell(&self, event: Event) {
+        // The source drops its end only when it also stops the task.
+        drop(self.events.send(event).await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::{changes, query};
+
+    fn assert_stays<T: Serialize + DeserializeOwned + Default>(at: Value) {
+        let mut stored = Position(json!({"format": 1, "rows": 7, "at": at}));
+        assert_eq!(serde_json::to_value(Stored::<T>::of(Some(&stored)).unwrap()).unwrap(), stored.0);
+        stored.0["format"] = 2.into();
+        assert_eq!(Stored::<T>::of(Some(&stored)).err().unwrap().kind(), Kind::Corrupt);
+    }
+
+    #[test]
+    fn stored_positions_keep_their_form() {
+        let copied = json!({"upTo": {"order": ["\"id\""], "values": ["7"]}});
+        let table = json!({"oid": 16384, "copied": copied, "columns": {"id": {"oid": 20, "modifier": -1}}});
+        assert_stays::<changes::Progress>(
+            json!({"system": "71", "slot": "s", "lsn": 9, "skip": 2, "until": null, "tables": {"public.t": table}}),
+        );
+        assert_stays::<query::Progress>(
+            json!({"value": "5", "seen": [1, 2], "floor": null, "closed": false, "digestOf": 3, "sum": 0}),
+        );
+    }
+}

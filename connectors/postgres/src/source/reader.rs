@@ -1,0 +1,179 @@
+//! A subtask of the source. A task reads the server; after a failure a new one starts from the last position that was delivered.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use conveyor_model::source::{Read, Source, SourceContext};
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Epoch, Error, Position, Positions, Result, SplitState};
+use tokio::sync::{mpsc, watch};
+
+use super::Settings;
+use super::feed::{Event, Feed, Stored};
+use crate::connection::Owned;
+use crate::rows::project;
+use crate::server::{Outage, READER, Server};
+use crate::{changes, query};
+
+/// How long a read waits for rows.
+const IDLE: Duration = Duration::from_millis(50);
+
+/// The first subtask reads everything, because changes have one order; the others end at once.
+pub(super) struct Reader {
+    settings: Settings,
+    server: Arc<Server>,
+    context: Arc<SourceContext>,
+    schema: SchemaRef,
+    batch_rows: Arc<AtomicUsize>,
+    state: Option<SplitState>,
+    /// The place in the server's log up to which everything is committed.
+    confirmed: watch::Sender<u64>,
+    task: Option<(Owned, mpsc::Receiver<Event>)>,
+    outage: Outage,
+    /// Before the next task begins.
+    pause: Duration,
+    ended: bool,
+}
+
+impl Reader {
+    pub(super) fn new(settings: Settings, context: SourceContext) -> Result<Self> {
+        let state = context.restore.get(settings.split()).filter(|_| context.subtask == 0).cloned();
+        let reader = Self {
+            server: Server::new(&context.config, READER)?,
+            schema: project(&context.full_schema, &context.projection)?,
+            batch_rows: Arc::new(context.batch_rows.into()),
+            confirmed: watch::Sender::new(0),
+            task: None,
+            outage: Outage::default(),
+            pause: Duration::ZERO,
+            ended: context.subtask > 0,
+            context: Arc::new(context),
+            settings,
+            state,
+        };
+        reader.confirm(&reader.positions())?;
+        Ok(reader)
+    }
+
+    /// Lets the stream of changes confirm committed positions.
+    fn confirm(&self, positions: &Positions) -> Result<Option<changes::Progress>> {
+        let (Settings::Changes(_), Some(state)) = (&self.settings, positions.get(self.settings.split()))
+        else {
+            return Ok(None);
+        };
+        let progress = Stored::<changes::Progress>::of(Some(&state.position))?.at;
+        self.confirmed.send_replace(progress.lsn);
+        Ok(Some(progress))
+    }
+
+    fn start(&self) -> (Owned, mpsc::Receiver<Event>) {
+        let (events, receiver) = mpsc::channel(1);
+        let mut feed = Feed {
+            server: self.server.clone(),
+            context: self.context.clone(),
+            rows: 0,
+            schema: self.schema.clone(),
+            split: self.settings.split().into(),
+            batch_rows: self.batch_rows.clone(),
+            events,
+        };
+        let (settings, confirmed, pause) = (self.settings.clone(), self.confirmed.subscribe(), self.pause);
+        let from = self.state.as_ref().map(|state| state.position.clone());
+        let task = tokio::spawn(async move {
+            tokio::time::sleep(pause).await;
+            let ended = read_from(from, &settings, &mut feed, confirmed).await;
+            feed.tell(Event::Ended(ended)).await;
+        });
+        (Owned(task), receiver)
+    }
+}
+
+async fn read_from(
+    from: Option<Position>,
+    settings: &Settings,
+    feed: &mut Feed,
+    confirmed: watch::Receiver<u64>,
+) -> Result<()> {
+    feed.rows = Stored::<serde::de::IgnoredAny>::of(from.as_ref())?.rows;
+    match settings {
+        Settings::Changes(of) => changes::read(of, feed, Stored::of(from.as_ref())?.at, confirmed).await,
+        Settings::Query(of) => query::read(of, feed, Stored::of(from.as_ref())?.at).await,
+    }
+}
+
+#[async_trait]
+impl Source for Reader {
+    fn schema(&self) -> SchemaRef {
+        self.schema.clone()
+    }
+
+    async fn read(&mut self) -> Result<Read> {
+        if self.ended {
+            return Ok(Read::End);
+        }
+        let task = self.task.take().unwrap_or_else(|| self.start());
+        let Ok(event) = tokio::time::timeout(IDLE, self.task.insert(task).1.recv()).await else {
+            return Ok(Read::Idle);
+        };
+        match event
+            .ok_or_else(|| Error::runtime("postgres-reader", "the task that reads PostgreSQL has panicked"))?
+        {
+            Event::Rows(rows, position) => {
+                self.outage.end(&self.server);
+                self.state = Some(SplitState { position, done: false, event_time_max_us: None });
+                return Ok(Read::Rows(rows));
+            }
+            Event::Quiet => self.outage.end(&self.server),
+            Event::Ended(Ok(())) => {
+                self.state.iter_mut().for_each(|state| state.done = true);
+                self.drain();
+                return Ok(Read::End);
+            }
+            Event::Ended(Err(error)) => {
+                self.task = None;
+                // A new task would first say `Idle`, which the engine takes for success: so no error that it would repeat may leave here.
+                self.pause = self.outage.pause(&self.server, error).map_err(given_up)?;
+            }
+        }
+        Ok(Read::Idle)
+    }
+
+    fn positions(&self) -> Positions {
+        self.state.iter().map(|state| (self.settings.split().to_owned(), state.clone())).collect()
+    }
+
+    fn positions_are_whole(&self) -> bool {
+        true
+    }
+
+    async fn committed(&mut self, _epoch: Epoch, positions: &Positions) -> Result<()> {
+        match self.confirm(positions)? {
+            Some(progress) if self.ended => changes::advance(&self.server, &progress).await,
+            _ => Ok(()),
+        }
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.server.set_waiting(waiting);
+    }
+
+    fn set_batch_rows(&mut self, rows: usize) {
+        self.batch_rows.store(rows, Relaxed);
+    }
+
+    fn drain(&mut self) {
+        (self.task, self.ended) = (None, true);
+        self.server.proceeds();
+    }
+}
+
+fn given_up(error: Error) -> Error {
+    if error.kind() != conveyor_model::Kind::Unavailable {
+        return error;
+    }
+    Error::runtime("postgres-given-up", "PostgreSQL could not be read for the whole of `retryTimeout`")
+        .because(error)
+}

@@ -1,0 +1,13 @@
+//! What connectors are built from: settings, TLS, staging, and the conformance suite.
+//!
+//! The traits that a connector implements are in `conveyor-model`, record formats in `conveyor-formats`. See `docs/connectors.md`.
+
+#[cfg(feature = "conformance")]
+pub mod conformance;
+pub mod hash;
+pub mod plain;
+pub mod reread;
+pub mod settings;
+pub mod staged;
+#[cfg(feature = "tls")]
+pub mod tls;

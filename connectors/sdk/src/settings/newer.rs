@@ -1,0 +1,86 @@
+//! What settings of the built-in connectors mean to a process of the first release.
+//!
+//! That release passes over settings that it does not know, so that plans with such settings are kept from it.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde_json::{Map, Value};
+
+/// What the first release knew: a line `role connector setting`, and the words that the setting takes where only some are known. It is final.
+const FIRST: &str = include_str!("newer/first-release.txt");
+
+/// Words of each setting, by `role connector` and setting; empty where any value is taken.
+type Known = BTreeMap<String, BTreeMap<&'static str, Vec<&'static str>>>;
+
+static KNOWN: LazyLock<Known> = LazyLock::new(|| {
+    let mut known = Known::new();
+    for line in FIRST.lines() {
+        let mut words = line.split(' ');
+        if let (Some(role), Some(connector), Some(setting)) = (words.next(), words.next(), words.next()) {
+            known.entry(format!("{role} {connector}")).or_default().insert(setting, words.collect());
+        }
+    }
+    known
+});
+
+/// Settings that the first release would pass over or take for something else, each with its value where only that is new. `of` is the
+/// role and the connector: `source file`.
+pub fn newer(of: &str, config: &Value) -> Vec<String> {
+    // A connector that the first release does not have is looked for by its name.
+    let (Some(known), Value::Object(config)) = (KNOWN.get(of), config) else { return Vec::new() };
+    let role = of.split(' ').next().unwrap_or_default();
+    let is_new = |(setting, value): (&String, &Value)| match (known.get(setting.as_str()), value) {
+        // It says of other settings that nobody has made them, and that release takes all as made.
+        _ if setting == "found" => None,
+        (None, _) => Some(setting.clone()),
+        _ if is_wider(role, setting, config) => Some(setting.clone()),
+        (Some(words), Value::String(word)) if !words.is_empty() && !words.contains(&word.as_str()) => {
+            Some(format!("{setting}: {word}"))
+        }
+        _ => None,
+    };
+    config.iter().filter_map(is_new).collect()
+}
+
+/// Whether a setting that the first release has means more here than it did there.
+fn is_wider(role: &str, setting: &str, config: &Map<String, Value>) -> bool {
+    let path = || config.get("path").or(config.get("paths")).map(Value::to_string).unwrap_or_default();
+    match (role, setting) {
+        // Its JSON records had to stand on a line each.
+        ("source" | "lookup", "multiline") => {
+            let json =
+                config.get("format").map_or_else(|| path().contains("json"), |format| format == "ndjson");
+            json && config[setting] == true
+        }
+        // It replaced single files alone.
+        ("sink", "existing") => {
+            let name = path();
+            let name = name.trim_end_matches(['"', '/']).rsplit('/').next().unwrap_or_default().to_owned();
+            config[setting] == "replace" && !name.contains('.')
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::newer;
+
+    #[test]
+    fn what_the_first_release_would_pass_over_or_misread_is_named() {
+        let none: [&str; 0] = [];
+        assert_eq!(
+            newer("source file", &json!({"path": "in/*.csv", "multiline": true, "format": "csv"})),
+            none
+        );
+        assert_eq!(newer("source file", &json!({"path": "a.csv", "encoding": "utf-16le"})), ["encoding"]);
+        assert_eq!(newer("source file", &json!({"path": "a.json", "multiline": true})), ["multiline"]);
+        assert_eq!(newer("sink file", &json!({"path": "out", "format": "orc"})), ["format: orc"]);
+        assert_eq!(newer("sink file", &json!({"path": "out/all.csv", "existing": "replace"})), none);
+        assert_eq!(newer("sink file", &json!({"path": "out/", "existing": "replace"})), ["existing"]);
+        assert_eq!(newer("source of-somebody-else", &json!({"anything": 1})), none);
+    }
+}

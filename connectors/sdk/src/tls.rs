@@ -1,0 +1,172 @@
+//! TLS towards other systems: the settings that name certificates, their files, and clients that use them.
+
+use std::sync::Arc;
+
+use conveyor_model::connector::{FieldKind, FieldSpec};
+use conveyor_model::secret::{SecretRef, Secrets as _};
+use conveyor_model::{Error, Result};
+use conveyor_objects::EnvSecrets;
+use rustls::client::WantsClientCert;
+use rustls::crypto::CryptoProvider;
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use serde::Deserialize;
+
+/// The settings of [`Tls`], for a mapping `tls` of a connector.
+pub const FIELDS: [FieldSpec; 3] = [
+    FieldSpec {
+        name: "caCert",
+        kind: FieldKind::Path,
+        required: false,
+        default: None,
+        doc: "PEM file of the authorities to trust, in place of the system's.",
+    },
+    FieldSpec {
+        name: "cert",
+        kind: FieldKind::Path,
+        required: false,
+        default: None,
+        doc: "PEM file of this client's certificate and its chain, if the server asks for one.",
+    },
+    FieldSpec {
+        name: "key",
+        kind: FieldKind::Secret,
+        required: false,
+        default: None,
+        doc: "The private key of `cert` in PEM form, without a password.",
+    },
+];
+
+/// A certificate with its chain, and its private key.
+pub(crate) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+/// Whom one side of a connection trusts, and who it is. Every call reads the files again, so that renewed certificates are used.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Tls {
+    /// File of the trusted authorities.
+    pub ca_cert: Option<String>,
+    /// File of its own certificate.
+    pub cert: Option<String>,
+    /// The key of that certificate.
+    pub key: Option<SecretRef>,
+}
+
+impl Tls {
+    /// The authorities of `caCert`, or else those of the system, which may have none.
+    ///
+    /// # Errors
+    /// `BadInput` if the file cannot be used.
+    pub fn roots(&self) -> Result<RootCertStore> {
+        let mut roots = RootCertStore::empty();
+        let Some(path) = &self.ca_cert else {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            return Ok(roots);
+        };
+        for certificate in certificates(path)? {
+            roots.add(certificate).map_err(|e| unusable(path).because(e))?;
+        }
+        Ok(roots)
+    }
+
+    /// Its own certificate and key, if it has them.
+    ///
+    /// # Errors
+    /// `BadInput` if only one of the two is given, or one cannot be used.
+    pub fn identity(&self) -> Result<Option<Identity>> {
+        let (cert, key) = match (&self.cert, &self.key) {
+            (None, None) => return Ok(None),
+            (Some(cert), Some(key)) => (cert, key),
+            _ => {
+                return Err(Error::bad_input("tls-incomplete", "`tls` has only one of `cert` and `key`")
+                    .help("give both, or neither"));
+            }
+        };
+        // The parser's own error may quote a line of the key.
+        let key = PrivateKeyDer::from_pem_slice(&EnvSecrets.resolve(key)?).map_err(|_| {
+            Error::bad_input("tls-key-unusable", "the secret of `tls.key` holds no private key")
+                .help("give the key in PEM form, without a password")
+        })?;
+        Ok(Some((certificates(cert)?, key)))
+    }
+
+    /// A client that checks the server's certificate and name.
+    ///
+    /// # Errors
+    /// As for [`Tls::roots`] and [`Tls::identity`].
+    pub fn client_config(&self) -> Result<ClientConfig> {
+        self.identified(client_builder().with_root_certificates(self.roots()?))
+    }
+
+    /// Completes a client that has its way to check servers with its own certificate, if there is one.
+    ///
+    /// # Errors
+    /// As for [`Tls::identity`].
+    pub(crate) fn identified(
+        &self,
+        builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    ) -> Result<ClientConfig> {
+        match self.identity()? {
+            Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(key_mismatch),
+            None => Ok(builder.with_no_client_auth()),
+        }
+    }
+
+    /// An HTTP client for the server of `url`. It follows no redirects, which would carry credentials to another server, and uses the
+    /// proxy of the environment unless the server is on this machine. The caller sets a time limit for requests.
+    ///
+    /// # Errors
+    /// As for [`Tls::client_config`].
+    #[cfg(feature = "http-client")]
+    pub fn http_client(&self, url: &reqwest::Url) -> Result<reqwest::ClientBuilder> {
+        let config = if url.scheme() == "https" {
+            self.client_config()?
+        } else {
+            client_builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
+        };
+        let builder = reqwest::Client::builder()
+            .use_preconfigured_tls(config)
+            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(std::time::Duration::from_secs(10))
+            .user_agent(concat!("conveyor/", env!("CARGO_PKG_VERSION")));
+        Ok(if is_loopback(url) { builder.no_proxy() } else { builder })
+    }
+}
+
+/// The cryptography of all connections.
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// A client of TLS 1.2 and 1.3 that has yet to be told how servers are checked.
+pub(crate) fn client_builder() -> ConfigBuilder<ClientConfig, rustls::WantsVerifier> {
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring has cipher suites for the default versions")
+}
+
+/// The error of a key that rustls does not take for its certificate.
+pub fn key_mismatch(cause: rustls::Error) -> Error {
+    Error::bad_input("tls-key-unusable", "`tls.key` cannot be used with `tls.cert`")
+        .because(cause)
+        .help("give the key that the certificate was made for")
+}
+
+/// Whether the server of a URL is on this machine.
+#[cfg(feature = "http-client")]
+pub fn is_loopback(url: &reqwest::Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+}
+
+fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>> {
+    let pem = std::fs::read(path).map_err(|e| unusable(path).because(e))?;
+    let all = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
+    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| unusable(path))
+}
+
+fn unusable(path: &str) -> Error {
+    Error::bad_input("tls-cert-unusable", format!("no certificate can be read from `{path}`"))
+        .help("name a file of PEM certificates that the process may read")
+}

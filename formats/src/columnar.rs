@@ -1,0 +1,341 @@
+//! From the columns that a file has to those that are wanted: canonical types, declared types, missing columns, and the
+//! predicate where the format could not apply it itself.
+
+mod choice;
+mod inside;
+mod values;
+
+use std::collections::HashSet;
+use std::sync::{Arc, Once};
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions,
+    make_comparator, new_null_array,
+};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::{CastOptions, SortOptions, cast, cast_with_options, filter_record_batch, nullif};
+use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema, SchemaRef};
+use arrow::error::ArrowError;
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::origin::RowIds;
+use conveyor_model::predicate::Predicate;
+use conveyor_model::types::type_name;
+use conveyor_model::{Error, Result};
+
+pub use self::choice::marked;
+pub(crate) use self::inside::any_leaf;
+pub use self::values::{Meaning, canonical, canonical_field};
+use super::read::{BadRecord, Piece, ReadRequest};
+use super::widen::common;
+use crate::predicate::evaluate;
+use crate::unplanned::{self, Warner};
+use crate::{ndjson, places, typed};
+
+/// Name of the column that counts rows; no file can have it, for names hold no NUL.
+pub const ROW: &str = "\0row";
+
+/// The canonical schema of a file.
+///
+/// # Errors
+/// `BadInput` for a column name that comes twice.
+pub fn canonical_schema(found: &Schema) -> Result<Schema> {
+    let mut fields: Vec<Field> = Vec::with_capacity(found.fields().len());
+    let mut names = HashSet::new();
+    for f in found.fields() {
+        if !names.insert(f.name()) {
+            let message = format!("the file has two columns named `{}`", f.name());
+            return Err(Error::bad_input("column-twice", message).help("write it with different names"));
+        }
+        // Other files of the same source may lack the column or have nulls in it.
+        let notes = Meaning::of(f).map(Meaning::notes).unwrap_or_default();
+        fields.push(Field::new(f.name(), canonical_field(f), true).with_metadata(notes));
+    }
+    Ok(Schema::new(fields))
+}
+
+/// The columns to decode and what to do with them.
+pub struct Columns {
+    /// The projected columns, then those that only the predicate looks at.
+    needed: Vec<FieldRef>,
+    /// Of those, how many are projected.
+    projected: usize,
+    schema: SchemaRef,
+    predicate: Predicate,
+    /// Whether the predicate looks at the column.
+    tested: Vec<bool>,
+    /// All columns of the source.
+    planned: SchemaRef,
+    /// The file's columns are compared with them.
+    compared: Once,
+}
+
+impl Columns {
+    /// The columns of a source, or without the predicate where the format applies it itself.
+    pub fn new(wanted: &ReadRequest, predicate: Predicate) -> Self {
+        let mut needed: Vec<FieldRef> = wanted.schema.fields().iter().cloned().collect();
+        let projected = needed.len();
+        for condition in &predicate.all {
+            let name = condition.column();
+            if let (false, Ok(field)) =
+                (needed.iter().any(|f| f.name() == name), wanted.full_schema.field_with_name(name))
+            {
+                needed.push(Arc::new(field.clone()));
+            }
+        }
+        let tested = needed.iter().map(|f| predicate.all.iter().any(|c| c.column() == f.name())).collect();
+        Self {
+            needed,
+            projected,
+            schema: wanted.schema.clone(),
+            predicate,
+            tested,
+            planned: wanted.full_schema.clone(),
+            compared: Once::new(),
+        }
+    }
+
+    fn compare(&self, file: &Schema) {
+        self.compared.call_once(|| self.warn_of_unplanned(file));
+    }
+
+    /// Warns of what the data has and the plan has not. The first schema that is read needs no call.
+    pub fn warn_of_unplanned(&self, file: &Schema) {
+        let (warner, found) = (Warner::of(&self.planned), places(file));
+        let planned: HashSet<&str> = unplanned::names(&self.planned).collect();
+        unplanned::names(file).filter(|name| !planned.contains(name)).for_each(|name| warner.column(name));
+        for field in &self.needed {
+            if let Some(at) = found.get(field.name().as_str()) {
+                inside::unplanned(file.field(*at).data_type(), field.data_type(), field.name(), warner);
+            }
+        }
+    }
+
+    /// Indices of the file's top-level columns to decode, ascending.
+    pub fn indices(&self, file: &Schema) -> Vec<usize> {
+        self.compare(file);
+        let found = places(file);
+        let mut all: Vec<usize> =
+            self.needed.iter().filter_map(|f| found.get(f.name().as_str()).copied()).collect();
+        all.sort_unstable();
+        all
+    }
+
+    /// No rows, in the schema of the projection.
+    pub fn empty(&self) -> RecordBatch {
+        RecordBatch::new_empty(self.schema.clone())
+    }
+
+    /// The rows wanted of what was decoded.
+    ///
+    /// # Errors
+    /// If a column of the file has a type that can never become the wanted one.
+    pub fn piece(&self, decoded: &RecordBatch, ids: &RowIds, bytes: u64) -> Result<Piece> {
+        self.compare(decoded.schema_ref());
+        let rows = decoded.num_rows();
+        let mut columns = Vec::with_capacity(self.needed.len());
+        let mut bad: Vec<(usize, usize)> = Vec::new();
+        let found = decoded.schema_ref().fields();
+        let mut next = 0;
+        for (index, field) in self.needed.iter().enumerate() {
+            // Mostly they come in the same order.
+            let mut places = (next..found.len()).chain(0..next);
+            let Some(at) = places.find(|at| found[*at].name() == field.name()) else {
+                columns.push(new_null_array(field.data_type(), rows));
+                continue;
+            };
+            next = at + 1;
+            let found = &found[at];
+            let before = decoded.column(at);
+            let column = match inside::bends(before.data_type(), field.data_type()) {
+                true => new_null_array(field.data_type(), rows),
+                false => convert(before, found, field)?,
+            };
+            if column.null_count() > before.logical_null_count() {
+                bad.extend(failed(before, &column).map(|row| (row, index)));
+            }
+            if column.data_type().is_nested() && inside::may_lose(before.data_type(), column.data_type()) {
+                bad.extend(inside::lost(before, &column).into_iter().map(|row| (row, index)));
+            }
+            columns.push(column);
+        }
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let schema = Arc::new(Schema::new(self.needed.clone()));
+        let all = RecordBatch::try_new_with_options(schema, columns, &options).map_err(|e| {
+            Error::bad_input("file-schema", "the file's columns do not fit the planned schema").because(e)
+        })?;
+        let wanted = self.select(&all, decoded, ids, bad)?;
+        let out = all.columns()[..self.projected].to_vec();
+        let out = RecordBatch::try_new_with_options(self.schema.clone(), out, &options).map_err(|e| {
+            Error::bad_input("file-schema", "the file's columns do not fit the planned schema").because(e)
+        })?;
+        let (out, kept) = match &wanted.keep {
+            None => (out, ids.clone()),
+            Some(keep) => {
+                let kept = keep_ids(ids, keep);
+                let filtered = filter_record_batch(&out, &BooleanArray::new(keep.clone(), None));
+                (
+                    filtered.map_err(|e| {
+                        Error::runtime("filter-failed", "rows could not be filtered").because(e)
+                    })?,
+                    kept,
+                )
+            }
+        };
+        Ok(Piece { rows: out, ids: kept, rejected: wanted.rejected, pruned: wanted.pruned, bytes })
+    }
+
+    /// Which rows stay. A row whose tested columns are good and for which the predicate is not true is pruned, whatever
+    /// else is wrong with it.
+    fn select(
+        &self,
+        all: &RecordBatch,
+        decoded: &RecordBatch,
+        ids: &RowIds,
+        mut bad: Vec<(usize, usize)>,
+    ) -> Result<Selected> {
+        if bad.is_empty() && self.predicate.all.is_empty() {
+            return Ok(Selected { keep: None, rejected: Vec::new(), pruned: 0 });
+        }
+        let matches = evaluate(&self.predicate, all)?;
+        bad.sort_by_key(|&(row, index)| (row, !self.tested[index], index));
+        bad.dedup_by_key(|&mut (row, _)| row);
+        let mut keep = BooleanBufferBuilder::new(all.num_rows());
+        keep.append_buffer(matches.values());
+        let mut rejected = Vec::new();
+        let mut matching = matches.true_count();
+        for (row, index) in bad {
+            let in_test = self.tested[index];
+            if !in_test && !matches.value(row) {
+                continue;
+            }
+            matching += usize::from(!matches.value(row));
+            keep.set_bit(row, false);
+            let field = &self.needed[index];
+            let message = format!(
+                "the value of column `{}` cannot become {} without losing anything",
+                field.name(),
+                type_name(field.data_type())
+            );
+            rejected.push(BadRecord {
+                at: id(ids, row),
+                error: RowError::new("cast-failed", message).column(field.name()),
+                bytes: as_json(&decoded.slice(row, 1)),
+            });
+        }
+        let pruned = (all.num_rows() - matching) as u64;
+        Ok(Selected { keep: Some(keep.finish()), rejected, pruned })
+    }
+}
+
+struct Selected {
+    /// `None` for all.
+    keep: Option<BooleanBuffer>,
+    rejected: Vec<BadRecord>,
+    pruned: u64,
+}
+
+/// A column in the wanted type. Values that it cannot hold, or only with something lost, become null. `found` is what the file says
+/// of it.
+///
+/// # Errors
+/// If no value of the file's type can become one of the wanted type.
+pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayRef> {
+    let (from, to) = (found.data_type(), field.data_type());
+    if column.data_type() == to {
+        return Ok(column.clone());
+    }
+    let impossible = |e: ArrowError| {
+        let message = format!(
+            "column `{}` is {} in the file and cannot become {}",
+            field.name(),
+            type_name(from),
+            type_name(to)
+        );
+        Error::bad_input("column-type", message)
+            .because(e)
+            .help("declare another type in `schema`, or leave the column out")
+    };
+    let column =
+        values::held(column, found).and_then(|held| values::aligned(&held, to)).map_err(impossible)?;
+    let from = column.data_type();
+    if from.is_nested() && to.is_string() {
+        let texts: ArrayRef = Arc::new(ndjson::texts(&column)?);
+        return cast(&texts, to).map_err(impossible);
+    }
+    let options = CastOptions { safe: true, ..CastOptions::default() };
+    let cast_to =
+        |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options).map_err(impossible);
+    if from.is_string() && !to.is_string() && !to.is_nested() && !to.is_binary() {
+        return typed(cast_to(&column, &DataType::Utf8View)?.as_string_view(), to);
+    }
+    let converted = cast_to(&column, to)?;
+    if from.equals_datatype(to) || keeps_all(from, to) {
+        return Ok(converted);
+    }
+    let back = cast_to(&converted, from)?;
+    let same = make_comparator(&column, &back, SortOptions::default()).map_err(impossible)?;
+    let narrow = matches!((from, to), (DataType::Float64, DataType::Float32 | DataType::Float16));
+    let floats = column.as_primitive_opt::<Float64Type>();
+    let kept = (0..column.len()).map(|row| {
+        // A fraction is rounded by every float; a whole number that comes back as another one is none of them.
+        let rounded = || floats.is_some_and(|f| f.value(row).fract() != 0.0 && back.is_valid(row));
+        same(row, row).is_eq() || narrow && rounded() && !left_range(&converted, row)
+    });
+    let lost = BooleanArray::from_iter(kept.map(|kept| Some(!kept)));
+    nullif(&converted, &lost).map_err(impossible)
+}
+
+/// Whether a fraction has become infinite or zero.
+fn left_range(column: &ArrayRef, row: usize) -> bool {
+    column
+        .as_primitive_opt::<Float32Type>()
+        .is_some_and(|f| f.value(row).is_infinite() || f.value(row) == 0.0)
+}
+
+/// Whether a type holds every value of another.
+fn keeps_all(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::Null, _) => true,
+        (_, to) if to.is_string() => true,
+        (from, to) if from.is_integer() && to.is_integer() => common(from, to).as_ref() == Some(to),
+        (DataType::Float32, DataType::Float64) => true,
+        _ => false,
+    }
+}
+
+fn failed<'a>(before: &'a ArrayRef, after: &'a ArrayRef) -> impl Iterator<Item = usize> + 'a {
+    let nulls = before.logical_nulls();
+    (0..after.len()).filter(move |&row| after.is_null(row) && nulls.as_ref().is_none_or(|n| n.is_valid(row)))
+}
+
+fn id(ids: &RowIds, row: usize) -> u64 {
+    match ids {
+        RowIds::Range { start, .. } => start + row as u64,
+        RowIds::Listed { at, .. } => at[row],
+    }
+}
+
+fn keep_ids(ids: &RowIds, keep: &BooleanBuffer) -> RowIds {
+    RowIds::Listed { at: keep.set_indices().map(|row| id(ids, row)).collect(), sub: None }
+}
+
+/// A row as one JSON object, which can be read again.
+fn as_json(row: &RecordBatch) -> Vec<u8> {
+    let unseen = |e: String| format!("(the row cannot be shown: {e})").into_bytes();
+    let mut row = row.clone();
+    if let Ok(at) = row.schema_ref().index_of(ROW) {
+        row.remove_column(at);
+    }
+    if let Some(text) = ndjson::record(&row) {
+        return text;
+    }
+    let mut writer = arrow_json::LineDelimitedWriter::new(Vec::new());
+    match writer.write(&row).and_then(|()| writer.finish()) {
+        Ok(()) => {
+            let mut text = writer.into_inner();
+            text.truncate(text.trim_ascii_end().len());
+            text
+        }
+        Err(e) => unseen(e.to_string()),
+    }
+}

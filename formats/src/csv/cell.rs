@@ -1,0 +1,125 @@
+//! Single values of CSV: from their text to what their column holds.
+
+use conveyor_model::dead_letter::RowError;
+
+use super::CsvOptions;
+use super::fields::unquote;
+use super::misfit::misfit;
+use crate::ndjson::value_in_text;
+use crate::text::column::{Cell, Column, Kind, Span, decimal, timely};
+use crate::text::date::{self, DateOrder};
+use crate::text::number::{float, integer, rare_float, single, spelled, whole};
+use crate::text::record::{Slot, check_utf8};
+use crate::text::time::{self, in_unit};
+
+/// A value that is not text, by the options' rules.
+#[inline(always)]
+pub(crate) fn cell(csv: &CsvOptions, kind: Kind, value: &[u8]) -> Option<Cell> {
+    // With a comma before fractions a point can only stand between thousands, or mean something else.
+    let pointed = csv.decimal != b'.' && value.contains(&b'.');
+    let plain = if pointed { None } else { convert(kind, value) };
+    plain.or_else(|| spelled_cell(csv, kind, value))
+}
+
+/// Numbers and times that are not spelled as programs do.
+#[cold]
+fn spelled_cell(csv: &CsvOptions, kind: Kind, value: &[u8]) -> Option<Cell> {
+    match kind {
+        Kind::Timestamp(_) | Kind::Local(_) | Kind::Date => spelled_time(kind, value, csv.dates),
+        Kind::Text | Kind::Bool | Kind::Time(_) | Kind::Other => None,
+        _ => csv.number(value).filter(|number| **number != *value).and_then(|number| convert(kind, &number)),
+    }
+}
+
+/// A value that is not text. What [`inference`](crate::infer) would not take for a number, this does not either.
+#[inline(always)]
+fn convert(kind: Kind, value: &[u8]) -> Option<Cell> {
+    match kind {
+        Kind::Int(least, greatest) => {
+            let number = match integer(value, 0) {
+                Some((number, end)) if end == value.len() => number,
+                _ => i64::try_from(whole(value).ok()?).ok()?,
+            };
+            (least..=greatest).contains(&number).then_some(Cell::Int(number))
+        }
+        Kind::Float => match float(value, 0) {
+            Some((number, end)) if end == value.len() => Some(Cell::Float(number)),
+            _ => rare_float(value).map(Cell::Float),
+        },
+        Kind::Single => {
+            let number = match float(value, 0) {
+                Some((number, end)) if end == value.len() => number,
+                _ => rare_float(value)?,
+            };
+            single(value, number).map(Cell::Float)
+        }
+        Kind::Timestamp(unit) | Kind::Local(unit) if value.len() == 10 => {
+            let days = time::date(value)?;
+            in_unit((days * 86_400, 0), unit).map(Cell::Int)
+        }
+        Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_) => timely(kind, value),
+        Kind::Bool => match value {
+            b"1" | b"t" | b"T" => Some(Cell::Bool(true)),
+            b"0" | b"f" | b"F" => Some(Cell::Bool(false)),
+            _ if value.eq_ignore_ascii_case(b"true") => Some(Cell::Bool(true)),
+            _ if value.eq_ignore_ascii_case(b"false") => Some(Cell::Bool(false)),
+            _ => None,
+        },
+        Kind::Unsigned => {
+            whole(value).ok().filter(|v| (0..=i128::from(u64::MAX)).contains(v)).map(Cell::Wide)
+        }
+        Kind::Decimal(precision, scale) => decimal(&spelled(value)?, precision, scale).ok().map(Cell::Wide),
+        Kind::Text | Kind::Other => None,
+    }
+}
+
+/// A date or time as people spell it.
+fn spelled_time(kind: Kind, value: &[u8], order: Option<DateOrder>) -> Option<Cell> {
+    let found = date::spelled(value, order)?;
+    let value = match kind {
+        // Databases write a day with the time at which it begins.
+        Kind::Date
+            if !found.timed || !found.zoned && found.instant.0 % 86_400 == 0 && found.instant.1 == 0 =>
+        {
+            found.instant.0.div_euclid(86_400)
+        }
+        Kind::Timestamp(unit) => in_unit(found.instant, unit)?,
+        Kind::Local(unit) if !found.zoned => in_unit(found.instant, unit)?,
+        _ => return None,
+    };
+    Some(Cell::Int(value))
+}
+
+/// Puts a cell that is not plain into its column.
+pub(super) fn resolve(
+    csv: &CsvOptions,
+    slot: &Slot,
+    cell: Cell,
+    column: &mut Column,
+    text: &[u8],
+) -> Result<(), RowError> {
+    match cell {
+        // Nested values are JSON, as the encoder writes them.
+        Cell::Text(span) if slot.kind == Kind::Other => {
+            column.push_other(value_in_text(slot, span.of(text).trim_ascii())?);
+        }
+        Cell::Escaped(span) if slot.kind == Kind::Other => {
+            let mut plain = Vec::new();
+            unquote(csv, span.of(text), &mut plain);
+            column.push_other(value_in_text(slot, plain.trim_ascii())?);
+        }
+        Cell::Text(span) => {
+            check_utf8(slot, span.of(text))?;
+            column.push(&Cell::Text(Span { ascii: true, ..span }), text);
+        }
+        Cell::Escaped(span) => {
+            check_utf8(slot, span.of(text))?;
+            column.push_text(|out| {
+                unquote(csv, span.of(text), out);
+                Ok(())
+            })?;
+        }
+        _ => return Err(misfit(csv, slot, cell, text)),
+    }
+    Ok(())
+}

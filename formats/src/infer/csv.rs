@@ -1,0 +1,299 @@
+//! Inference from CSV.
+
+use std::collections::HashSet;
+
+use arrow::datatypes::FieldRef;
+use conveyor_model::{Error, Result};
+
+use super::{Common, Inferred, Members, Outliers, declare, notes};
+use crate::csv::{
+    CsvOptions, Ending, Fields, ending, is_blank, may_be_thousands, skip_lines, strip, unnamed, unquote,
+};
+use crate::text::date;
+use crate::text::number::{self, float, not_finite, spelled};
+use crate::text::time::date;
+use crate::text::write::shown;
+
+/// The values of a record, if its quotes are right: their text, and whether they are null in a column that is not text.
+pub fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool)>> {
+    let mut values = Vec::new();
+    let mut fields = Fields::new(csv, line, 0, line.len());
+    while let Some(field) = fields.next() {
+        let field = field.ok()?;
+        let raw = &line[field.start..field.end];
+        let mut text = Vec::with_capacity(raw.len());
+        if field.escaped {
+            unquote(csv, raw, &mut text);
+        } else {
+            text.extend_from_slice(raw);
+        }
+        let null = csv.null_values.iter().any(|n| n.as_bytes() == text);
+        values.push((text, null));
+    }
+    Some(values)
+}
+
+/// Names of the columns by the header line; a column without a name is called by its number.
+///
+/// # Errors
+/// `BadInput` if the header is not UTF-8, its quotes are wrong, or two columns have the same name.
+pub(crate) fn header_names(csv: &CsvOptions, line: &[u8]) -> Result<Vec<String>> {
+    let broken =
+        |why: String| Error::bad_input("csv-header", why).help("fix the header, or set `header: false`");
+    let values = values(csv, line).ok_or_else(|| broken("the quotes of the header are wrong".into()))?;
+    let mut seen = HashSet::new();
+    let mut names = Vec::with_capacity(values.len());
+    for (at, (text, _)) in values.into_iter().enumerate() {
+        let name = match String::from_utf8(text) {
+            Ok(name) if name.is_empty() => unnamed(at),
+            Ok(name) => name,
+            Err(_) => return Err(broken(format!("the name of column {} is not UTF-8", at + 1))),
+        };
+        if !seen.insert(name.clone()) {
+            return Err(broken(format!("two columns are named `{name}`")));
+        }
+        names.push(name);
+    }
+    Ok(names)
+}
+
+/// A column as far as the sample shows it.
+struct Column {
+    name: String,
+    common: Common,
+    outliers: Outliers,
+    /// What stands before and behind the number of each value, if that is always the same.
+    unit: Unit,
+}
+
+#[derive(Debug, Default, PartialEq)]
+enum Unit {
+    #[default]
+    Unseen,
+    Same(Vec<u8>, Vec<u8>),
+    Others,
+}
+
+impl Unit {
+    fn add(&mut self, value: &[u8], csv: &CsvOptions) {
+        let digit = |b: &u8| b.is_ascii_digit();
+        let number = |text: &[u8]| {
+            csv.number(text)
+                .is_some_and(|number| float(&number, 0).is_some_and(|(_, end)| end == number.len()))
+        };
+        let found = match (value.iter().position(digit), value.iter().rposition(digit)) {
+            (Some(first), Some(last)) if number(&value[first..=last]) => {
+                let (before, behind) = (value[..first].trim_ascii(), value[last + 1..].trim_ascii());
+                // Letters alone make a code, such as A12.
+                let signs = ["$", "€", "£", "¥", "₹", "%", "°"];
+                let sign = |text: &[u8]| signs.iter().any(|sign| text.starts_with(sign.as_bytes()));
+                let word = value[last + 1..].starts_with(b" ") && behind.iter().all(u8::is_ascii_alphabetic);
+                let unit = behind.len() < 8 && (sign(behind) || word && !behind.is_empty());
+                if before.is_empty() && unit || behind.is_empty() && sign(before) {
+                    Unit::Same(before.to_vec(), behind.to_vec())
+                } else {
+                    Unit::Others
+                }
+            }
+            _ => Unit::Others,
+        };
+        *self = if *self == Unit::Unseen || *self == found { found } else { Unit::Others };
+    }
+
+    fn warning(&self, name: &str, csv: &CsvOptions) -> Option<String> {
+        let Unit::Same(before, behind) = self else { return None };
+        let unit = shown(&[before.as_slice(), behind].concat());
+        let mut number = format!("replace({name}, '{}', '')", unit.trim_matches('`'));
+        if csv.decimal != b'.' {
+            number = format!("replace({number}, '{}', '.')", char::from(csv.decimal));
+        }
+        Some(format!(
+            "`{name}` is text: its values are numbers with {unit}. To count with them take that out, as in \
+             `compute: {{{name}: \"CAST({number} AS DOUBLE)\"}}`"
+        ))
+    }
+}
+
+impl Column {
+    fn new(name: String) -> Self {
+        Self { name, common: Common::Nothing, outliers: Outliers::default(), unit: Unit::default() }
+    }
+
+    fn add(&mut self, record: usize, value: &[u8], csv: &CsvOptions, unclear: bool) {
+        let value = value.trim_ascii();
+        let common = if unclear && may_be_thousands(value) { Common::Text } else { common(value, csv) };
+        self.outliers.add(&common, record, value);
+        if common == Common::Text && self.unit != Unit::Others {
+            self.unit.add(value, csv);
+        } else if common != Common::Nothing {
+            self.unit = Unit::Others;
+        }
+        self.common = std::mem::replace(&mut self.common, Common::Nothing).and(common);
+    }
+}
+
+/// The schema of CSV.
+///
+/// # Errors
+/// If there is no header, it is wrong, or a declared column is not there.
+pub fn csv(csv: &CsvOptions, sample: &[u8], complete: bool, declared: &[FieldRef]) -> Result<Inferred> {
+    let mut columns: Option<Vec<Column>> = None;
+    let (mut records, mut skipped, mut others) = (0, 0, None);
+    for line in Lines::new(csv, sample, complete) {
+        if columns.is_none() && csv.header {
+            columns = Some(header_names(csv, line)?.into_iter().map(Column::new).collect());
+            continue;
+        }
+        let Some(values) = values(csv, line) else {
+            skipped += 1;
+            continue;
+        };
+        let numbered = || (1..=values.len()).map(|n| Column::new(format!("column{n}"))).collect();
+        let columns = columns.get_or_insert_with(numbered);
+        // Delimiters at the end of a line part nothing.
+        let beyond = values.iter().skip(columns.len()).any(|(text, _)| !text.is_empty());
+        if values.len() < columns.len() || beyond {
+            others.get_or_insert(values.len());
+            skipped += 1;
+            continue;
+        }
+        records += 1;
+        for (at, (column, (text, null))) in columns.iter_mut().zip(values).enumerate() {
+            if !null {
+                column.add(records, &text, csv, csv.unclear.contains(&at));
+            }
+        }
+    }
+    if let (0, Some(columns), Some(found)) = (records, &columns, others) {
+        return Err(uneven(columns.len(), found));
+    }
+    let Some(mut columns) = columns else {
+        return Err(Error::bad_input("schema-unknown", "there is no record to learn the columns from")
+            .help("check that the file is not empty, or that its first record is not too long"));
+    };
+    // Delimiters at the end of every line make columns that are none.
+    let is_none = |(at, column): (usize, &Column)| {
+        at > 0 && csv.header && column.common == Common::Nothing && column.name == unnamed(at)
+    };
+    while columns.iter().enumerate().next_back().is_some_and(is_none) {
+        columns.pop();
+    }
+    let mut members = Members::default();
+    let (mut warnings, mut grouped) = (Vec::new(), Vec::new());
+    for Column { name, common, outliers, unit } in columns {
+        let warning = match common {
+            _ if declared.iter().any(|d| *d.name() == name) => None,
+            Common::Text => outliers.warning(&name).or_else(|| unit.warning(&name, csv)),
+            Common::Grouped => Some(format!(
+                "`{name}` is text: its digits with marks between them may be whole numbers or codes. Say `schema: {{{name}: int64}}` if \
+                 they are numbers"
+            )),
+            _ => None,
+        };
+        warnings.extend(warning.map(|warning| (name.clone(), warning)));
+        if common == Common::Grouped {
+            grouped.push(name.clone());
+        }
+        members.add(&name, common);
+    }
+    // Beside numbers of other files such columns are numbers, too.
+    let empty = members.empty().into_iter().chain(grouped).collect();
+    let schema = declare(members.fields(), declared, false)?;
+    Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty })
+}
+
+/// No record has as many values as the header has names.
+fn uneven(names: usize, values: usize) -> Error {
+    let columns = if names == 1 { "one column".to_owned() } else { format!("{names} columns") };
+    let message = format!("the header names {columns}, but the records have {values} values");
+    let help = if names == 1 {
+        "set `skipLines: 1` if it is a title above the header, or another `delimiter` if this one belongs to the texts"
+    } else if values == names + 1 {
+        "name the first column too (R: `write.csv(…, row.names = FALSE)`), or set `header: false` and `skipLines: 1`"
+    } else {
+        "check `delimiter`, `quote` and `skipLines`"
+    };
+    Error::bad_input("csv-columns", message).help(help)
+}
+
+/// The records of a sample, without their line ends: the header too, comments and blank ones not. One that the sample cuts says
+/// nothing and is left out.
+pub struct Lines<'a> {
+    csv: &'a CsvOptions,
+    rest: &'a [u8],
+    complete: bool,
+    columns: Option<usize>,
+    /// The first record.
+    first: &'a [u8],
+}
+
+impl<'a> Lines<'a> {
+    pub fn new(csv: &'a CsvOptions, sample: &'a [u8], complete: bool) -> Self {
+        let start = skip_lines(sample, csv.skip_lines).unwrap_or(sample.len());
+        Self { csv, rest: &sample[start..], complete, columns: None, first: &[] }
+    }
+}
+
+impl<'a> Iterator for Lines<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        while !self.rest.is_empty() {
+            let (line, next) =
+                match ending(self.csv, self.rest, self.columns, (usize::MAX - 1, self.complete)) {
+                    Ending::Line(end) => (&self.rest[..end], end + 1),
+                    Ending::Text => (self.rest, self.rest.len()),
+                    Ending::Unseen => return None,
+                };
+            self.rest = &self.rest[next..];
+            let line = strip(line.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(line));
+            // Joined files have their headers within.
+            let again = self.csv.header && self.columns > Some(1) && line == self.first;
+            if again
+                || is_blank(self.csv, line, self.columns.unwrap_or(0))
+                || self.csv.comment.is_some() && self.csv.comment == line.first().copied()
+            {
+                continue;
+            }
+            if self.columns.is_none() {
+                self.columns = values(self.csv, line).map(|v| v.len());
+                self.first = line;
+            }
+            return Some(line);
+        }
+        None
+    }
+}
+
+/// What a value is, by the rules by which a column of that type takes it.
+pub(super) fn common(value: &[u8], csv: &CsvOptions) -> Common {
+    match value {
+        [] => Common::Nothing,
+        _ if value.eq_ignore_ascii_case(b"true") || value.eq_ignore_ascii_case(b"false") => Common::Bool,
+        _ if not_finite(value).is_some() => Common::NotFinite,
+        _ if date(value).is_some() => Common::Date,
+        _ => {
+            let time = Common::time(value).or_else(|| spelled_time(value, csv));
+            time.or_else(|| number(value, csv)).unwrap_or(Common::Text)
+        }
+    }
+}
+
+fn spelled_time(value: &[u8], csv: &CsvOptions) -> Option<Common> {
+    let found = date::spelled(value, csv.dates)?;
+    Some(if found.timed { Common::instant(found.instant, found.zoned) } else { Common::Date })
+}
+
+fn number(value: &[u8], csv: &CsvOptions) -> Option<Common> {
+    let number = csv.number(value)?;
+    // What only looks like thousands may be a code or a telephone number.
+    let grouped = csv.thousands.is_some() && !number.contains(&b'.') && number.len() < value.len();
+    let token = spelled(&number)?;
+    if token.iter().all(|b| b.is_ascii_digit() || *b == b'-')
+        && let Ok(number) = number::whole(&token)
+        && (i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(&number)
+    {
+        return Some(if grouped { Common::Grouped } else { Common::int(number) });
+    }
+    float(&token, 0).map(|_| Common::Float)
+}

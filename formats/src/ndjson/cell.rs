@@ -1,0 +1,119 @@
+//! One JSON value into the cell of its column.
+
+use super::decoder::Fault;
+use super::resolve::is_json;
+use crate::text::column::{Cell, Kind, Span, decimal, timely};
+use crate::text::number::{NOT_FINITE, float, integer, single, whole};
+use crate::text::scan::{byte, string_end, value_end};
+
+/// Reads the value at `at` as its column wants it: puts it into `cell` and returns the first byte behind. `now` says that
+/// a condition needs the value at once.
+///
+/// The cell is written in its place, part by part: built elsewhere and copied as a whole, it is loaded before its parts are
+/// stored, for which the processor waits.
+#[inline(always)]
+pub(super) fn read_value(
+    kind: &Kind,
+    text: &[u8],
+    at: usize,
+    now: bool,
+    cell: &mut Cell,
+) -> Result<usize, Fault> {
+    match *kind {
+        Kind::Int(least, greatest) => {
+            if let Some((value, end)) = integer(text, at)
+                && least <= value
+                && value <= greatest
+            {
+                *cell = Cell::Int(value);
+                return Ok(end);
+            }
+        }
+        Kind::Float => {
+            if let Some((value, end)) = float(text, at) {
+                *cell = Cell::Float(value);
+                return Ok(end);
+            }
+        }
+        Kind::Text if byte(text, at) == b'"' => {
+            let end = string_end(text, at + 1).map_err(unended)?;
+            let span = Span::new(at + 1, end.at, end.ascii);
+            if end.escaped {
+                *cell = Cell::Escaped(span);
+            } else {
+                *cell = Cell::Text(span);
+            }
+            return Ok(end.at + 1);
+        }
+        _ => {}
+    }
+    read_rarer(*kind, text, at, now, cell)
+}
+
+/// The other kinds stand apart: for three, the compiler takes branches, which are predicted better than a jump through a table.
+#[inline(never)]
+fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) -> Result<usize, Fault> {
+    match kind {
+        Kind::Single => {
+            if let Some((value, end)) = float(text, at)
+                && let Some(value) = single(&text[at..end], value)
+            {
+                *cell = Cell::Float(value);
+                return Ok(end);
+            }
+        }
+        _ if kind.is_timely() && byte(text, at) == b'"' => {
+            let end = string_end(text, at + 1).map_err(unended)?;
+            let span = Span::new(at + 1, end.at, end.ascii);
+            if now {
+                *cell = timely(kind, span.of(text)).unwrap_or(Cell::Bad(span));
+            } else {
+                *cell = Cell::Raw(span);
+            }
+            return Ok(end.at + 1);
+        }
+        _ => {}
+    }
+    let (value, end) = read_other(kind, text, at)?;
+    *cell = value;
+    Ok(end)
+}
+
+#[cold]
+fn unended(at: usize) -> Fault {
+    Fault::syntax(at, "a string that does not end")
+}
+
+/// Values that are not what their column mostly holds.
+#[cold]
+fn read_other(kind: Kind, text: &[u8], at: usize) -> Result<(Cell, usize), Fault> {
+    let end = value_end(text, at)?;
+    let token = &text[at..end];
+    let span = Span::new(at, end, false);
+    let cell = match (kind, token) {
+        (_, b"null") => Cell::Null,
+        (Kind::Bool, b"true") => Cell::Bool(true),
+        (Kind::Bool, b"false") => Cell::Bool(false),
+        (Kind::Int(least, greatest), _) => match whole(token) {
+            Ok(v) if i128::from(least) <= v && v <= i128::from(greatest) => Cell::Int(v as i64),
+            _ => Cell::Bad(span),
+        },
+        (Kind::Unsigned, _) => match whole(token) {
+            Ok(v) if v >= 0 && v <= i128::from(u64::MAX) => Cell::Wide(v),
+            _ => Cell::Bad(span),
+        },
+        (Kind::Decimal(precision, scale), _) => {
+            // Most programs write decimals as strings, so that no reader makes floats of them.
+            let digits = token.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\""));
+            decimal(digits.unwrap_or(token), precision, scale).map_or(Cell::Bad(span), Cell::Wide)
+        }
+        (Kind::Float | Kind::Single, _) => match NOT_FINITE.iter().find(|(word, _)| *word == token) {
+            Some((_, value)) => Cell::Float(*value),
+            None => Cell::Bad(span),
+        },
+        (Kind::Text, _) if is_json(token) => Cell::Text(span),
+        (Kind::Other, _) => Cell::Raw(span),
+        _ => Cell::Bad(span),
+    };
+    Ok((cell, end))
+}

@@ -1,0 +1,392 @@
+//! Lines of JSON into rows.
+
+use arrow::datatypes::SchemaRef;
+use bytes::Bytes;
+use conveyor_model::Result;
+use conveyor_model::dead_letter::RowError;
+
+use super::cell::read_value;
+use super::keys::{Keys, UNWANTED};
+use super::nested;
+use super::resolve::resolve;
+use crate::text::column::{Cell, Column, Span};
+use crate::text::record::Records;
+use crate::text::scan::{
+    MAX_DEPTH, SkipError, blanks, byte, is_plain_rest, nested_end, string_end, unescape, value_end,
+};
+use crate::{DecodeOptions, Decoded, TextDecoder};
+
+const BOM: &[u8] = b"\xEF\xBB\xBF";
+
+/// Decoder of NDJSON.
+#[derive(Debug)]
+pub struct Decoder {
+    records: Records,
+    line: Line,
+}
+
+/// What reading one line needs.
+#[derive(Debug)]
+struct Line {
+    keys: Keys,
+    cells: Vec<Cell>,
+    /// Rows are probably meant to pass whole: keys behind the last wanted one are looked at, to find those that are not planned.
+    wants_most: bool,
+    /// Columns with conditions, and how many of them are not known to hold in this line.
+    tested: usize,
+    undecided: usize,
+}
+
+/// What became of a line.
+enum Outcome {
+    Row,
+    Pruned,
+    Rejected(RowError),
+}
+
+/// A line that cannot be read. Boxed, so that results of hot functions fit into registers.
+#[derive(Debug)]
+pub(super) struct Fault(Box<(Broken, usize)>);
+
+#[derive(Debug)]
+enum Broken {
+    Syntax(&'static str),
+    Depth,
+    KeyUtf8,
+}
+
+impl From<SkipError> for Fault {
+    #[cold]
+    fn from(error: SkipError) -> Self {
+        match error {
+            SkipError::Syntax(at) => Fault::syntax(at, "a value that does not end"),
+            SkipError::Depth(at) => Fault(Box::new((Broken::Depth, at))),
+        }
+    }
+}
+
+impl Fault {
+    pub(super) fn syntax(at: usize, what: &'static str) -> Self {
+        Self(Box::new((Broken::Syntax(what), at)))
+    }
+
+    /// The error, with the byte within the line that starts at `start`.
+    fn error(self, start: usize) -> RowError {
+        let (broken, at) = *self.0;
+        let at = at - start + 1;
+        match broken {
+            Broken::Syntax(what) => RowError::new("json-syntax", format!("broken JSON at byte {at}: {what}")),
+            Broken::Depth => {
+                let message = format!("a value nests deeper than {MAX_DEPTH} at byte {at}");
+                RowError::new("json-depth", message)
+            }
+            Broken::KeyUtf8 => RowError::new("invalid-utf8", format!("a key is not UTF-8 at byte {at}")),
+        }
+    }
+}
+
+impl Decoder {
+    /// A decoder.
+    ///
+    /// # Errors
+    /// As for [`TextFormat::decoder`](crate::TextFormat::decoder).
+    pub fn new(options: DecodeOptions) -> Result<Self> {
+        let records = Records::new(&options)?;
+        crate::check_types("NDJSON", &records.schema(), nested::readable)?;
+        let keys = Keys::new(records.slots.iter().map(|s| &*s.name), &options.full_schema);
+        let wants_most = 2 * records.slots.len() >= options.full_schema.fields().len();
+        let cells = vec![Cell::Missing; records.slots.len()];
+        let tested = records.slots.iter().filter(|slot| !slot.tests.is_empty()).count();
+        Ok(Self { records, line: Line { keys, cells, wants_most, tested, undecided: 0 } })
+    }
+}
+
+impl TextDecoder for Decoder {
+    fn schema(&self) -> SchemaRef {
+        self.records.schema()
+    }
+
+    fn set_batch_rows(&mut self, rows: usize) {
+        self.records.set_batch_rows(rows);
+    }
+
+    fn decode(&mut self, input: &Bytes, offset: u64, last: bool) -> Result<Decoded> {
+        let (input, whole) = Records::cut(input);
+        let last = last && whole;
+        let text: &[u8] = &input;
+        let (mut at, mut overlong) = (0, false);
+        if offset == 0 && text.starts_with(BOM) {
+            at = BOM.len();
+        }
+        self.records.begin(&input);
+        while at < text.len() && !self.records.full() {
+            let (end, next) = match memchr::memchr(b'\n', &text[at..]) {
+                Some(n) => (at + n, at + n + 1),
+                None if last => (text.len(), text.len()),
+                None if text.len() - at > self.records.max_record_bytes => {
+                    self.records.reject_overlong(offset + at as u64, &text[at..]);
+                    at = text.len();
+                    overlong = true;
+                    break;
+                }
+                None => break,
+            };
+            self.record(text, at, end, offset);
+            at = next;
+        }
+        self.records.finish(at, overlong)
+    }
+}
+
+impl Decoder {
+    /// Reads the line `start..end`.
+    #[inline(always)]
+    fn record(&mut self, text: &[u8], start: usize, end: usize, offset: u64) {
+        let position = offset + start as u64;
+        if end - start > self.records.max_record_bytes {
+            self.records.reject_overlong(position, &text[start..end]);
+            return;
+        }
+        let mut end = end;
+        while end > start && matches!(text[end - 1], b'\r' | b' ' | b'\t') {
+            end -= 1;
+        }
+        let mut first = blanks(text, start);
+        // Joined files have the mark of each.
+        if byte(text, first) != b'{' && text[first..].starts_with(BOM) {
+            first = blanks(text, first + BOM.len());
+        }
+        if first >= end {
+            return;
+        }
+        match self.line.read(&mut self.records, text, first, end, position) {
+            Outcome::Row => {}
+            Outcome::Pruned => self.records.prune(),
+            Outcome::Rejected(error) => {
+                self.records.reject(position, error, &text[start..end]);
+            }
+        }
+    }
+}
+
+impl Line {
+    /// Reads the line whose first byte is at `start` and whose last is before `end`, and appends its row.
+    #[inline(always)]
+    fn read(
+        &mut self,
+        records: &mut Records,
+        text: &[u8],
+        start: usize,
+        end: usize,
+        position: u64,
+    ) -> Outcome {
+        self.cells.fill(Cell::Missing);
+        self.undecided = self.tested;
+        match self.cells(records, text, (start, end)) {
+            Ok(true) => {}
+            Ok(false) => return Outcome::Pruned,
+            Err(fault) => return Outcome::Rejected(fault.error(start)),
+        }
+        if text[end - 1] != b'}' {
+            return Outcome::Rejected(Fault::syntax(end, "the object does not end").error(start));
+        }
+        if self.undecided > 0
+            && let Some(outcome) = self.verdict(records, text)
+        {
+            return outcome;
+        }
+        match records
+            .push(&self.cells, text, position, |slot, cell, column| resolve(slot, cell, column, text))
+        {
+            Ok(()) => Outcome::Row,
+            Err(error) => Outcome::Rejected(error),
+        }
+    }
+
+    /// Fills the cells from the object between `start` and `end`. `false` if a condition is known to be not true.
+    #[inline(never)]
+    fn cells(&mut self, records: &Records, text: &[u8], (start, end): (usize, usize)) -> Result<bool, Fault> {
+        let (mut at, mut place, mut found) = (start, 0, 0);
+        let wanted = self.cells.len();
+        loop {
+            let (slot, value) = match self.keys.predict(text, at, place) {
+                Some((next, slot, value)) => {
+                    place = next;
+                    (slot, value)
+                }
+                None => match self.key(text, at, place, at == start)? {
+                    Some((slot, value)) => {
+                        place += 1;
+                        (slot, value)
+                    }
+                    None => return Ok(true),
+                },
+            };
+            if slot == UNWANTED {
+                at = value_end(text, value)?;
+                continue;
+            }
+            if !matches!(self.cells[slot], Cell::Missing) {
+                at = value_end(text, value)?;
+                self.twice(slot, value, at);
+                continue;
+            }
+            let wants = &records.slots[slot];
+            let cell = &mut self.cells[slot];
+            let tested = !wants.tests.is_empty();
+            at = read_value(&wants.kind, text, value, tested, cell)?;
+            let holds = if tested { wants.tests.hold(cell, text) } else { None };
+            if holds == Some(true) {
+                self.undecided -= 1;
+            } else if holds == Some(false) {
+                let name = wants.name.as_bytes();
+                if is_delimited(text, at) && is_plain_rest(text, (at, end), name) {
+                    return Ok(false);
+                }
+                match self.rest(text, (at, end), place) {
+                    Err(fault) if may_hide_a_row(text, (at, end), name) => return Err(fault),
+                    _ if !matches!(self.cells[slot], Cell::Twice(_)) => return Ok(false),
+                    _ => {}
+                }
+            }
+            found += 1;
+            if found == wanted {
+                return match self.wants_most {
+                    _ if at + 1 == end => Ok(true),
+                    true => self.walk(text, at, place).map(|()| true),
+                    false => self.rest(text, (at, end), place).map(|()| true),
+                };
+            }
+        }
+    }
+
+    /// Notes a second value, at `start..end`. What the first has decided is open again.
+    #[cold]
+    fn twice(&mut self, slot: usize, start: usize, end: usize) {
+        self.cells[slot] = Cell::Twice(Span::new(start, end, false));
+        self.undecided += 1;
+    }
+
+    /// Looks at the rest of the object, `from..end`, as little as shows that it hides no other value and no other record.
+    #[inline(always)]
+    fn rest(&mut self, text: &[u8], (from, end): (usize, usize), place: usize) -> Result<(), Fault> {
+        if !is_delimited(text, from) || self.keys.may_be_in(&text[from..end]) {
+            return self.walk(text, from, place);
+        }
+        match memchr::memchr(b'}', &text[from..end]) {
+            Some(n) if from + n + 1 == end => Ok(()),
+            _ => line_ends(text, nested_end(text, from, 1)?),
+        }
+    }
+
+    /// Walks over the rest of the object, and notes which of the keys that were found stand there again.
+    #[inline(never)]
+    fn walk(&mut self, text: &[u8], mut at: usize, mut place: usize) -> Result<(), Fault> {
+        loop {
+            let (next, slot, value) = match self.keys.predict(text, at, place) {
+                Some(found) => found,
+                None => match self.key(text, at, place, false)? {
+                    Some((slot, value)) => (place + 1, slot, value),
+                    None => return Ok(()),
+                },
+            };
+            let behind = value_end(text, value)?;
+            if slot != UNWANTED && self.cells[slot] != Cell::Missing {
+                self.twice(slot, value, behind);
+            }
+            (at, place) = (behind, next);
+        }
+    }
+
+    /// Reads a key that is not where it was expected: its slot and the start of its value; `None` at the object's end.
+    #[cold]
+    fn key(
+        &mut self,
+        text: &[u8],
+        start: usize,
+        place: usize,
+        first: bool,
+    ) -> Result<Option<(usize, usize)>, Fault> {
+        let mut at = blanks(text, start);
+        match (byte(text, at), first) {
+            (b'{', true) | (b',', false) => {}
+            (b'}', false) => return line_ends(text, at + 1).map(|()| None),
+            (b'[', true) => {
+                return Err(Fault::syntax(at, "a list, whose objects are read with `multiline: true`"));
+            }
+            (_, true) => return Err(Fault::syntax(at, "a record must be an object")),
+            (_, false) => return Err(Fault::syntax(at, "expected `,` or `}`")),
+        }
+        at = blanks(text, at + 1);
+        if first && byte(text, at) == b'}' {
+            return line_ends(text, at + 1).map(|()| None);
+        }
+        if byte(text, at) != b'"' {
+            return Err(Fault::syntax(at, "expected a key"));
+        }
+        let end = string_end(text, at + 1).map_err(|at| Fault::syntax(at, "a key that does not end"))?;
+        let raw = &text[at + 1..end.at];
+        if !end.ascii && simdutf8::basic::from_utf8(raw).is_err() {
+            return Err(Fault(Box::new((Broken::KeyUtf8, at + 1))));
+        }
+        let slot = if end.escaped {
+            let mut key = Vec::with_capacity(raw.len());
+            unescape(raw, &mut key).map_err(|(n, what)| Fault::syntax(at + 1 + n, what))?;
+            self.keys.slot(&key)
+        } else {
+            self.keys.slot(raw)
+        };
+        at = blanks(text, end.at + 1);
+        if byte(text, at) != b':' {
+            return Err(Fault::syntax(at, "expected `:`"));
+        }
+        at = blanks(text, at + 1);
+        self.keys.learn(place, &text[start..at], slot);
+        Ok(Some((slot, at)))
+    }
+
+    /// What becomes of a line by the conditions that its values did not decide: on columns that are not there, and on
+    /// values that their columns cannot hold.
+    fn verdict(&self, records: &Records, text: &[u8]) -> Option<Outcome> {
+        let mut rejected = None;
+        for (slot, cell) in records.slots.iter().zip(&self.cells).filter(|(slot, _)| !slot.tests.is_empty()) {
+            match slot.tests.hold(cell, text) {
+                Some(true) => {}
+                Some(false) => return Some(Outcome::Pruned),
+                None if rejected.is_none() => {
+                    let mut column = Column::new(&slot.data_type);
+                    rejected = resolve(slot, *cell, &mut column, text).err();
+                }
+                None => {}
+            }
+        }
+        rejected.map(Outcome::Rejected)
+    }
+}
+
+/// Whether a value that was read up to `at` ends there: the next key or the object's end follows, as most programs write them.
+#[inline(always)]
+fn is_delimited(text: &[u8], at: usize) -> bool {
+    matches!(text[at..], [b',', b'"', ..] | [b',', b' ', b'"', ..] | [b'}', ..])
+}
+
+/// Whether a broken line, whose value of `key` ends at `from` and fails a condition, could yet hold a row that meets it: the value
+/// may be longer than what was read of it, or another record may follow.
+#[cold]
+fn may_hide_a_row(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool {
+    let rest = &text[from..end];
+    let quoted = [b"\"", key, b"\""].concat();
+    !is_delimited(text, from)
+        || memchr::memchr(b'}', rest).is_some_and(|n| n + 1 < rest.len())
+        || memchr::memmem::find(rest, &quoted).is_some()
+}
+
+/// Makes sure that nothing follows the object that ends before `at`: it would be lost.
+fn line_ends(text: &[u8], at: usize) -> Result<(), Fault> {
+    let behind = blanks(text, at);
+    match byte(text, behind) {
+        b'\n' => Ok(()),
+        b'{' => Err(Fault::syntax(behind, "another object follows in the same line")),
+        _ => Err(Fault::syntax(behind, "something follows the object")),
+    }
+}

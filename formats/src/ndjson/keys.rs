@@ -1,0 +1,138 @@
+//! Which key comes next: records of one file mostly have the same keys in the same order, written the same way.
+
+use std::collections::HashMap;
+
+use arrow::datatypes::Schema;
+use memchr::memmem::Finder;
+
+use crate::text::scan::{byte, sixteen};
+use crate::unplanned::{self, Warner};
+
+/// The slot of a key that is not wanted.
+pub(super) const UNWANTED: usize = usize::MAX;
+
+/// Most keys that are learned apart from the known ones: a file whose keys are never the same must not fill the memory.
+const MAX_LEARNED: usize = 1024;
+
+/// Longest text between two values that is learned.
+const MAX_TEXT: usize = 256;
+
+/// Places behind the expected one that are tried before a key is looked up: keys may be left out.
+const LOOK_AHEAD: usize = 2;
+
+/// The text from the end of one value to the start of the next, as it stood in an earlier record: `,"key":` or
+/// `, "key": ` or, for the first, `{"key":`.
+#[derive(Debug)]
+struct Step {
+    head: u128,
+    mask: u128,
+    text: Box<[u8]>,
+    slot: usize,
+}
+
+impl Step {
+    fn new(text: &[u8], slot: usize) -> Self {
+        let mut head = [0; 16];
+        let n = text.len().min(16);
+        head[..n].copy_from_slice(&text[..n]);
+        let mask = if n == 16 { u128::MAX } else { (1 << (8 * n)) - 1 };
+        Self { head: u128::from_le_bytes(head), mask, text: text.into(), slot }
+    }
+
+    /// Whether the text stands at `at`, and no further blank before the value.
+    #[inline(always)]
+    fn matches(&self, input: &[u8], at: usize) -> bool {
+        let is_there = match sixteen(input, at) {
+            Some(chunk) => {
+                let same = (u128::from_le_bytes(chunk) ^ self.head) & self.mask == 0;
+                same && (self.text.len() <= 16 || input[at + 16..].starts_with(&self.text[16..]))
+            }
+            None => input[at..].starts_with(&self.text),
+        };
+        is_there && byte(input, at + self.text.len()) > b' '
+    }
+}
+
+/// Wanted keys that are searched for by themselves; where there are more, it takes as long to read what they may stand in.
+const SEARCHED: usize = 4;
+
+/// Wanted keys, and the order in which keys were last seen. The order only makes it faster.
+#[derive(Debug)]
+pub(super) struct Keys {
+    slots: HashMap<Box<[u8]>, usize>,
+    steps: Vec<Step>,
+    /// Finds each key in its quotes; none if there are too many.
+    finders: Option<Vec<Finder<'static>>>,
+    warner: Warner,
+    /// Keys that were met and are not planned.
+    unplanned: usize,
+}
+
+impl Keys {
+    /// Wanted keys by their slot, out of all that are planned.
+    pub(super) fn new<'a>(names: impl Iterator<Item = &'a str>, planned: &Schema) -> Self {
+        let mut slots: HashMap<Box<[u8]>, usize> =
+            names.enumerate().map(|(slot, name)| (name.as_bytes().into(), slot)).collect();
+        let finder = |name: &[u8]| Finder::new(&[&b"\""[..], name, &b"\""[..]].concat()).into_owned();
+        let finders = (slots.len() <= SEARCHED).then(|| slots.keys().map(|name| finder(name)).collect());
+        for name in unplanned::names(planned) {
+            slots.entry(name.as_bytes().into()).or_insert(UNWANTED);
+        }
+        Self { slots, steps: Vec::new(), finders, warner: Warner::of(planned), unplanned: 0 }
+    }
+
+    /// Whether a wanted key may stand in a text. One that is written with escapes could be any.
+    pub(super) fn may_be_in(&self, text: &[u8]) -> bool {
+        let Some(finders) = &self.finders else { return true };
+        memchr::memchr(b'\\', text).is_some() || finders.iter().any(|finder| finder.find(text).is_some())
+    }
+
+    /// The slot of a key, [`UNWANTED`] if it is none.
+    pub(super) fn slot(&mut self, key: &[u8]) -> usize {
+        if let Some(slot) = self.slots.get(key) {
+            return *slot;
+        }
+        if self.unplanned < unplanned::MOST {
+            self.unplanned += 1;
+            self.warner.column(&String::from_utf8_lossy(key));
+            if key.len() <= MAX_TEXT {
+                self.slots.insert(key.into(), UNWANTED);
+            }
+        }
+        UNWANTED
+    }
+
+    /// If the text at `at` is one that stood at place `place` of an earlier record or soon behind it: the place behind
+    /// it, the slot of its key and the start of the value.
+    #[inline(always)]
+    pub(super) fn predict(&self, input: &[u8], at: usize, place: usize) -> Option<(usize, usize, usize)> {
+        let step = self.steps.get(place)?;
+        if step.matches(input, at) {
+            return Some((place + 1, step.slot, at + step.text.len()));
+        }
+        self.look_ahead(input, at, place)
+    }
+
+    #[inline(never)]
+    fn look_ahead(&self, input: &[u8], at: usize, place: usize) -> Option<(usize, usize, usize)> {
+        for ahead in place + 1..=place + LOOK_AHEAD {
+            let step = self.steps.get(ahead)?;
+            if step.matches(input, at) {
+                return Some((ahead + 1, step.slot, at + step.text.len()));
+            }
+        }
+        None
+    }
+
+    /// Remembers that `text` stood at place `place`, and led to `slot`.
+    pub(super) fn learn(&mut self, place: usize, text: &[u8], slot: usize) {
+        if text.len() > MAX_TEXT || place > self.steps.len() || place >= self.slots.len() + MAX_LEARNED {
+            return;
+        }
+        let step = Step::new(text, slot);
+        match self.steps.get_mut(place) {
+            Some(known) => *known = step,
+            None => self.steps.push(step),
+        }
+    }
+}

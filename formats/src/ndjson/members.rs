@@ -1,0 +1,51 @@
+//! Where the members of a nested type are, so that finding one costs the same however many there are.
+
+use std::collections::HashMap;
+
+use arrow::datatypes::{DataType, Fields};
+use conveyor_model::types::map_values;
+
+/// The places of a struct's members.
+#[derive(Debug, Default)]
+pub(super) struct Places(HashMap<Box<str>, usize>);
+
+impl Places {
+    pub(super) fn of(fields: &Fields) -> Self {
+        Self(fields.iter().enumerate().map(|(at, field)| (field.name().as_str().into(), at)).collect())
+    }
+
+    /// Where `name` is among the same `fields`. Most objects have their members in the planned order, so `guess` is tried first.
+    pub(super) fn find(&self, fields: &Fields, name: &str, guess: usize) -> Option<usize> {
+        match fields.get(guess) {
+            Some(field) if field.name() == name => Some(guess),
+            _ => self.0.get(name).copied(),
+        }
+    }
+}
+
+/// The [`Places`] of all structs in a type.
+#[derive(Debug, Default)]
+pub(crate) struct MemberIndex {
+    pub(super) places: Places,
+    /// Of each member of a struct; or of the items of a list or map.
+    pub(super) inner: Vec<MemberIndex>,
+}
+
+impl MemberIndex {
+    pub(crate) fn of(data_type: &DataType) -> Self {
+        let items = match data_type {
+            DataType::Struct(fields) => {
+                let inner = fields.iter().map(|field| Self::of(field.data_type())).collect();
+                return Self { places: Places::of(fields), inner };
+            }
+            DataType::List(item) | DataType::LargeList(item) => Some(item.data_type()),
+            other => map_values(other),
+        };
+        Self { places: Places::default(), inner: items.map(Self::of).into_iter().collect() }
+    }
+
+    /// Cells that a value takes, even if it is null; a list counts as one item.
+    pub(crate) fn cells(&self) -> usize {
+        self.inner.iter().map(Self::cells).sum::<usize>().max(1)
+    }
+}

@@ -1,0 +1,76 @@
+//! Values that do not simply go into their column, and why some do not go there at all.
+
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::types::type_name;
+
+use super::nested;
+use super::tree::TWICE;
+use crate::text::column::{Cell, Column, Kind, Span, decimal, timely};
+use crate::text::number::{Misfit, number_end, whole};
+use crate::text::record::{Slot, check_utf8};
+use crate::text::scan::unescape;
+use crate::text::write::shown;
+
+/// Whether a whole text is JSON.
+pub(super) fn is_json(token: &[u8]) -> bool {
+    serde_json::from_slice::<serde::de::IgnoredAny>(token).is_ok()
+}
+
+/// Puts a cell that is not plain into its column.
+pub(super) fn resolve(slot: &Slot, cell: Cell, column: &mut Column, text: &[u8]) -> Result<(), RowError> {
+    match cell {
+        Cell::Text(span) => {
+            check_utf8(slot, span.of(text))?;
+            column.push(&Cell::Text(Span { ascii: true, ..span }), text);
+        }
+        Cell::Escaped(span) => {
+            let raw = span.of(text);
+            if !span.ascii {
+                check_utf8(slot, raw)?;
+            }
+            let written = column.push_text(|out| unescape(raw, out));
+            written.map_err(|(_, what)| {
+                let code = if what == "lone surrogate" { "invalid-utf8" } else { "json-syntax" };
+                RowError::new(code, format!("column `{}`: {what}", slot.name)).column(&slot.name)
+            })?;
+        }
+        Cell::Raw(span) if slot.kind == Kind::Other => {
+            column.push_other(nested::value(slot, span.of(text))?);
+        }
+        Cell::Raw(span) => match timely(slot.kind, span.of(text)) {
+            Some(cell) => drop(column.push(&cell, text)),
+            None => return Err(misfit(slot, span.of(text))),
+        },
+        Cell::Bad(span) => return Err(misfit(slot, span.of(text))),
+        Cell::Twice(span) => {
+            let (name, second) = (&slot.name, shown(span.of(text)));
+            let why = format!("`{name}` stands in the object twice; the other value is {second}");
+            return Err(RowError::new(TWICE, why).column(name));
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Why a value does not fit its column.
+#[cold]
+fn misfit(slot: &Slot, token: &[u8]) -> RowError {
+    let shown = shown(token);
+    let (name, wanted) = (&slot.name, slot.kind.name());
+    let number = number_end(token, 0) == Some(token.len());
+    let too_wide = match slot.kind {
+        Kind::Int(..) | Kind::Unsigned => whole(token) != Err(Misfit::Form),
+        Kind::Decimal(precision, scale) => decimal(token, precision, scale) == Err(Misfit::Range),
+        Kind::Float | Kind::Single => number,
+        _ => false,
+    };
+    let error = if too_wide {
+        let message = format!("column `{name}`: {shown} does not fit into {}", type_name(&slot.data_type));
+        RowError::new("json-number-range", message)
+    } else if !is_json(token) && !slot.kind.is_timely() {
+        RowError::new("json-syntax", format!("column `{name}`: {shown} is not JSON"))
+    } else {
+        RowError::new("json-type", format!("column `{name}`: expected {wanted}, found {shown}"))
+    };
+    error.column(name)
+}

@@ -1,0 +1,356 @@
+//! The types in which files are written: those that other programs can work with, also older ones.
+//!
+//! The engine holds text as views, which most readers know only to load: pyarrow can neither filter nor sort by them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, FixedSizeBinaryArray, RecordBatch, RecordBatchOptions,
+};
+use arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
+use arrow::datatypes::{
+    DataType, Field, FieldRef, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, Schema,
+    SchemaRef, Time64NanosecondType, TimeUnit, UInt64Type,
+};
+use arrow::error::ArrowError;
+use arrow::util::display::array_value_to_string;
+use arrow_ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteOptions};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::nested::levels;
+use conveyor_model::sink::Refused;
+use conveyor_model::types::{MEANING, without_views};
+use conveyor_model::{Error, Result};
+
+use super::columnar::{Meaning, any_leaf};
+use crate::check_types;
+
+/// A columnar format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    Parquet,
+    Ipc,
+    Avro,
+}
+
+impl Form {
+    /// What a person calls it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Form::Parquet => "Parquet",
+            Form::Ipc => "Arrow IPC",
+            Form::Avro => "Avro",
+        }
+    }
+
+    /// The name of a column in a file. Avro has only names of Latin letters, digits and `_`.
+    pub fn column_name(self, name: &str) -> String {
+        if self != Form::Avro {
+            return name.to_owned();
+        }
+        let letter = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+        let begins = name.starts_with(|c: char| !c.is_ascii_digit());
+        (if begins { "" } else { "_" }).chars().chain(name.chars().map(letter)).collect()
+    }
+
+    /// Whether it has a type for these values.
+    fn takes(self, kind: &DataType, top: bool) -> bool {
+        let of = |f: &FieldRef| self.takes(f.data_type(), false);
+        match kind {
+            _ if self == Form::Ipc => true,
+            // An interval stands in Parquet as bytes that are made of a whole column.
+            DataType::Interval(_) => top,
+            DataType::Union(..)
+            | DataType::RunEndEncoded(..)
+            | DataType::ListView(_)
+            | DataType::LargeListView(_) => false,
+            DataType::Time64(TimeUnit::Nanosecond) if self == Form::Avro => top,
+            DataType::List(f) | DataType::LargeList(f) | DataType::FixedSizeList(f, _) => of(f),
+            DataType::Map(entries, _) => match entries.data_type() {
+                DataType::Struct(pair) if self == Form::Avro => {
+                    pair[0].data_type().is_string() && of(&pair[1])
+                }
+                _ => of(entries),
+            },
+            // Parquet has no group without members.
+            DataType::Struct(fields) => !fields.is_empty() && fields.iter().all(of),
+            DataType::Dictionary(_, value) => self.takes(value, top),
+            _ => true,
+        }
+    }
+
+    /// How a column of the engine stands in a file.
+    fn column(self, field: &Field) -> Field {
+        let plain = |kind| Field::new(self.column_name(field.name()), kind, field.is_nullable());
+        let noted = |kind, key: &str, value: &str| {
+            plain(kind).with_metadata(HashMap::from([(key.to_owned(), value.to_owned())]))
+        };
+        let extension = "ARROW:extension:name";
+        match (Meaning::of(field), field.data_type(), self) {
+            (Some(Meaning::Uuid), _, Form::Avro) => {
+                noted(DataType::FixedSizeBinary(16), "logicalType", "uuid")
+            }
+            (Some(Meaning::Uuid), ..) => noted(DataType::FixedSizeBinary(16), extension, "arrow.uuid"),
+            // In Arrow it would be a type that hardly any function takes.
+            (Some(Meaning::Json), kind, Form::Parquet) => {
+                let mut column = noted(kind.clone(), extension, "arrow.json");
+                column.metadata_mut().insert("ARROW:extension:metadata".to_owned(), String::new());
+                column
+            }
+            (_, DataType::Interval(_), Form::Parquet) => {
+                noted(DataType::FixedSizeBinary(12), MEANING, "interval")
+            }
+            // Avro has neither, but room for nearly all of their values.
+            (_, DataType::UInt64 | DataType::Duration(_), Form::Avro) => plain(DataType::Int64),
+            (_, DataType::Time64(_), Form::Avro) => plain(DataType::Time64(TimeUnit::Microsecond)),
+            // Its library writes views, and what is said of a file names other types.
+            (_, kind, Form::Parquet) => plain(kind.clone()),
+            (_, kind, _) => plain(without_views(kind)),
+        }
+    }
+}
+
+/// Levels of a column in an Avro file: each takes four levels of JSON in its schema, of which readers follow 127.
+const AVRO_LEVELS: usize = 30;
+
+/// Brings rows into the types of a file.
+pub struct Fit {
+    form: Form,
+    schema: SchemaRef,
+}
+
+impl Fit {
+    /// For rows of a schema.
+    ///
+    /// # Errors
+    /// `type-unsupported` that names each column for which the format has no type: its writer panics or fails half way otherwise.
+    pub fn new(rows: &Schema, form: Form) -> Result<Self> {
+        let deep = rows.fields().iter().find(|f| form == Form::Avro && levels(f.data_type()) > AVRO_LEVELS);
+        if let Some(field) = deep {
+            let (name, found) = (field.name(), levels(field.data_type()));
+            let why = format!(
+                "`{name}` nests lists and objects {found} levels deep; an Avro file can have {AVRO_LEVELS}"
+            );
+            return Err(
+                Error::bad_input("too-deep", why).help("write another format, or take the column apart")
+            );
+        }
+        check_types(form.name(), rows, |kind| form.takes(kind, true))?;
+        for field in rows.fields().iter().filter(|_| form == Form::Avro) {
+            if let Some(member) = unnamable(field.data_type()) {
+                let why = format!("`{}` has a member `{member}`, and Avro has no such names", field.name());
+                return Err(Error::bad_input("format-type", why).help(
+                    "name it with Latin letters, digits and `_` alone (`flatten`, or `named_struct` in `compute`), or write another format",
+                ));
+            }
+        }
+        let fields: Vec<Field> = rows.fields().iter().map(|f| form.column(f)).collect();
+        let mut names: HashMap<&str, usize> = HashMap::new();
+        for (at, field) in fields.iter().enumerate() {
+            if let Some(other) = names.insert(field.name(), at) {
+                let (one, two) = (rows.field(other).name(), rows.field(at).name());
+                let message =
+                    format!("`{one}` and `{two}` would both be called `{}` in {}", field.name(), form.name());
+                return Err(Error::bad_input("column-twice", message).help("rename one of them"));
+            }
+        }
+        Ok(Self { form, schema: Arc::new(Schema::new(fields)) })
+    }
+
+    /// The schema of the file.
+    pub fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    /// Rows in the types of the file, without those that have a value for which it has no place.
+    ///
+    /// # Errors
+    /// If a text column has more bytes than a column of the file can have in one batch.
+    pub fn rows(&self, rows: &RecordBatch) -> Result<(RecordBatch, Refused), ArrowError> {
+        let (mut columns, mut refused) = (Vec::with_capacity(rows.num_columns()), Refused::new());
+        for (column, field) in rows.columns().iter().zip(self.schema.fields()) {
+            let fitted = self.column(column, field)?;
+            if fitted.null_count() > column.null_count() {
+                let lost = (0..column.len()).filter(|row| fitted.is_null(*row) && column.is_valid(*row));
+                refused.extend(lost.map(|row| (row, self.refusal(column, row, field))));
+            }
+            if self.form == Form::Avro && column.data_type().is_nested() && any_leaf(column, &exceeds_long) {
+                let lost = (0..column.len()).filter(|row| any_leaf(&column.slice(*row, 1), &exceeds_long));
+                refused.extend(lost.map(|row| (row, self.refusal(column, row, field))));
+            }
+            columns.push(fitted);
+        }
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+        let fitted = RecordBatch::try_new_with_options(self.schema.clone(), columns, &options)?;
+        if refused.is_empty() {
+            return Ok((fitted, refused));
+        }
+        refused.sort_by_key(|(row, _)| *row);
+        refused.dedup_by_key(|(row, _)| *row);
+        let mut keep = vec![true; rows.num_rows()];
+        refused.iter().for_each(|(row, _)| keep[*row] = false);
+        Ok((filter_record_batch(&fitted, &BooleanArray::from(keep))?, refused))
+    }
+
+    fn refusal(&self, column: &ArrayRef, row: usize, field: &Field) -> RowError {
+        let value = array_value_to_string(column, row).unwrap_or_default();
+        let (name, format) = (field.name(), self.form.name());
+        let message = format!("column `{name}`: {format} has no place for {value} without losing anything");
+        RowError::new("format-value", message).column(name)
+    }
+
+    /// A column in the type of the file; a value that has no place there is null.
+    fn column(&self, column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowError> {
+        let options = CastOptions { safe: true, ..CastOptions::default() };
+        let cast = |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options);
+        Ok(match (column.data_type(), field.data_type()) {
+            (DataType::Utf8View | DataType::Utf8, DataType::FixedSizeBinary(16)) => {
+                let text = cast(column, &DataType::Utf8View)?;
+                fixed(text.as_string_view().iter().map(|id| id.and_then(uuid)), 16)?
+            }
+            (DataType::Interval(_), _) => {
+                let all = cast(column, &DataType::Interval(IntervalUnit::MonthDayNano))?;
+                let all = all.as_primitive::<IntervalMonthDayNanoType>();
+                match self.form {
+                    Form::Ipc => column.clone(),
+                    Form::Parquet => fixed(all.iter().map(|one| one.and_then(interval)), 12)?,
+                    Form::Avro => Arc::new(
+                        all.unary_opt::<_, IntervalMonthDayNanoType>(|one| interval(one).map(|_| one)),
+                    ),
+                }
+            }
+            (DataType::Time64(TimeUnit::Nanosecond), to @ DataType::Time64(TimeUnit::Microsecond)) => {
+                let times = column.as_primitive::<Time64NanosecondType>();
+                let whole = times.unary_opt::<_, Time64NanosecondType>(|t| (t % 1_000 == 0).then_some(t));
+                cast(&(Arc::new(whole) as ArrayRef), to)?
+            }
+            (from, to) if from == to => column.clone(),
+            (_, to) => cast(column, to)?,
+        })
+    }
+}
+
+/// The first member of a struct, at any depth, whose name is none in Avro.
+fn unnamable(kind: &DataType) -> Option<&str> {
+    match kind {
+        DataType::Struct(members) => members.iter().find_map(|member| {
+            let name = member.name().as_str();
+            if Form::Avro.column_name(name) == name { unnamable(member.data_type()) } else { Some(name) }
+        }),
+        DataType::List(f) | DataType::LargeList(f) | DataType::FixedSizeList(f, _) | DataType::Map(f, _) => {
+            unnamable(f.data_type())
+        }
+        _ => None,
+    }
+}
+
+fn exceeds_long(values: &ArrayRef) -> bool {
+    let greatest = values.as_primitive_opt::<UInt64Type>().and_then(arrow::compute::max);
+    greatest.is_some_and(|greatest| i64::try_from(greatest).is_err())
+}
+
+fn fixed<const N: usize>(
+    values: impl Iterator<Item = Option<[u8; N]>>,
+    size: i32,
+) -> Result<ArrayRef, ArrowError> {
+    Ok(Arc::new(FixedSizeBinaryArray::try_from_sparse_iter_with_size(values, size)?))
+}
+
+/// The bytes of a UUID in its text form.
+fn uuid(text: &str) -> Option<[u8; 16]> {
+    let digits: String = text.chars().filter(|c| *c != '-').collect();
+    let value = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32)?;
+    Some(value.to_be_bytes())
+}
+
+/// The form of an interval in Parquet and Avro: months, days and milliseconds, none of them negative.
+fn interval(value: IntervalMonthDayNano) -> Option<[u8; 12]> {
+    let IntervalMonthDayNano { months, days, nanoseconds } = value;
+    let millis = (nanoseconds % 1_000_000 == 0).then_some(nanoseconds / 1_000_000)?;
+    let parts = [u32::try_from(months).ok()?, u32::try_from(days).ok()?, u32::try_from(millis).ok()?];
+    let mut bytes = [0; 12];
+    bytes.chunks_exact_mut(4).zip(parts).for_each(|(to, part)| to.copy_from_slice(&part.to_le_bytes()));
+    Some(bytes)
+}
+
+/// Key and value by which readers of Parquet that know Arrow find its types again. None for columns that nest deeper than they read: such a
+/// file has the types of Parquet alone.
+pub fn arrow_schema(schema: &Schema) -> Option<(String, String)> {
+    let fields = schema.fields().iter().map(|field| {
+        let mut field = field.as_ref().clone().with_data_type(without_views(field.data_type()));
+        if Meaning::of(&field) != Some(Meaning::Uuid) {
+            field.metadata_mut().clear();
+        }
+        field
+    });
+    let schema = &Schema::new(fields.collect::<Vec<_>>());
+    let mut tracker = DictionaryTracker::new(true);
+    let options = IpcWriteOptions::default();
+    let message = IpcDataGenerator::default()
+        .schema_to_bytes_with_dictionary_tracker(schema, &mut tracker, &options)
+        .ipc_message;
+    arrow_ipc::root_as_message(&message).ok()?;
+    let length = u32::try_from(message.len()).expect("a schema has less than 4 GiB");
+    let framed = [&[0xFF; 4][..], &length.to_le_bytes(), &message].concat();
+    Some(("ARROW:schema".to_owned(), STANDARD.encode(framed)))
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::datatypes::{UnionFields, UnionMode};
+
+    use super::*;
+
+    fn fit(kind: DataType, form: Form) -> Result<Fit> {
+        Fit::new(&Schema::new(vec![Field::new("v", kind, true)]), form)
+    }
+
+    #[test]
+    fn views_are_none_at_any_depth() {
+        let item = Arc::new(Field::new("item", DataType::Utf8View, true));
+        let nested = DataType::Struct(vec![Field::new("l", DataType::List(item), true)].into());
+        let found = fit(nested, Form::Ipc).expect("a type of Arrow");
+        assert!(!format!("{:?}", found.schema()).contains("View"), "{:?}", found.schema());
+    }
+
+    #[test]
+    fn a_type_that_a_format_lacks_is_named() {
+        let union = UnionFields::from_fields(vec![Field::new("a", DataType::Int64, true)]);
+        let union = DataType::Union(union, UnionMode::Dense);
+        for form in [Form::Parquet, Form::Avro] {
+            let item = Arc::new(Field::new("item", union.clone(), true));
+            let error = fit(DataType::List(item), form).err().map(|e| e.to_string()).unwrap_or_default();
+            assert!(error.contains("the column `v`") && error.contains("type-unsupported"), "{error}");
+            assert!(fit(DataType::Utf8View, form).is_ok());
+        }
+        assert!(fit(union, Form::Ipc).is_ok());
+    }
+
+    #[test]
+    fn what_avro_cannot_hold_within_a_value_is_named() {
+        let member = DataType::Struct(vec![Field::new("first name", DataType::Int64, true)].into());
+        let error = fit(member, Form::Avro).err().map(|e| e.to_string()).unwrap_or_default();
+        assert!(error.contains("`v` has a member `first name`"), "{error}");
+        let lists = [1, u64::MAX, 2].map(|n| Some([Some(0), Some(n)]));
+        let lists: ArrayRef =
+            Arc::new(arrow::array::ListArray::from_iter_primitive::<UInt64Type, _, _>(lists));
+        let rows = RecordBatch::try_from_iter([("v", lists)]).expect("a column");
+        let (kept, refused) =
+            Fit::new(&rows.schema(), Form::Avro).expect("a type").rows(&rows).expect("rows");
+        assert_eq!((kept.num_rows(), refused.len(), refused[0].0), (2, 1, 1));
+    }
+
+    #[test]
+    fn ids_and_intervals_have_one_form() {
+        let id = uuid("00112233-4455-6677-8899-aabbccddeeff").expect("an id");
+        assert_eq!(id[..4], [0, 0x11, 0x22, 0x33]);
+        assert_eq!(uuid("0011"), None);
+        let bytes = interval(IntervalMonthDayNano::new(1, 2, 3_000_000)).expect("whole milliseconds");
+        assert_eq!(bytes, [1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0]);
+        for lost in [IntervalMonthDayNano::new(-1, 0, 0), IntervalMonthDayNano::new(0, 0, 1)] {
+            assert_eq!(interval(lost), None);
+        }
+    }
+}

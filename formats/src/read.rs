@@ -1,0 +1,79 @@
+//! What a source asks of the readers of its splits, and the rows that they return.
+
+use std::sync::Arc;
+
+use arrow::datatypes::SchemaRef;
+use arrow::record_batch::RecordBatch;
+use conveyor_model::dead_letter::{Rejected, RowError};
+use conveyor_model::origin::RowIds;
+use conveyor_model::predicate::Predicate;
+use conveyor_model::source::SourceRows;
+use conveyor_model::{Batch, Error, Origin, Result, RowRef};
+
+/// What all readers of a source are asked for.
+#[derive(Clone)]
+pub struct ReadRequest {
+    /// Full schema as planned.
+    pub full_schema: SchemaRef,
+    /// Columns to deliver, in this order.
+    pub projection: Vec<String>,
+    /// Schema of those.
+    pub schema: SchemaRef,
+    /// Only rows for which this is true.
+    pub predicate: Predicate,
+    /// Most rows that are decoded at once.
+    pub batch_rows: usize,
+    /// Streaming with `follow`: files may grow, and be renamed.
+    pub grows: bool,
+}
+
+/// A record that could not become a row.
+#[derive(Debug)]
+pub struct BadRecord {
+    /// Byte offset or row number.
+    pub at: u64,
+    /// Why.
+    pub error: RowError,
+    /// What stands there.
+    pub bytes: Vec<u8>,
+}
+
+/// Rows of one read.
+pub struct Piece {
+    /// The rows, projected.
+    pub rows: RecordBatch,
+    /// Their positions.
+    pub ids: RowIds,
+    /// Records that could not become rows.
+    pub rejected: Vec<BadRecord>,
+    /// Rows left out by the predicate.
+    pub pruned: u64,
+    /// Bytes read for it.
+    pub bytes: u64,
+}
+
+impl Piece {
+    /// As the source hands it on: `split` is the split that it was read from, `known_as` the one in the identity of its rows.
+    ///
+    /// # Errors
+    /// If the reader has lost track of its rows.
+    pub fn delivered(self, source: &Arc<str>, split: &Arc<str>, known_as: &Arc<str>) -> Result<SourceRows> {
+        if self.rows.num_rows() != self.ids.len() {
+            return Err(
+                Error::runtime("rows-without-place", "a reader lost track of its rows").in_split(known_as)
+            );
+        }
+        let rejected = self.rejected.into_iter().map(|bad| Rejected {
+            row: RowRef { source: source.clone(), split: known_as.clone(), position: bad.at, sub: 0 },
+            error: bad.error,
+            bytes: bad.bytes,
+        });
+        Ok(SourceRows {
+            rejected: rejected.collect(),
+            batch: Batch::new(self.rows, Origin::new(source.clone(), known_as.clone(), self.ids)),
+            split: split.clone(),
+            pruned: self.pruned,
+            bytes: self.bytes,
+        })
+    }
+}

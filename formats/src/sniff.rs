@@ -1,0 +1,406 @@
+//! What the first bytes of a text file tell of its shape, so that a file that a person or a spreadsheet saved is read like a clean one.
+//!
+//! Only what can be read in one way is taken. What a person has set is never looked for.
+
+mod dates;
+mod delimiter;
+mod foreign;
+mod numbers;
+mod quotes;
+#[cfg(test)]
+mod tests;
+mod title;
+
+use std::collections::BTreeMap;
+
+use conveyor_model::{Error, Result};
+use serde_json::{Value, json};
+
+use self::delimiter::Fit;
+pub use self::foreign::{check_text, cure_by_ending, kind_of, packed};
+use self::title::Title;
+use super::csv::{CsvOptions, Ending, ending, skip_lines, strip};
+use super::infer::values;
+use super::text::number::number_end;
+
+/// Settings that were found, by their names in a manifest, and what a person should know.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Shape {
+    /// Name and value.
+    pub settings: BTreeMap<&'static str, Value>,
+    /// What can be read in two ways, after the name of the setting that decides it.
+    pub warnings: Vec<(&'static str, String)>,
+    /// Settings of which the file tells enough by itself, whatever other files tell.
+    pub own: Vec<&'static str>,
+    /// Places of columns in which `1.234` may mean two numbers, and is none.
+    pub unclear: Vec<usize>,
+    /// All values stand in quotes, also where they need none.
+    pub quotes_all: bool,
+}
+
+/// Records that are looked at.
+const RECORDS: usize = 1_000;
+
+/// The encoding of a file by its first bytes, if it is not UTF-8 (or a code page, which no byte tells).
+///
+/// # Errors
+/// `encoding-unknown` for UTF-32, which nothing here reads.
+pub fn encoding(sample: &[u8]) -> Result<Option<&'static str>> {
+    match sample {
+        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
+            return Err(Error::bad_input("encoding-unknown", "the file is UTF-32")
+                .help("write it as UTF-8: `iconv -f UTF-32 -t UTF-8`"));
+        }
+        [0xFF, 0xFE, ..] => return Ok(Some("utf-16le")),
+        [0xFE, 0xFF, ..] => return Ok(Some("utf-16be")),
+        _ => {}
+    }
+    // Without a mark every second byte of Latin letters is zero.
+    let head = &sample[..sample.len().min(4096) & !1];
+    let zeros = |from: usize| head.iter().skip(from).step_by(2).filter(|b| **b == 0).count();
+    let (even, odd, half) = (zeros(0), zeros(1), head.len() / 2);
+    Ok(match half {
+        2.. if odd * 2 > half && even * 10 < half => Some("utf-16le"),
+        2.. if even * 2 > half && odd * 10 < half => Some("utf-16be"),
+        _ => None,
+    })
+}
+
+/// Refuses a stream that is no lines of UTF-8, by its first bytes.
+///
+/// # Errors
+/// `file-format` or `encoding-unknown` with what to do.
+pub fn check_stream(sample: &[u8], lines: bool) -> Result<()> {
+    check_text(sample, lines)?;
+    match encoding(sample)? {
+        None => Ok(()),
+        Some(label) => {
+            Err(Error::bad_input("encoding-unknown", format!("the text is not UTF-8 but {label}"))
+                .help(format!("pass it through `iconv -f {label} -t UTF-8`")))
+        }
+    }
+}
+
+/// Refuses a text that is plainly in a code page: its letters beyond ASCII are never UTF-8.
+///
+/// # Errors
+/// `encoding-unknown` with the first such line.
+pub fn check_utf8(sample: &[u8]) -> Result<()> {
+    let (mut lines, mut bad, mut good, mut first) = (0usize, 0usize, 0usize, None);
+    for line in sample.split(|b| *b == b'\n').filter(|line| !line.is_empty()) {
+        lines += 1;
+        match std::str::from_utf8(line) {
+            Ok(_) => good += usize::from(!line.is_ascii()),
+            // The sample may cut the last letter.
+            Err(e) if e.error_len().is_none() => {}
+            Err(_) => {
+                bad += 1;
+                first.get_or_insert((lines, line));
+            }
+        }
+    }
+    let Some((number, line)) = first.filter(|_| good == 0 && bad * 20 > lines) else { return Ok(()) };
+    let (shown, ..) = encoding_rs::WINDOWS_1252.decode(&line[..line.len().min(60)]);
+    let message = format!("the text is not UTF-8: line {number} would be `{}` in windows-1252", shown.trim());
+    Err(Error::bad_input("encoding-unknown", message)
+        .help("set `encoding: windows-1252`, or the encoding in which the file was saved"))
+}
+
+/// Whether a text is UTF-8 although a person has named a code page of one byte a letter: the setting is meant for other files then, because
+/// letters of such a page hardly ever make UTF-8.
+pub fn is_utf8_after_all(label: &str, sample: &[u8]) -> bool {
+    let single =
+        encoding_rs::Encoding::for_label(label.as_bytes()).is_some_and(|encoding| encoding.is_single_byte());
+    let utf8 = match std::str::from_utf8(sample) {
+        Ok(_) => true,
+        // The sample may cut the last letter.
+        Err(e) => e.error_len().is_none(),
+    };
+    single && utf8 && !sample.is_ascii()
+}
+
+/// Whether lines end with a carriage return alone.
+pub fn ends_with_returns(sample: &[u8]) -> bool {
+    memchr::memchr(b'\n', sample).is_none() && sample.contains(&b'\r')
+}
+
+/// Whether JSON values are spread over lines, stand in an array or behind each other in one line, and not one a line.
+pub fn json_is_spread(sample: &[u8]) -> bool {
+    let text = sample.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(sample).trim_ascii_start();
+    let first = split_lines(text).next().unwrap_or_default().trim_ascii();
+    let whole = |text: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(text);
+    match first.first() {
+        // One array a line is no record either way; an array that ends with its first line holds the records.
+        Some(b'[') => true,
+        Some(b'{') if whole(first).is_err() => {
+            let mut values = serde_json::Deserializer::from_slice(text).into_iter::<serde::de::IgnoredAny>();
+            // Cut by the sample or whole: anything but a mistake. One that is cut in its first line may be whole there.
+            let cut = |e: serde_json::Error| e.is_eof() && text.contains(&b'\n');
+            let value = values.next().is_some_and(|first| first.map_or_else(cut, |_| true));
+            let behind = text[values.byte_offset().min(text.len())..].trim_ascii_start();
+            value && matches!(behind.first(), None | Some(b'{' | b','))
+        }
+        _ => false,
+    }
+}
+
+/// What lies between line feeds. It is fast for lines of any length.
+pub(crate) fn split_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let ends = memchr::memchr_iter(b'\n', text).chain([text.len()]);
+    ends.scan(0, |start, end| Some(&text[std::mem::replace(start, end + 1)..end]))
+}
+
+/// A record of the sample.
+struct Row {
+    /// Lines of the file before it.
+    line: usize,
+    values: Vec<(Vec<u8>, bool)>,
+}
+
+impl Row {
+    fn filled(&self) -> usize {
+        self.values.iter().filter(|(text, _)| !text.trim_ascii().is_empty()).count()
+    }
+
+    /// Whether it could name columns: a different word for each.
+    fn is_header(&self) -> bool {
+        let words = |text: &[u8]| !text.is_empty() && number_end(text, 0).is_none();
+        let mut all: Vec<&[u8]> = self.values.iter().map(|(text, _)| text.trim_ascii()).collect();
+        let named = all.iter().all(|text| words(text));
+        all.sort_unstable();
+        all.dedup();
+        named && all.len() == self.values.len()
+    }
+}
+
+fn rows(csv: &CsvOptions, sample: &[u8], complete: bool) -> Vec<Row> {
+    looked_at(csv, sample, complete).0
+}
+
+/// The records at the start of a sample, and how many of them have wrong quotes.
+fn looked_at(csv: &CsvOptions, sample: &[u8], complete: bool) -> (Vec<Row>, usize) {
+    let (mut rows, mut wrong) = (Vec::new(), 0);
+    let (mut at, mut line) = (skip_lines(sample, csv.skip_lines).unwrap_or(sample.len()), csv.skip_lines);
+    while at < sample.len() && rows.len() < RECORDS {
+        let rest = &sample[at..];
+        let (record, next) = match ending(csv, rest, None, (64 << 10, complete)) {
+            Ending::Line(end) => (&rest[..end], end + 1),
+            Ending::Text => (rest, rest.len()),
+            Ending::Unseen => break,
+        };
+        let record = strip(record);
+        match values(csv, record) {
+            Some(values) if !record.is_empty() => rows.push(Row { line, values }),
+            Some(_) => {}
+            None => wrong += 1,
+        }
+        line += memchr::memchr_iter(b'\n', &rest[..next]).count();
+        at += next;
+    }
+    (rows, wrong)
+}
+
+/// The number of values that most records have, and the share of records that have it, in thousandths.
+fn usual(rows: &[Row]) -> (usize, usize) {
+    let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
+    rows.iter().for_each(|row| *counts.entry(row.values.len()).or_default() += 1);
+    let most = counts.into_iter().max_by_key(|(columns, rows)| (*rows, *columns));
+    most.map_or((0, 0), |(columns, of)| (columns, of * 1_000 / rows.len()))
+}
+
+/// The shape of a CSV file. `given` says which settings a person has made, `known` names columns that it should have.
+///
+/// # Errors
+/// `csv-title` if the first line may be a title or the name of the only column.
+pub fn csv(
+    csv: &CsvOptions,
+    given: impl Fn(&str) -> bool,
+    known: &[String],
+    (sample, complete): (&[u8], bool),
+) -> Result<Shape> {
+    let (mut csv, mut shape) = (csv.clone(), Shape::default());
+    if !given("skipLines") && !given("delimiter") && first_line_tells(&mut csv, sample) {
+        shape.settings.insert("skipLines", json!(csv.skip_lines));
+        shape.settings.insert("delimiter", delimiter(csv.delimiter));
+    }
+    let mut rows_now = if given("delimiter") || shape.settings.contains_key("delimiter") {
+        rows(&csv, sample, complete)
+    } else {
+        let (best, other) = delimiter::best(&csv, known, (sample, complete));
+        shape.warnings.extend(other.and_then(|fit| one_column(&fit)).map(|why| ("", why)));
+        if best.delimiter != csv.delimiter {
+            csv.delimiter = best.delimiter;
+            shape.settings.insert("delimiter", delimiter(best.delimiter));
+        }
+        best.rows
+    };
+    if !given("trim") && is_spaced(&rows_now, csv.delimiter) {
+        csv.trim = true;
+        shape.settings.insert("trim", json!(true));
+        rows_now = rows(&csv, sample, complete);
+    }
+    if let Some((name, value)) = quotes::found(&mut csv, &given, (sample, complete)) {
+        shape.settings.insert(name, value);
+        rows_now = rows(&csv, sample, complete);
+    }
+    if csv.header && !given("skipLines") {
+        match title::above(&rows_now, usual(&rows_now).0, known) {
+            Title::None => shape.warnings.extend(remark(&rows_now).map(|why| ("", why))),
+            Title::Unsure(header) => return Err(unsure(&rows_now, header, csv.delimiter)),
+            title @ (Title::Lines(_, lines) | Title::Likely(lines)) => {
+                shape
+                    .warnings
+                    .extend((title == Title::Likely(lines)).then(|| ("", likely(&rows_now[0], lines))));
+                rows_now.retain(|row| row.line >= lines);
+                shape.settings.insert("skipLines", json!(lines));
+            }
+        }
+    }
+    shape.quotes_all = quotes::everywhere(&csv, sample, complete);
+    let body = &rows_now[usize::from(csv.header).min(rows_now.len())..];
+    numbers::tell(body, &csv, &given, &mut shape);
+    dates::tell(body, given("dateOrder"), &mut shape);
+    if csv.header && !given("header") {
+        shape.warnings.extend(no_names(&rows_now).map(|why| ("", why)));
+    }
+    if !given("delimiter") {
+        shape.warnings.extend(one_value(&rows_now).map(|why| ("", why)));
+    }
+    if complete {
+        shape.warnings.extend(empty_end(&csv, &rows_now).map(|why| ("", why)));
+        let alone = rows_now.len() > 1 && usual(&rows_now) == (1, 1_000);
+        if alone && (sample.ends_with(b"\n\n") || sample.ends_with(b"\n\r\n")) {
+            let why = "the last line is empty; where there is one column, that is a row with null: remove the line if it is none";
+            shape.warnings.push(("", why.to_owned()));
+        }
+    }
+    Ok(shape)
+}
+
+/// Says that a line is left out which may be the header.
+fn likely(title: &Row, lines: usize) -> String {
+    let text = String::from_utf8_lossy(&title.values[0].0);
+    format!(
+        "the first line holds only `{text}`, and is taken for a title above the names of the columns: set `skipLines: 0` if it is the header, \
+         `skipLines: {lines}` if it is a title"
+    )
+}
+
+/// Says that the header may be a comment.
+fn remark(rows: &[Row]) -> Option<String> {
+    let below = rows.get(Some(title::remarks(rows)).filter(|remarks| *remarks > 0)?)?;
+    below.is_header().then(|| {
+        format!("the first line begins with `#`, and is taken for the names of the columns: set `skipLines: {}` if it is a comment", below.line)
+    })
+}
+
+/// The first line has one value where all others have several.
+fn unsure(rows: &[Row], header: usize, delimiter: u8) -> Error {
+    let text = |row: &Row| {
+        let values = row.values.iter().map(|(text, _)| String::from_utf8_lossy(text));
+        values.collect::<Vec<_>>().join(&char::from(delimiter).to_string())
+    };
+    let message = format!(
+        "the first line, `{}`, has one value, and the others have several, such as `{}`",
+        text(&rows[0]),
+        text(&rows[header])
+    );
+    let free = ['|', ';', '^'].into_iter().find(|c| !rows.iter().any(|row| text(row).contains(*c)));
+    Error::bad_input("csv-title", message).help(format!(
+        "set `skipLines: {}` if it is a title above the names of the columns, or `delimiter: \"{}\"` if it names one column of texts",
+        rows[header].line,
+        free.unwrap_or('~')
+    ))
+}
+
+/// Says that a file with one column may be a table with a title.
+fn one_column(fit: &Fit) -> Option<String> {
+    let Title::Unsure(header) = fit.title else { return None };
+    let prose = |row: &Row| row.values[1..].iter().all(|(text, _)| text.starts_with(b" "));
+    let mark = char::from(fit.delimiter);
+    (!fit.rows[header..].iter().all(prose)).then(|| {
+        format!(
+            "`{}` is the only column, and each of its values has a `{mark}` in it: set `delimiter: \"{mark}\"` and `skipLines: {}` if it is a \
+             title above a table",
+            String::from_utf8_lossy(&fit.rows[0].values[0].0),
+            fit.rows[header].line
+        )
+    })
+}
+
+/// Says that a table ends with records of nothing, as spreadsheets write empty rows.
+fn empty_end(csv: &CsvOptions, rows: &[Row]) -> Option<String> {
+    let empty = rows.iter().rev().take_while(|row| row.filled() == 0).count();
+    (empty > 0 && rows.len() > empty).then(|| {
+        let name = rows[0].values.first().filter(|_| csv.header).map_or("column1".into(), |(name, _)| String::from_utf8_lossy(name));
+        format!(
+            "the last {empty} records hold nothing but delimiters and become rows of nulls: leave them out with \
+             `filter: {name} IS NOT NULL` if a spreadsheet has written them below its table"
+        )
+    })
+}
+
+fn delimiter(byte: u8) -> Value {
+    if byte == b'\t' { json!("\\t") } else { json!(char::from(byte).to_string()) }
+}
+
+/// Says that the first record is probably none of names: it has numbers where the others have numbers, and words where they have words.
+fn no_names(rows: &[Row]) -> Option<String> {
+    let (header, body) = rows.split_first().filter(|(_, body)| !body.is_empty())?;
+    let number = |text: &[u8]| number_end(text, 0) == Some(text.len());
+    // Years do name columns.
+    let year = |text: &[u8]| matches!(text, [b'1' | b'2', b'9' | b'0', _, _]);
+    let found = header.values.iter().find(|(text, _)| number(text) && !year(text))?;
+    let like = header.values.iter().enumerate().all(|(at, (text, _))| {
+        let mut below = body.iter().filter_map(|row| row.values.get(at)).filter(|(text, _)| !text.is_empty());
+        text.is_empty() || number(text) == below.all(|(text, _)| number(text))
+    });
+    like.then(|| {
+        format!(
+            "the first line names the columns, and one is called `{}`: set `header: false` if it is a record like the others",
+            String::from_utf8_lossy(&found.0)
+        )
+    })
+}
+
+/// Says that lines of one value are probably separated by something that also stands in texts.
+fn one_value(rows: &[Row]) -> Option<String> {
+    let marks = |row: &Row, mark: u8| row.values[0].0.trim_ascii().iter().filter(|b| **b == mark).count();
+    let first = rows.first().filter(|_| rows.len() > 1 && rows.iter().all(|row| row.values.len() == 1))?;
+    let mark = [b' ', b':'].into_iter().find(|mark| {
+        let count = marks(first, *mark);
+        count > 0 && rows.iter().all(|row| marks(row, *mark) == count)
+    })?;
+    let mark = char::from(mark);
+    Some(format!(
+        "each line has one value with the same number of `{mark}` in it: set `delimiter: \"{mark}\"` if it separates values"
+    ))
+}
+
+/// `sep=;`, which tells Excel the delimiter.
+fn first_line_tells(csv: &mut CsvOptions, sample: &[u8]) -> bool {
+    let text = sample.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(sample);
+    let line = strip(text.split(|b| *b == b'\n').next().unwrap_or_default());
+    let line = line.strip_prefix(b"\"").and_then(|line| line.strip_suffix(b"\"")).unwrap_or(line);
+    match line {
+        [s, e, p, b'=', byte] if [*s, *e, *p].eq_ignore_ascii_case(b"sep") && byte.is_ascii() => {
+            csv.delimiter = *byte;
+            csv.skip_lines = 1;
+            true
+        }
+        _ => false,
+    }
+}
+
+/// Whether a blank follows each delimiter, as people type: it belongs to no value then.
+fn is_spaced(rows: &[Row], delimiter: u8) -> bool {
+    // What has to stand in quotes often follows its delimiter at once.
+    let bare =
+        |text: &[u8]| !text.is_empty() && !text.iter().any(|b| matches!(b, b'"' | b'\n') || *b == delimiter);
+    let mut behind = rows.iter().flat_map(|row| row.values.iter().skip(1)).filter(|(text, _)| bare(text));
+    let mut count = 0;
+    behind.all(|(text, _)| {
+        count += 1;
+        text.starts_with(b" ")
+    }) && count > 1
+}

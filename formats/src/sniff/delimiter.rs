@@ -1,0 +1,94 @@
+//! Which character separates the values of a CSV file.
+
+use super::title::{self, Title};
+use super::{Row, looked_at, usual};
+use crate::csv::CsvOptions;
+
+/// What separates values, beside commas: of spreadsheets, databases, Hive.
+const DELIMITERS: [u8; 8] = [b';', b'\t', b'|', b',', 1, 0x1F, b'^', b'~'];
+
+/// How well a character separates the values of a sample.
+pub(super) struct Fit {
+    pub(super) delimiter: u8,
+    pub(super) rows: Vec<Row>,
+    /// What stands above the header.
+    pub(super) title: Title,
+    /// Nearly all records have the same number of values, and more than one.
+    even: bool,
+    /// The header has names that are known.
+    known: bool,
+    /// Other such characters in the header, which are no part of a sentence.
+    others: usize,
+    /// Columns with nothing but numbers.
+    numbers: usize,
+}
+
+impl Fit {
+    fn of(csv: &CsvOptions, known: &[String], (sample, complete): (&[u8], bool)) -> Self {
+        let (rows, wrong) = looked_at(csv, sample, complete);
+        let (columns, _) = usual(&rows);
+        let title = if csv.header { title::above(&rows, columns, known) } else { Title::None };
+        let first = match title {
+            Title::Lines(rows, _) | Title::Unsure(rows) => rows,
+            Title::Likely(_) => 1,
+            Title::None => 0,
+        };
+        let table = &rows[first.min(rows.len())..];
+        let alike = table.iter().filter(|row| row.values.len() == columns).count();
+        let headed = !csv.header || table.first().is_some_and(|row| row.values.len() == columns);
+        let even = columns > 1 && headed && alike * 1_000 >= 800 * (table.len() + wrong);
+        // Quotes may be letters like others, as those of inches and titles are.
+        let bare =
+            || super::usual(&super::rows(&CsvOptions { quote: None, ..csv.clone() }, sample, complete));
+        let even = even || wrong > 0 && columns > 1 && headed && bare() == (columns, 1_000);
+        let header = table.first().filter(|_| csv.header);
+        let others =
+            header.map_or(0, |row| row.values.iter().map(|(text, _)| tight(text, csv.delimiter)).sum());
+        let names = |row: &Row| title::is_known(row, known);
+        Self {
+            delimiter: csv.delimiter,
+            even,
+            known: columns > 1 && header.is_some_and(names),
+            others,
+            numbers: numbers(&table[usize::from(csv.header).min(table.len())..], columns),
+            title,
+            rows,
+        }
+    }
+
+    /// A greater one separates better.
+    fn rank(&self) -> (bool, bool, std::cmp::Reverse<usize>, usize) {
+        let sure = self.even && !matches!(self.title, Title::Unsure(_));
+        (sure, self.known, std::cmp::Reverse(self.others), self.numbers)
+    }
+}
+
+/// Delimiters within a name that no blank follows, as one would after a comma in a sentence.
+fn tight(name: &[u8], delimiter: u8) -> usize {
+    let other = |b: &u8| *b != delimiter && DELIMITERS.contains(b);
+    name.windows(2).filter(|pair| other(&pair[0]) && pair[1] != b' ').count()
+}
+
+/// Columns with nothing but numbers, however they are spelled.
+fn numbers(rows: &[Row], columns: usize) -> usize {
+    let number = |row: &Row, at: usize| row.values.get(at).is_none_or(|(text, _)| title::is_number(text));
+    let filled =
+        |at: usize| rows.iter().any(|row| row.values.get(at).is_some_and(|(text, _)| !text.is_empty()));
+    (0..columns).filter(|at| filled(*at) && rows.iter().all(|row| number(row, *at))).count()
+}
+
+/// The character that separates best. That of `csv` stays where no other is better; with it comes how another one would do that may
+/// also be meant.
+pub(super) fn best(csv: &CsvOptions, known: &[String], sample: (&[u8], bool)) -> (Fit, Option<Fit>) {
+    let usual = Fit::of(csv, known, sample);
+    let there =
+        DELIMITERS.into_iter().filter(|d| *d != csv.delimiter && memchr::memchr(*d, sample.0).is_some());
+    let others = there.map(|delimiter| Fit::of(&CsvOptions { delimiter, ..csv.clone() }, known, sample));
+    let (sure, unsure): (Vec<Fit>, Vec<Fit>) = others.filter(|fit| fit.even).partition(|fit| fit.rank().0);
+    match sure.into_iter().max_by_key(|fit| (fit.rank(), fit.rows.first().map_or(0, |row| row.values.len())))
+    {
+        Some(better) if better.rank() > usual.rank() => (better, None),
+        _ if usual.rank().0 => (usual, None),
+        _ => (usual, unsure.into_iter().next()),
+    }
+}

@@ -1,0 +1,174 @@
+//! What stands before the fraction of numbers and between their thousands, by all numbers of a file together.
+
+use serde_json::json;
+
+use super::{Row, Shape};
+use crate::csv::{CsvOptions, marks, ungrouped};
+
+/// What the numbers of a file tell, each with the first value that does.
+#[derive(Debug, Default)]
+struct Evidence<'a> {
+    /// A comma stands before a fraction, and can mean nothing else: `12,5`.
+    comma: Option<&'a [u8]>,
+    /// So does a point.
+    point: Option<&'a [u8]>,
+    /// A comma stands before a fraction or between thousands: `1,234`.
+    unclear_comma: Option<&'a [u8]>,
+    /// So does a point.
+    unclear_point: Option<&'a [u8]>,
+    /// What stands between thousands.
+    between: Option<u8>,
+    /// There may be blanks between thousands: `1 234`.
+    blanks: bool,
+    /// A number has both marks.
+    both: bool,
+    /// There are values that only look like numbers, as `192.168.1.1` does.
+    codes: bool,
+    /// There are texts, in which anything may stand.
+    texts: bool,
+}
+
+impl<'a> Evidence<'a> {
+    fn add(&mut self, text: &'a [u8]) {
+        self.texts |= !text.iter().any(u8::is_ascii_digit) && !text.is_empty();
+        let text = bare(text.strip_prefix(b"-").unwrap_or(text));
+        if let Some((before, between)) = marks(text) {
+            self.between = self.between.or(Some(between));
+            self.both = true;
+            return self.clear(before, text);
+        }
+        let Some(at) = text.iter().position(|b| matches!(b, b',' | b'.' | b'\'')) else {
+            let plain = ungrouped(text, b' ').filter(|plain| plain.len() < text.len());
+            self.blanks |= plain.is_some_and(|plain| plain.iter().all(u8::is_ascii_digit));
+            return;
+        };
+        let (mark, whole, fraction) = (text[at], &text[..at], &text[at + 1..]);
+        let digits = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
+        if digits(whole) && digits(fraction) && mark != b'\'' {
+            match (fraction.len() != 3 || whole.starts_with(b"0") || whole.len() > 3, mark) {
+                (true, _) => self.clear(mark, text),
+                (false, b',') => self.unclear_comma = self.unclear_comma.or(Some(text)),
+                (false, _) => self.unclear_point = self.unclear_point.or(Some(text)),
+            }
+        } else if ungrouped(text, mark).is_some_and(|plain| plain.iter().all(u8::is_ascii_digit)) {
+            // 1.234.567 has no fraction, and shows what one would begin with.
+            self.between = self.between.or(Some(mark));
+            match mark {
+                b'.' => self.comma = self.comma.or(Some(text)),
+                b',' => self.point = self.point.or(Some(text)),
+                _ => {}
+            }
+        } else {
+            self.codes |= digits(whole) && fraction.iter().all(|b| *b == mark || b.is_ascii_digit());
+        }
+    }
+
+    /// What two columns tell together.
+    fn and(self, other: &Self) -> Self {
+        if other.codes {
+            return self;
+        }
+        Self {
+            comma: self.comma.or(other.comma),
+            point: self.point.or(other.point),
+            unclear_comma: self.unclear_comma.or(other.unclear_comma),
+            unclear_point: self.unclear_point.or(other.unclear_point),
+            between: self.between.or(other.between),
+            blanks: self.blanks || other.blanks,
+            both: self.both || other.both,
+            codes: false,
+            texts: false,
+        }
+    }
+
+    fn clear(&mut self, before: u8, text: &'a [u8]) {
+        let seen = if before == b',' { &mut self.comma } else { &mut self.point };
+        *seen = seen.or(Some(text));
+    }
+}
+
+/// A number without the sign of a currency or a share around it.
+fn bare(text: &[u8]) -> &[u8] {
+    let digit = |b: &u8| b.is_ascii_digit();
+    let (Some(first), Some(last)) = (text.iter().position(digit), text.iter().rposition(digit)) else {
+        return text;
+    };
+    let (before, behind) = (&text[..first], &text[last + 1..]);
+    let sign =
+        |part: &[u8]| part.len() < 5 && !part.iter().any(|b| matches!(b, b'.' | b',' | b'-' | b'/' | b':'));
+    let code = before.last().is_some_and(u8::is_ascii_alphabetic);
+    if sign(before) && sign(behind) && !code { &text[first..=last] } else { text }
+}
+
+/// Finds both marks. Where numbers can be read in two ways, none of them is one.
+pub(super) fn tell(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool, shape: &mut Shape) {
+    let count = rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
+    let column = |at: usize| {
+        let mut seen = Evidence::default();
+        rows.iter().filter_map(|row| row.values.get(at)).for_each(|(text, _)| seen.add(text.trim_ascii()));
+        seen
+    };
+    let columns: Vec<Evidence> = (0..count).map(column).collect();
+    // Programs that part values by commas write points before fractions, and a text may well hold `1,5`.
+    let plain = csv.delimiter == b',';
+    let all =
+        columns.iter().filter(|column| !(plain && column.texts)).fold(Evidence::default(), Evidence::and);
+    let beside = columns.iter().any(|column| column.comma.is_some() && column.unclear_point.is_some());
+    let decimal = match (all.comma, all.point) {
+        _ if given("decimal") => Some(csv.decimal),
+        (Some(_), None) if !plain || all.both || beside || all.unclear_point.is_none() => Some(b','),
+        (None, Some(_)) => Some(b'.'),
+        _ => None,
+    };
+    let Some(decimal) = decimal else {
+        if all.comma.is_some() && !(plain && all.point.is_some()) || csv.delimiter == b';' {
+            let unclear =
+                |column: &Evidence| !column.codes && column.unclear_point.is_some() && column.point.is_none();
+            shape.unclear = (0..count).filter(|at| unclear(&columns[*at])).collect();
+        }
+        // Points between values that commas part do not become marks of thousands by what other files show.
+        let points = columns.iter().any(|column| column.point.or(column.unclear_point).is_some());
+        if all.comma.is_some() || plain && count > 1 && points {
+            shape.own.push("decimal");
+        }
+        return shape.warnings.extend(doubt(&all, !shape.unclear.is_empty()));
+    };
+    // Beside semicolons mostly a comma stands before the fraction: a point there is worth saying.
+    if !given("decimal") && (decimal == b',' || csv.delimiter == b';') {
+        shape.settings.insert("decimal", json!(char::from(decimal).to_string()));
+    }
+    let (other, grouped) =
+        if decimal == b',' { (b'.', all.unclear_point) } else { (b',', all.unclear_comma) };
+    let between = all.between.filter(|mark| *mark != decimal).or(grouped.map(|_| other));
+    let between = between.or((decimal == b',' && all.blanks).then_some(b' '));
+    if let Some(mark) = between.filter(|_| !given("thousands")) {
+        shape.settings.insert("thousands", json!(char::from(mark).to_string()));
+    }
+    shape.own.push("decimal");
+}
+
+/// What can be read in two ways, with the setting that decides it.
+fn doubt(all: &Evidence, unclear: bool) -> Option<(&'static str, String)> {
+    let shown = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
+    if let (Some(comma), Some(point)) = (all.comma, all.point.or(all.unclear_point)) {
+        let why = format!(
+            "some numbers have a comma before the fraction, such as `{}`, and others a point, such as `{}`: columns with commas stay text; \
+             set `decimal` if one of the two is meant for all",
+            shown(comma),
+            shown(point)
+        );
+        return Some(("", why));
+    }
+    let (text, mark, other) = match (all.unclear_comma, all.unclear_point.filter(|_| unclear)) {
+        (Some(text), _) => (text, "comma", "`thousands: \",\"`"),
+        (None, Some(text)) => (text, "point", "`decimal: \",\"` and `thousands: \".\"`"),
+        (None, None) => return None,
+    };
+    let decimal = if mark == "comma" { "," } else { "." };
+    let why = format!(
+        "numbers such as `{}` can be read in two ways, and stay text: set `decimal: \"{decimal}\"` if the {mark} stands before a fraction, \
+         {other} if it stands between thousands",
+        shown(text)
+    );
+    Some(("decimal", why))
+}

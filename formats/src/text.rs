@@ -1,0 +1,13 @@
+//! What the text formats share: scanning, parsing and printing of values, and column builders.
+
+pub(crate) mod column;
+pub(crate) mod date;
+pub(crate) mod number;
+mod predicate;
+pub(crate) mod record;
+pub(crate) mod scan;
+#[cfg(test)]
+pub(crate) mod testing;
+pub(crate) mod time;
+mod views;
+pub(crate) mod write;

@@ -1,0 +1,390 @@
+//! Columns being built: cells of one row come in, Arrow arrays go out.
+
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array, NullBufferBuilder,
+    Time64MicrosecondArray, Time64NanosecondArray, TimestampMicrosecondArray, TimestampMillisecondArray,
+    TimestampNanosecondArray, TimestampSecondArray, UInt64Array,
+};
+use arrow::buffer::{NullBuffer, ScalarBuffer};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, TimeUnit};
+use bytes::Bytes;
+use conveyor_model::{Error, Result};
+
+use super::number::{Misfit, number_end, scaled};
+use super::time;
+use super::views::Texts;
+use crate::ndjson::Json;
+
+/// How the text of a column is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// `true` and `false`.
+    Bool,
+    /// Whole numbers between two bounds, both of which an `i64` holds.
+    Int(i64, i64),
+    /// Whole numbers from 0 on that need 64 bits.
+    Unsigned,
+    /// Numbers.
+    Float,
+    /// Numbers of single precision.
+    Single,
+    /// Numbers with a precision and a scale.
+    Decimal(u8, i8),
+    /// Text.
+    Text,
+    /// Points in time, in a unit.
+    Timestamp(TimeUnit),
+    /// Times of the day and date without a zone, in a unit.
+    Local(TimeUnit),
+    /// Days.
+    Date,
+    /// Times of the day, in a unit.
+    Time(TimeUnit),
+    /// Lists, structs, maps, binary and the rest: read one value at a time.
+    Other,
+}
+
+impl Kind {
+    /// How columns of a type are read.
+    pub(crate) fn of(data_type: &DataType) -> Kind {
+        match data_type {
+            DataType::Boolean => Kind::Bool,
+            DataType::Int8 => Kind::Int(i8::MIN.into(), i8::MAX.into()),
+            DataType::Int16 => Kind::Int(i16::MIN.into(), i16::MAX.into()),
+            DataType::Int32 => Kind::Int(i32::MIN.into(), i32::MAX.into()),
+            DataType::Int64 => Kind::Int(i64::MIN, i64::MAX),
+            DataType::UInt8 => Kind::Int(0, u8::MAX.into()),
+            DataType::UInt16 => Kind::Int(0, u16::MAX.into()),
+            DataType::UInt32 => Kind::Int(0, u32::MAX.into()),
+            DataType::UInt64 => Kind::Unsigned,
+            DataType::Float32 => Kind::Single,
+            DataType::Float64 => Kind::Float,
+            DataType::Decimal128(precision, scale) if *scale >= 0 => Kind::Decimal(*precision, *scale),
+            DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => Kind::Text,
+            DataType::Timestamp(unit, Some(_)) => Kind::Timestamp(*unit),
+            DataType::Timestamp(unit, None) => Kind::Local(*unit),
+            DataType::Date32 => Kind::Date,
+            DataType::Time64(unit) => Kind::Time(*unit),
+            _ => Kind::Other,
+        }
+    }
+
+    /// Whether its values are strings in JSON that mean a time.
+    pub(crate) fn is_timely(self) -> bool {
+        matches!(self, Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_))
+    }
+
+    /// What a person calls it.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Kind::Bool => "a boolean",
+            Kind::Int(..) | Kind::Unsigned => "an integer",
+            Kind::Float | Kind::Single => "a number",
+            Kind::Decimal(..) => "a decimal",
+            Kind::Text => "text",
+            Kind::Timestamp(_) => "a timestamp",
+            Kind::Local(_) => "a timestamp without a zone",
+            Kind::Date => "a date",
+            Kind::Time(_) => "a time",
+            Kind::Other => "a nested value",
+        }
+    }
+}
+
+/// One value of the row at hand.
+#[derive(Debug, Clone, Copy, PartialEq)]
+#[repr(u8)]
+pub(crate) enum Cell {
+    /// Not seen yet; null if it stays so.
+    Missing,
+    /// Null.
+    Null,
+    /// A boolean.
+    Bool(bool),
+    /// A whole number, a timestamp in its column's unit or a date.
+    Int(i64),
+    /// A number.
+    Float(f64),
+    /// A whole number beyond `i64`, or a decimal times its scale.
+    Wide(i128),
+    /// Text that stands in the input as it is.
+    Text(Span),
+    /// Text with escapes.
+    Escaped(Span),
+    /// A value that is read when the row is taken, if it is.
+    Raw(Span),
+    /// A value that its column cannot hold.
+    Bad(Span),
+    /// One of several values under the same name, of which nobody can tell which is meant.
+    Twice(Span),
+}
+
+/// Bytes of the input.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub(crate) start: u32,
+    pub(crate) len: u32,
+    /// Whether all bytes are known to be ASCII.
+    pub(crate) ascii: bool,
+}
+
+impl Span {
+    /// Bytes `start..end`. Inputs are cut to what 31 bits address.
+    #[inline(always)]
+    pub(crate) fn new(start: usize, end: usize, ascii: bool) -> Self {
+        Self { start: start as u32, len: (end - start) as u32, ascii }
+    }
+
+    /// The bytes.
+    #[inline(always)]
+    pub(crate) fn of(self, input: &[u8]) -> &[u8] {
+        &input[self.start as usize..][..self.len as usize]
+    }
+}
+
+/// A timestamp or a date.
+#[inline(always)]
+pub(crate) fn timely(kind: Kind, text: &[u8]) -> Option<Cell> {
+    Some(Cell::Int(match kind {
+        Kind::Timestamp(unit) => time::in_unit(time::timestamp(text)?, unit)?,
+        Kind::Local(unit) if !time::has_zone(text) => time::in_unit(time::timestamp(text)?, unit)?,
+        Kind::Local(_) => return None,
+        Kind::Time(unit) => time::in_unit(time::time(text)?, unit)?,
+        _ if text.len() == 10 => time::date(text)?,
+        // A day that was written as its midnight.
+        _ if time::has_zone(text) => return None,
+        _ => match time::timestamp(text)? {
+            (seconds, 0) if seconds % 86_400 == 0 => seconds / 86_400,
+            _ => return None,
+        },
+    }))
+}
+
+/// A decimal: digits beyond the scale would be lost and are refused, unless they are zeros.
+pub(crate) fn decimal(token: &[u8], precision: u8, scale: i8) -> Result<i128, Misfit> {
+    if number_end(token, 0) != Some(token.len()) {
+        return Err(Misfit::Form);
+    }
+    let value = scaled(token, i32::from(scale))?;
+    let bound = 10i128.checked_pow(u32::from(precision)).unwrap_or(i128::MAX);
+    if value.abs() < bound { Ok(value) } else { Err(Misfit::Range) }
+}
+
+/// Values of one column, in the widest form of its kind.
+#[derive(Debug)]
+#[repr(u8)]
+enum Values {
+    Bool(Vec<bool>),
+    Int(Vec<i64>),
+    Wide(Vec<i128>),
+    Float(Vec<f64>),
+    Text(Texts),
+    Other(Vec<Option<Json>>),
+}
+
+/// A column being built.
+#[derive(Debug)]
+pub(crate) struct Column {
+    data_type: DataType,
+    values: Values,
+    nulls: NullBufferBuilder,
+}
+
+impl Column {
+    /// An empty column.
+    pub(crate) fn new(data_type: &DataType) -> Self {
+        let values = match Kind::of(data_type) {
+            Kind::Bool => Values::Bool(Vec::new()),
+            Kind::Int(..) | Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_) => {
+                Values::Int(Vec::new())
+            }
+            Kind::Unsigned | Kind::Decimal(..) => Values::Wide(Vec::new()),
+            Kind::Float | Kind::Single => Values::Float(Vec::new()),
+            Kind::Text => Values::Text(Texts::default()),
+            Kind::Other => Values::Other(Vec::new()),
+        };
+        Self { data_type: data_type.clone(), values, nulls: NullBufferBuilder::new(0) }
+    }
+
+    /// Makes room for `rows` rows.
+    pub(crate) fn reserve(&mut self, rows: usize) {
+        match &mut self.values {
+            Values::Bool(v) => v.reserve(rows),
+            Values::Int(v) => v.reserve(rows),
+            Values::Wide(v) => v.reserve(rows),
+            Values::Float(v) => v.reserve(rows),
+            Values::Text(v) => v.reserve(rows),
+            Values::Other(v) => v.reserve(rows),
+        }
+    }
+
+    /// Lets a text that makes up most of `input` stay where it is, until [`Column::finish`].
+    pub(crate) fn share(&mut self, input: &Bytes) {
+        if let Values::Text(texts) = &mut self.values {
+            texts.share(input);
+        }
+    }
+
+    /// Drops rows from `rows` on.
+    pub(crate) fn truncate(&mut self, rows: usize) {
+        match &mut self.values {
+            Values::Bool(v) => v.truncate(rows),
+            Values::Int(v) => v.truncate(rows),
+            Values::Wide(v) => v.truncate(rows),
+            Values::Float(v) => v.truncate(rows),
+            Values::Text(v) => v.truncate(rows),
+            Values::Other(v) => v.truncate(rows),
+        }
+        if self.nulls.len() > rows {
+            self.nulls.truncate(rows);
+        }
+    }
+
+    /// Appends null.
+    pub(crate) fn push_null(&mut self) {
+        match &mut self.values {
+            Values::Bool(v) => v.push(false),
+            Values::Int(v) => v.push(0),
+            Values::Wide(v) => v.push(0),
+            Values::Float(v) => v.push(0.0),
+            Values::Text(v) => v.push(b""),
+            Values::Other(v) => v.push(None),
+        }
+        self.nulls.append_null();
+    }
+
+    /// Appends a plain value. `false` if the cell is not of the column's kind, in which case nothing changes.
+    #[inline(always)]
+    pub(crate) fn push(&mut self, cell: &Cell, input: &[u8]) -> bool {
+        match (&mut self.values, cell) {
+            (Values::Int(v), Cell::Int(x)) => v.push(*x),
+            (Values::Float(v), Cell::Float(x)) => v.push(*x),
+            (Values::Text(v), Cell::Text(span)) => v.push_span(input, *span),
+            _ => return self.push_rarer(cell),
+        }
+        self.nulls.append_non_null();
+        true
+    }
+
+    #[inline(never)]
+    fn push_rarer(&mut self, cell: &Cell) -> bool {
+        match (&mut self.values, cell) {
+            (Values::Bool(v), Cell::Bool(x)) => v.push(*x),
+            (Values::Wide(v), Cell::Wide(x)) => v.push(*x),
+            (_, Cell::Missing | Cell::Null) => {
+                self.push_null();
+                return true;
+            }
+            _ => return false,
+        }
+        self.nulls.append_non_null();
+        true
+    }
+
+    /// Appends the text that `write` appends to the bytes it is given: UTF-8. Nothing if it fails.
+    ///
+    /// # Errors
+    /// What `write` says.
+    pub(crate) fn push_text<E>(
+        &mut self,
+        write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if let Values::Text(v) = &mut self.values {
+            v.push_with(write)?;
+            self.nulls.append_non_null();
+        }
+        Ok(())
+    }
+
+    /// Appends a nested value.
+    pub(crate) fn push_other(&mut self, value: Json) {
+        if let Values::Other(v) = &mut self.values {
+            v.push(Some(value));
+            self.nulls.append_non_null();
+        }
+    }
+
+    /// The array of the rows so far; the column is empty again.
+    pub(crate) fn finish(&mut self) -> Result<ArrayRef> {
+        let nulls = self.nulls.finish();
+        let array: ArrayRef = match &mut self.values {
+            Values::Bool(v) => {
+                let array = BooleanArray::new(v.as_slice().into(), nulls);
+                v.clear();
+                Arc::new(array)
+            }
+            Values::Int(v) => {
+                return int_array(&self.data_type, std::mem::take(v).into(), nulls);
+            }
+            Values::Wide(v) => {
+                let values = std::mem::take(v);
+                return wide_array(&self.data_type, values, nulls);
+            }
+            Values::Float(v) => {
+                let values = std::mem::take(v);
+                Arc::new(Float64Array::new(values.into(), nulls))
+            }
+            Values::Text(v) => Arc::new(v.finish(nulls)?),
+            Values::Other(v) => {
+                let values = std::mem::take(v);
+                let values: Vec<_> = values.iter().map(Option::as_ref).collect();
+                return crate::ndjson::nested_array(&self.data_type, &values);
+            }
+        };
+        convert(array, &self.data_type)
+    }
+}
+
+pub(crate) fn broken_invariant(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::runtime("decode-column", "a column could not be built from its values").because(error)
+}
+
+fn convert(array: ArrayRef, data_type: &DataType) -> Result<ArrayRef> {
+    if array.data_type() == data_type {
+        return Ok(array);
+    }
+    cast(&array, data_type).map_err(broken_invariant)
+}
+
+fn int_array(data_type: &DataType, values: ScalarBuffer<i64>, nulls: Option<NullBuffer>) -> Result<ArrayRef> {
+    Ok(match data_type {
+        DataType::Int64 => Arc::new(Int64Array::new(values, nulls)),
+        DataType::Timestamp(unit, zone) => match unit {
+            TimeUnit::Second => {
+                Arc::new(TimestampSecondArray::new(values, nulls).with_timezone_opt(zone.clone()))
+            }
+            TimeUnit::Millisecond => {
+                Arc::new(TimestampMillisecondArray::new(values, nulls).with_timezone_opt(zone.clone()))
+            }
+            TimeUnit::Microsecond => {
+                Arc::new(TimestampMicrosecondArray::new(values, nulls).with_timezone_opt(zone.clone()))
+            }
+            TimeUnit::Nanosecond => {
+                Arc::new(TimestampNanosecondArray::new(values, nulls).with_timezone_opt(zone.clone()))
+            }
+        },
+        DataType::Time64(TimeUnit::Nanosecond) => Arc::new(Time64NanosecondArray::new(values, nulls)),
+        DataType::Time64(_) => Arc::new(Time64MicrosecondArray::new(values, nulls)),
+        DataType::Date32 => {
+            let days: Vec<i32> = values.iter().map(|v| *v as i32).collect();
+            Arc::new(Date32Array::new(days.into(), nulls))
+        }
+        _ => return convert(Arc::new(Int64Array::new(values, nulls)), data_type),
+    })
+}
+
+fn wide_array(data_type: &DataType, values: Vec<i128>, nulls: Option<NullBuffer>) -> Result<ArrayRef> {
+    match data_type {
+        DataType::UInt64 => {
+            let values: Vec<u64> = values.iter().map(|v| *v as u64).collect();
+            Ok(Arc::new(UInt64Array::new(values.into(), nulls)))
+        }
+        _ => {
+            let array = Decimal128Array::new(values.into(), nulls);
+            Ok(Arc::new(array.with_data_type(data_type.clone())))
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! Values as text, for encoders and messages.
+
+use super::scan::sixteen;
+
+/// Bytes of a value shown in a message.
+const SHOWN: usize = 60;
+
+/// A value for a message: cut, and with what is not text replaced.
+pub(crate) fn shown(value: &[u8]) -> String {
+    let cut = &value[..value.len().min(SHOWN)];
+    let text = String::from_utf8_lossy(cut);
+    let text: String = text
+        .chars()
+        .flat_map(|c| if c.is_control() { c.escape_debug().collect() } else { vec![c] })
+        .collect();
+    if value.len() > SHOWN { format!("`{text}…`") } else { format!("`{text}`") }
+}
+
+/// Bytes gathered before they go out: small enough to stay in the processor's cache.
+const GATHERED: usize = 48 << 10;
+
+/// Room that is there for every short value.
+pub(crate) const SHORT: usize = 64;
+
+/// Text being written. Its buffer is initialized beyond what is written, so that sixteen bytes can be put down where
+/// fewer count.
+#[derive(Debug, Default)]
+pub(crate) struct Pen {
+    buffer: Vec<u8>,
+    /// Bytes written.
+    at: usize,
+    /// Writes floats that are no numbers as words.
+    pub(crate) words: bool,
+    /// Writes years that have more than four digits.
+    pub(crate) long_years: bool,
+}
+
+/// A short constant text.
+#[derive(Debug, Clone)]
+pub(crate) struct Fixed {
+    head: [u8; 16],
+    text: Box<[u8]>,
+}
+
+impl Fixed {
+    /// From its bytes.
+    pub(crate) fn new(text: &[u8]) -> Self {
+        let mut head = [0; 16];
+        let n = text.len().min(16);
+        head[..n].copy_from_slice(&text[..n]);
+        Self { head, text: text.into() }
+    }
+}
+
+/// Whole part and ten-thousandths of a number that is the double closest to a decimal with at most four digits behind the
+/// point, as prices and measurements are. Such a decimal of up to fifteen digits is the only one of so few digits
+/// that reads back as this double, so it is the shortest; to find it costs a division instead of a search.
+#[inline(always)]
+fn short_decimal(value: f64) -> Option<(u64, u64)> {
+    // Smaller numbers are written with an exponent, larger ones have too many digits.
+    if !(0.001..1e10).contains(&value) {
+        return None;
+    }
+    let parts = (value * 1e4 + 0.5) as i64;
+    (parts as f64 / 1e4 == value).then_some((parts as u64 / 10_000, parts as u64 % 10_000))
+}
+
+/// The first number with more than eight digits.
+const NINE_DIGITS: u64 = 100_000_000;
+/// Eight times the character `0`.
+const ZEROS: u64 = u64::from_le_bytes([b'0'; 8]);
+
+/// The digits of a number below [`NINE_DIGITS`], one a byte, the first in the lowest. It is halved three times, all parts at once; the
+/// products and shifts divide by 100 and by 10.
+#[inline(always)]
+fn eight_digits(number: u64) -> u64 {
+    let fours = (number / 10_000) | (number % 10_000) << 32;
+    let hundreds = (fours * 10_486) >> 20 & 0x7f_0000_007f;
+    let twos = hundreds | (fours - 100 * hundreds) << 16;
+    let tens = (twos * 103) >> 10 & 0x000f_000f_000f_000f;
+    tens | (twos - 10 * tens) << 8
+}
+
+impl Pen {
+    /// Makes room for `more` bytes and a short value.
+    #[inline(always)]
+    pub(crate) fn room(&mut self, more: usize) {
+        if self.buffer.len() < self.at + more + SHORT {
+            self.grow(more);
+        }
+    }
+
+    /// Room for `more` bytes and a short value, to be filled directly. [`Pen::advance`] says how much of it counts.
+    #[inline(always)]
+    pub(crate) fn space(&mut self, more: usize) -> &mut [u8] {
+        self.room(more);
+        &mut self.buffer[self.at..self.at + more + SHORT]
+    }
+
+    #[inline(always)]
+    pub(crate) fn advance(&mut self, bytes: usize) {
+        self.at += bytes;
+    }
+
+    /// Makes room and writes the first `count` of sixteen bytes in quotes.
+    #[inline(always)]
+    pub(crate) fn quoted(&mut self, bytes: [u8; 16], count: usize) {
+        let space = self.space(0);
+        space[0] = b'"';
+        space[1..17].copy_from_slice(&bytes);
+        space[1 + count] = b'"';
+        self.advance(count + 2);
+    }
+
+    #[cold]
+    fn grow(&mut self, more: usize) {
+        let needed = (self.at + more + SHORT).max(2 * self.buffer.len()).max(2 * GATHERED);
+        self.buffer.resize(needed, 0);
+    }
+
+    /// Bytes written and not yet sent.
+    pub(crate) fn at(&self) -> usize {
+        self.at
+    }
+
+    /// What was written from `at` on.
+    pub(crate) fn since(&self, at: usize) -> &[u8] {
+        &self.buffer[at..self.at]
+    }
+
+    /// Takes back what was written from `at` on.
+    pub(crate) fn back(&mut self, at: usize) {
+        self.at = at;
+    }
+
+    /// Sends what was written, if it is worth it.
+    #[inline(always)]
+    pub(crate) fn send(&mut self, out: &mut Vec<u8>) {
+        if self.at >= GATHERED {
+            self.flush(out);
+        }
+    }
+
+    /// Sends what was written.
+    pub(crate) fn flush(&mut self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.buffer[..self.at]);
+        self.at = 0;
+        // One giant value must not be paid for ever after.
+        if self.buffer.len() > 16 * GATHERED {
+            self.buffer = Vec::new();
+        }
+    }
+
+    /// Writes a byte; there must be room.
+    #[inline(always)]
+    pub(crate) fn byte(&mut self, byte: u8) {
+        self.buffer[self.at] = byte;
+        self.at += 1;
+    }
+
+    /// Writes bytes; there must be room.
+    #[inline(always)]
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.buffer[self.at..self.at + bytes.len()].copy_from_slice(bytes);
+        self.at += bytes.len();
+    }
+
+    /// Writes the first `count` of sixteen bytes; there must be room for all.
+    #[inline(always)]
+    pub(crate) fn part(&mut self, bytes: [u8; 16], count: usize) {
+        self.buffer[self.at..self.at + 16].copy_from_slice(&bytes);
+        self.at += count;
+    }
+
+    /// Makes room and writes a constant.
+    #[inline(always)]
+    pub(crate) fn fixed(&mut self, text: &Fixed) {
+        self.room(text.text.len());
+        if text.text.len() <= 16 {
+            self.part(text.head, text.text.len());
+        } else {
+            self.bytes(&text.text);
+        }
+    }
+
+    /// Writes bytes of any length, sixteen at a time.
+    #[inline(always)]
+    pub(crate) fn plain(&mut self, bytes: &[u8]) {
+        self.room(bytes.len());
+        let mut at = 0;
+        while let Some(chunk) = sixteen(bytes, at) {
+            self.part(chunk, 16);
+            at += 16;
+        }
+        self.bytes(&bytes[at..]);
+    }
+
+    /// Writes an integer.
+    #[inline(always)]
+    pub(crate) fn integer(&mut self, value: i64) {
+        self.room(0);
+        if value < 0 {
+            self.byte(b'-');
+        }
+        self.unsigned(value.unsigned_abs());
+    }
+
+    /// Writes an integer without a sign; there must be room.
+    #[inline(always)]
+    pub(crate) fn unsigned(&mut self, value: u64) {
+        if value >= NINE_DIGITS {
+            return self.long_unsigned(value);
+        }
+        let digits = eight_digits(value);
+        let zeros = (digits | 1 << 56).trailing_zeros() as usize / 8;
+        self.word((digits | ZEROS) >> (8 * zeros), 8 - zeros);
+    }
+
+    fn long_unsigned(&mut self, value: u64) {
+        self.unsigned(value / NINE_DIGITS);
+        self.word(eight_digits(value % NINE_DIGITS) | ZEROS, 8);
+    }
+
+    /// Writes the lowest `count` of eight bytes; there must be room for all.
+    #[inline(always)]
+    fn word(&mut self, bytes: u64, count: usize) {
+        self.buffer[self.at..self.at + 8].copy_from_slice(&bytes.to_le_bytes());
+        self.at += count;
+    }
+
+    /// Writes a finite number with as few digits as read back the same.
+    #[inline(always)]
+    pub(crate) fn float(&mut self, value: f64) {
+        self.room(0);
+        if let Some((whole, fraction)) = short_decimal(value.abs()) {
+            if value < 0.0 {
+                self.byte(b'-');
+            }
+            self.unsigned(whole);
+            return self.fraction(fraction);
+        }
+        let mut text = zmij::Buffer::new();
+        self.bytes(text.format_finite(value).as_bytes());
+    }
+
+    /// Writes the point and up to four digits, without zeros at the end but at least one digit.
+    #[inline(always)]
+    fn fraction(&mut self, ten_thousandths: u64) {
+        let digits = eight_digits(ten_thousandths) >> 32;
+        let zeros = (digits as u32 | 1).leading_zeros() as usize / 8;
+        self.word((digits | ZEROS) << 8 | u64::from(b'.'), 5 - zeros);
+    }
+
+    /// The same in single precision.
+    pub(crate) fn float32(&mut self, value: f32) {
+        self.room(0);
+        let mut text = zmij::Buffer::new();
+        self.bytes(text.format_finite(value).as_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn written(value: f64) -> String {
+        let mut pen = Pen::default();
+        pen.float(value);
+        let mut out = Vec::new();
+        pen.flush(&mut out);
+        String::from_utf8(out).expect("digits")
+    }
+
+    fn searched(value: f64) -> String {
+        zmij::Buffer::new().format_finite(value).to_owned()
+    }
+
+    #[test]
+    fn numbers_are_as_short_as_can_be() {
+        let edges =
+            [0.0, -0.0, 0.001, 0.0009, 0.0001, 1e-5, 1e10, 9_999_999_999.999_9, 1e15, 1e16, 1e300, 5e-324];
+        for value in edges.into_iter().chain([0.1 + 0.2, 1.0, 500.0, 984.59, 905.8228, -12.5, f64::MAX]) {
+            assert_eq!(written(value), searched(value));
+        }
+    }
+
+    #[test]
+    fn integers_have_the_digits_that_the_standard_library_gives_them() {
+        let edges = (0..19).flat_map(|power| [-1, 0, 1].map(|near| 10_i64.pow(power) + near));
+        // Each value of either half of eight digits.
+        let halves = (0..10_000).flat_map(|half| [half, half * 10_001]);
+        let mut pen = Pen::default();
+        for value in edges.chain(halves).flat_map(|value| [value, -value]).chain([i64::MIN, i64::MAX]) {
+            pen.integer(value);
+            assert_eq!(pen.since(0), value.to_string().as_bytes());
+            pen.back(0);
+        }
+        pen.unsigned(u64::MAX);
+        assert_eq!(pen.since(0), u64::MAX.to_string().as_bytes());
+    }
+
+    proptest! {
+        #[test]
+        fn decimals_are_written_alike(digits in 0u64..100_000_000_000_000, scale in 0usize..6, minus: bool) {
+            let value = digits as f64 / [1.0, 1e1, 1e2, 1e3, 1e4, 1e5][scale] * if minus { -1.0 } else { 1.0 };
+            prop_assert_eq!(written(value), searched(value));
+            prop_assert_eq!(written(value * 0.92), searched(value * 0.92));
+            prop_assert_eq!(written(value.next_up()), searched(value.next_up()));
+        }
+
+        #[test]
+        fn all_numbers_are_written_alike(value in prop::num::f64::NORMAL | prop::num::f64::SUBNORMAL | prop::num::f64::ZERO) {
+            prop_assert_eq!(written(value), searched(value));
+        }
+    }
+}

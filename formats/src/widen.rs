@@ -1,0 +1,139 @@
+//! Type widening: the common supertype of two types.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Field, FieldRef, Fields, TimeUnit};
+use conveyor_model::types::{map_of, map_values};
+
+/// The narrowest type that takes the values of both without losing any; `None` if there is none.
+pub fn common(a: &DataType, b: &DataType) -> Option<DataType> {
+    use DataType::{
+        Date32, Decimal128, Float32, Float64, Int64, List, Map, Null, Struct, Timestamp, UInt64, Utf8View,
+    };
+    if a == b {
+        return Some(a.clone());
+    }
+    let unsigned = |kind: &DataType| kind.is_unsigned_integer();
+    Some(match (a, b) {
+        (Null, other) | (other, Null) => other.clone(),
+        (a, b) if a.is_integer() && b.is_integer() => {
+            let (wide, narrow) = if digits(a) >= digits(b) { (a, b) } else { (b, a) };
+            match (unsigned(wide), unsigned(narrow)) {
+                (true, false) if *wide == UInt64 => Decimal128(20, 0),
+                (true, false) => Int64,
+                (false, true) if digits(wide) == digits(narrow) => Int64,
+                _ => wide.clone(),
+            }
+        }
+        (Float32 | Float64, Float32 | Float64) => Float64,
+        (float @ (Float32 | Float64), whole) | (whole, float @ (Float32 | Float64)) if whole.is_integer() => {
+            // Whole numbers beyond what a double holds become dead letters one by one.
+            if digits(whole)? <= 5 { float.clone() } else { Float64 }
+        }
+        (Decimal128(p, s), Decimal128(q, t)) => {
+            let (scale, whole) =
+                ((*s).max(*t), (i16::from(*p) - i16::from(*s)).max(i16::from(*q) - i16::from(*t)));
+            let precision = u8::try_from(whole + i16::from(scale)).ok().filter(|p| *p <= 38)?;
+            Decimal128(precision, scale)
+        }
+        (Decimal128(p, s), whole) | (whole, Decimal128(p, s)) if whole.is_integer() => {
+            let before = i16::from(*p) - i16::from(*s);
+            let precision = before.max(i16::from(digits(whole)?)) + i16::from(*s);
+            Decimal128(u8::try_from(precision).ok().filter(|p| *p <= 38)?, *s)
+        }
+        (Date32, time @ Timestamp(..)) | (time @ Timestamp(..), Date32) => time.clone(),
+        (Timestamp(u, a), Timestamp(v, b)) if a.is_some() == b.is_some() => {
+            let nanos = *u == TimeUnit::Nanosecond || *v == TimeUnit::Nanosecond;
+            let unit = if nanos { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
+            Timestamp(unit, a.as_ref().map(|_| "UTC".into()))
+        }
+        (List(a), List(b)) => {
+            let item = common(a.data_type(), b.data_type())?;
+            List(Arc::new(alike(a, b).with_data_type(item)))
+        }
+        (Struct(a), Struct(b)) => Struct(members(a, b)?),
+        // A small sample of an object whose keys are data looks like a struct.
+        (map @ Map(..), Struct(fields)) | (Struct(fields), map @ Map(..)) => map_of(
+            fields.iter().try_fold(json_values(map)?.clone(), |all, one| common(&all, one.data_type()))?,
+        ),
+        (Map(entries, _), Map(other, _)) => {
+            let (Struct(pair), Struct(other)) = (entries.data_type(), other.data_type()) else { return None };
+            let wider = |(a, b): (&FieldRef, &FieldRef)| {
+                let kind = common(a.data_type(), b.data_type())?;
+                Some(alike(a, b).with_data_type(kind).with_nullable(a.is_nullable() || b.is_nullable()))
+            };
+            let pair: Option<Fields> = pair.iter().zip(other).map(wider).collect();
+            Map(Arc::new(entries.as_ref().clone().with_data_type(Struct(pair?))), false)
+        }
+        (Utf8View, other) | (other, Utf8View) if !other.is_nested() && !other.is_binary() => Utf8View,
+        _ => return None,
+    })
+}
+
+/// Digits that a type's whole numbers have.
+fn digits(kind: &DataType) -> Option<u8> {
+    Some(match kind {
+        DataType::Int8 | DataType::UInt8 => 3,
+        DataType::Int16 | DataType::UInt16 => 5,
+        DataType::Int32 | DataType::UInt32 => 10,
+        DataType::Int64 => 19,
+        DataType::UInt64 => 20,
+        _ => return None,
+    })
+}
+
+/// The values of a map as it is inferred from JSON.
+fn json_values(map: &DataType) -> Option<&DataType> {
+    map_values(map).filter(|values| map_of((*values).clone()) == *map)
+}
+
+/// The first field, which may be null, with what is said of the meaning of both: text of one file may be a UUID, and of another anything.
+fn alike(a: &Field, b: &Field) -> Field {
+    let field = a.clone().with_nullable(true);
+    if a.metadata() == b.metadata() { field } else { field.with_metadata(HashMap::new()) }
+}
+
+fn members(a: &Fields, b: &Fields) -> Option<Fields> {
+    let mut all: Vec<Field> = a.iter().map(|f| f.as_ref().clone().with_nullable(true)).collect();
+    let places: HashMap<_, _> = a.iter().map(|field| field.name()).zip(0..).collect();
+    for field in b {
+        match places.get(field.name()).map(|at: &usize| &mut all[*at]) {
+            Some(known) => {
+                let kind = common(known.data_type(), field.data_type())?;
+                *known = alike(known, field).with_data_type(kind);
+            }
+            None => all.push(field.as_ref().clone().with_nullable(true)),
+        }
+    }
+    Some(all.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_common_type_loses_nothing() {
+        use DataType::{Boolean, Date32, Decimal128, Float64, Int32, Int64, UInt32, UInt64, Utf8View};
+        let utc = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
+        let local = DataType::Timestamp(TimeUnit::Microsecond, None);
+        for (a, b, wanted) in [
+            (Int32, Int64, Some(Int64)),
+            (Int32, UInt32, Some(Int64)),
+            (UInt64, Int64, Some(Decimal128(20, 0))),
+            (Int64, Float64, Some(Float64)),
+            (Decimal128(10, 2), Decimal128(8, 4), Some(Decimal128(12, 4))),
+            (Decimal128(10, 2), Int64, Some(Decimal128(21, 2))),
+            (Decimal128(38, 0), Decimal128(10, 4), None),
+            (Date32, utc.clone(), Some(utc.clone())),
+            (local, utc, None),
+            (Int64, Utf8View, Some(Utf8View)),
+            (map_of(Int64), map_of(Float64), Some(map_of(Float64))),
+            (Boolean, Int64, None),
+        ] {
+            assert_eq!(common(&a, &b), wanted, "{a} {b}");
+            assert_eq!(common(&b, &a), wanted, "{b} {a}");
+        }
+    }
+}

@@ -13,7 +13,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use arrow_avro::reader::ReaderBuilder;
 
-use super::columnar;
+use crate::convert;
 
 /// Length of the marker between blocks, with which a whole file ends.
 pub const MARKER: usize = 16;
@@ -39,7 +39,7 @@ impl Decoder {
         header.push(0);
         header.extend_from_slice(&[0; MARKER]);
         let schema = ReaderBuilder::new().build(&header[..])?.schema();
-        Ok(Self { header, schema: Arc::new(columnar::marked(&schema)) })
+        Ok(Self { header, schema: Arc::new(convert::marked(&schema)) })
     }
 
     /// Decodes `count` concatenated records.

@@ -1,35 +1,24 @@
 //! From the columns that a file has to those that are wanted: canonical types, declared types, missing columns, and the
 //! predicate where the format could not apply it itself.
 
-mod choice;
-mod inside;
-mod values;
-
 use std::collections::HashSet;
 use std::sync::{Arc, Once};
 
-use arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions,
-    make_comparator, new_null_array,
-};
+use arrow::array::{BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::{CastOptions, SortOptions, cast, cast_with_options, filter_record_batch, nullif};
-use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema, SchemaRef};
-use arrow::error::ArrowError;
+use arrow::compute::{cast, filter_record_batch};
+use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
-pub use self::choice::marked;
-pub(crate) use self::inside::any_leaf;
-pub use self::values::{Meaning, canonical, canonical_field};
-use super::read::{BadRecord, Piece, ReadRequest};
-use super::widen::common;
+use crate::convert::{self, Meaning, canonical_field, convert_checked};
 use crate::predicate::evaluate;
+use crate::read::{BadRecord, Piece, ReadRequest};
 use crate::unplanned::{self, Warner};
-use crate::{ndjson, places, typed};
+use crate::{ndjson, places};
 
 /// Name of the column that counts rows; no file can have it, for names hold no NUL.
 pub const ROW: &str = "\0row";
@@ -105,7 +94,7 @@ impl Columns {
         unplanned::names(file).filter(|name| !planned.contains(name)).for_each(|name| warner.column(name));
         for field in &self.needed {
             if let Some(at) = found.get(field.name().as_str()) {
-                inside::unplanned(file.field(*at).data_type(), field.data_type(), field.name(), warner);
+                convert::unplanned(file.field(*at).data_type(), field.data_type(), field.name(), warner);
             }
         }
     }
@@ -144,18 +133,8 @@ impl Columns {
                 continue;
             };
             next = at + 1;
-            let found = &found[at];
-            let before = decoded.column(at);
-            let column = match inside::bends(before.data_type(), field.data_type()) {
-                true => new_null_array(field.data_type(), rows),
-                false => convert(before, found, field)?,
-            };
-            if column.null_count() > before.logical_null_count() {
-                bad.extend(failed(before, &column).map(|row| (row, index)));
-            }
-            if column.data_type().is_nested() && inside::may_lose(before.data_type(), column.data_type()) {
-                bad.extend(inside::lost(before, &column).into_iter().map(|row| (row, index)));
-            }
+            let (column, lost) = convert_checked(decoded.column(at), &found[at], field)?;
+            bad.extend(lost.into_iter().map(|row| (row, index)));
             columns.push(column);
         }
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
@@ -232,80 +211,6 @@ struct Selected {
     keep: Option<BooleanBuffer>,
     rejected: Vec<BadRecord>,
     pruned: u64,
-}
-
-/// A column in the wanted type. Values that it cannot hold, or only with something lost, become null. `found` is what the file says
-/// of it.
-///
-/// # Errors
-/// If no value of the file's type can become one of the wanted type.
-pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayRef> {
-    let (from, to) = (found.data_type(), field.data_type());
-    if column.data_type() == to {
-        return Ok(column.clone());
-    }
-    let impossible = |e: ArrowError| {
-        let message = format!(
-            "column `{}` is {} in the file and cannot become {}",
-            field.name(),
-            type_name(from),
-            type_name(to)
-        );
-        Error::bad_input("column-type", message)
-            .because(e)
-            .help("declare another type in `schema`, or leave the column out")
-    };
-    let column =
-        values::held(column, found).and_then(|held| values::aligned(&held, to)).map_err(impossible)?;
-    let from = column.data_type();
-    if from.is_nested() && to.is_string() {
-        let texts: ArrayRef = Arc::new(ndjson::texts(&column)?);
-        return cast(&texts, to).map_err(impossible);
-    }
-    let options = CastOptions { safe: true, ..CastOptions::default() };
-    let cast_to =
-        |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options).map_err(impossible);
-    if from.is_string() && !to.is_string() && !to.is_nested() && !to.is_binary() {
-        return typed(cast_to(&column, &DataType::Utf8View)?.as_string_view(), to);
-    }
-    let converted = cast_to(&column, to)?;
-    if from.equals_datatype(to) || keeps_all(from, to) {
-        return Ok(converted);
-    }
-    let back = cast_to(&converted, from)?;
-    let same = make_comparator(&column, &back, SortOptions::default()).map_err(impossible)?;
-    let narrow = matches!((from, to), (DataType::Float64, DataType::Float32 | DataType::Float16));
-    let floats = column.as_primitive_opt::<Float64Type>();
-    let kept = (0..column.len()).map(|row| {
-        // A fraction is rounded by every float; a whole number that comes back as another one is none of them.
-        let rounded = || floats.is_some_and(|f| f.value(row).fract() != 0.0 && back.is_valid(row));
-        same(row, row).is_eq() || narrow && rounded() && !left_range(&converted, row)
-    });
-    let lost = BooleanArray::from_iter(kept.map(|kept| Some(!kept)));
-    nullif(&converted, &lost).map_err(impossible)
-}
-
-/// Whether a fraction has become infinite or zero.
-fn left_range(column: &ArrayRef, row: usize) -> bool {
-    column
-        .as_primitive_opt::<Float32Type>()
-        .is_some_and(|f| f.value(row).is_infinite() || f.value(row) == 0.0)
-}
-
-/// Whether a type holds every value of another.
-fn keeps_all(from: &DataType, to: &DataType) -> bool {
-    match (from, to) {
-        (DataType::Null, _) => true,
-        (_, to) if to.is_string() => true,
-        (from, to) if from.is_integer() && to.is_integer() => common(from, to).as_ref() == Some(to),
-        (DataType::Float32, DataType::Float64) => true,
-        _ => false,
-    }
-}
-
-fn failed<'a>(before: &'a ArrayRef, after: &'a ArrayRef) -> impl Iterator<Item = usize> + 'a {
-    let nulls = before.logical_nulls();
-    (0..after.len()).filter(move |&row| after.is_null(row) && nulls.as_ref().is_none_or(|n| n.is_valid(row)))
 }
 
 fn id(ids: &RowIds, row: usize) -> u64 {

@@ -27,8 +27,8 @@
 #[cfg(feature = "avro")]
 pub mod avro;
 pub mod columnar;
+pub mod convert;
 pub mod csv;
-pub mod declared;
 pub mod guard;
 pub mod infer;
 pub mod ipc;
@@ -39,9 +39,7 @@ pub mod predicate;
 pub mod read;
 pub mod sniff;
 mod text;
-mod typed;
 pub mod unplanned;
-pub mod widen;
 
 use arrow::array::RecordBatch;
 use arrow::buffer::ScalarBuffer;
@@ -58,7 +56,6 @@ pub use infer::Inferred;
 pub use text::date::DateOrder;
 pub use text::number::exceeds_float;
 pub use text::record::places;
-pub use typed::typed;
 
 /// Bytes kept of a record that is too long.
 pub const OVERLONG_KEPT: usize = 64 << 10;

@@ -24,8 +24,8 @@ use conveyor_model::sink::Refused;
 use conveyor_model::types::{MEANING, without_views};
 use conveyor_model::{Error, Result};
 
-use super::columnar::{Meaning, any_leaf};
 use crate::check_types;
+use crate::convert::{Meaning, any_leaf};
 
 /// A columnar format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

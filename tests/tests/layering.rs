@@ -22,7 +22,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("epoch", &["model"]),
     ("net", &["model"]),
     ("planner", &["model", "expr"]),
-    ("engine", &["model", "expr", "epoch"]),
+    ("engine", &["model", "expr", "epoch", "formats"]),
     ("flight", &["model", "proto"]),
     ("raft", &["model", "proto"]),
     ("sidecar", &["model", "proto", "expr", "engine", "connectors", "store", "flight", "net"]),

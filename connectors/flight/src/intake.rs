@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use conveyor_formats::declared::fit;
+use conveyor_formats::convert::fit;
 use conveyor_model::credit::cost;
 use conveyor_model::{Epoch, Error, Kind, PipelineId, Positions, Result};
 use futures::future::BoxFuture;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
-use conveyor_formats::declared::pick;
+use conveyor_formats::convert::pick;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::{Read, Source, SourceContext, SourceRows};
 use conveyor_model::{Batch, Epoch, Error, Origin, Positions, Result};

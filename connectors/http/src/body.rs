@@ -8,7 +8,7 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use bytes::Bytes;
 use conveyor_connector_sdk::reread;
-use conveyor_formats::declared::{fit, pick};
+use conveyor_formats::convert::{fit, pick};
 use conveyor_formats::{CsvOptions, DecodeOptions, RejectedRecord, TextFormat};
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::credit::cost;

@@ -13,7 +13,7 @@ use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use bytes::Bytes;
-use conveyor_formats::typed;
+use conveyor_formats::convert::typed;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::source::{Reread, Rereader};
 use conveyor_model::types::type_name;

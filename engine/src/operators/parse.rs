@@ -5,7 +5,6 @@
 
 mod columns;
 mod csv;
-mod exact;
 mod json;
 mod key_value;
 mod regex;
@@ -13,6 +12,7 @@ mod regex;
 use arrow::array::{Array, ArrayRef, AsArray, StringViewArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, FieldRef};
+use conveyor_formats::convert::for_cast;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::step::{Parse, ParseFormat, Step};
 use conveyor_model::{Batch, Result};
@@ -85,7 +85,7 @@ impl Operator for ParseText {
                 made.push(values);
                 continue;
             }
-            let values = exact::for_cast(&values, field.data_type()).map_err(kernel)?;
+            let values = for_cast(&values, field.data_type()).map_err(kernel)?;
             let typed = conveyor_expr::cast(&values, field.data_type(), field.name());
             failed.add(typed.failures);
             made.push(typed.values);
@@ -97,5 +97,36 @@ impl Operator for ParseText {
         let rows = self.layout.assemble(batch.rows(), &made)?;
         out.emit(batch.with_rows(rows));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::datatypes::TimeUnit;
+
+    use super::*;
+
+    #[test]
+    fn what_a_cast_would_change_is_refused() {
+        for (to, kept, changed) in [
+            (DataType::Decimal128(5, 2), "-1.230", "-1.239"),
+            (DataType::Decimal128(5, 2), "1.239e1", "1e-3"),
+            (DataType::Float64, "9007199254740992", "9007199254740993"),
+            (DataType::Float32, "0.1234567891", "1e-60"),
+            (DataType::Time64(TimeUnit::Microsecond), "09:30", "0930"),
+            (DataType::Date32, "2024-01-01 00:00:00", "2024-01-01T23:00:00-05:00"),
+            (
+                DataType::Timestamp(TimeUnit::Microsecond, None),
+                "2024-01-01T23:00:00",
+                "2024-01-01T23:00:00-05:00",
+            ),
+        ] {
+            let texts: ArrayRef = Arc::new(StringViewArray::from(vec![kept, changed]));
+            let typed = conveyor_expr::cast(&for_cast(&texts, &to).expect("texts"), &to, "v");
+            let failed: Vec<usize> = typed.failures.iter().map(|(row, _)| *row).collect();
+            assert_eq!(failed, [1], "{kept} {changed}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
 use bytes::Bytes;
 use conveyor_formats::DecodeOptions;
-use conveyor_formats::widen::common;
+use conveyor_formats::convert::common;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::types::type_name;
 

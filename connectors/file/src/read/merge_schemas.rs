@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
-use conveyor_formats::widen::common;
+use conveyor_formats::convert::common;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 

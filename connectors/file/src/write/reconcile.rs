@@ -2,7 +2,7 @@
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::SchemaRef;
-use conveyor_formats::columnar;
+use conveyor_formats::convert::convert;
 use conveyor_formats::portable::Form;
 use conveyor_model::{Error, Result};
 
@@ -19,7 +19,7 @@ pub(crate) fn fitting(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBa
         let (at, from) = place(name)
             .or_else(|| place(&Form::Avro.column_name(name)))
             .ok_or_else(|| unlike(format!("no column `{name}`")))?;
-        let column = columnar::convert(rows.column(at), from, field)?;
+        let column = convert(rows.column(at), from, field)?;
         // A value that does not fit is an error, not a null.
         match column.null_count() > rows.column(at).logical_null_count() {
             true => Err(unlike(format!("a value of `{name}` does not fit"))),

@@ -7,7 +7,7 @@ use arrow::array::{
     TimestampMicrosecondArray,
 };
 use arrow::datatypes::{DataType, Field, TimeUnit};
-use conveyor_formats::columnar::convert;
+use conveyor_formats::convert::convert;
 use conveyor_model::Result;
 
 use crate::wire::batch::Record;

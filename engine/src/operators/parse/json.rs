@@ -10,12 +10,13 @@ use arrow::array::{Array, ArrayRef, RecordBatch, StringViewArray, UInt32Array};
 use arrow::compute::{concat_batches, take};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use arrow::json::ReaderBuilder;
+use conveyor_formats::convert::numbers_as_text;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::nested::repeated_key;
 
 use super::super::layout::kernel;
-use super::{Format, Parts, exact};
+use super::{Format, Parts};
 
 /// Deepest nesting of a text: the reader follows deeper ones by recursion.
 const MAX_DEPTH: usize = 128;
@@ -31,7 +32,7 @@ impl Json {
     pub(super) fn new(column: &str, fields: &[FieldRef]) -> Self {
         let read = |field: &FieldRef| {
             let of = if field.data_type().is_nested() {
-                exact::as_text(field.data_type())
+                numbers_as_text(field.data_type())
             } else {
                 DataType::Utf8View
             };

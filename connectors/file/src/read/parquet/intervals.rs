@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::Schema;
-use conveyor_formats::columnar::Meaning;
+use conveyor_formats::convert::Meaning;
 use parquet::arrow::ArrowSchemaConverter;
 use parquet::basic::ConvertedType;
 use parquet::errors::Result;

@@ -8,7 +8,7 @@ use std::ops::Range;
 use arrow::array::{Array, ArrayRef, BooleanArray, UInt64Array};
 use arrow::compute::cast;
 use arrow::datatypes::SchemaRef;
-use conveyor_formats::columnar::canonical;
+use conveyor_formats::convert::canonical;
 use conveyor_formats::predicate::compare;
 use conveyor_model::predicate::{Comparison, Condition, Literal, Predicate};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;

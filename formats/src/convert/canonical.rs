@@ -14,7 +14,7 @@ use arrow::datatypes::{
 use arrow::error::ArrowError;
 use conveyor_model::types::MEANING;
 
-use super::choice;
+use super::unions;
 
 /// Milliseconds of a day.
 const DAY: i64 = 86_400_000;
@@ -70,7 +70,7 @@ pub fn canonical_field(field: &Field) -> DataType {
         Some(Meaning::Interval) => DataType::Interval(IntervalUnit::MonthDayNano),
         Some(Meaning::Choice) => match field.data_type() {
             DataType::Union(members, _) => {
-                choice::widest(members).unwrap_or_else(|| field.data_type().clone())
+                unions::widest(members).unwrap_or_else(|| field.data_type().clone())
             }
             other => canonical(other),
         },
@@ -101,7 +101,7 @@ impl Meaning {
             Some("uuid") => return Some(Meaning::Uuid),
             Some("json") => return Some(Meaning::Json),
             Some("interval") => return Some(Meaning::Interval),
-            Some(choice::CHOICE) => return Some(Meaning::Choice),
+            Some(unions::CHOICE) => return Some(Meaning::Choice),
             _ => {}
         }
         match kind {
@@ -113,7 +113,7 @@ impl Meaning {
     }
 
     /// What a column of the engine says of it, so that a format that knows it can write it as that.
-    pub(super) fn notes(self) -> HashMap<String, String> {
+    pub(crate) fn notes(self) -> HashMap<String, String> {
         let name = match self {
             Meaning::Uuid => "uuid",
             Meaning::Json => "json",
@@ -148,7 +148,7 @@ pub(super) fn held(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowEr
     let cast = |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options);
     // The file's type says more of its parts than that of the values.
     match (field.data_type(), &to) {
-        (DataType::Union(members, _), _) => choice::settled(column, members, &to),
+        (DataType::Union(members, _), _) => unions::settled(column, members, &to),
         (DataType::Dictionary(_, value), _) => {
             let plain = cast(column, value)?;
             held(&plain, &field.clone().with_data_type(value.as_ref().clone()))

@@ -1,16 +1,17 @@
 //! From the columns that a client has to those that a manifest declares: by name, and only where no value changes.
 
-mod digits;
-mod growth;
-
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, Schema, SchemaRef, TimeUnit};
+use arrow::datatypes::{DataType, Schema, SchemaRef};
 use conveyor_model::credit::column_cost;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
+
+use super::nested::first_nanoseconds;
+use super::size;
+use super::types::widens_deeply;
 
 /// Bytes that a column may take once it is converted. One that has more before it is may become [`MOST_GROWTH`] times as large.
 const MOST_BYTES: u64 = 64 << 20;
@@ -74,12 +75,12 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
     if from == to {
         return Ok(column.clone());
     }
-    if !keeps(from, to) {
+    if !widens_deeply(from, to) {
         let (from, to) = (type_name(from), type_name(to));
         return Err(format!("{from} cannot become {to} without a change of values"));
     }
     let most = MOST_BYTES.max(MOST_GROWTH.saturating_mul(column_cost(column)));
-    if let Some(bytes) = growth::converted(column, to).filter(|bytes| *bytes > most) {
+    if let Some(bytes) = size::converted(column, to).filter(|bytes| *bytes > most) {
         return Err(format!(
             "it would take {} MiB as {}, and {} are the most; put the rows in smaller batches",
             bytes >> 20,
@@ -88,47 +89,11 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
         ));
     }
     // Nanoseconds are the one form that has more digits than there is room for, and a cast cuts them without a word.
-    if let Some(place) = digits::lost(column) {
+    if let Some(place) = first_nanoseconds(column) {
         return Err(format!("the time at `{name}{place}` has nanoseconds; microseconds are kept"));
     }
     let options = CastOptions { safe: false, ..CastOptions::default() };
     cast_with_options(column, to, &options).map_err(|e| e.to_string())
-}
-
-/// Whether every value of a type has its like in another.
-fn keeps(from: &DataType, to: &DataType) -> bool {
-    use DataType as T;
-    let text = |t: &T| matches!(t, T::Utf8 | T::LargeUtf8 | T::Utf8View);
-    let bytes = |t: &T| matches!(t, T::Binary | T::LargeBinary | T::BinaryView | T::FixedSizeBinary(_));
-    match (from, to) {
-        (a, b) if a == b => true,
-        (T::Null, _) => true,
-        (T::Dictionary(_, values), to) => keeps(values, to),
-        (a, b) if text(a) && text(b) => true,
-        (a, T::Binary | T::LargeBinary | T::BinaryView) if bytes(a) => true,
-        (T::Float16 | T::Float32, T::Float32 | T::Float64) => true,
-        (T::Timestamp(_, a), T::Timestamp(TimeUnit::Microsecond, b)) => a.is_some() == b.is_some(),
-        (T::Time32(_) | T::Time64(_), T::Time64(_)) => true,
-        (T::List(a) | T::LargeList(a) | T::FixedSizeList(a, _), T::List(b) | T::LargeList(b)) => {
-            keeps(a.data_type(), b.data_type())
-        }
-        (T::Struct(a), T::Struct(b)) => {
-            a.len() == b.len()
-                && a.iter().zip(b).all(|(a, b)| a.name() == b.name() && keeps(a.data_type(), b.data_type()))
-        }
-        (a, b) if a.is_integer() && b.is_integer() => wider(a, b),
-        _ => false,
-    }
-}
-
-fn wider(from: &DataType, to: &DataType) -> bool {
-    let width = |t: &DataType| t.primitive_width().unwrap_or(0);
-    let signed = DataType::is_signed_integer;
-    match (signed(from), signed(to)) {
-        (a, b) if a == b => width(from) <= width(to),
-        (false, true) => width(from) < width(to),
-        _ => false,
-    }
 }
 
 /// Only some of the columns, in this order.
@@ -154,7 +119,7 @@ mod tests {
         TimestampMillisecondArray, TimestampNanosecondArray,
     };
     use arrow::buffer::OffsetBuffer;
-    use arrow::datatypes::{Field, Fields, Int32Type, Int64Type, TimestampMicrosecondType};
+    use arrow::datatypes::{Field, Fields, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType};
 
     use super::*;
 

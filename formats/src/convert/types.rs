@@ -1,4 +1,4 @@
-//! Type widening: the common supertype of two types.
+//! What two types alone say about a conversion, and their common supertype.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -109,6 +109,96 @@ fn members(a: &Fields, b: &Fields) -> Option<Fields> {
     Some(all.into())
 }
 
+/// Whether `to` is the same kind of type as `from` and at least as wide, not looking into nested types.
+fn widens(from: &DataType, to: &DataType) -> bool {
+    use DataType::{Binary, BinaryView, Float16, Float32, Float64, LargeBinary, Null};
+    match (from, to) {
+        (Null, _) | (Float16 | Float32, Float32 | Float64) => true,
+        (a, Binary | LargeBinary | BinaryView) if a.is_binary() => true,
+        (a, b) if a.is_integer() && b.is_integer() => common(a, b).as_ref() == Some(b),
+        (a, b) => a == b || a.is_string() && b.is_string(),
+    }
+}
+
+/// Whether a type holds every value of another.
+pub(super) fn keeps_all(from: &DataType, to: &DataType) -> bool {
+    to.is_string() || widens(from, to)
+}
+
+/// Whether a type widens at every depth. Times count as widening: their values have to be checked for nanoseconds.
+pub(super) fn widens_deeply(from: &DataType, to: &DataType) -> bool {
+    use DataType as T;
+    match (from, to) {
+        (a, b) if widens(a, b) => true,
+        (T::Dictionary(_, values), to) => widens_deeply(values, to),
+        (T::Timestamp(_, a), T::Timestamp(TimeUnit::Microsecond, b)) => a.is_some() == b.is_some(),
+        (T::Time32(_) | T::Time64(_), T::Time64(_)) => true,
+        (T::List(a) | T::LargeList(a) | T::FixedSizeList(a, _), T::List(b) | T::LargeList(b)) => {
+            widens_deeply(a.data_type(), b.data_type())
+        }
+        (T::Struct(a), T::Struct(b)) => {
+            let same = |(a, b): (&FieldRef, &FieldRef)| {
+                a.name() == b.name() && widens_deeply(a.data_type(), b.data_type())
+            };
+            a.len() == b.len() && a.iter().zip(b).all(same)
+        }
+        _ => false,
+    }
+}
+
+/// Whether a conversion between two nested types can lose a value.
+pub(super) fn may_lose(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::Struct(a), DataType::Struct(b)) => a.iter().enumerate().any(|(at, a)| {
+            same(b, a.name(), at).is_some_and(|same| may_lose(a.data_type(), b[same].data_type()))
+        }),
+        (DataType::Map(a, _), DataType::Map(b, _)) => may_lose(a.data_type(), b.data_type()),
+        (a, b) => match (item(a), item(b)) {
+            (Some(a), Some(b)) => may_lose(a, b),
+            (None, None) => {
+                let same_unit =
+                    matches!((a, b), (DataType::Timestamp(a, _), DataType::Timestamp(b, _)) if a == b);
+                !(same_unit || keeps_all(a, b) || a.is_binary() && b.is_binary())
+            }
+            _ => true,
+        },
+    }
+}
+
+/// Whether values, at any depth, would convert into others that mean something else: a point in time without its zone, a number as a time
+/// in a unit that nobody has named, or the reverse. Text is refused there, too.
+pub(super) fn changes_meaning(from: &DataType, to: &DataType) -> bool {
+    use DataType::{Date32, Date64, Map, Struct, Time32, Time64, Timestamp};
+    let timely = |kind: &DataType| matches!(kind, Date32 | Date64 | Time32(_) | Time64(_) | Timestamp(..));
+    match (from, to) {
+        (Timestamp(_, Some(_)), Timestamp(_, None)) => true,
+        (Struct(a), Struct(b)) => a.iter().enumerate().any(|(at, a)| {
+            same(b, a.name(), at).is_some_and(|same| changes_meaning(a.data_type(), b[same].data_type()))
+        }),
+        (Map(a, _), Map(b, _)) => changes_meaning(a.data_type(), b.data_type()),
+        (a, b) if a.is_numeric() && timely(b) || timely(a) && b.is_numeric() => true,
+        (a, b) => item(a).zip(item(b)).is_some_and(|(a, b)| changes_meaning(a, b)),
+    }
+}
+
+/// The place of a member, which is mostly at or soon behind the one that it has in the other type.
+pub(super) fn same(members: &Fields, name: &str, near: usize) -> Option<usize> {
+    let near = near.min(members.len());
+    (near..members.len()).chain(0..near).find(|at| members[*at].name() == name)
+}
+
+/// The type of the items of a list.
+pub(super) fn item(kind: &DataType) -> Option<&DataType> {
+    match kind {
+        DataType::List(item)
+        | DataType::LargeList(item)
+        | DataType::ListView(item)
+        | DataType::LargeListView(item)
+        | DataType::FixedSizeList(item, _) => Some(item.data_type()),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,5 +225,14 @@ mod tests {
             assert_eq!(common(&a, &b), wanted, "{a} {b}");
             assert_eq!(common(&b, &a), wanted, "{b} {a}");
         }
+    }
+
+    #[test]
+    fn most_conversions_lose_nothing() {
+        let list = |kind| DataType::List(Arc::new(Field::new("item", kind, true)));
+        assert!(!may_lose(&list(DataType::Int32), &list(DataType::Int64)));
+        assert!(!may_lose(&list(DataType::Utf8), &list(DataType::Utf8View)));
+        assert!(may_lose(&list(DataType::Int64), &list(DataType::Int32)));
+        assert!(may_lose(&list(DataType::Date64), &list(DataType::Date32)));
     }
 }

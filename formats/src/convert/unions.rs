@@ -9,8 +9,8 @@ use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, UnionFields};
 use arrow::error::ArrowError;
 use conveyor_model::types::MEANING;
 
-use super::values::canonical_field;
-use crate::widen::common;
+use super::canonical::canonical_field;
+use super::types::common;
 
 /// Says of a column in a file that its types are alternatives for one value, and no types that a person has set apart.
 pub(super) const CHOICE: &str = "choice";
@@ -53,7 +53,8 @@ pub(super) fn settled(
 }
 
 /// A schema in which each union says that it is a choice.
-pub fn marked(schema: &Schema) -> Schema {
+#[cfg_attr(not(feature = "avro"), expect(dead_code, reason = "only Avro has choices"))]
+pub(crate) fn marked(schema: &Schema) -> Schema {
     Schema::new_with_metadata(schema.fields().iter().map(mark).collect::<Fields>(), schema.metadata().clone())
 }
 

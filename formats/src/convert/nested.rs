@@ -2,47 +2,13 @@
 
 use std::ops::Range;
 
-use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::array::{Array, ArrayRef, AsArray, downcast_dictionary_array};
 use arrow::buffer::NullBuffer;
-use arrow::datatypes::{DataType, Fields};
+use arrow::datatypes::{DataType, Time64NanosecondType, TimestampNanosecondType};
 
-use super::values::value_type;
+use super::canonical::value_type;
+use super::types::{item, same};
 use crate::unplanned::Warner;
-
-/// Whether a conversion between two nested types can lose a value.
-pub(super) fn may_lose(from: &DataType, to: &DataType) -> bool {
-    match (from, to) {
-        (DataType::Struct(a), DataType::Struct(b)) => a.iter().enumerate().any(|(at, a)| {
-            same(b, a.name(), at).is_some_and(|same| may_lose(a.data_type(), b[same].data_type()))
-        }),
-        (DataType::Map(a, _), DataType::Map(b, _)) => may_lose(a.data_type(), b.data_type()),
-        (a, b) => match (item(a), item(b)) {
-            (Some(a), Some(b)) => may_lose(a, b),
-            (None, None) => {
-                let same_unit =
-                    matches!((a, b), (DataType::Timestamp(a, _), DataType::Timestamp(b, _)) if a == b);
-                !(a == b || same_unit || super::keeps_all(a, b) || a.is_binary() && b.is_binary())
-            }
-            _ => true,
-        },
-    }
-}
-
-/// Whether values, at any depth, would convert into others that mean something else: a point in time without its zone, a number as a time
-/// in a unit that nobody has named, or the reverse. Text is refused there, too.
-pub(super) fn bends(from: &DataType, to: &DataType) -> bool {
-    use DataType::{Date32, Date64, Map, Struct, Time32, Time64, Timestamp};
-    let timely = |kind: &DataType| matches!(kind, Date32 | Date64 | Time32(_) | Time64(_) | Timestamp(..));
-    match (from, to) {
-        (Timestamp(_, Some(_)), Timestamp(_, None)) => true,
-        (Struct(a), Struct(b)) => a.iter().enumerate().any(|(at, a)| {
-            same(b, a.name(), at).is_some_and(|same| bends(a.data_type(), b[same].data_type()))
-        }),
-        (Map(a, _), Map(b, _)) => bends(a.data_type(), b.data_type()),
-        (a, b) if a.is_numeric() && timely(b) || timely(a) && b.is_numeric() => true,
-        (a, b) => item(a).zip(item(b)).is_some_and(|(a, b)| bends(a, b)),
-    }
-}
 
 /// Whether `holds` for any of the plain arrays that the values of `array` consist of.
 pub(crate) fn any_leaf(array: &ArrayRef, holds: &dyn Fn(&ArrayRef) -> bool) -> bool {
@@ -58,7 +24,7 @@ pub(crate) fn any_leaf(array: &ArrayRef, holds: &dyn Fn(&ArrayRef) -> bool) -> b
 }
 
 /// Warns of members of a file's type for which the planned one has no place.
-pub(super) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: Warner) {
+pub(crate) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: Warner) {
     let inner = |kind| item(kind).or_else(|| value_type(kind));
     if let (DataType::Struct(found), DataType::Struct(planned)) = (found, planned) {
         for (at, member) in found.iter().enumerate() {
@@ -73,27 +39,48 @@ pub(super) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner
     }
 }
 
-/// The place of a member, which is mostly at or soon behind the one that it has in the other type.
-fn same(members: &Fields, name: &str, near: usize) -> Option<usize> {
-    let near = near.min(members.len());
-    (near..members.len()).chain(0..near).find(|at| members[*at].name() == name)
-}
-
-fn item(kind: &DataType) -> Option<&DataType> {
-    match kind {
-        DataType::List(item)
-        | DataType::LargeList(item)
-        | DataType::ListView(item)
-        | DataType::LargeListView(item)
-        | DataType::FixedSizeList(item, _) => Some(item.data_type()),
-        _ => None,
-    }
-}
-
 /// Rows in which something within the value is null that was not before.
 pub(super) fn lost(before: &ArrayRef, after: &ArrayRef) -> Vec<usize> {
     let pair = Pair::new(before, after);
     (0..after.len()).filter(|row| pair.lost((*row, *row))).collect()
+}
+
+/// The path of the first time that microseconds cannot hold, such as `[1].whens[0]`. Indices count from 0.
+pub(super) fn first_nanoseconds(column: &ArrayRef) -> Option<String> {
+    // One pass over the buffers rules out most columns.
+    fn any(array: &ArrayRef) -> bool {
+        any_leaf(array, &|leaf| match leaf.as_any_dictionary_opt() {
+            Some(dictionary) => any(dictionary.values()),
+            None => nanoseconds(leaf).iter().any(|time| time % 1000 != 0),
+        })
+    }
+    fn first(array: &ArrayRef, rows: Range<usize>) -> Option<String> {
+        rows.enumerate().find_map(|(n, row)| within(array, row).map(|path| format!("[{n}]{path}")))
+    }
+    fn within(array: &ArrayRef, row: usize) -> Option<String> {
+        let plain = array.as_ref();
+        match (array.as_struct_opt(), items(array)) {
+            // Maps are never converted, so they lose nothing.
+            _ if array.is_null(row) || array.as_map_opt().is_some() => None,
+            (Some(whole), _) => (whole.fields().iter().zip(whole.columns())).find_map(|(field, member)| {
+                within(member, row).map(|path| format!(".{}{path}", field.name()))
+            }),
+            (_, Some((places, values))) => first(&values, places(row)),
+            _ => downcast_dictionary_array! {
+                plain => within(plain.values(), plain.key(row)?),
+                _ => nanoseconds(array).get(row).filter(|time| *time % 1000 != 0).map(|_| String::new())
+            },
+        }
+    }
+    any(column).then(|| first(column, 0..column.len()))?
+}
+
+/// The values of a column of times in nanoseconds; empty for other types.
+fn nanoseconds(array: &ArrayRef) -> &[i64] {
+    let stamps = array.as_primitive_opt::<TimestampNanosecondType>().map(|times| &times.values()[..]);
+    stamps
+        .or_else(|| Some(&array.as_primitive_opt::<Time64NanosecondType>()?.values()[..]))
+        .unwrap_or_default()
 }
 
 /// The items of a row.
@@ -197,14 +184,5 @@ mod tests {
         // A member that was not there before is null everywhere.
         let new: ArrayRef = Arc::new(Int64Array::from(vec![None; 4]));
         assert_eq!(lost(&within("a", before), &within("b", new)), [0; 0]);
-    }
-
-    #[test]
-    fn most_conversions_lose_nothing() {
-        let list = |kind| DataType::List(Arc::new(Field::new("item", kind, true)));
-        assert!(!may_lose(&list(DataType::Int32), &list(DataType::Int64)));
-        assert!(!may_lose(&list(DataType::Utf8), &list(DataType::Utf8View)));
-        assert!(may_lose(&list(DataType::Int64), &list(DataType::Int32)));
-        assert!(may_lose(&list(DataType::Date64), &list(DataType::Date32)));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Once};
 
 use arrow::array::{BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::{cast, filter_record_batch};
+use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::origin::RowIds;
@@ -16,9 +16,9 @@ use conveyor_model::{Error, Result};
 
 use crate::convert::{self, Meaning, canonical_field, convert_checked};
 use crate::predicate::evaluate;
-use crate::read::{BadRecord, Piece, ReadRequest};
-use crate::unplanned::{self, Warner};
-use crate::{ndjson, places};
+use crate::read::{Piece, ReadRequest};
+use crate::unplanned::{self, UnplannedWarner};
+use crate::{RejectedRecord, ndjson, places};
 
 /// Name of the column that counts rows; no file can have it, for names hold no NUL.
 pub const ROW: &str = "\0row";
@@ -89,7 +89,7 @@ impl Columns {
 
     /// Warns of what the data has and the plan has not. The first schema that is read needs no call.
     pub fn warn_of_unplanned(&self, file: &Schema) {
-        let (warner, found) = (Warner::of(&self.planned), places(file));
+        let (warner, found) = (UnplannedWarner::of(&self.planned), places(file));
         let planned: HashSet<&str> = unplanned::names(&self.planned).collect();
         unplanned::names(file).filter(|name| !planned.contains(name)).for_each(|name| warner.column(name));
         for field in &self.needed {
@@ -195,8 +195,8 @@ impl Columns {
                 field.name(),
                 type_name(field.data_type())
             );
-            rejected.push(BadRecord {
-                at: id(ids, row),
+            rejected.push(RejectedRecord {
+                offset: id(ids, row),
                 error: RowError::new("cast-failed", message).column(field.name()),
                 bytes: as_json(&decoded.slice(row, 1)),
             });
@@ -209,7 +209,7 @@ impl Columns {
 struct Selected {
     /// `None` for all.
     keep: Option<BooleanBuffer>,
-    rejected: Vec<BadRecord>,
+    rejected: Vec<RejectedRecord>,
     pruned: u64,
 }
 

@@ -78,8 +78,9 @@ pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayR
             .because(e)
             .help("declare another type in `schema`, or leave the column out")
     };
-    let column =
-        canonical::held(column, found).and_then(|held| canonical::aligned(&held, to)).map_err(impossible)?;
+    let column = canonical::to_canonical(column, found)
+        .and_then(|held| canonical::align_members(&held, to))
+        .map_err(impossible)?;
     let from = column.data_type();
     if from.is_nested() && to.is_string() {
         let texts: ArrayRef = Arc::new(ndjson::texts(&column)?);

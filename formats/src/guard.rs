@@ -19,16 +19,16 @@ pub fn decoder_running() -> bool {
     DEPTH.get() > 0
 }
 
-struct Inside;
+struct DepthGuard;
 
-impl Inside {
+impl DepthGuard {
     fn enter() -> Self {
         DEPTH.set(DEPTH.get() + 1);
         Self
     }
 }
 
-impl Drop for Inside {
+impl Drop for DepthGuard {
     fn drop(&mut self) {
         DEPTH.set(DEPTH.get() - 1);
     }
@@ -40,7 +40,7 @@ impl Drop for Inside {
 /// What it says, or `file-corrupt` if it panics.
 pub fn guarded<T>(url: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let caught = catch_unwind(AssertUnwindSafe(|| {
-        let _inside = Inside::enter();
+        let _inside = DepthGuard::enter();
         work()
     }));
     caught.unwrap_or_else(|panic| Err(panicked(url, &*panic)))
@@ -54,7 +54,7 @@ pub async fn guarded_async<T>(url: &str, work: impl Future<Output = T>) -> Resul
     let mut work = pin!(work);
     std::future::poll_fn(|context| {
         let caught = catch_unwind(AssertUnwindSafe(|| {
-            let _inside = Inside::enter();
+            let _inside = DepthGuard::enter();
             work.as_mut().poll(context)
         }));
         match caught {

@@ -16,10 +16,8 @@ use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, Tim
 use conveyor_model::types::{map_of, type_name};
 use conveyor_model::{Error, Result};
 
-pub use csv::Lines;
-pub(crate) use csv::header_names;
-pub use csv::{csv, values};
-pub use json::ndjson;
+pub(crate) use csv::{Lines, csv, header_names, values};
+pub(crate) use json::ndjson;
 
 use super::lines::COLUMN;
 use super::text::column::Kind;
@@ -357,7 +355,7 @@ fn notes(records: usize, skipped: usize, complete: bool) -> Vec<String> {
 ///
 /// # Errors
 /// If other columns are declared.
-pub fn lines(declared: &[FieldRef]) -> Result<Inferred> {
+pub(crate) fn lines(declared: &[FieldRef]) -> Result<Inferred> {
     let line = Fields::from(vec![Field::new(COLUMN, DataType::Utf8View, true)]);
     let schema = declare(line, declared, false)?;
     if Kind::of(schema.field(0).data_type()) != Kind::Text {

@@ -153,7 +153,7 @@ pub struct DecodeOptions {
 /// A record that could not become a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RejectedRecord {
-    /// Byte offset of the record's first byte in the (decompressed) file.
+    /// Byte offset of the record's first byte in the (decompressed) file; its row number or offset in other formats.
     pub offset: u64,
     /// Why.
     pub error: RowError,

@@ -29,7 +29,7 @@ mod keys;
 mod members;
 mod nested;
 mod resolve;
-mod spread;
+mod split;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -37,12 +37,10 @@ mod value;
 
 pub use decoder::Decoder;
 pub use encoder::Encoder;
-pub use encoder::{record, texts};
+pub(crate) use encoder::record;
+pub use encoder::texts;
 pub(crate) use members::MemberIndex;
-pub use nested::readable;
-pub(crate) use nested::{nested_array, value_in_text};
-pub use spread::{Spread, is_list};
-pub use tree::Json;
-pub(crate) use tree::JsonField;
-pub(crate) use value::Unfit;
-pub use value::{Value, writable};
+pub(crate) use nested::{nested_array, readable, value_in_text};
+pub use split::{JsonSplitter, is_list};
+pub(crate) use tree::{Json, JsonField};
+pub(crate) use value::{EncodeError, Value, writable};

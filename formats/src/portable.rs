@@ -30,8 +30,11 @@ use crate::convert::{Meaning, any_leaf};
 /// A columnar format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
+    /// Apache Parquet.
     Parquet,
+    /// Arrow IPC.
     Ipc,
+    /// Apache Avro.
     Avro,
 }
 
@@ -116,12 +119,12 @@ impl Form {
 const AVRO_LEVELS: usize = 30;
 
 /// Brings rows into the types of a file.
-pub struct Fit {
+pub struct PortableCast {
     form: Form,
     schema: SchemaRef,
 }
 
-impl Fit {
+impl PortableCast {
     /// For rows of a schema.
     ///
     /// # Errors
@@ -303,8 +306,8 @@ mod tests {
 
     use super::*;
 
-    fn fit(kind: DataType, form: Form) -> Result<Fit> {
-        Fit::new(&Schema::new(vec![Field::new("v", kind, true)]), form)
+    fn fit(kind: DataType, form: Form) -> Result<PortableCast> {
+        PortableCast::new(&Schema::new(vec![Field::new("v", kind, true)]), form)
     }
 
     #[test]
@@ -338,7 +341,7 @@ mod tests {
             Arc::new(arrow::array::ListArray::from_iter_primitive::<UInt64Type, _, _>(lists));
         let rows = RecordBatch::try_from_iter([("v", lists)]).expect("a column");
         let (kept, refused) =
-            Fit::new(&rows.schema(), Form::Avro).expect("a type").rows(&rows).expect("rows");
+            PortableCast::new(&rows.schema(), Form::Avro).expect("a type").rows(&rows).expect("rows");
         assert_eq!((kept.num_rows(), refused.len(), refused[0].0), (2, 1, 1));
     }
 

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
-use conveyor_model::dead_letter::{Rejected, RowError};
+use conveyor_model::dead_letter::Rejected;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::SourceRows;
 use conveyor_model::{Batch, Error, Origin, Result, RowRef};
+
+use crate::RejectedRecord;
 
 /// What all readers of a source are asked for.
 #[derive(Clone)]
@@ -27,17 +29,6 @@ pub struct ReadRequest {
     pub grows: bool,
 }
 
-/// A record that could not become a row.
-#[derive(Debug)]
-pub struct BadRecord {
-    /// Byte offset or row number.
-    pub at: u64,
-    /// Why.
-    pub error: RowError,
-    /// What stands there.
-    pub bytes: Vec<u8>,
-}
-
 /// Rows of one read.
 pub struct Piece {
     /// The rows, projected.
@@ -45,7 +36,7 @@ pub struct Piece {
     /// Their positions.
     pub ids: RowIds,
     /// Records that could not become rows.
-    pub rejected: Vec<BadRecord>,
+    pub rejected: Vec<RejectedRecord>,
     /// Rows left out by the predicate.
     pub pruned: u64,
     /// Bytes read for it.
@@ -64,7 +55,7 @@ impl Piece {
             );
         }
         let rejected = self.rejected.into_iter().map(|bad| Rejected {
-            row: RowRef { source: source.clone(), split: known_as.clone(), position: bad.at, sub: 0 },
+            row: RowRef { source: source.clone(), split: known_as.clone(), position: bad.offset, sub: 0 },
             error: bad.error,
             bytes: bad.bytes,
         });

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use conveyor_model::{Error, Result};
 use serde_json::{Value, json};
 
-use self::delimiter::Fit;
-pub use self::foreign::{check_text, cure_by_ending, kind_of, packed};
+use self::delimiter::Score;
+pub use self::foreign::{check_text, help_for_extension, kind_of, packed};
 use self::title::Title;
 use super::csv::{CsvOptions, Ending, ending, skip_lines, strip};
 use super::infer::values;
@@ -25,7 +25,7 @@ use super::text::number::number_end;
 
 /// Settings that were found, by their names in a manifest, and what a person should know.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Shape {
+pub struct Sniffed {
     /// Name and value.
     pub settings: BTreeMap<&'static str, Value>,
     /// What can be read in two ways, after the name of the setting that decides it.
@@ -217,8 +217,8 @@ pub fn csv(
     given: impl Fn(&str) -> bool,
     known: &[String],
     (sample, complete): (&[u8], bool),
-) -> Result<Shape> {
-    let (mut csv, mut shape) = (csv.clone(), Shape::default());
+) -> Result<Sniffed> {
+    let (mut csv, mut shape) = (csv.clone(), Sniffed::default());
     if !given("skipLines") && !given("delimiter") && first_line_tells(&mut csv, sample) {
         shape.settings.insert("skipLines", json!(csv.skip_lines));
         shape.settings.insert("delimiter", delimiter(csv.delimiter));
@@ -258,8 +258,8 @@ pub fn csv(
     }
     shape.quotes_all = quotes::everywhere(&csv, sample, complete);
     let body = &rows_now[usize::from(csv.header).min(rows_now.len())..];
-    numbers::tell(body, &csv, &given, &mut shape);
-    dates::tell(body, given("dateOrder"), &mut shape);
+    numbers::detect(body, &csv, &given, &mut shape);
+    dates::detect(body, given("dateOrder"), &mut shape);
     if csv.header && !given("header") {
         shape.warnings.extend(no_names(&rows_now).map(|why| ("", why)));
     }
@@ -314,7 +314,7 @@ fn unsure(rows: &[Row], header: usize, delimiter: u8) -> Error {
 }
 
 /// Says that a file with one column may be a table with a title.
-fn one_column(fit: &Fit) -> Option<String> {
+fn one_column(fit: &Score) -> Option<String> {
     let Title::Unsure(header) = fit.title else { return None };
     let prose = |row: &Row| row.values[1..].iter().all(|(text, _)| text.starts_with(b" "));
     let mark = char::from(fit.delimiter);

@@ -8,7 +8,7 @@ use arrow::datatypes::Schema;
 use parking_lot::Mutex;
 
 /// Names that are told for one schema. Where keys are data, each record has new ones.
-pub const MOST: usize = 20;
+pub(crate) const MOST: usize = 20;
 /// Schemas for which a process remembers what it has told.
 const SCHEMAS: usize = 4096;
 /// Characters of a name that are told.
@@ -21,9 +21,9 @@ static TOLD: Mutex<BTreeMap<u64, Vec<String>>> = Mutex::new(BTreeMap::new());
 
 /// Warns of names that a planned schema lacks.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Warner(u64);
+pub(crate) struct UnplannedWarner(u64);
 
-impl Warner {
+impl UnplannedWarner {
     pub(crate) fn of(planned: &Schema) -> Self {
         let mut hasher = DefaultHasher::new();
         names(planned).for_each(|name| name.hash(&mut hasher));
@@ -32,15 +32,15 @@ impl Warner {
 
     /// A column is not planned.
     pub(crate) fn column(self, name: &str) {
-        self.tell(name, "name it with its type under the source's `schema`");
+        self.warn_once(name, "name it with its type under the source's `schema`");
     }
 
     /// A member of an object within a column is not planned.
     pub(crate) fn member(self, path: &str) {
-        self.tell(path, "give its column's whole type under the source's `schema`");
+        self.warn_once(path, "give its column's whole type under the source's `schema`");
     }
 
-    fn tell(self, name: &str, cure: &str) {
+    fn warn_once(self, name: &str, cure: &str) {
         let name: String = name.chars().take(LONGEST).collect();
         let mut all = TOLD.lock();
         if all.len() > SCHEMAS {
@@ -59,11 +59,11 @@ impl Warner {
 }
 
 /// All planned columns.
-pub fn names(planned: &Schema) -> impl Iterator<Item = &str> {
+pub(crate) fn names(planned: &Schema) -> impl Iterator<Item = &str> {
     planned.fields().iter().map(|field| field.name().as_str()).chain(elsewhere(planned))
 }
 
 /// Those whose values do not come from the records.
-pub fn elsewhere(planned: &Schema) -> impl Iterator<Item = &str> {
+pub(crate) fn elsewhere(planned: &Schema) -> impl Iterator<Item = &str> {
     planned.metadata().get(ELSEWHERE).into_iter().flat_map(|names| names.lines())
 }

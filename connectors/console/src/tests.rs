@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use conveyor_connector_sdk::conformance::fixtures::{Captured, batches, rows};
+use conveyor_connector_sdk::conformance::fixtures::{Captured, batches};
 use conveyor_connector_sdk::conformance::{SinkCase, check_sink};
 use conveyor_connector_sdk::plain::Output;
 use conveyor_model::plan::Mode;

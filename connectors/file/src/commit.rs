@@ -137,7 +137,7 @@ impl FileCommitter {
     }
 
     /// Waits until no other sink adds rows to the one file, and looks at what is there by then.
-    async fn take_turn(&self, name: &str, continued: bool) -> Result<()> {
+    async fn acquire_append_lock(&self, name: &str, continued: bool) -> Result<()> {
         if append_lock::take(&self.target, name, self.layout.owner()).await? {
             // Left only where somebody has ended a turn of ours: others may have added rows since.
             self.target.delete(&self.layout.base(self.context.forgotten)).await?;
@@ -220,7 +220,7 @@ impl FileCommitter {
         self.newest = Some(Some((epoch, writer)));
         self.check_fence(self.newest.flatten())?;
         if self.plan.single.is_none() && !self.layout.replays() {
-            self.ledger.tidy().await?;
+            self.ledger.compact_if_due().await?;
         }
         if last {
             self.clean_parts().await?;
@@ -275,7 +275,7 @@ impl FileCommitter {
         let continued = self.has_made(&name).await?;
         let (parts, size) = self.parts(staged).await?;
         self.leave(&parts).await?;
-        self.take_turn(&name, continued).await?;
+        self.acquire_append_lock(&name, continued).await?;
         fail::fail_point!("file-join-before");
         let mut pieces =
             Pieces { head: crate::write::encode::head(&self.plan)?, parts, size, ..Pieces::default() };
@@ -307,7 +307,7 @@ impl FileCommitter {
             self.target.concatenate(pieces, &scratch, &name).await?;
         } else {
             let all: Vec<String> = pieces.base.into_iter().chain(pieces.parts).collect();
-            compact::join(&self.target, &self.plan, &all, pieces.size, &scratch, &name).await?;
+            compact::merge_parts(&self.target, &self.plan, &all, pieces.size, &scratch, &name).await?;
         }
         fail::fail_point!("file-join-after");
         Ok(Some(name))

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_formats::RejectedRecord;
 use conveyor_formats::read::ReadRequest;
 use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
@@ -77,12 +78,12 @@ impl FileLookup {
     }
 }
 
-fn bad_row(url: &str, bad: &read::BadRecord) -> Error {
+fn bad_row(url: &str, bad: &RejectedRecord) -> Error {
     let column = bad.error.column.as_ref().map_or_else(String::new, |c| format!(", column `{c}`"));
     Error::bad_input("lookup-row", "a row of the lookup table cannot be read")
         .because(format!("{} [{}]{column}", bad.error.message, bad.error.code))
         .in_split(url)
-        .at_position(bad.at)
+        .at_position(bad.offset)
         .help("correct the row, or declare another type for its column: a table with holes would enrich wrongly")
 }
 

@@ -1,7 +1,7 @@
 //! What reads one split, whatever its format.
 
 pub(crate) mod avro;
-mod blame;
+mod conflicts;
 pub(crate) mod discover;
 pub(crate) mod fingerprint;
 pub(crate) mod hive;
@@ -24,8 +24,8 @@ use conveyor_formats::read::{Piece, ReadRequest};
 use conveyor_model::Result;
 
 use self::fingerprint::Content;
-use self::identity::Marks;
-use self::sniff::Reading;
+use self::identity::Signature;
+use self::sniff::ReadOptions;
 use self::split::Split;
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::Compression;
@@ -57,8 +57,8 @@ pub(crate) trait SplitReader: Send {
     fn grown(&mut self, _size: u64) {}
 
     /// What the file was read up to [`SplitReader::position`] is known by, where it may be renamed.
-    fn marks(&self) -> Marks {
-        Marks::default()
+    fn marks(&self) -> Signature {
+        Signature::default()
     }
 
     /// What was read since it was opened; `None` where it does not read a file from its start to its end.
@@ -70,7 +70,7 @@ pub(crate) trait SplitReader: Send {
     ///
     /// # Errors
     /// When the file cannot be read.
-    async fn recalls(&mut self, _marks: &Marks) -> Result<bool> {
+    async fn matches_signature(&mut self, _marks: &Signature) -> Result<bool> {
         Ok(true)
     }
 
@@ -86,12 +86,12 @@ pub(crate) trait SplitReader: Send {
     ///
     /// # Errors
     /// When the file cannot be looked at.
-    async fn apart(&mut self) -> Result<Option<bool>> {
+    async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
         Ok(None)
     }
 
     /// Ends where the file ends now.
-    fn grows_no_more(&mut self) {}
+    fn stop_following(&mut self) {}
 }
 
 /// Opens the reader of a split at a position (0 at first).
@@ -123,7 +123,7 @@ async fn open_file(
     from: Option<u64>,
 ) -> Result<Box<dyn SplitReader>> {
     let columns: Vec<String> = wanted.full_schema.fields().iter().map(|f| f.name().clone()).collect();
-    let reading = sniff::reading(&split.file, config, &columns).await?;
+    let reading = sniff::read_options(&split.file, config, &columns).await?;
     match open_format(split, config, wanted, reading, from).await {
         Err(e) => Err(sniff::not_columnar(&split.file, config, e).await),
         opened => opened,
@@ -134,14 +134,14 @@ async fn open_format(
     split: &Split,
     config: &SourceConfig,
     wanted: &Arc<ReadRequest>,
-    reading: Reading,
+    reading: ReadOptions,
     from: Option<u64>,
 ) -> Result<Box<dyn SplitReader>> {
-    let Reading { format, preface, whole } = reading;
+    let ReadOptions { format, preface, whole } = reading;
     match format {
         FileFormat::Text(format, compression) => {
             let reader = text::TextReader::open(split, config, wanted, &format, compression, from)?;
-            Ok(Box::new(reader.knowing(preface, whole)))
+            Ok(Box::new(reader.with_preface(preface, whole)))
         }
         FileFormat::Parquet => {
             Ok(Box::new(parquet::ParquetReader::open(split, wanted, from.unwrap_or(0)).await?))

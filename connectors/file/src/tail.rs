@@ -25,7 +25,7 @@ use crate::base::store::Location;
 use crate::read::identity::{self, GONE};
 use crate::read::split::{Progress, Split, fold, url_of};
 use crate::read::{self, Next, SplitReader, resume};
-use crate::watch::quiescence::Settling;
+use crate::watch::quiescence::Quiescence;
 use crate::watch::source::{IDLE, wanted};
 
 /// Reads files that grow.
@@ -45,9 +45,9 @@ pub(crate) struct LogSource {
     /// Logs that have more to read.
     turns: VecDeque<Arc<str>>,
     /// Compressed files that somebody may still be writing.
-    packing: Settling,
+    packing: Quiescence,
     /// Files that may be copies of a log, made to cut it or to compress it.
-    copies: Settling,
+    copies: Quiescence,
     next_look_us: u64,
     draining: bool,
 }
@@ -137,8 +137,8 @@ impl LogSource {
             pieces: Positions::new(),
             listed: BTreeMap::new(),
             turns: VecDeque::new(),
-            packing: Settling::default(),
-            copies: Settling::default(),
+            packing: Quiescence::default(),
+            copies: Quiescence::default(),
             next_look_us: 0,
             draining: false,
             context,
@@ -210,7 +210,7 @@ impl LogSource {
         let from = (log.at.next > 0).then_some(log.at.next);
         let mut reader = read::open(&split, &self.config, &self.wanted, from).await?;
         let known = match from {
-            Some(_) => reader.recalls(&log.at.marks).await?,
+            Some(_) => reader.matches_signature(&log.at.marks).await?,
             // Logs may be rotated between a look and their turn.
             None => !file.store.local || file.now().await?.inode() == file.inode(),
         };

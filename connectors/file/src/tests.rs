@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::FieldRef;
-use conveyor_connector_sdk::conformance::fixtures::rows;
+use conveyor_connector_sdk::conformance::fixtures::{predicates, rows};
 use conveyor_connector_sdk::conformance::{TestClock, show};
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;

@@ -168,7 +168,7 @@ impl News {
 
 /// Where news are left for the subtasks.
 #[derive(Default)]
-struct Desk {
+struct Mailbox {
     news: Mutex<BTreeMap<u32, News>>,
     error: Mutex<Option<Error>>,
     /// Files that could not be read, by the hashes of their URLs: when they change they are new ones.
@@ -191,7 +191,7 @@ struct Key {
 pub(crate) struct Watch {
     key: Mutex<Key>,
     first: tokio::sync::Mutex<Option<Arc<First>>>,
-    desk: Arc<Desk>,
+    desk: Arc<Mailbox>,
     looking: Mutex<Option<AbortHandle>>,
     /// Pieces of files that its subtasks have committed.
     pub(crate) commits: Commits,

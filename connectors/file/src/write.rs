@@ -26,7 +26,7 @@ use conveyor_objects::Writer;
 
 use self::config::SinkPlan;
 use self::layout::Layout;
-use self::spill::Waiting;
+use self::spill::SpillBuffer;
 use self::target::Target;
 use crate::base::store::locate;
 
@@ -99,7 +99,7 @@ pub(crate) struct FileSink {
     /// Number of the next object of this subtask and incarnation.
     next_number: u64,
     /// Rows of partitions without an open file.
-    waiting: Waiting,
+    waiting: SpillBuffer,
     /// Tells which of them the format cannot hold.
     judge: Option<Box<dyn Encoder>>,
     bytes: u64,
@@ -127,7 +127,7 @@ impl FileSink {
         let most_open = most_open.clamp(1, MAX_OPEN);
         let layout = Layout::new(&context, &plan);
         let bytes_per_second = plan.config.bytes_per_second;
-        let waiting = Waiting::new(plan.file_schema.clone(), scratch);
+        let waiting = SpillBuffer::new(plan.file_schema.clone(), scratch);
         Ok(Self {
             context,
             plan,

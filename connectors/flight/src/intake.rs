@@ -26,7 +26,7 @@ type Key = (PipelineId, String);
 #[derive(Default)]
 pub struct Intake {
     /// By source, one for each subtask that is here.
-    open: Mutex<BTreeMap<Key, Vec<Weak<Desk>>>>,
+    open: Mutex<BTreeMap<Key, Vec<Weak<Mailbox>>>>,
 }
 
 /// A batch that a client puts.
@@ -62,8 +62,8 @@ impl Intake {
     }
 
     /// The subtask that has the producer's line; for rows without one, the subtask for which least waits.
-    fn desk(&self, key: &Key, producer: Option<&str>) -> Option<Arc<Desk>> {
-        let desks: Vec<Arc<Desk>> = self.open.lock().get(key)?.iter().filter_map(Weak::upgrade).collect();
+    fn desk(&self, key: &Key, producer: Option<&str>) -> Option<Arc<Mailbox>> {
+        let desks: Vec<Arc<Mailbox>> = self.open.lock().get(key)?.iter().filter_map(Weak::upgrade).collect();
         let mut open = desks.into_iter().filter(|desk| !desk.inner.lock().closed);
         match producer {
             Some(name) => open.find(|desk| subtask_of(name, desk.share.subtasks) == desk.share.subtask),
@@ -72,7 +72,7 @@ impl Intake {
     }
 
     /// Opens a subtask of a source.
-    pub(super) fn open(&self, pipeline: &PipelineId, source: &str, desk: &Arc<Desk>) {
+    pub(super) fn open(&self, pipeline: &PipelineId, source: &str, desk: &Arc<Mailbox>) {
         let mut open = self.open.lock();
         for desks in open.values_mut() {
             desks.retain(|desk| desk.strong_count() > 0);
@@ -83,7 +83,7 @@ impl Intake {
 }
 
 /// What waits for one subtask of a source.
-pub(super) struct Desk {
+pub(super) struct Mailbox {
     share: Share,
     schema: SchemaRef,
     /// Bytes that may wait.
@@ -141,7 +141,7 @@ impl Listeners {
     }
 }
 
-impl Desk {
+impl Mailbox {
     pub(super) fn new(schema: SchemaRef, room: u64, ledger: Ledger) -> Self {
         let share = ledger.share();
         let inner = Inner {

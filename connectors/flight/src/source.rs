@@ -11,7 +11,7 @@ use conveyor_model::source::{Read, Source, SourceContext, SourceRows};
 use conveyor_model::{Batch, Epoch, Error, Origin, Positions, Result};
 use tokio::time::timeout;
 
-use super::intake::{Desk, Intake};
+use super::intake::{Intake, Mailbox};
 use super::ledger::{Ledger, Share};
 
 /// Longest wait before [`Read::Idle`].
@@ -27,7 +27,7 @@ pub(super) fn open(intake: &Intake, context: SourceContext, room: u64) -> Result
     });
     let schema = Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?));
     let share = Share { subtask: context.subtask, subtasks: context.parallelism };
-    let desk = Arc::new(Desk::new(full.clone(), room, Ledger::restore(&context.restore, share)?));
+    let desk = Arc::new(Mailbox::new(full.clone(), room, Ledger::restore(&context.restore, share)?));
     intake.open(&context.pipeline, &context.name, &desk);
     Ok(Box::new(Reader { name: context.name, schema, desk }))
 }
@@ -35,7 +35,7 @@ pub(super) fn open(intake: &Intake, context: SourceContext, room: u64) -> Result
 struct Reader {
     name: Arc<str>,
     schema: SchemaRef,
-    desk: Arc<Desk>,
+    desk: Arc<Mailbox>,
 }
 
 #[async_trait]
@@ -173,7 +173,7 @@ mod tests {
         let context = context(Positions::new(), 0);
         let share = Share { subtask: 0, subtasks: 1 };
         let ledger = Ledger::restore(&context.restore, share).unwrap();
-        let desk = Arc::new(Desk::new(context.full_schema, 1 << 20, ledger));
+        let desk = Arc::new(Mailbox::new(context.full_schema, 1 << 20, ledger));
         let intake = Intake::default();
         intake.open(&id(), "in", &desk);
         let first = put(&intake, 1, 3).await.unwrap();

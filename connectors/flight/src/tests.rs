@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field};
-use conveyor_connector_sdk::conformance::fixtures::rows;
 use conveyor_connector_sdk::conformance::{SourceCase, check_positions};
 use conveyor_model::{Position, SplitState};
 use serde_json::json;

@@ -314,7 +314,9 @@ impl Rows {
 ///
 /// # Errors
 /// What `work` returns.
-pub(super) async fn apart<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+pub(super) async fn decode_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|e| Error::runtime("http-stopped", "the decoding of a body was stopped").because(e))?
 }

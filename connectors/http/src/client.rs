@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use reqwest::Url;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::body::{Bodies, Format, Records, apart};
+use super::body::{Bodies, Format, Records, decode_blocking};
 use super::endpoint::{Endpoint, shown};
 
 const FIRST_DELAY: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ impl Request {
 }
 
 /// A whole answer, decompressed.
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) url: Url,
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
@@ -51,7 +51,7 @@ pub(super) struct Answer {
     secrets: Vec<String>,
 }
 
-impl Answer {
+impl Response {
     /// Its records; JSON where neither settings, headers nor the URL name a format.
     ///
     /// # Errors
@@ -143,7 +143,7 @@ impl Client {
     ///
     /// # Errors
     /// `Unavailable` after `retryTimeout`; `BadInput` for what a repetition cannot change.
-    pub(super) async fn send(&self, request: &Request, expected: &[u16]) -> Result<Answer> {
+    pub(super) async fn send(&self, request: &Request, expected: &[u16]) -> Result<Response> {
         let mut tries = Tries::new(self);
         // Until then a try without an answer may still be in progress, which servers with idempotency keys say with 409.
         let mut in_doubt_until = Instant::now();
@@ -197,7 +197,7 @@ impl Client {
     }
 
     /// One try. It follows redirects that stay on the server and keep the method.
-    async fn follow(&self, request: &Request) -> Result<Answer> {
+    async fn follow(&self, request: &Request) -> Result<Response> {
         let mut answer = self.exchange(request, request.url.clone()).boxed().await?;
         for _ in 0..MOST_REDIRECTS {
             let keeps_method = request.method.is_safe() || matches!(answer.status.as_u16(), 307 | 308);
@@ -210,7 +210,7 @@ impl Client {
         Ok(answer)
     }
 
-    async fn exchange(&self, request: &Request, url: Url) -> Result<Answer> {
+    async fn exchange(&self, request: &Request, url: Url) -> Result<Response> {
         let (own, secrets) = self.endpoint.headers()?;
         let builder = self.http.lock().request(request.method.clone(), url.clone());
         let sent = builder.headers(request.headers.clone()).headers(own).body(request.body.clone()).send();
@@ -224,9 +224,9 @@ impl Client {
         }
         let (status, headers, bodies) =
             (response.status(), std::mem::take(response.headers_mut()), self.bodies.clone());
-        apart(move || {
+        decode_blocking(move || {
             let body = bodies.decompress(&headers, body.into()).map_err(|e| e.in_split(shown(&url)))?;
-            Ok(Answer { url, status, headers, body, secrets })
+            Ok(Response { url, status, headers, body, secrets })
         })
         .await
     }

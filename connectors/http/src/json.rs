@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use arrow::datatypes::FieldRef;
-use conveyor_formats::ndjson::{Spread, is_list};
+use conveyor_formats::ndjson::{JsonSplitter, is_list};
 use conveyor_model::{Error, Result};
 use serde::Deserializer as _;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
@@ -68,7 +68,7 @@ pub(super) fn lines(document: &[u8], records: Option<&str>) -> Result<Vec<u8>> {
         })?,
     };
     let mut lines = if found == b"null" { Vec::new() } else { found.to_vec() };
-    Spread::default().rewrite(&mut lines);
+    JsonSplitter::default().rewrite(&mut lines);
     Ok(lines)
 }
 

@@ -20,7 +20,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::body::{Bodies, Columns, Records, apart, declared_schema};
+use super::body::{Bodies, Columns, Records, declared_schema, decode_blocking};
 use super::client::{Client, Request, for_good};
 use super::endpoint::{Endpoint, shown};
 use super::paging::{Page, Paging};
@@ -117,7 +117,7 @@ impl LookupConnector for HttpLookup {
             let answer = client.send(&Request::get(page.url(&client.url)?), &[]).await.map_err(for_good)?;
             let (bodies, request, paging) = (client.bodies.clone(), request.clone(), paging.clone());
             let rows;
-            (rows, known, next) = apart(move || {
+            (rows, known, next) = decode_blocking(move || {
                 let records = answer.records(&bodies)?;
                 let columns =
                     known.map_or_else(|| columns(&records.schema(&request.declared)?, &request), Ok)?;
@@ -184,7 +184,8 @@ impl Table {
             return Ok(None);
         }
         let (bodies, columns) = (self.client.bodies.clone(), self.columns.clone());
-        let rows = apart(move || all_rows(&answer.records(&bodies)?, &columns, &answer.url)).await?;
+        let rows =
+            decode_blocking(move || all_rows(&answer.records(&bodies)?, &columns, &answer.url)).await?;
         of_key(&rows, &key).map(Some).map_err(unusable)
     }
 }

@@ -7,7 +7,7 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
 use super::body::Records;
-use super::client::Answer;
+use super::client::Response;
 use super::endpoint::shown;
 use super::{invalid, json};
 
@@ -77,7 +77,7 @@ impl Paging {
     pub(super) fn after(
         &self,
         page: &Page,
-        answer: &Answer,
+        answer: &Response,
         records: &Records,
         count: usize,
     ) -> Result<Option<Page>> {
@@ -126,7 +126,7 @@ pub(super) fn with_param(mut url: Url, name: &str, value: &str) -> Url {
 }
 
 /// A warning if the first page suggests that the others would be missed.
-pub(super) fn doubt(paging: Option<&Paging>, first: &Answer) -> Option<String> {
+pub(super) fn paging_warning(paging: Option<&Paging>, first: &Response) -> Option<String> {
     let Some(paging) = paging else {
         return linked(first).map(|_| {
             "the answer links to a next page, which is not read; set `paging: {by: link}`".to_owned()
@@ -138,7 +138,7 @@ pub(super) fn doubt(paging: Option<&Paging>, first: &Answer) -> Option<String> {
     ))
 }
 
-fn linked(answer: &Answer) -> Option<String> {
+fn linked(answer: &Response) -> Option<String> {
     answer.headers.get_all(LINK).iter().find_map(|links| next_link(links.to_str().ok()?))
 }
 

@@ -19,10 +19,10 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::body::{Bodies, Columns, Format, Records, Rows, apart};
-use super::client::{Answer, Client, Request, for_good};
+use super::body::{Bodies, Columns, Format, Records, Rows, decode_blocking};
+use super::client::{Client, Request, Response, for_good};
 use super::endpoint::{Endpoint, shown};
-use super::paging::{Page, Paging, doubt, with_param};
+use super::paging::{Page, Paging, paging_warning, with_param};
 use super::source::{IDLE, restored, stored};
 use super::{invalid, json};
 
@@ -72,7 +72,7 @@ impl Config {
         let client = Client::new(self.endpoint.impatient(), self.bodies.clone())?;
         let page = self.first_page(&client.url, &self.first_cursor());
         let answer = client.send(&Request::get(page.url(&client.url)?), &[]).await?;
-        warnings.extend(doubt(self.paging.as_ref(), &answer).filter(|_| !self.pages_by_cursor()));
+        warnings.extend(paging_warning(self.paging.as_ref(), &answer).filter(|_| !self.pages_by_cursor()));
         let records = answer.records(&self.bodies)?;
         let mut reads = "all records".to_owned();
         if let Some(by) = &self.incremental {
@@ -188,7 +188,7 @@ impl Api {
             "http-status" if !is_first => error.help("check `paging`; if the saved page has expired, `paging.resume: false` begins this poll again"),
             _ => error,
         })?;
-        apart(move || {
+        decode_blocking(move || {
             let (rows, next) = self
                 .decode(&page, &answer, &state.cursor, &mut reached)
                 .map_err(|e| e.in_split(shown(&answer.url)))?;
@@ -204,7 +204,7 @@ impl Api {
     fn decode(
         &self,
         page: &Page,
-        answer: &Answer,
+        answer: &Response,
         cursor: &Cursor,
         reached: &mut Cursor,
     ) -> Result<(Rows, Option<Page>)> {

@@ -111,7 +111,7 @@ impl SourceConnector for HttpSource {
     async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
         let columns = Columns::new(&context.full_schema, &context.projection)?;
         if context.subtask > 0 {
-            return Ok(Box::new(Spare { schema: columns.wanted, ended: context.mode == Mode::Job }));
+            return Ok(Box::new(IdleSubtask { schema: columns.wanted, ended: context.mode == Mode::Job }));
         }
         match Config::parse(&context.config)? {
             Config::Server(config) => config.open(context, columns).await,
@@ -148,13 +148,13 @@ pub(super) fn unreadable(split: &str) -> Error {
 }
 
 /// A subtask other than the first: one port, or one chain of pages, has one reader.
-struct Spare {
+struct IdleSubtask {
     schema: SchemaRef,
     ended: bool,
 }
 
 #[async_trait]
-impl Source for Spare {
+impl Source for IdleSubtask {
     fn schema(&self) -> SchemaRef {
         self.schema.clone()
     }

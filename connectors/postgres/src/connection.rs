@@ -19,9 +19,9 @@ use super::types::Type;
 const OLDEST: u32 = 13;
 
 /// A task that ends with its owner.
-pub(super) struct Owned(pub(super) JoinHandle<()>);
+pub(super) struct AbortOnDrop(pub(super) JoinHandle<()>);
 
-impl Drop for Owned {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -33,7 +33,7 @@ pub(super) struct Connection {
     /// Such as `16.2`.
     pub(super) version: String,
     client: Client,
-    _driver: Owned,
+    _driver: AbortOnDrop,
 }
 
 impl Connection {
@@ -53,7 +53,7 @@ impl Connection {
                 .in_split(&server.place)
                 .help("use version 13 or newer"));
         }
-        let driver = Owned(tokio::spawn(async move {
+        let driver = AbortOnDrop(tokio::spawn(async move {
             if let Err(error) = driver.await {
                 tracing::debug!(%error, "a connection to PostgreSQL has ended");
             }

@@ -7,13 +7,13 @@ mod bounds;
 mod checks;
 mod committer;
 mod direct;
-mod doubt;
+mod dry_run;
+mod key_range;
 mod ledger;
 mod lines;
 mod merge;
-mod span;
 mod target;
-mod trial;
+mod validation;
 mod writer;
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! From the checked JSON of a manifest to a connector's own settings.
 
-pub mod newer;
+mod newer;
 
 use conveyor_model::{Error, Result};
 use serde::Deserialize;

@@ -39,7 +39,7 @@ pub const FIELDS: [FieldSpec; 3] = [
 ];
 
 /// A certificate with its chain, and its private key.
-pub(crate) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+pub type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// Whom one side of a connection trusts, and who it is. Every call reads the files again, so that renewed certificates are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

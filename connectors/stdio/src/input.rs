@@ -10,7 +10,7 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use conveyor_connector_sdk::reread;
-use conveyor_formats::ndjson::{Spread, is_list};
+use conveyor_formats::ndjson::{JsonSplitter, is_list};
 use conveyor_formats::{DecodeOptions, Decoded, TextDecoder, TextFormat};
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec};
 use conveyor_model::dead_letter::Rejected;
@@ -154,7 +154,7 @@ impl SourceConnector for Stdin {
 fn pump(mut stream: Box<dyn std::io::Read + Send>, json: bool) -> mpsc::Receiver<std::io::Result<Bytes>> {
     let (send, receive) = mpsc::channel(2);
     let run = move || {
-        let mut list = json.then(Spread::default);
+        let mut list = json.then(JsonSplitter::default);
         let mut begun = false;
         loop {
             let mut chunk = vec![0; CHUNK];

@@ -21,7 +21,7 @@ const MAX_DEPTH: u32 = 64;
 const EMPTY_ITEM: u64 = 16;
 
 /// Why bytes are not records of a shape.
-pub(crate) type Wrong = &'static str;
+pub type WalkError = &'static str;
 
 enum Kind {
     Null,
@@ -92,7 +92,7 @@ impl Shape {
     ///
     /// # Errors
     /// What is wrong with the bytes.
-    pub fn walk(&self, bytes: &mut Bytes<'_>, most: u64) -> Result<u64, Wrong> {
+    pub fn walk(&self, bytes: &mut Bytes<'_>, most: u64) -> Result<u64, WalkError> {
         let cost = match &self.kind {
             Kind::Null => 1,
             Kind::Boolean => match bytes.take(1)? {
@@ -143,11 +143,11 @@ impl Shape {
 }
 
 /// What is left of a limit.
-fn within(most: u64, cost: u64) -> Result<u64, Wrong> {
+fn within(most: u64, cost: u64) -> Result<u64, WalkError> {
     most.checked_sub(cost).ok_or("one record would take too much memory")
 }
 
-fn several(item: &Shape, count: u64, bytes: &mut Bytes<'_>, most: u64) -> Result<u64, Wrong> {
+fn several(item: &Shape, count: u64, bytes: &mut Bytes<'_>, most: u64) -> Result<u64, WalkError> {
     if item.empty {
         let cost = count.saturating_mul(item.types.max(EMPTY_ITEM));
         within(most, cost)?;
@@ -164,8 +164,8 @@ fn several(item: &Shape, count: u64, bytes: &mut Bytes<'_>, most: u64) -> Result
 fn items<'a>(
     bytes: &mut Bytes<'a>,
     most: u64,
-    mut walk: impl FnMut(&mut Bytes<'a>, u64, u64) -> Result<u64, Wrong>,
-) -> Result<u64, Wrong> {
+    mut walk: impl FnMut(&mut Bytes<'a>, u64, u64) -> Result<u64, WalkError>,
+) -> Result<u64, WalkError> {
     let mut cost: u64 = 8;
     loop {
         let count = bytes.long()?;
@@ -200,14 +200,14 @@ impl<'a> Bytes<'a> {
         self.0.len() as u64
     }
 
-    fn take(&mut self, count: u64) -> Result<&'a [u8], Wrong> {
+    fn take(&mut self, count: u64) -> Result<&'a [u8], WalkError> {
         let taken = usize::try_from(count).ok().and_then(|count| self.0.split_at_checked(count));
         let (taken, rest) = taken.ok_or("a value ends behind its block")?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn varint(&mut self) -> Result<u64, Wrong> {
+    fn varint(&mut self) -> Result<u64, WalkError> {
         let mut value = 0;
         for (index, &byte) in self.0.iter().enumerate().take(10) {
             value |= u64::from(byte & 0x7f) << (7 * index);
@@ -222,7 +222,7 @@ impl<'a> Bytes<'a> {
         Err("a number is too long or ends behind its block")
     }
 
-    fn long(&mut self) -> Result<i64, Wrong> {
+    fn long(&mut self) -> Result<i64, WalkError> {
         self.varint().map(zigzag)
     }
 }

@@ -128,7 +128,7 @@ impl Meaning {
 ///
 /// # Errors
 /// If Arrow cannot convert the type.
-pub(super) fn held(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowError> {
+pub(super) fn to_canonical(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowError> {
     let to = canonical_field(field);
     if *column.data_type() == to {
         return Ok(column.clone());
@@ -148,15 +148,15 @@ pub(super) fn held(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowEr
     let cast = |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options);
     // The file's type says more of its parts than that of the values.
     match (field.data_type(), &to) {
-        (DataType::Union(members, _), _) => unions::settled(column, members, &to),
+        (DataType::Union(members, _), _) => unions::flatten_union(column, members, &to),
         (DataType::Dictionary(_, value), _) => {
             let plain = cast(column, value)?;
-            held(&plain, &field.clone().with_data_type(value.as_ref().clone()))
+            to_canonical(&plain, &field.clone().with_data_type(value.as_ref().clone()))
         }
-        (DataType::RunEndEncoded(_, value), _) => held(&cast(column, value.data_type())?, value),
+        (DataType::RunEndEncoded(_, value), _) => to_canonical(&cast(column, value.data_type())?, value),
         (DataType::Struct(from), DataType::Struct(fields)) => {
             let whole = column.as_struct();
-            let parts = whole.columns().iter().zip(from).map(|(part, field)| held(part, field));
+            let parts = whole.columns().iter().zip(from).map(|(part, field)| to_canonical(part, field));
             let parts = parts.collect::<Result<_, _>>()?;
             let array =
                 StructArray::try_new_with_length(fields.clone(), parts, whole.nulls().cloned(), whole.len());
@@ -165,7 +165,7 @@ pub(super) fn held(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowEr
         (DataType::Map(entries, _), DataType::Map(to, sorted)) => {
             let map = column.as_map();
             let pairs: ArrayRef = Arc::new(map.entries().clone());
-            let pairs = held(&pairs, entries)?.as_struct().clone();
+            let pairs = to_canonical(&pairs, entries)?.as_struct().clone();
             let (offsets, nulls) = (map.offsets().clone(), map.nulls().cloned());
             Ok(Arc::new(MapArray::try_new(to.clone(), offsets, pairs, nulls, *sorted)?))
         }
@@ -178,13 +178,13 @@ pub(super) fn held(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowEr
         ) => {
             let plain = cast(column, &DataType::List(item.clone()))?;
             let list = plain.as_list::<i32>();
-            let items = held(list.values(), item)?;
+            let items = to_canonical(list.values(), item)?;
             let (offsets, nulls) = (list.offsets().clone(), list.nulls().cloned());
             Ok(Arc::new(ListArray::try_new(to.clone(), offsets, items, nulls)?))
         }
         (DataType::FixedSizeList(item, _), DataType::FixedSizeList(to, size)) => {
             let list = column.as_fixed_size_list();
-            let items = held(list.values(), item)?;
+            let items = to_canonical(list.values(), item)?;
             Ok(Arc::new(FixedSizeListArray::try_new(to.clone(), *size, items, list.nulls().cloned())?))
         }
         _ => cast(column, &to),
@@ -195,14 +195,14 @@ pub(super) fn held(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowEr
 ///
 /// # Errors
 /// If the parts make no array.
-pub(super) fn aligned(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
+pub(super) fn align_members(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     match (column.data_type(), to) {
         // All that a file knows of values that are never there.
         (DataType::Null, _) => Ok(new_null_array(to, column.len())),
         (DataType::Struct(from), DataType::Struct(fields)) if !is_aligned(column.data_type(), to) => {
             let whole = column.as_struct();
             let part = |field: &FieldRef| match whole.column_by_name(field.name()) {
-                Some(part) => aligned(part, field.data_type()),
+                Some(part) => align_members(part, field.data_type()),
                 None => Ok(new_null_array(field.data_type(), whole.len())),
             };
             let parts = fields.iter().map(part).collect::<Result<Vec<_>, _>>()?;
@@ -223,7 +223,7 @@ pub(super) fn aligned(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Arro
             if to.data_type().is_nested() || item.data_type().is_null() =>
         {
             let list = column.as_list::<i32>();
-            let items = aligned(list.values(), to.data_type())?;
+            let items = align_members(list.values(), to.data_type())?;
             let item = Arc::new(Field::new(item.name(), items.data_type().clone(), true));
             let (offsets, nulls) = (list.offsets().clone(), list.nulls().cloned());
             Ok(Arc::new(ListArray::try_new(item, offsets, items, nulls)?))
@@ -231,7 +231,7 @@ pub(super) fn aligned(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Arro
         (DataType::Map(entries, sorted), DataType::Map(..)) if let Some(to) = value_type(to) => {
             let map = column.as_map();
             let (fields, mut pair, nulls) = map.entries().clone().into_parts();
-            pair[1] = aligned(&pair[1], to)?;
+            pair[1] = align_members(&pair[1], to)?;
             let value = fields[1].as_ref().clone().with_data_type(pair[1].data_type().clone());
             let pairs = StructArray::try_new(vec![fields[0].clone(), value.into()].into(), pair, nulls)?;
             let entries = entries.as_ref().clone().with_data_type(pairs.data_type().clone());

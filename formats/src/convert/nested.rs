@@ -8,7 +8,7 @@ use arrow::datatypes::{DataType, Time64NanosecondType, TimestampNanosecondType};
 
 use super::canonical::value_type;
 use super::types::{item, same};
-use crate::unplanned::Warner;
+use crate::unplanned::UnplannedWarner;
 
 /// Whether `holds` for any of the plain arrays that the values of `array` consist of.
 pub(crate) fn any_leaf(array: &ArrayRef, holds: &dyn Fn(&ArrayRef) -> bool) -> bool {
@@ -24,7 +24,7 @@ pub(crate) fn any_leaf(array: &ArrayRef, holds: &dyn Fn(&ArrayRef) -> bool) -> b
 }
 
 /// Warns of members of a file's type for which the planned one has no place.
-pub(crate) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: Warner) {
+pub(crate) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: UnplannedWarner) {
     let inner = |kind| item(kind).or_else(|| value_type(kind));
     if let (DataType::Struct(found), DataType::Struct(planned)) = (found, planned) {
         for (at, member) in found.iter().enumerate() {

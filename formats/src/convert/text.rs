@@ -10,7 +10,7 @@ use conveyor_model::Result;
 
 use crate::csv::{self, CsvOptions};
 use crate::text::column::{Column, Kind};
-use crate::text::number::{Misfit, scaled};
+use crate::text::number::{NumberError, scaled};
 
 /// The texts as values of a type; null where a text is none.
 ///
@@ -96,8 +96,8 @@ fn loss(text: &str, to: &DataType) -> Option<&'static str> {
     let number = text.split(['e', 'E']).next().unwrap_or(text);
     match to {
         DataType::Decimal128(_, scale) => match scaled(text.as_bytes(), (*scale).into()).err()? {
-            Misfit::Form => Some("too many digits after the point"),
-            Misfit::Range => is_number(text).then_some("too many digits"),
+            NumberError::Form => Some("too many digits after the point"),
+            NumberError::Range => is_number(text).then_some("too many digits"),
         },
         // Shorter numbers without an exponent fit into either.
         DataType::Float32 | DataType::Float64 if text.len() > 7 || number.len() < text.len() => {

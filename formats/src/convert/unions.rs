@@ -30,7 +30,7 @@ pub(super) fn widest(members: &UnionFields) -> Option<DataType> {
 }
 
 /// The values of a union in that type; one that would lose something is null.
-pub(super) fn settled(
+pub(super) fn flatten_union(
     column: &ArrayRef,
     members: &UnionFields,
     to: &DataType,

@@ -6,7 +6,7 @@ use super::CsvOptions;
 use super::fields::unquote;
 use super::misfit::misfit;
 use crate::ndjson::value_in_text;
-use crate::text::column::{Cell, Column, Kind, Span, decimal, timely};
+use crate::text::column::{Cell, Column, Kind, Span, decimal, parse_temporal};
 use crate::text::date::{self, DateOrder};
 use crate::text::number::{float, integer, rare_float, single, spelled, whole};
 use crate::text::record::{Slot, check_utf8};
@@ -18,14 +18,14 @@ pub(crate) fn cell(csv: &CsvOptions, kind: Kind, value: &[u8]) -> Option<Cell> {
     // With a comma before fractions a point can only stand between thousands, or mean something else.
     let pointed = csv.decimal != b'.' && value.contains(&b'.');
     let plain = if pointed { None } else { convert(kind, value) };
-    plain.or_else(|| spelled_cell(csv, kind, value))
+    plain.or_else(|| localized_cell(csv, kind, value))
 }
 
 /// Numbers and times that are not spelled as programs do.
 #[cold]
-fn spelled_cell(csv: &CsvOptions, kind: Kind, value: &[u8]) -> Option<Cell> {
+fn localized_cell(csv: &CsvOptions, kind: Kind, value: &[u8]) -> Option<Cell> {
     match kind {
-        Kind::Timestamp(_) | Kind::Local(_) | Kind::Date => spelled_time(kind, value, csv.dates),
+        Kind::Timestamp(_) | Kind::Local(_) | Kind::Date => localized_time(kind, value, csv.dates),
         Kind::Text | Kind::Bool | Kind::Time(_) | Kind::Other => None,
         _ => csv.number(value).filter(|number| **number != *value).and_then(|number| convert(kind, &number)),
     }
@@ -57,7 +57,7 @@ fn convert(kind: Kind, value: &[u8]) -> Option<Cell> {
             let days = time::date(value)?;
             in_unit((days * 86_400, 0), unit).map(Cell::Int)
         }
-        Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_) => timely(kind, value),
+        Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_) => parse_temporal(kind, value),
         Kind::Bool => match value {
             b"1" | b"t" | b"T" => Some(Cell::Bool(true)),
             b"0" | b"f" | b"F" => Some(Cell::Bool(false)),
@@ -74,7 +74,7 @@ fn convert(kind: Kind, value: &[u8]) -> Option<Cell> {
 }
 
 /// A date or time as people spell it.
-fn spelled_time(kind: Kind, value: &[u8], order: Option<DateOrder>) -> Option<Cell> {
+fn localized_time(kind: Kind, value: &[u8], order: Option<DateOrder>) -> Option<Cell> {
     let found = date::spelled(value, order)?;
     let value = match kind {
         // Databases write a day with the time at which it begins.

@@ -8,9 +8,9 @@ use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 
 use super::CsvOptions;
-use crate::ndjson::{Unfit, Value, writable};
+use crate::ndjson::{EncodeError, Value, writable};
 use crate::text::column::Kind;
-use crate::text::write::Pen;
+use crate::text::write::TextWriter;
 
 /// Encoder of CSV.
 #[derive(Debug)]
@@ -20,9 +20,9 @@ pub struct Encoder {
     /// The header line.
     header: Vec<u8>,
     begun: bool,
-    pen: Pen,
+    pen: TextWriter,
     /// One value that may need quotes.
-    value: Pen,
+    value: TextWriter,
     scratch: Vec<u8>,
 }
 
@@ -68,7 +68,7 @@ impl Encoder {
     pub fn new(schema: &SchemaRef, csv: CsvOptions) -> Result<Self> {
         crate::check_types("CSV", schema, writable)?;
         // Readers of CSV know words for floats that are no numbers.
-        let (pen, mut value) = (Pen::default(), Pen::default());
+        let (pen, mut value) = (TextWriter::default(), TextWriter::default());
         value.words = true;
         let schema = schema.clone();
         let mut encoder =
@@ -79,7 +79,7 @@ impl Encoder {
         Ok(encoder)
     }
 
-    fn names(&mut self, write: fn(&CsvOptions, &[u8], &mut Pen) -> bool) {
+    fn names(&mut self, write: fn(&CsvOptions, &[u8], &mut TextWriter) -> bool) {
         let schema = self.schema.clone();
         for (at, field) in schema.fields().iter().enumerate() {
             self.delimit(at);
@@ -127,7 +127,7 @@ impl Encoder {
     /// # Errors
     /// If it has no form here. `None` says that it needs a quote, and there is none.
     #[inline(always)]
-    fn write(&mut self, source: &Source, row: usize) -> Result<(), Option<Unfit>> {
+    fn write(&mut self, source: &Source, row: usize) -> Result<(), Option<EncodeError>> {
         let quoted = |written: bool| written.then_some(()).ok_or(None);
         match source {
             Source::Text(array) => quoted(write_text(&self.csv, array.value(row).as_bytes(), &mut self.pen)),
@@ -173,14 +173,14 @@ impl Encoder {
 
 /// Writes text, in quotes if it must be; `false` if it must be and there is no quote.
 #[inline(always)]
-fn write_text(csv: &CsvOptions, text: &[u8], pen: &mut Pen) -> bool {
+fn write_text(csv: &CsvOptions, text: &[u8], pen: &mut TextWriter) -> bool {
     let special = |b: &u8| matches!(*b, b'\n' | b'\r') || *b == csv.delimiter || csv.quote == Some(*b);
     let reads_as_null =
         text == csv.null_text.as_bytes() || csv.null_values.iter().any(|n| n.as_bytes() == text);
     let comment = csv.comment.is_some() && csv.comment == text.first().copied();
     let escapes = csv.escape.is_some_and(|e| text.contains(&e));
     let must = text.is_empty() || reads_as_null || comment || escapes || text.iter().any(special);
-    if !must && (csv.quote.is_none() || !is_mistaken(text)) {
+    if !must && (csv.quote.is_none() || !is_ambiguous(text)) {
         pen.plain(text);
         return true;
     }
@@ -189,12 +189,12 @@ fn write_text(csv: &CsvOptions, text: &[u8], pen: &mut Pen) -> bool {
 
 /// Whether a text may be taken for something else without quotes: for null, for a mark at the start of a file, or for one with fewer blanks.
 #[inline(always)]
-fn is_mistaken(text: &[u8]) -> bool {
+fn is_ambiguous(text: &[u8]) -> bool {
     matches!(text, [b' ', ..] | [.., b' '] | b"\\N" | [0x1A] | [0xEF, 0xBB, 0xBF, ..])
 }
 
 /// Writes text in quotes; `false` if there are none.
-fn write_quoted(csv: &CsvOptions, text: &[u8], pen: &mut Pen) -> bool {
+fn write_quoted(csv: &CsvOptions, text: &[u8], pen: &mut TextWriter) -> bool {
     let Some(quote) = csv.quote else {
         return false;
     };

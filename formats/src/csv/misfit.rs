@@ -8,7 +8,7 @@ use super::numerals::may_be_thousands;
 use crate::infer::exact_type;
 use crate::text::column::{Cell, Kind};
 use crate::text::date::{self, evidence};
-use crate::text::number::{Misfit, not_finite, number_end, scaled};
+use crate::text::number::{NumberError, not_finite, number_end, scaled};
 use crate::text::record::Slot;
 use crate::text::write::shown;
 
@@ -58,7 +58,7 @@ fn why(csv: &CsvOptions, slot: &Slot, value: &[u8]) -> Option<String> {
                     Some(format!("it needs {wanted}, and the column is {}", type_name(&slot.data_type)))
                 }
                 Kind::Float | Kind::Single => Some(format!("it would lose digits; declare {wanted}")),
-                _ if scaled(value, 0) == Err(Misfit::Form) => Some("it has a fraction".into()),
+                _ if scaled(value, 0) == Err(NumberError::Form) => Some("it has a fraction".into()),
                 _ => Some(format!("it is out of the range of {}", type_name(&slot.data_type))),
             }
         }

@@ -15,7 +15,7 @@ use crate::text::time::date;
 use crate::text::write::shown;
 
 /// The values of a record, if its quotes are right: their text, and whether they are null in a column that is not text.
-pub fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool)>> {
+pub(crate) fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool)>> {
     let mut values = Vec::new();
     let mut fields = Fields::new(csv, line, 0, line.len());
     while let Some(field) = fields.next() {
@@ -136,7 +136,12 @@ impl Column {
 ///
 /// # Errors
 /// If there is no header, it is wrong, or a declared column is not there.
-pub fn csv(csv: &CsvOptions, sample: &[u8], complete: bool, declared: &[FieldRef]) -> Result<Inferred> {
+pub(crate) fn csv(
+    csv: &CsvOptions,
+    sample: &[u8],
+    complete: bool,
+    declared: &[FieldRef],
+) -> Result<Inferred> {
     let mut columns: Option<Vec<Column>> = None;
     let (mut records, mut skipped, mut others) = (0, 0, None);
     for line in Lines::new(csv, sample, complete) {
@@ -218,7 +223,7 @@ fn uneven(names: usize, values: usize) -> Error {
 
 /// The records of a sample, without their line ends: the header too, comments and blank ones not. One that the sample cuts says
 /// nothing and is left out.
-pub struct Lines<'a> {
+pub(crate) struct Lines<'a> {
     csv: &'a CsvOptions,
     rest: &'a [u8],
     complete: bool,
@@ -228,7 +233,7 @@ pub struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    pub fn new(csv: &'a CsvOptions, sample: &'a [u8], complete: bool) -> Self {
+    pub(crate) fn new(csv: &'a CsvOptions, sample: &'a [u8], complete: bool) -> Self {
         let start = skip_lines(sample, csv.skip_lines).unwrap_or(sample.len());
         Self { csv, rest: &sample[start..], complete, columns: None, first: &[] }
     }
@@ -273,13 +278,13 @@ pub(super) fn common(value: &[u8], csv: &CsvOptions) -> Common {
         _ if not_finite(value).is_some() => Common::NotFinite,
         _ if date(value).is_some() => Common::Date,
         _ => {
-            let time = Common::time(value).or_else(|| spelled_time(value, csv));
+            let time = Common::time(value).or_else(|| localized_time(value, csv));
             time.or_else(|| number(value, csv)).unwrap_or(Common::Text)
         }
     }
 }
 
-fn spelled_time(value: &[u8], csv: &CsvOptions) -> Option<Common> {
+fn localized_time(value: &[u8], csv: &CsvOptions) -> Option<Common> {
     let found = date::spelled(value, csv.dates)?;
     Some(if found.timed { Common::instant(found.instant, found.zoned) } else { Common::Date })
 }

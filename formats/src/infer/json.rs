@@ -16,7 +16,7 @@ use crate::text::write::shown;
 ///
 /// # Errors
 /// If there is no record to learn from and nothing is declared.
-pub fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Result<Inferred> {
+pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Result<Inferred> {
     let mut members = Members::default();
     let (mut records, mut skipped, mut deep) = (0, 0, None);
     let mut outliers = HashMap::<String, Outliers>::new();

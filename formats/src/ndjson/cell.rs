@@ -1,8 +1,8 @@
 //! One JSON value into the cell of its column.
 
-use super::decoder::Fault;
+use super::decoder::LineError;
 use super::resolve::is_json;
-use crate::text::column::{Cell, Kind, Span, decimal, timely};
+use crate::text::column::{Cell, Kind, Span, decimal, parse_temporal};
 use crate::text::number::{NOT_FINITE, float, integer, single, whole};
 use crate::text::scan::{byte, string_end, value_end};
 
@@ -18,7 +18,7 @@ pub(super) fn read_value(
     at: usize,
     now: bool,
     cell: &mut Cell,
-) -> Result<usize, Fault> {
+) -> Result<usize, LineError> {
     match *kind {
         Kind::Int(least, greatest) => {
             if let Some((value, end)) = integer(text, at)
@@ -52,7 +52,7 @@ pub(super) fn read_value(
 
 /// The other kinds stand apart: for three, the compiler takes branches, which are predicted better than a jump through a table.
 #[inline(never)]
-fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) -> Result<usize, Fault> {
+fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) -> Result<usize, LineError> {
     match kind {
         Kind::Single => {
             if let Some((value, end)) = float(text, at)
@@ -62,11 +62,11 @@ fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) ->
                 return Ok(end);
             }
         }
-        _ if kind.is_timely() && byte(text, at) == b'"' => {
+        _ if kind.is_temporal() && byte(text, at) == b'"' => {
             let end = string_end(text, at + 1).map_err(unended)?;
             let span = Span::new(at + 1, end.at, end.ascii);
             if now {
-                *cell = timely(kind, span.of(text)).unwrap_or(Cell::Bad(span));
+                *cell = parse_temporal(kind, span.of(text)).unwrap_or(Cell::Bad(span));
             } else {
                 *cell = Cell::Raw(span);
             }
@@ -80,13 +80,13 @@ fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) ->
 }
 
 #[cold]
-fn unended(at: usize) -> Fault {
-    Fault::syntax(at, "a string that does not end")
+fn unended(at: usize) -> LineError {
+    LineError::syntax(at, "a string that does not end")
 }
 
 /// Values that are not what their column mostly holds.
 #[cold]
-fn read_other(kind: Kind, text: &[u8], at: usize) -> Result<(Cell, usize), Fault> {
+fn read_other(kind: Kind, text: &[u8], at: usize) -> Result<(Cell, usize), LineError> {
     let end = value_end(text, at)?;
     let token = &text[at..end];
     let span = Span::new(at, end, false);

@@ -46,7 +46,7 @@ enum Outcome {
 
 /// A line that cannot be read. Boxed, so that results of hot functions fit into registers.
 #[derive(Debug)]
-pub(super) struct Fault(Box<(Broken, usize)>);
+pub(super) struct LineError(Box<(Broken, usize)>);
 
 #[derive(Debug)]
 enum Broken {
@@ -55,17 +55,17 @@ enum Broken {
     KeyUtf8,
 }
 
-impl From<SkipError> for Fault {
+impl From<SkipError> for LineError {
     #[cold]
     fn from(error: SkipError) -> Self {
         match error {
-            SkipError::Syntax(at) => Fault::syntax(at, "a value that does not end"),
-            SkipError::Depth(at) => Fault(Box::new((Broken::Depth, at))),
+            SkipError::Syntax(at) => LineError::syntax(at, "a value that does not end"),
+            SkipError::Depth(at) => LineError(Box::new((Broken::Depth, at))),
         }
     }
 }
 
-impl Fault {
+impl LineError {
     pub(super) fn syntax(at: usize, what: &'static str) -> Self {
         Self(Box::new((Broken::Syntax(what), at)))
     }
@@ -188,10 +188,10 @@ impl Line {
             Err(fault) => return Outcome::Rejected(fault.error(start)),
         }
         if text[end - 1] != b'}' {
-            return Outcome::Rejected(Fault::syntax(end, "the object does not end").error(start));
+            return Outcome::Rejected(LineError::syntax(end, "the object does not end").error(start));
         }
         if self.undecided > 0
-            && let Some(outcome) = self.verdict(records, text)
+            && let Some(outcome) = self.filter_outcome(records, text)
         {
             return outcome;
         }
@@ -205,7 +205,12 @@ impl Line {
 
     /// Fills the cells from the object between `start` and `end`. `false` if a condition is known to be not true.
     #[inline(never)]
-    fn cells(&mut self, records: &Records, text: &[u8], (start, end): (usize, usize)) -> Result<bool, Fault> {
+    fn cells(
+        &mut self,
+        records: &Records,
+        text: &[u8],
+        (start, end): (usize, usize),
+    ) -> Result<bool, LineError> {
         let (mut at, mut place, mut found) = (start, 0, 0);
         let wanted = self.cells.len();
         loop {
@@ -269,7 +274,7 @@ impl Line {
 
     /// Looks at the rest of the object, `from..end`, as little as shows that it hides no other value and no other record.
     #[inline(always)]
-    fn rest(&mut self, text: &[u8], (from, end): (usize, usize), place: usize) -> Result<(), Fault> {
+    fn rest(&mut self, text: &[u8], (from, end): (usize, usize), place: usize) -> Result<(), LineError> {
         if !is_delimited(text, from) || self.keys.may_be_in(&text[from..end]) {
             return self.walk(text, from, place);
         }
@@ -281,7 +286,7 @@ impl Line {
 
     /// Walks over the rest of the object, and notes which of the keys that were found stand there again.
     #[inline(never)]
-    fn walk(&mut self, text: &[u8], mut at: usize, mut place: usize) -> Result<(), Fault> {
+    fn walk(&mut self, text: &[u8], mut at: usize, mut place: usize) -> Result<(), LineError> {
         loop {
             let (next, slot, value) = match self.keys.predict(text, at, place) {
                 Some(found) => found,
@@ -306,39 +311,39 @@ impl Line {
         start: usize,
         place: usize,
         first: bool,
-    ) -> Result<Option<(usize, usize)>, Fault> {
+    ) -> Result<Option<(usize, usize)>, LineError> {
         let mut at = blanks(text, start);
         match (byte(text, at), first) {
             (b'{', true) | (b',', false) => {}
             (b'}', false) => return line_ends(text, at + 1).map(|()| None),
             (b'[', true) => {
-                return Err(Fault::syntax(at, "a list, whose objects are read with `multiline: true`"));
+                return Err(LineError::syntax(at, "a list, whose objects are read with `multiline: true`"));
             }
-            (_, true) => return Err(Fault::syntax(at, "a record must be an object")),
-            (_, false) => return Err(Fault::syntax(at, "expected `,` or `}`")),
+            (_, true) => return Err(LineError::syntax(at, "a record must be an object")),
+            (_, false) => return Err(LineError::syntax(at, "expected `,` or `}`")),
         }
         at = blanks(text, at + 1);
         if first && byte(text, at) == b'}' {
             return line_ends(text, at + 1).map(|()| None);
         }
         if byte(text, at) != b'"' {
-            return Err(Fault::syntax(at, "expected a key"));
+            return Err(LineError::syntax(at, "expected a key"));
         }
-        let end = string_end(text, at + 1).map_err(|at| Fault::syntax(at, "a key that does not end"))?;
+        let end = string_end(text, at + 1).map_err(|at| LineError::syntax(at, "a key that does not end"))?;
         let raw = &text[at + 1..end.at];
         if !end.ascii && simdutf8::basic::from_utf8(raw).is_err() {
-            return Err(Fault(Box::new((Broken::KeyUtf8, at + 1))));
+            return Err(LineError(Box::new((Broken::KeyUtf8, at + 1))));
         }
         let slot = if end.escaped {
             let mut key = Vec::with_capacity(raw.len());
-            unescape(raw, &mut key).map_err(|(n, what)| Fault::syntax(at + 1 + n, what))?;
+            unescape(raw, &mut key).map_err(|(n, what)| LineError::syntax(at + 1 + n, what))?;
             self.keys.slot(&key)
         } else {
             self.keys.slot(raw)
         };
         at = blanks(text, end.at + 1);
         if byte(text, at) != b':' {
-            return Err(Fault::syntax(at, "expected `:`"));
+            return Err(LineError::syntax(at, "expected `:`"));
         }
         at = blanks(text, at + 1);
         self.keys.learn(place, &text[start..at], slot);
@@ -347,7 +352,7 @@ impl Line {
 
     /// What becomes of a line by the conditions that its values did not decide: on columns that are not there, and on
     /// values that their columns cannot hold.
-    fn verdict(&self, records: &Records, text: &[u8]) -> Option<Outcome> {
+    fn filter_outcome(&self, records: &Records, text: &[u8]) -> Option<Outcome> {
         let mut rejected = None;
         for (slot, cell) in records.slots.iter().zip(&self.cells).filter(|(slot, _)| !slot.tests.is_empty()) {
             match slot.tests.hold(cell, text) {
@@ -382,11 +387,11 @@ fn may_hide_a_row(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool 
 }
 
 /// Makes sure that nothing follows the object that ends before `at`: it would be lost.
-fn line_ends(text: &[u8], at: usize) -> Result<(), Fault> {
+fn line_ends(text: &[u8], at: usize) -> Result<(), LineError> {
     let behind = blanks(text, at);
     match byte(text, behind) {
         b'\n' => Ok(()),
-        b'{' => Err(Fault::syntax(behind, "another object follows in the same line")),
-        _ => Err(Fault::syntax(behind, "something follows the object")),
+        b'{' => Err(LineError::syntax(behind, "another object follows in the same line")),
+        _ => Err(LineError::syntax(behind, "something follows the object")),
     }
 }

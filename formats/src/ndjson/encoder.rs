@@ -6,7 +6,7 @@ use conveyor_model::Result;
 use conveyor_model::sink::Refused;
 
 use super::value::{Value, key, writable};
-use crate::text::write::{Fixed, Pen};
+use crate::text::write::{Fixed, TextWriter};
 
 /// Encoder of NDJSON.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub struct Encoder {
     names: Vec<String>,
     /// What stands before each value: the end of what went before and the key.
     keys: Vec<Fixed>,
-    pen: Pen,
+    pen: TextWriter,
 }
 
 impl Encoder {
@@ -26,7 +26,7 @@ impl Encoder {
         let names: Vec<String> = schema.fields().iter().map(|f| f.name().clone()).collect();
         crate::check_types("NDJSON", schema, writable)?;
         let keys = names.iter().enumerate().map(|(i, name)| key(name, i == 0)).collect();
-        Ok(Self { names, keys, pen: Pen::default() })
+        Ok(Self { names, keys, pen: TextWriter::default() })
     }
 }
 
@@ -68,7 +68,7 @@ impl crate::Encoder for Encoder {
 }
 
 /// One row as an object that the decoder takes, whatever others make of it; `None` if there is none.
-pub fn record(row: &RecordBatch) -> Option<Vec<u8>> {
+pub(crate) fn record(row: &RecordBatch) -> Option<Vec<u8>> {
     use crate::Encoder as _;
     let mut encoder = Encoder::new(&row.schema()).ok()?;
     (encoder.pen.words, encoder.pen.long_years) = (true, true);

@@ -6,7 +6,7 @@ use arrow::datatypes::Schema;
 use memchr::memmem::Finder;
 
 use crate::text::scan::{byte, sixteen};
-use crate::unplanned::{self, Warner};
+use crate::unplanned::{self, UnplannedWarner};
 
 /// The slot of a key that is not wanted.
 pub(super) const UNWANTED: usize = usize::MAX;
@@ -63,7 +63,7 @@ pub(super) struct Keys {
     steps: Vec<Step>,
     /// Finds each key in its quotes; none if there are too many.
     finders: Option<Vec<Finder<'static>>>,
-    warner: Warner,
+    warner: UnplannedWarner,
     /// Keys that were met and are not planned.
     unplanned: usize,
 }
@@ -78,7 +78,7 @@ impl Keys {
         for name in unplanned::names(planned) {
             slots.entry(name.as_bytes().into()).or_insert(UNWANTED);
         }
-        Self { slots, steps: Vec::new(), finders, warner: Warner::of(planned), unplanned: 0 }
+        Self { slots, steps: Vec::new(), finders, warner: UnplannedWarner::of(planned), unplanned: 0 }
     }
 
     /// Whether a wanted key may stand in a text. One that is written with escapes could be any.

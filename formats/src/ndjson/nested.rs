@@ -16,12 +16,12 @@ use conveyor_model::{Error, Result};
 use super::cell::read_value;
 use super::members::{MemberIndex, Places};
 use super::tree::Json;
-use crate::text::column::{Cell, Column, Kind, Span, timely};
+use crate::text::column::{Cell, Column, Kind, Span, parse_temporal};
 use crate::text::record::Slot;
 use crate::text::write::shown;
 
 /// Whether values of a type can be read.
-pub fn readable(data_type: &DataType) -> bool {
+pub(crate) fn readable(data_type: &DataType) -> bool {
     match data_type {
         DataType::List(item) | DataType::LargeList(item) => readable(item.data_type()),
         DataType::Struct(fields) => fields.iter().all(|f| readable(f.data_type())),
@@ -120,8 +120,10 @@ fn leaf<'a>(data_type: &DataType, value: &'a Json) -> Option<(Cell, Cow<'a, str>
     let (cell, text) = match (kind, value) {
         (Kind::Other, _) => return None,
         (Kind::Text, Json::Text(text)) => (Cell::Text(Span::new(0, text.len(), true)), Cow::from(&**text)),
-        (_, Json::Text(text)) if kind.is_timely() => (timely(kind, text.as_bytes())?, Cow::default()),
-        _ if kind.is_timely() => return None,
+        (_, Json::Text(text)) if kind.is_temporal() => {
+            (parse_temporal(kind, text.as_bytes())?, Cow::default())
+        }
+        _ if kind.is_temporal() => return None,
         _ => {
             let text = if let Json::Number(number) = value {
                 Cow::from(&**number)

@@ -5,8 +5,8 @@ use conveyor_model::types::type_name;
 
 use super::nested;
 use super::tree::TWICE;
-use crate::text::column::{Cell, Column, Kind, Span, decimal, timely};
-use crate::text::number::{Misfit, number_end, whole};
+use crate::text::column::{Cell, Column, Kind, Span, decimal, parse_temporal};
+use crate::text::number::{NumberError, number_end, whole};
 use crate::text::record::{Slot, check_utf8};
 use crate::text::scan::unescape;
 use crate::text::write::shown;
@@ -37,7 +37,7 @@ pub(super) fn resolve(slot: &Slot, cell: Cell, column: &mut Column, text: &[u8])
         Cell::Raw(span) if slot.kind == Kind::Other => {
             column.push_other(nested::value(slot, span.of(text))?);
         }
-        Cell::Raw(span) => match timely(slot.kind, span.of(text)) {
+        Cell::Raw(span) => match parse_temporal(slot.kind, span.of(text)) {
             Some(cell) => drop(column.push(&cell, text)),
             None => return Err(misfit(slot, span.of(text))),
         },
@@ -59,15 +59,15 @@ fn misfit(slot: &Slot, token: &[u8]) -> RowError {
     let (name, wanted) = (&slot.name, slot.kind.name());
     let number = number_end(token, 0) == Some(token.len());
     let too_wide = match slot.kind {
-        Kind::Int(..) | Kind::Unsigned => whole(token) != Err(Misfit::Form),
-        Kind::Decimal(precision, scale) => decimal(token, precision, scale) == Err(Misfit::Range),
+        Kind::Int(..) | Kind::Unsigned => whole(token) != Err(NumberError::Form),
+        Kind::Decimal(precision, scale) => decimal(token, precision, scale) == Err(NumberError::Range),
         Kind::Float | Kind::Single => number,
         _ => false,
     };
     let error = if too_wide {
         let message = format!("column `{name}`: {shown} does not fit into {}", type_name(&slot.data_type));
         RowError::new("json-number-range", message)
-    } else if !is_json(token) && !slot.kind.is_timely() {
+    } else if !is_json(token) && !slot.kind.is_temporal() {
         RowError::new("json-syntax", format!("column `{name}`: {shown} is not JSON"))
     } else {
         RowError::new("json-type", format!("column `{name}`: expected {wanted}, found {shown}"))

@@ -8,7 +8,7 @@ use crate::text::write::shown;
 
 /// A value.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Json {
+pub(crate) enum Json {
     Null,
     Bool(bool),
     /// As it is written; also the words that Python writes for floats that are no numbers.
@@ -20,12 +20,12 @@ pub enum Json {
 
 /// Why a text is no value.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Wrong {
+pub(crate) struct ParseError {
     pub(crate) code: &'static str,
     pub(crate) why: String,
 }
 
-impl Wrong {
+impl ParseError {
     fn syntax(why: impl Into<String>) -> Self {
         Self { code: "json-syntax", why: why.into() }
     }
@@ -48,11 +48,11 @@ impl Json {
     ///
     /// # Errors
     /// Why it is none.
-    pub fn parse(text: &[u8]) -> Result<Self, Wrong> {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, ParseError> {
         let (value, end) = read(text, gap(text, 0), 0)?;
         match gap(text, end) {
             end if end == text.len() => Ok(value),
-            end => Err(Wrong::syntax(format!("{} follows the value", shown(&text[end..])))),
+            end => Err(ParseError::syntax(format!("{} follows the value", shown(&text[end..])))),
         }
     }
 
@@ -88,22 +88,22 @@ fn gap(text: &[u8], at: usize) -> usize {
     rest.iter().position(|b| !matches!(b, b' ' | b'\t' | b'\r' | b'\n')).map_or(text.len(), |n| at + n)
 }
 
-fn read(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), Wrong> {
+fn read(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), ParseError> {
     if depth > MAX_DEPTH {
-        return Err(Wrong { code: "json-depth", why: format!("it nests deeper than {MAX_DEPTH}") });
+        return Err(ParseError { code: "json-depth", why: format!("it nests deeper than {MAX_DEPTH}") });
     }
     match text.get(at) {
         Some(b'"') => string(text, at).map(|(text, end)| (Json::Text(text), end)),
         Some(b'[') => list(text, at, depth),
         Some(b'{') => object(text, at, depth),
         Some(_) => word(text, at),
-        None => Err(Wrong::syntax("it ends too soon")),
+        None => Err(ParseError::syntax("it ends too soon")),
     }
 }
 
 /// A number, `true`, `false` or `null`.
-fn word(text: &[u8], at: usize) -> Result<(Json, usize), Wrong> {
-    let end = value_end(text, at).map_err(|_| Wrong::syntax("a value is missing"))?;
+fn word(text: &[u8], at: usize) -> Result<(Json, usize), ParseError> {
+    let end = value_end(text, at).map_err(|_| ParseError::syntax("a value is missing"))?;
     let token = &text[at..end];
     let value = match token {
         b"null" => Json::Null,
@@ -114,30 +114,31 @@ fn word(text: &[u8], at: usize) -> Result<(Json, usize), Wrong> {
         {
             Json::Number(String::from_utf8_lossy(token).into())
         }
-        _ => return Err(Wrong::syntax(format!("{} is not JSON", shown(token)))),
+        _ => return Err(ParseError::syntax(format!("{} is not JSON", shown(token)))),
     };
     Ok((value, end))
 }
 
-fn string(text: &[u8], at: usize) -> Result<(Box<str>, usize), Wrong> {
-    let end = string_end(text, at + 1).map_err(|_| Wrong::syntax("a string does not end"))?;
+fn string(text: &[u8], at: usize) -> Result<(Box<str>, usize), ParseError> {
+    let end = string_end(text, at + 1).map_err(|_| ParseError::syntax("a string does not end"))?;
     let raw = &text[at + 1..end.at];
     let bytes = if end.escaped {
         let mut plain = Vec::with_capacity(raw.len());
         unescape(raw, &mut plain).map_err(|(_, what)| {
             let code = if what == "lone surrogate" { "invalid-utf8" } else { "json-syntax" };
-            Wrong { code, why: what.to_owned() }
+            ParseError { code, why: what.to_owned() }
         })?;
         plain
     } else {
         raw.to_vec()
     };
     let utf8 = String::from_utf8(bytes);
-    let utf8 = utf8.map_err(|_| Wrong { code: "invalid-utf8", why: "a string is not UTF-8".to_owned() })?;
+    let utf8 =
+        utf8.map_err(|_| ParseError { code: "invalid-utf8", why: "a string is not UTF-8".to_owned() })?;
     Ok((utf8.into(), end.at + 1))
 }
 
-fn list(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), Wrong> {
+fn list(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), ParseError> {
     let mut items = Vec::new();
     let mut at = gap(text, at + 1);
     if text.get(at) == Some(&b']') {
@@ -150,25 +151,25 @@ fn list(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), Wrong> {
         match text.get(at) {
             Some(b',') => at = gap(text, at + 1),
             Some(b']') => return Ok((Json::List(items), at + 1)),
-            _ => return Err(Wrong::syntax("expected `,` or `]`")),
+            _ => return Err(ParseError::syntax("expected `,` or `]`")),
         }
     }
 }
 
 /// A key and where its value begins.
-fn key(text: &[u8], at: usize) -> Result<(Box<str>, usize), Wrong> {
+fn key(text: &[u8], at: usize) -> Result<(Box<str>, usize), ParseError> {
     if text.get(at) != Some(&b'"') {
-        return Err(Wrong::syntax("expected a key"));
+        return Err(ParseError::syntax("expected a key"));
     }
     let (name, end) = string(text, at)?;
     let colon = gap(text, end);
     if text.get(colon) != Some(&b':') {
-        return Err(Wrong::syntax("expected `:`"));
+        return Err(ParseError::syntax("expected `:`"));
     }
     Ok((name, gap(text, colon + 1)))
 }
 
-fn object(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), Wrong> {
+fn object(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), ParseError> {
     let mut members = Vec::new();
     let mut at = gap(text, at + 1);
     if text.get(at) == Some(&b'}') {
@@ -182,7 +183,7 @@ fn object(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), Wrong> 
         match text.get(at) {
             Some(b',') => at = gap(text, at + 1),
             Some(b'}') => break,
-            _ => return Err(Wrong::syntax("expected `,` or `}`")),
+            _ => return Err(ParseError::syntax("expected `,` or `}`")),
         }
     }
     let mut names: Vec<&str> = members.iter().map(|(name, _)| &**name).collect();
@@ -190,7 +191,7 @@ fn object(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), Wrong> 
     match names.windows(2).find(|pair| pair[0] == pair[1]) {
         Some(pair) => {
             let why = format!("the key {} stands in an object twice", shown(pair[0].as_bytes()));
-            Err(Wrong { code: TWICE, why })
+            Err(ParseError { code: TWICE, why })
         }
         None => Ok((Json::Object(members), at + 1)),
     }

@@ -20,11 +20,11 @@ use wide::u8x16;
 use crate::text::number::NOT_FINITE;
 use crate::text::scan::sixteen;
 use crate::text::time::{from_unit, write_date, write_timestamp};
-use crate::text::write::{Fixed, Pen};
+use crate::text::write::{Fixed, TextWriter};
 
 /// Values of a column and whether they are null.
 #[derive(Debug)]
-pub struct Value {
+pub(crate) struct Value {
     nulls: Option<NullBuffer>,
     /// Which values there were before some of them turned out to have no form as text.
     before: Option<Option<NullBuffer>>,
@@ -33,7 +33,7 @@ pub struct Value {
 
 /// Why a value cannot be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unfit {
+pub(crate) enum EncodeError {
     /// A float that is no number.
     NotFinite,
     /// A day before the year 0 or behind the year 9999.
@@ -42,16 +42,16 @@ pub(crate) enum Unfit {
     Formless,
 }
 
-impl Unfit {
+impl EncodeError {
     /// The dead letter of a row with such a value.
     #[cold]
     pub(crate) fn error(self, column: &str) -> RowError {
         let (code, why) = match self {
-            Unfit::NotFinite => ("json-nan", "JSON has no NaN and no infinite numbers"),
-            Unfit::FarAway => {
+            EncodeError::NotFinite => ("json-nan", "JSON has no NaN and no infinite numbers"),
+            EncodeError::FarAway => {
                 ("text-year", "dates in text have years from 0000 to 9999, and the value lies beyond them")
             }
-            Unfit::Formless => ("text-value", "the value has no form as text"),
+            EncodeError::Formless => ("text-value", "the value has no form as text"),
         };
         RowError::new(code, format!("column `{column}`: {why}")).column(column)
     }
@@ -113,7 +113,7 @@ fn within_a_day(array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
 }
 
 /// Whether values of a type can be written.
-pub fn writable(data_type: &DataType) -> bool {
+pub(crate) fn writable(data_type: &DataType) -> bool {
     match data_type {
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
             writable(item.data_type())
@@ -139,7 +139,7 @@ impl Value {
     ///
     /// # Errors
     /// If its type is not [`writable`].
-    pub fn new(array: &ArrayRef) -> Result<Self> {
+    pub(crate) fn new(array: &ArrayRef) -> Result<Self> {
         let data_type = array.data_type();
         if let Some(to) = canonical(data_type) {
             let text = within_a_day(array).and_then(|array| cast(&array, &to));
@@ -191,7 +191,7 @@ impl Value {
     /// # Errors
     /// If JSON has no form for it.
     #[inline(always)]
-    pub fn write(&self, row: usize, pen: &mut Pen) -> Result<(), Unfit> {
+    pub(crate) fn write(&self, row: usize, pen: &mut TextWriter) -> Result<(), EncodeError> {
         if let Some(nulls) = &self.nulls
             && nulls.is_null(row)
         {
@@ -212,23 +212,23 @@ impl Value {
         Ok(())
     }
 
-    fn write_null(&self, row: usize, pen: &mut Pen) -> Result<(), Unfit> {
+    fn write_null(&self, row: usize, pen: &mut TextWriter) -> Result<(), EncodeError> {
         let was_there = |nulls: &Option<NullBuffer>| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
         if self.before.as_ref().is_some_and(was_there) {
-            return Err(Unfit::Formless);
+            return Err(EncodeError::Formless);
         }
         pen.room(0);
         pen.bytes(b"null");
         Ok(())
     }
 
-    fn write_rare(&self, row: usize, pen: &mut Pen) -> Result<(), Unfit> {
+    fn write_rare(&self, row: usize, pen: &mut TextWriter) -> Result<(), EncodeError> {
         pen.room(0);
         match &self.values {
             Values::Timestamp(v, unit, zone) => {
                 let instant = from_unit(v[row], *unit);
                 if !in_text(instant.0.div_euclid(86_400)) && !pen.long_years {
-                    return Err(Unfit::FarAway);
+                    return Err(EncodeError::FarAway);
                 }
                 pen.room(0);
                 pen.byte(b'"');
@@ -240,7 +240,9 @@ impl Value {
             Values::Unsigned(v) => pen.unsigned(v.value(row)),
             Values::Float32(v) if !v.value(row).is_finite() => return write_word(v.value(row).into(), pen),
             Values::Float32(v) => pen.float32(v.value(row)),
-            Values::Date(v) if !in_text(v[row].into()) && !pen.long_years => return Err(Unfit::FarAway),
+            Values::Date(v) if !in_text(v[row].into()) && !pen.long_years => {
+                return Err(EncodeError::FarAway);
+            }
             Values::Date(v) => {
                 pen.byte(b'"');
                 write_date(i64::from(v[row]), pen);
@@ -274,9 +276,9 @@ fn in_text(day: i64) -> bool {
 
 /// Writes a float that is no number as Python does.
 #[cold]
-fn write_word(value: f64, pen: &mut Pen) -> Result<(), Unfit> {
+fn write_word(value: f64, pen: &mut TextWriter) -> Result<(), EncodeError> {
     if !pen.words {
-        return Err(Unfit::NotFinite);
+        return Err(EncodeError::NotFinite);
     }
     let word = NOT_FINITE
         .iter()
@@ -285,7 +287,12 @@ fn write_word(value: f64, pen: &mut Pen) -> Result<(), Unfit> {
     Ok(())
 }
 
-fn write_list(offsets: &OffsetBuffer<i32>, items: &Value, row: usize, pen: &mut Pen) -> Result<(), Unfit> {
+fn write_list(
+    offsets: &OffsetBuffer<i32>,
+    items: &Value,
+    row: usize,
+    pen: &mut TextWriter,
+) -> Result<(), EncodeError> {
     pen.byte(b'[');
     let (start, end) = (offsets[row] as usize, offsets[row + 1] as usize);
     for item in start..end {
@@ -300,7 +307,7 @@ fn write_list(offsets: &OffsetBuffer<i32>, items: &Value, row: usize, pen: &mut 
     Ok(())
 }
 
-fn write_struct(fields: &[(Fixed, Value)], row: usize, pen: &mut Pen) -> Result<(), Unfit> {
+fn write_struct(fields: &[(Fixed, Value)], row: usize, pen: &mut TextWriter) -> Result<(), EncodeError> {
     if fields.is_empty() {
         pen.byte(b'{');
     }
@@ -318,8 +325,8 @@ fn write_map(
     keys: &StringViewArray,
     items: &Value,
     row: usize,
-    pen: &mut Pen,
-) -> Result<(), Unfit> {
+    pen: &mut TextWriter,
+) -> Result<(), EncodeError> {
     pen.byte(b'{');
     let (start, end) = (offsets[row] as usize, offsets[row + 1] as usize);
     for item in start..end {
@@ -356,7 +363,7 @@ fn special(chunk: [u8; 16]) -> u32 {
 
 /// Writes the text of a row as a JSON string. Texts of up to twelve bytes stand in their view itself.
 #[inline(always)]
-fn write_view(array: &StringViewArray, row: usize, pen: &mut Pen) {
+fn write_view(array: &StringViewArray, row: usize, pen: &mut TextWriter) {
     let view = array.views()[row];
     let len = view as u32 as usize;
     if len > 12 {
@@ -372,13 +379,13 @@ fn write_view(array: &StringViewArray, row: usize, pen: &mut Pen) {
 }
 
 /// Writes text as a JSON string.
-fn write_text(text: &[u8], pen: &mut Pen) {
+fn write_text(text: &[u8], pen: &mut TextWriter) {
     write_first(text, text.len(), pen);
 }
 
 /// The same for the first `len` of some bytes. With those behind them, the end of the text is taken in one step too.
 #[inline(always)]
-fn write_first(bytes: &[u8], len: usize, pen: &mut Pen) {
+fn write_first(bytes: &[u8], len: usize, pen: &mut TextWriter) {
     let (chunks, _) = bytes.as_chunks::<16>();
     let space = pen.space(len);
     space[0] = b'"';
@@ -405,7 +412,7 @@ fn write_first(bytes: &[u8], len: usize, pen: &mut Pen) {
 
 /// Writes the rest of a string in which something may have to be escaped, and its closing quote.
 #[cold]
-fn write_escaped(text: &[u8], pen: &mut Pen) {
+fn write_escaped(text: &[u8], pen: &mut TextWriter) {
     pen.room(6 * text.len() + 1);
     for &b in text {
         match b {

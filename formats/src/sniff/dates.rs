@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::{Row, Shape};
+use super::{Row, Sniffed};
 use crate::text::date::{DateOrder, evidence, spelled};
 
 /// Finds the order by a date that can be read in one way only.
-pub(super) fn tell(rows: &[Row], given: bool, shape: &mut Shape) {
+pub(super) fn detect(rows: &[Row], given: bool, shape: &mut Sniffed) {
     let (mut day, mut month, mut unclear, mut short) = (None, None, None, None);
     for (text, _) in rows.iter().flat_map(|row| &row.values) {
         let text = text.trim_ascii();

@@ -8,7 +8,7 @@ use crate::csv::CsvOptions;
 const DELIMITERS: [u8; 8] = [b';', b'\t', b'|', b',', 1, 0x1F, b'^', b'~'];
 
 /// How well a character separates the values of a sample.
-pub(super) struct Fit {
+pub(super) struct Score {
     pub(super) delimiter: u8,
     pub(super) rows: Vec<Row>,
     /// What stands above the header.
@@ -23,7 +23,7 @@ pub(super) struct Fit {
     numbers: usize,
 }
 
-impl Fit {
+impl Score {
     fn of(csv: &CsvOptions, known: &[String], (sample, complete): (&[u8], bool)) -> Self {
         let (rows, wrong) = looked_at(csv, sample, complete);
         let (columns, _) = usual(&rows);
@@ -79,12 +79,13 @@ fn numbers(rows: &[Row], columns: usize) -> usize {
 
 /// The character that separates best. That of `csv` stays where no other is better; with it comes how another one would do that may
 /// also be meant.
-pub(super) fn best(csv: &CsvOptions, known: &[String], sample: (&[u8], bool)) -> (Fit, Option<Fit>) {
-    let usual = Fit::of(csv, known, sample);
+pub(super) fn best(csv: &CsvOptions, known: &[String], sample: (&[u8], bool)) -> (Score, Option<Score>) {
+    let usual = Score::of(csv, known, sample);
     let there =
         DELIMITERS.into_iter().filter(|d| *d != csv.delimiter && memchr::memchr(*d, sample.0).is_some());
-    let others = there.map(|delimiter| Fit::of(&CsvOptions { delimiter, ..csv.clone() }, known, sample));
-    let (sure, unsure): (Vec<Fit>, Vec<Fit>) = others.filter(|fit| fit.even).partition(|fit| fit.rank().0);
+    let others = there.map(|delimiter| Score::of(&CsvOptions { delimiter, ..csv.clone() }, known, sample));
+    let (sure, unsure): (Vec<Score>, Vec<Score>) =
+        others.filter(|fit| fit.even).partition(|fit| fit.rank().0);
     match sure.into_iter().max_by_key(|fit| (fit.rank(), fit.rows.first().map_or(0, |row| row.values.len())))
     {
         Some(better) if better.rank() > usual.rank() => (better, None),

@@ -21,7 +21,7 @@ const KINDS: [(&[u8], &str, &str); 14] = [
 ];
 
 /// What to do with a file whose name says that no `format` reads it.
-pub fn cure_by_ending(name: &str) -> Option<&'static str> {
+pub fn help_for_extension(name: &str) -> Option<&'static str> {
     match name.rsplit_once('.')?.1.to_ascii_lowercase().as_str() {
         "zip" | "7z" | "rar" | "tar" | "tgz" | "bz2" | "xz" => {
             Some("unpack it, or compress it with gzip or zstd")

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Row, Shape};
+use super::{Row, Sniffed};
 use crate::csv::{CsvOptions, marks, ungrouped};
 
 /// What the numbers of a file tell, each with the first value that does.
@@ -101,7 +101,7 @@ fn bare(text: &[u8]) -> &[u8] {
 }
 
 /// Finds both marks. Where numbers can be read in two ways, none of them is one.
-pub(super) fn tell(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool, shape: &mut Shape) {
+pub(super) fn detect(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool, shape: &mut Sniffed) {
     let count = rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
     let column = |at: usize| {
         let mut seen = Evidence::default();
@@ -131,7 +131,7 @@ pub(super) fn tell(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool,
         if all.comma.is_some() || plain && count > 1 && points {
             shape.own.push("decimal");
         }
-        return shape.warnings.extend(doubt(&all, !shape.unclear.is_empty()));
+        return shape.warnings.extend(ambiguity(&all, !shape.unclear.is_empty()));
     };
     // Beside semicolons mostly a comma stands before the fraction: a point there is worth saying.
     if !given("decimal") && (decimal == b',' || csv.delimiter == b';') {
@@ -148,7 +148,7 @@ pub(super) fn tell(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool,
 }
 
 /// What can be read in two ways, with the setting that decides it.
-fn doubt(all: &Evidence, unclear: bool) -> Option<(&'static str, String)> {
+fn ambiguity(all: &Evidence, unclear: bool) -> Option<(&'static str, String)> {
     let shown = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
     if let (Some(comma), Some(point)) = (all.comma, all.point.or(all.unclear_point)) {
         let why = format!(

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn look(sample: &str, known: &[&str]) -> Result<Shape> {
+fn look(sample: &str, known: &[&str]) -> Result<Sniffed> {
     let known: Vec<String> = known.iter().map(|name| (*name).to_owned()).collect();
     csv(&CsvOptions::default(), |_| false, &known, (sample.as_bytes(), true))
 }

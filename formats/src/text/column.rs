@@ -13,7 +13,7 @@ use arrow::datatypes::{DataType, TimeUnit};
 use bytes::Bytes;
 use conveyor_model::{Error, Result};
 
-use super::number::{Misfit, number_end, scaled};
+use super::number::{NumberError, number_end, scaled};
 use super::time;
 use super::views::Texts;
 use crate::ndjson::Json;
@@ -73,7 +73,7 @@ impl Kind {
     }
 
     /// Whether its values are strings in JSON that mean a time.
-    pub(crate) fn is_timely(self) -> bool {
+    pub(crate) fn is_temporal(self) -> bool {
         matches!(self, Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_))
     }
 
@@ -147,7 +147,7 @@ impl Span {
 
 /// A timestamp or a date.
 #[inline(always)]
-pub(crate) fn timely(kind: Kind, text: &[u8]) -> Option<Cell> {
+pub(crate) fn parse_temporal(kind: Kind, text: &[u8]) -> Option<Cell> {
     Some(Cell::Int(match kind {
         Kind::Timestamp(unit) => time::in_unit(time::timestamp(text)?, unit)?,
         Kind::Local(unit) if !time::has_zone(text) => time::in_unit(time::timestamp(text)?, unit)?,
@@ -164,13 +164,13 @@ pub(crate) fn timely(kind: Kind, text: &[u8]) -> Option<Cell> {
 }
 
 /// A decimal: digits beyond the scale would be lost and are refused, unless they are zeros.
-pub(crate) fn decimal(token: &[u8], precision: u8, scale: i8) -> Result<i128, Misfit> {
+pub(crate) fn decimal(token: &[u8], precision: u8, scale: i8) -> Result<i128, NumberError> {
     if number_end(token, 0) != Some(token.len()) {
-        return Err(Misfit::Form);
+        return Err(NumberError::Form);
     }
     let value = scaled(token, i32::from(scale))?;
     let bound = 10i128.checked_pow(u32::from(precision)).unwrap_or(i128::MAX);
-    if value.abs() < bound { Ok(value) } else { Err(Misfit::Range) }
+    if value.abs() < bound { Ok(value) } else { Err(NumberError::Range) }
 }
 
 /// Values of one column, in the widest form of its kind.

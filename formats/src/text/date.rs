@@ -16,7 +16,7 @@ pub enum DateOrder {
 
 /// What a text says of a point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Spelled {
+pub(crate) struct ParsedTime {
     /// Seconds and nanoseconds since 1970, as if the time were in UTC where no zone is named.
     pub(crate) instant: Instant,
     /// Whether there is a time of day.
@@ -41,18 +41,18 @@ const MONTHS: [&str; 12] = [
 ];
 
 /// Reads a date, maybe with a time of day.
-pub(crate) fn spelled(text: &[u8], order: Option<DateOrder>) -> Option<Spelled> {
+pub(crate) fn spelled(text: &[u8], order: Option<DateOrder>) -> Option<ParsedTime> {
     let text = std::str::from_utf8(text).ok()?;
     if !(8..=48).contains(&text.len()) {
         return None;
     }
     let (day, rest) = date(text, order)?;
     if rest.is_empty() {
-        return Some(Spelled { instant: (day * 86_400, 0), timed: false, zoned: false });
+        return Some(ParsedTime { instant: (day * 86_400, 0), timed: false, zoned: false });
     }
     let (seconds, nanos, offset) = time(rest.strip_prefix(['T', 't', ' ', ','])?.trim_start())?;
     let instant = (day * 86_400 + seconds - offset.unwrap_or(0), nanos);
-    Some(Spelled { instant, timed: true, zoned: offset.is_some() })
+    Some(ParsedTime { instant, timed: true, zoned: offset.is_some() })
 }
 
 /// What a date with two numbers before its year tells of their order.

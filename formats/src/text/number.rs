@@ -249,7 +249,7 @@ pub(crate) fn number_end(text: &[u8], at: usize) -> Option<usize> {
 
 /// Why a number does not fit its column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Misfit {
+pub(crate) enum NumberError {
     /// It is no number of this kind.
     Form,
     /// It is too large or too small.
@@ -257,25 +257,25 @@ pub(crate) enum Misfit {
 }
 
 /// A whole number from a whole token, at any length. `1.0` and `1e3` are whole numbers too.
-pub(crate) fn whole(token: &[u8]) -> Result<i128, Misfit> {
+pub(crate) fn whole(token: &[u8]) -> Result<i128, NumberError> {
     if number_end(token, 0) != Some(token.len()) {
-        return Err(Misfit::Form);
+        return Err(NumberError::Form);
     }
     scaled(token, 0)
 }
 
 /// A number from a whole token (JSON's grammar, already checked), times ten to the power `scale`, as a whole number.
-pub(crate) fn scaled(token: &[u8], scale: i32) -> Result<i128, Misfit> {
+pub(crate) fn scaled(token: &[u8], scale: i32) -> Result<i128, NumberError> {
     let (mantissa, exponent) = match token.iter().position(|b| matches!(b, b'e' | b'E')) {
         Some(e) => {
-            let text = std::str::from_utf8(&token[e + 1..]).map_err(|_| Misfit::Form)?;
-            (&token[..e], text.parse::<i32>().map_err(|_| Misfit::Range)?)
+            let text = std::str::from_utf8(&token[e + 1..]).map_err(|_| NumberError::Form)?;
+            (&token[..e], text.parse::<i32>().map_err(|_| NumberError::Range)?)
         }
         None => (token, 0),
     };
     let point = mantissa.iter().position(|b| *b == b'.');
     let places = point.map_or(0, |p| mantissa.len() - p - 1);
-    let places = i32::try_from(places).map_err(|_| Misfit::Range)?;
+    let places = i32::try_from(places).map_err(|_| NumberError::Range)?;
     let mut shift = scale.saturating_add(exponent).saturating_sub(places);
     let mut value = 0i128;
     let negative = mantissa.first() == Some(&b'-');
@@ -285,18 +285,18 @@ pub(crate) fn scaled(token: &[u8], scale: i32) -> Result<i128, Misfit> {
     let all_zero = zeros == digits.len();
     // Zeros at the end say nothing that the shift cannot say.
     let kept = &digits[..digits.len() - zeros];
-    shift = shift.saturating_add(i32::try_from(zeros).map_err(|_| Misfit::Range)?);
+    shift = shift.saturating_add(i32::try_from(zeros).map_err(|_| NumberError::Range)?);
     for d in kept {
-        value = value.checked_mul(10).and_then(|v| v.checked_add(*d)).ok_or(Misfit::Range)?;
+        value = value.checked_mul(10).and_then(|v| v.checked_add(*d)).ok_or(NumberError::Range)?;
     }
     if all_zero {
         return Ok(0);
     }
     if shift < 0 {
-        return Err(Misfit::Form);
+        return Err(NumberError::Form);
     }
     for _ in 0..shift.min(64) {
-        value = value.checked_mul(10).ok_or(Misfit::Range)?;
+        value = value.checked_mul(10).ok_or(NumberError::Range)?;
     }
     Ok(if negative { -value } else { value })
 }
@@ -327,9 +327,9 @@ mod tests {
         assert_eq!(whole(b"9223372036854775808"), Ok(1 << 63));
         assert_eq!(whole(b"1.50e1"), Ok(15));
         assert_eq!(whole(b"-100e-2"), Ok(-1));
-        assert_eq!(whole(b"1.5"), Err(Misfit::Form));
-        assert_eq!(whole(b"1e99"), Err(Misfit::Range));
-        assert_eq!(whole(b"1.e1"), Err(Misfit::Form));
+        assert_eq!(whole(b"1.5"), Err(NumberError::Form));
+        assert_eq!(whole(b"1e99"), Err(NumberError::Range));
+        assert_eq!(whole(b"1.e1"), Err(NumberError::Form));
         assert_eq!(scaled(b"12.345", 3), Ok(12_345));
     }
 

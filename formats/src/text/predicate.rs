@@ -35,7 +35,7 @@ enum Test {
 
 /// The conditions on one column.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Tests(Vec<Test>);
+pub(crate) struct ColumnFilter(Vec<Test>);
 
 fn nanos((seconds, nanos): (i64, u32)) -> i128 {
     i128::from(seconds) * 1_000_000_000 + i128::from(nanos)
@@ -103,7 +103,7 @@ impl Test {
     }
 }
 
-impl Tests {
+impl ColumnFilter {
     /// Adds a condition on a column of this kind.
     ///
     /// # Errors

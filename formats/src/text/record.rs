@@ -10,9 +10,9 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Result};
 
 use super::column::{Cell, Column, Kind, Span};
-use super::predicate::Tests;
+use super::predicate::ColumnFilter;
 use crate::ndjson::MemberIndex;
-use crate::unplanned::Warner;
+use crate::unplanned::UnplannedWarner;
 use crate::{DecodeOptions, Decoded, OVERLONG_KEPT, RejectedRecord};
 
 /// Bytes of rejected records after which a call returns, so that a file of nothing else stays within bounds.
@@ -39,11 +39,11 @@ pub(crate) struct Slot {
     /// How it is read.
     pub(crate) kind: Kind,
     /// The conditions on it.
-    pub(crate) tests: Tests,
+    pub(crate) tests: ColumnFilter,
     /// Where its members are, if it is nested.
     pub(crate) members: MemberIndex,
     /// For members that its type lacks.
-    pub(crate) warner: Warner,
+    pub(crate) warner: UnplannedWarner,
 }
 
 /// Wanted columns, and what one call of `decode` has gathered.
@@ -87,7 +87,7 @@ impl Records {
     /// `BadInput` if one is not there, or a condition does not fit its type.
     pub(crate) fn new(options: &DecodeOptions) -> Result<Self> {
         let full = &options.full_schema;
-        let (places, warner) = (places(full), Warner::of(full));
+        let (places, warner) = (places(full), UnplannedWarner::of(full));
         let mut slots: Vec<Slot> = Vec::new();
         let mut known: HashMap<usize, usize> = HashMap::new();
         let mut slot = |name: &str| -> Result<usize> {
@@ -103,7 +103,7 @@ impl Records {
                 index,
                 data_type,
                 kind,
-                tests: Tests::default(),
+                tests: ColumnFilter::default(),
                 members,
                 warner,
             });

@@ -2,7 +2,7 @@
 
 use arrow::datatypes::TimeUnit;
 
-use super::write::Pen;
+use super::write::TextWriter;
 
 /// A point in time: seconds since 1970-01-01T00:00:00Z and nanoseconds behind them.
 pub(crate) type Instant = (i64, u32);
@@ -181,7 +181,7 @@ fn put_two(out: &mut [u8], at: usize, value: u32) {
 
 /// Writes a date as `YYYY-MM-DD`. Years beyond 9999 get a sign and more digits, as ISO 8601 has them.
 #[inline(always)]
-pub(crate) fn write_date(value: i64, out: &mut Pen) {
+pub(crate) fn write_date(value: i64, out: &mut TextWriter) {
     let (year, month, day) = civil(value);
     let mut text = *b"0000-00-00......";
     put_two(&mut text, 5, month);
@@ -200,7 +200,7 @@ pub(crate) fn write_date(value: i64, out: &mut Pen) {
 
 /// Writes a timestamp as RFC 3339, with as many digits of the fraction (0, 3, 6 or 9) as it needs, and `Z` if `zone`.
 #[inline(always)]
-pub(crate) fn write_timestamp((seconds, nanos): Instant, zone: bool, out: &mut Pen) {
+pub(crate) fn write_timestamp((seconds, nanos): Instant, zone: bool, out: &mut TextWriter) {
     write_date(seconds.div_euclid(86_400), out);
     let of_day = seconds.rem_euclid(86_400) as u32;
     let mut text = *b"T00:00:00Z......";
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     fn text(instant: Instant) -> String {
-        let mut pen = Pen::default();
+        let mut pen = TextWriter::default();
         write_timestamp(instant, true, &mut pen);
         let mut out = Vec::new();
         pen.flush(&mut out);
@@ -300,7 +300,7 @@ mod tests {
 
         #[test]
         fn dates_agree_with_arrow(day in -700_000i64..2_932_896) {
-            let mut pen = Pen::default();
+            let mut pen = TextWriter::default();
             write_date(day, &mut pen);
             let mut out = Vec::new();
             pen.flush(&mut out);

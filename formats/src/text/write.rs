@@ -25,7 +25,7 @@ pub(crate) const SHORT: usize = 64;
 /// Text being written. Its buffer is initialized beyond what is written, so that sixteen bytes can be put down where
 /// fewer count.
 #[derive(Debug, Default)]
-pub(crate) struct Pen {
+pub(crate) struct TextWriter {
     buffer: Vec<u8>,
     /// Bytes written.
     at: usize,
@@ -81,7 +81,7 @@ fn eight_digits(number: u64) -> u64 {
     tens | (twos - 10 * tens) << 8
 }
 
-impl Pen {
+impl TextWriter {
     /// Makes room for `more` bytes and a short value.
     #[inline(always)]
     pub(crate) fn room(&mut self, more: usize) {
@@ -90,7 +90,7 @@ impl Pen {
         }
     }
 
-    /// Room for `more` bytes and a short value, to be filled directly. [`Pen::advance`] says how much of it counts.
+    /// Room for `more` bytes and a short value, to be filled directly. [`TextWriter::advance`] says how much of it counts.
     #[inline(always)]
     pub(crate) fn space(&mut self, more: usize) -> &mut [u8] {
         self.room(more);
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     fn written(value: f64) -> String {
-        let mut pen = Pen::default();
+        let mut pen = TextWriter::default();
         pen.float(value);
         let mut out = Vec::new();
         pen.flush(&mut out);
@@ -291,7 +291,7 @@ mod tests {
         let edges = (0..19).flat_map(|power| [-1, 0, 1].map(|near| 10_i64.pow(power) + near));
         // Each value of either half of eight digits.
         let halves = (0..10_000).flat_map(|half| [half, half * 10_001]);
-        let mut pen = Pen::default();
+        let mut pen = TextWriter::default();
         for value in edges.chain(halves).flat_map(|value| [value, -value]).chain([i64::MIN, i64::MAX]) {
             pen.integer(value);
             assert_eq!(pen.since(0), value.to_string().as_bytes());

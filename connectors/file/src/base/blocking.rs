@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use conveyor_formats::guard::guarded;
 use conveyor_model::{Error, Result};
 use tokio::sync::mpsc;
@@ -67,9 +67,9 @@ impl<T> Drop for Blocking<T> {
 }
 
 /// Where the work on the thread delivers; `Err` says that nobody listens any more.
-pub(crate) struct Deliver<T>(mpsc::Sender<Result<T>>);
+pub(crate) struct Emitter<T>(mpsc::Sender<Result<T>>);
 
-impl<T> Deliver<T> {
+impl<T> Emitter<T> {
     /// Waits for room and delivers. Returns whether anybody still listens.
     pub(crate) fn send(&self, item: Result<T>) -> bool {
         self.0.blocking_send(item).is_ok()
@@ -82,7 +82,7 @@ impl<T: Send + 'static> Blocking<T> {
     pub(crate) fn spawn(
         url: Arc<str>,
         mut chunks: Chunks,
-        work: impl FnOnce(ChunkRead, &Deliver<T>) + Send + 'static,
+        work: impl FnOnce(ChunkRead, &Emitter<T>) + Send + 'static,
     ) -> Self {
         let (feed, fed) = mpsc::channel(QUEUE);
         let (deliver, out) = mpsc::channel(QUEUE);
@@ -101,7 +101,7 @@ impl<T: Send + 'static> Blocking<T> {
             }
         });
         let reader = ChunkRead { chunks: fed, current: Bytes::new(), taken: taken.clone(), failed: None };
-        let deliver = Deliver(deliver);
+        let deliver = Emitter(deliver);
         tokio::task::spawn_blocking(move || {
             let result = guarded(&url, || {
                 work(reader, &deliver);

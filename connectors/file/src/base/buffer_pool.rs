@@ -14,9 +14,9 @@ const SPARES: usize = 2;
 
 /// Buffers that come back when the last user of their bytes is gone.
 #[derive(Debug, Default)]
-pub(crate) struct Spares(Mutex<Vec<Vec<u8>>>);
+pub(crate) struct BufferPool(Mutex<Vec<Vec<u8>>>);
 
-impl Spares {
+impl BufferPool {
     /// Reads a range of a file, or as much of it as there is.
     ///
     /// # Errors
@@ -49,7 +49,7 @@ impl Spares {
 
     /// Hands out a buffer until nobody uses it any more.
     fn lend(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
-        Bytes::from_owner(Lent { buffer, to: self.clone() })
+        Bytes::from_owner(PooledBuffer { buffer, to: self.clone() })
     }
 }
 
@@ -61,18 +61,18 @@ pub(crate) fn make_room(record: &mut Vec<u8>, more: usize, longest: usize) {
     }
 }
 
-struct Lent {
+struct PooledBuffer {
     buffer: Vec<u8>,
-    to: Arc<Spares>,
+    to: Arc<BufferPool>,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let mut spares = self.to.buffers();
         if spares.len() < SPARES {
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_buffer_is_read_into_again_when_nobody_uses_it() {
-        let spares = Arc::new(Spares::default());
+        let spares = Arc::new(BufferPool::default());
         let first = spares.lend(spares.take(8));
         let (place, part) = (first.as_ptr(), first.slice(2..4));
         drop(first);
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn no_more_buffers_are_kept_than_are_in_use() {
-        let spares = Arc::new(Spares::default());
+        let spares = Arc::new(BufferPool::default());
         let lent: Vec<Bytes> = (0..5).map(|_| spares.lend(spares.take(8))).collect();
         drop(lent);
         assert_eq!(spares.buffers().len(), SPARES);
@@ -110,7 +110,7 @@ mod tests {
     fn a_file_that_is_shorter_gives_what_it_has() {
         let mut path = tempfile::NamedTempFile::new().unwrap();
         io::Write::write_all(&mut path, b"0123456789").unwrap();
-        let spares = Arc::new(Spares::default());
+        let spares = Arc::new(BufferPool::default());
         assert_eq!(spares.read(path.as_file(), 2..5).unwrap(), "234");
         assert_eq!(spares.read(path.as_file(), 8..20).unwrap(), "89");
         assert_eq!(spares.read(path.as_file(), 20..30).unwrap(), "");

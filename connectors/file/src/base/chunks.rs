@@ -12,7 +12,7 @@ use object_store::{GetOptions, GetRange, GetResult, GetResultPayload};
 use tokio::sync::OnceCell;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::buffer_pool::Spares;
+use super::buffer_pool::BufferPool;
 use super::listing::{SourceFile, vanished};
 use super::store::{io_error, store_error};
 
@@ -40,7 +40,12 @@ pub(crate) async fn get(file: &SourceFile, range: Range<u64>, grows: bool) -> Re
 }
 
 /// As [`get`], into spare buffers where the file is a local one.
-async fn get_into(file: &SourceFile, range: Range<u64>, grows: bool, spares: &Arc<Spares>) -> Result<Bytes> {
+async fn get_into(
+    file: &SourceFile,
+    range: Range<u64>,
+    grows: bool,
+    spares: &Arc<BufferPool>,
+) -> Result<Bytes> {
     let wanted = range.end - range.start;
     if wanted == 0 {
         return Ok(Bytes::new());
@@ -76,7 +81,7 @@ async fn read_local(
     file: &SourceFile,
     handle: Arc<File>,
     range: Range<u64>,
-    spares: Arc<Spares>,
+    spares: Arc<BufferPool>,
 ) -> Result<Bytes> {
     let read = spawn_blocking(move || spares.read(&handle, range));
     read.await.map_err(stopped)?.map_err(|e| io_error(e, &file.url))
@@ -84,9 +89,9 @@ async fn read_local(
 
 /// A local file that is held open while it grows: renamed or deleted, it can still be read to its end.
 #[derive(Clone, Default)]
-struct Held(Arc<OnceCell<Arc<File>>>);
+struct OpenFile(Arc<OnceCell<Arc<File>>>);
 
-impl Held {
+impl OpenFile {
     async fn open(&self, file: &SourceFile) -> Result<Arc<File>> {
         let open = || async {
             let path = local_path(file)?;
@@ -99,7 +104,7 @@ impl Held {
         self.0.get_or_try_init(open).await.cloned()
     }
 
-    async fn get(&self, file: &SourceFile, range: Range<u64>, spares: Arc<Spares>) -> Result<Bytes> {
+    async fn get(&self, file: &SourceFile, range: Range<u64>, spares: Arc<BufferPool>) -> Result<Bytes> {
         let wanted = range.end - range.start;
         let bytes = read_local(file, self.open(file).await?, range, spares).await?;
         if bytes.len() as u64 == wanted { Ok(bytes) } else { Err(super::store::file_changed(&file.url)) }
@@ -126,13 +131,13 @@ fn stopped(error: tokio::task::JoinError) -> Error {
 }
 
 /// A running read that ends with its owner.
-struct Ahead {
+struct Prefetch {
     task: JoinHandle<Result<Bytes>>,
     /// First byte, and first byte behind.
     range: Range<u64>,
 }
 
-impl Drop for Ahead {
+impl Drop for Prefetch {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -153,16 +158,16 @@ pub(crate) struct Chunks {
     started: bool,
     /// All of the file, where it was read to see how it is written.
     whole: Option<Bytes>,
-    ahead: Option<Ahead>,
+    ahead: Option<Prefetch>,
     /// The file itself, where it is local and may grow.
-    held: Option<Held>,
-    spares: Arc<Spares>,
+    held: Option<OpenFile>,
+    spares: Arc<BufferPool>,
 }
 
 impl Chunks {
     /// Reads from `start` up to `end`. Little is read ahead behind `soft_end`.
     pub(crate) fn new(file: Arc<SourceFile>, start: u64, soft_end: u64, end: u64, grows: bool) -> Self {
-        let held = (grows && file.store.local).then(Held::default);
+        let held = (grows && file.store.local).then(OpenFile::default);
         let spares = Arc::default();
         let tail = OVERLAP * 4;
         Self {
@@ -244,7 +249,7 @@ impl Chunks {
     ///
     /// # Errors
     /// When the file cannot be looked at.
-    pub(crate) async fn apart(&mut self) -> Result<Option<bool>> {
+    pub(crate) async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
         let Some(held) = &self.held else { return Ok(None) };
         let Some((length, false)) = held.look(&self.file).await? else { return Ok(None) };
         let more = length > self.end;
@@ -263,7 +268,7 @@ impl Chunks {
         }
     }
 
-    fn begin(&self) -> Option<Ahead> {
+    fn begin(&self) -> Option<Prefetch> {
         if self.next >= self.end {
             return None;
         }
@@ -281,6 +286,6 @@ impl Chunks {
                 None => get_into(&file, asked, grows, &spares).await,
             }
         });
-        Some(Ahead { task, range })
+        Some(Prefetch { task, range })
     }
 }

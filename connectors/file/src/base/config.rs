@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use conveyor_formats::sniff::cure_by_ending;
+use conveyor_formats::sniff::help_for_extension;
 use conveyor_formats::{CsvOptions, DateOrder, Multiline, TextFormat};
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::decompress::{Compression, Limits, Packed};
-use super::dialect::Shapes;
+use super::decompress::{Compression, Limits, Packing};
+use super::dialect::DialectCache;
 use super::store::{Location, StoreOptions, locate};
-use super::transcode::Recode;
+use super::transcode::Transcoding;
 use crate::settings::OneOrMany;
 
 /// A file's format.
@@ -149,7 +149,7 @@ pub(crate) struct SourceConfig {
     found: Vec<String>,
     /// How files are read that were opened last.
     #[serde(skip)]
-    pub(crate) shapes: Shapes,
+    pub(crate) shapes: DialectCache,
     #[serde(default = "default_record_bytes")]
     pub(crate) max_record_bytes: u64,
     #[serde(default = "default_range_bytes")]
@@ -251,11 +251,11 @@ impl SourceConfig {
     }
 
     /// The same source with files that are packed so, if nobody has said how they are.
-    pub(crate) fn packed(&self, packed: Packed) -> Option<Self> {
+    pub(crate) fn packed(&self, packed: Packing) -> Option<Self> {
         let compression = match packed {
-            Packed::None => CompressionSetting::None,
-            Packed::Gzip => CompressionSetting::Gzip,
-            Packed::Zstd => CompressionSetting::Zstd,
+            Packing::None => CompressionSetting::None,
+            Packing::Gzip => CompressionSetting::Gzip,
+            Packing::Zstd => CompressionSetting::Zstd,
         };
         (self.compression == CompressionSetting::Auto && !self.follow)
             .then(|| Self { compression, ..self.clone() })
@@ -278,7 +278,7 @@ impl SourceConfig {
     pub(crate) fn format_of(&self, name: &str) -> Result<FileFormat> {
         let format = self.format.or(by_name(name).0).or_else(|| by_name(unrotated(name)).0);
         let format = format.ok_or_else(|| {
-            let cure = cure_by_ending(name).map_or_else(
+            let cure = help_for_extension(name).map_or_else(
                 || format!("set `format` to one of {}", Format::WORDS.join(", ")),
                 str::to_owned,
             );
@@ -313,7 +313,7 @@ impl SourceConfig {
         };
         let json = *text == TextFormat::Ndjson && self.text.multiline == Some(true);
         let returns = self.text.line_ends == Some(LineEnds::Cr);
-        let recode = Recode { packed: compression.packed(), encoding, returns, json };
+        let recode = Transcoding { packed: compression.packed(), encoding, returns, json };
         if recode.is_none() {
             return Ok(compression);
         }

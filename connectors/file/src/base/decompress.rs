@@ -7,10 +7,10 @@ use bytes::Bytes;
 use conveyor_formats::guard::corrupt;
 use conveyor_model::{Error, Kind, Result};
 
-use super::blocking::{Blocking, ChunkRead, Deliver};
+use super::blocking::{Blocking, ChunkRead, Emitter};
 use super::chunks::Chunks;
 use super::listing::SourceFile;
-use super::transcode::{Recode, Recoder};
+use super::transcode::{Transcoder, Transcoding};
 
 /// Bytes of one decompressed piece.
 const PIECE: usize = 1 << 20;
@@ -21,7 +21,7 @@ const ZSTD_WINDOW_LOG: u32 = 27;
 
 /// How the bytes of a file are packed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Packed {
+pub(crate) enum Packing {
     /// Not at all.
     None,
     /// gzip, one or more members.
@@ -40,16 +40,16 @@ pub(crate) enum Compression {
     /// It is unpacked by zstd.
     Zstd,
     /// It is unpacked, and rewritten.
-    Recoded(Recode),
+    Recoded(Transcoding),
 }
 
 impl Compression {
     /// How the file's bytes are packed.
-    pub(crate) fn packed(self) -> Packed {
+    pub(crate) fn packed(self) -> Packing {
         match self {
-            Compression::None => Packed::None,
-            Compression::Gzip => Packed::Gzip,
-            Compression::Zstd => Packed::Zstd,
+            Compression::None => Packing::None,
+            Compression::Gzip => Packing::Gzip,
+            Compression::Zstd => Packing::Zstd,
             Compression::Recoded(recode) => recode.packed,
         }
     }
@@ -77,9 +77,9 @@ pub(crate) fn decompress(file: &Arc<SourceFile>, how: Compression, limits: Limit
         };
         let pump = Pump { url: &url, size, limits, recoder, out };
         let end = match how.packed() {
-            Packed::None => pump.all(&mut reader),
-            Packed::Gzip => pump.all(&mut flate2::read::MultiGzDecoder::new(&mut reader)),
-            Packed::Zstd => zstd(&mut reader, pump),
+            Packing::None => pump.all(&mut reader),
+            Packing::Gzip => pump.all(&mut flate2::read::MultiGzDecoder::new(&mut reader)),
+            Packing::Zstd => zstd(&mut reader, pump),
         };
         if let Err(e) = end {
             out.send(Err(reader.take_error().unwrap_or(e)));
@@ -102,8 +102,8 @@ struct Pump<'a> {
     /// Bytes of the file.
     size: u64,
     limits: Limits,
-    recoder: Option<Recoder>,
-    out: &'a Deliver<Bytes>,
+    recoder: Option<Transcoder>,
+    out: &'a Emitter<Bytes>,
 }
 
 impl Pump<'_> {

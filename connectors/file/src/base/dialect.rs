@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use conveyor_formats::TextFormat;
-use conveyor_formats::sniff::Shape;
+use conveyor_formats::sniff::Sniffed;
 use serde_json::Value;
 
 use super::config::SourceConfig;
@@ -16,7 +16,7 @@ const REMEMBERED: usize = 4;
 
 /// How a text file is read.
 #[derive(Debug, Clone)]
-pub(crate) struct Shaped {
+pub(crate) struct Dialect {
     pub(crate) format: TextFormat,
     pub(crate) compression: Compression,
     /// All settings of how its text is written.
@@ -24,17 +24,17 @@ pub(crate) struct Shaped {
     /// The settings with which its name alone tells its format.
     pub(crate) own: SourceConfig,
     /// What the file has told.
-    pub(crate) told: Shape,
+    pub(crate) told: Sniffed,
 }
 
 /// The newest shapes by the file's name and time of change.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Shapes(Arc<Mutex<Vec<ShapeOfFile>>>);
+pub(crate) struct DialectCache(Arc<Mutex<Vec<CachedDialect>>>);
 
-type ShapeOfFile = (Arc<str>, i64, Shaped);
+type CachedDialect = (Arc<str>, i64, Dialect);
 
-impl Shapes {
-    pub(crate) fn get(&self, file: &SourceFile) -> Option<Shaped> {
+impl DialectCache {
+    pub(crate) fn get(&self, file: &SourceFile) -> Option<Dialect> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known
             .iter()
@@ -42,7 +42,7 @@ impl Shapes {
             .map(|(.., shaped)| shaped.clone())
     }
 
-    pub(crate) fn put(&self, file: &SourceFile, shaped: Shaped) {
+    pub(crate) fn put(&self, file: &SourceFile, shaped: Dialect) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() >= REMEMBERED {
             known.remove(0);

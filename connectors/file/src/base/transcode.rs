@@ -1,16 +1,16 @@
 //! Text that is not lines of UTF-8 becomes lines of UTF-8: other encodings, line ends of old Macs, JSON that is spread over lines
 //! or stands in an array.
 
-use conveyor_formats::ndjson::Spread;
+use conveyor_formats::ndjson::JsonSplitter;
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
-use super::decompress::Packed;
+use super::decompress::Packing;
 
 /// How a text has to be rewritten before it is read. A byte of it then lies elsewhere, so it is read from its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Recode {
+pub(crate) struct Transcoding {
     /// How it is compressed.
-    pub(crate) packed: Packed,
+    pub(crate) packed: Packing,
     /// Its encoding.
     pub(crate) encoding: &'static Encoding,
     /// Whether lines end with a carriage return alone.
@@ -19,27 +19,27 @@ pub(crate) struct Recode {
     pub(crate) json: bool,
 }
 
-impl Recode {
+impl Transcoding {
     /// Whether there is nothing to do.
     pub(crate) fn is_none(&self) -> bool {
         self.encoding == UTF_8 && !self.returns && !self.json
     }
 
     /// Rewrites a text from its start on.
-    pub(crate) fn start(self) -> Recoder {
+    pub(crate) fn start(self) -> Transcoder {
         let decoder = (self.encoding != UTF_8).then(|| self.encoding.new_decoder_without_bom_handling());
-        Recoder { decoder, returns: self.returns, json: self.json.then(Spread::default) }
+        Transcoder { decoder, returns: self.returns, json: self.json.then(JsonSplitter::default) }
     }
 }
 
 /// Rewrites a text piece by piece.
-pub(crate) struct Recoder {
+pub(crate) struct Transcoder {
     decoder: Option<Decoder>,
     returns: bool,
-    json: Option<Spread>,
+    json: Option<JsonSplitter>,
 }
 
-impl Recoder {
+impl Transcoder {
     /// The next piece. `last` says that nothing follows.
     pub(crate) fn push(&mut self, piece: Vec<u8>, last: bool) -> Vec<u8> {
         let mut text = match &mut self.decoder {
@@ -90,7 +90,7 @@ mod tests {
 
     fn recoded(text: &[u8], encoding: &str, (returns, json): (bool, bool), size: usize) -> Vec<u8> {
         let encoding = Encoding::for_label(encoding.as_bytes()).expect("a known encoding");
-        let mut recoder = Recode { packed: Packed::None, encoding, returns, json }.start();
+        let mut recoder = Transcoding { packed: Packing::None, encoding, returns, json }.start();
         let count = text.chunks(size).count();
         let pieces = text.chunks(size).enumerate();
         pieces.flat_map(|(at, piece)| recoder.push(piece.to_vec(), at + 1 == count)).collect()

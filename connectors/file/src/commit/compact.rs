@@ -20,8 +20,8 @@ use tokio::task::spawn_blocking;
 use crate::base::decompress::Limits;
 use crate::read::parquet;
 use crate::write::config::{Encoding, SinkPlan};
-use crate::write::reconcile::fitting;
-use crate::write::target::{self, PartName, Target};
+use crate::write::reconcile::conform_to_schema;
+use crate::write::target::{self, PartReader, Target};
 use conveyor_formats::Encoder;
 use conveyor_formats::columnar;
 use conveyor_formats::portable::Form;
@@ -51,16 +51,16 @@ fn parquet_batches<T: ChunkReader + 'static>(part: T) -> std::result::Result<Bat
     Ok(Box::new(builder.with_batch_size(rows).build()?))
 }
 
-fn batches(part: PartName, encoding: &Encoding) -> std::result::Result<Batches, ArrowError> {
+fn batches(part: PartReader, encoding: &Encoding) -> std::result::Result<Batches, ArrowError> {
     Ok(match (encoding, part) {
-        (Encoding::Parquet(_), PartName::File(file)) => parquet_batches(file)?,
-        (Encoding::Parquet(_), PartName::Remote(object)) => parquet_batches(object)?,
-        (Encoding::Ipc(_), PartName::File(file)) => Box::new(FileReader::try_new_buffered(file, None)?),
-        (Encoding::Ipc(_), PartName::Remote(object)) => Box::new(FileReader::try_new(object, None)?),
-        (_, PartName::File(file)) => {
+        (Encoding::Parquet(_), PartReader::File(file)) => parquet_batches(file)?,
+        (Encoding::Parquet(_), PartReader::Remote(object)) => parquet_batches(object)?,
+        (Encoding::Ipc(_), PartReader::File(file)) => Box::new(FileReader::try_new_buffered(file, None)?),
+        (Encoding::Ipc(_), PartReader::Remote(object)) => Box::new(FileReader::try_new(object, None)?),
+        (_, PartReader::File(file)) => {
             Box::new(ReaderBuilder::new().with_batch_size(BATCH_ROWS).build(BufReader::new(file))?)
         }
-        (_, PartName::Remote(object)) => {
+        (_, PartReader::Remote(object)) => {
             Box::new(ReaderBuilder::new().with_batch_size(BATCH_ROWS).build(BufReader::new(object))?)
         }
     })
@@ -88,7 +88,7 @@ pub(crate) async fn columns(target: &Target, plan: &SinkPlan, name: &str) -> Res
 }
 
 fn encode(
-    part: PartName,
+    part: PartReader,
     name: &str,
     plan: &SinkPlan,
     encoder: &mut dyn Encoder,
@@ -100,8 +100,8 @@ fn encode(
         )
     }
     for rows in batches(part, &plan.encoding).map_err(|e| broken(e, name))? {
-        let rows =
-            fitting(&rows.map_err(|e| broken(e, name))?, &plan.file_schema).map_err(|e| broken(e, name))?;
+        let rows = conform_to_schema(&rows.map_err(|e| broken(e, name))?, &plan.file_schema)
+            .map_err(|e| broken(e, name))?;
         let refused = encoder.encode(&rows, out)?;
         if let Some((_, error)) = refused.first() {
             return Err(Error::runtime("part-refused", format!("rows of a part are refused: {error:?}"))
@@ -115,7 +115,7 @@ fn encode(
 ///
 /// # Errors
 /// When a part cannot be read or the target cannot be written.
-pub(crate) async fn join(
+pub(crate) async fn merge_parts(
     target: &Target,
     plan: &SinkPlan,
     parts: &[String],

@@ -24,7 +24,7 @@ use self::container::{Container, MAX_BLOCK};
 use super::parquet::not_a;
 use super::split::Split;
 use super::{Next, SplitReader};
-use crate::base::blocking::{Blocking, ChunkRead, Deliver};
+use crate::base::blocking::{Blocking, ChunkRead, Emitter};
 use crate::base::chunks::Chunks;
 use crate::base::decompress::Limits;
 use crate::base::listing::SourceFile;
@@ -79,7 +79,7 @@ fn pump(
     url: &Arc<str>,
     size: u64,
     part: BlockRange,
-    out: &Deliver<Item>,
+    out: &Emitter<Item>,
 ) -> Result<()> {
     let mut file = Container::open(BufReader::with_capacity(128 << 10, reader), url, size, part.limits)?;
     let unusable = |why: String| corrupt(url, "the file's schema cannot be used").because(why);
@@ -119,7 +119,7 @@ struct Rows<'a> {
     decoder: Decoder,
     url: &'a Arc<str>,
     part: BlockRange,
-    out: &'a Deliver<Item>,
+    out: &'a Emitter<Item>,
     /// Number of the first record held, or of the next one.
     next: u64,
     held: Vec<u8>,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
-use conveyor_formats::sniff::Shape;
+use conveyor_formats::sniff::Sniffed;
 use conveyor_formats::{TextFormat, columnar, infer};
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
@@ -15,14 +15,14 @@ use conveyor_model::{Error, Result};
 use futures::StreamExt;
 use serde_json::Value;
 
-use super::merge_schemas::Union;
+use super::merge_schemas::MergedSchema;
 use super::quarantine::Known;
-use super::sniff::{self, Start};
-use super::{avro, blame, hive, ipc, parquet, quarantine};
+use super::sniff::{self, Sample};
+use super::{avro, conflicts, hive, ipc, parquet, quarantine};
 use crate::base::chunks;
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::Compression;
-use crate::base::dialect::Shaped;
+use crate::base::dialect::Dialect;
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::locate;
 
@@ -126,7 +126,7 @@ fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mo
 
 impl Found {
     /// Makes what the first file tells a part of the settings, and what others tell of numbers and dates.
-    fn take(&mut self, first: &Shape, looks: &[Look]) -> Result<()> {
+    fn take(&mut self, first: &Sniffed, looks: &[Look]) -> Result<()> {
         let given = self.config.given();
         let told = looks.iter().filter_map(|look| Some(&look.shaped.as_ref()?.told));
         let mut settings = first.settings.clone();
@@ -154,8 +154,8 @@ impl Found {
         let names: Vec<String> = declared.iter().map(|field| field.name().clone()).collect();
         let mut looks = vec![Look::at(first.clone(), &self.config, &names, SAMPLE).await?];
         let by_place =
-            matches!(&looks[0].shaped, Some(Shaped { format: TextFormat::Csv(csv), .. }) if !csv.header);
-        let others = chosen(&self.files, first);
+            matches!(&looks[0].shaped, Some(Dialect { format: TextFormat::Csv(csv), .. }) if !csv.header);
+        let others = sampled_files(&self.files, first);
         if !by_place && !others.is_empty() {
             let known = looks[0].names();
             looks.extend(self.others(others, &known, mode).await?);
@@ -169,7 +169,7 @@ impl Found {
             let told = shaped.told.clone();
             self.take(&told, &looks)?;
         }
-        self.unite(looks, declared).await
+        self.merge_schemas_of(looks, declared).await
     }
 
     /// Looks at further files.
@@ -196,10 +196,10 @@ impl Found {
     }
 
     /// Puts the columns of all files together.
-    async fn unite(&mut self, looks: Vec<Look>, declared: &[FieldRef]) -> Result<()> {
+    async fn merge_schemas_of(&mut self, looks: Vec<Look>, declared: &[FieldRef]) -> Result<()> {
         let first = looks[0].file.clone();
         let format = self.config.format_of(&first.url)?;
-        let mut union = Union::default();
+        let mut union = MergedSchema::default();
         union.near = matches!(format, FileFormat::Text(TextFormat::Csv(_), _));
         let (mut seen, mut warnings, mut blank, mut long) = (Vec::new(), Vec::new(), false, false);
         for (number, look) in looks.into_iter().enumerate() {
@@ -239,7 +239,7 @@ impl Found {
         };
         warnings.retain(|(column, why)| !decided(column, why));
         self.warnings.extend(warnings.into_iter().map(|(_, why)| why));
-        self.warnings.extend(blame::texts(&self.schema, declared, &seen));
+        self.warnings.extend(conflicts::texts(&self.schema, declared, &seen));
         self.warnings.extend(union.warnings());
         Ok(())
     }
@@ -252,7 +252,7 @@ impl Found {
     }
 
     /// Columns that the folders of the files hold; their types are told by all their values.
-    fn folder_columns(&self, union: &mut Union) {
+    fn folder_columns(&self, union: &mut MergedSchema) {
         let Ok(patterns) = self.config.patterns() else { return };
         if !self.config.reads_folders() {
             return;
@@ -273,7 +273,7 @@ impl Found {
 }
 
 /// Files beside the first that are looked at.
-fn chosen(files: &[Arc<SourceFile>], first: &Arc<SourceFile>) -> Vec<Arc<SourceFile>> {
+fn sampled_files(files: &[Arc<SourceFile>], first: &Arc<SourceFile>) -> Vec<Arc<SourceFile>> {
     let others: Vec<_> = files.iter().filter(|f| f.url != first.url && f.size > 0).cloned().collect();
     if others.len() <= FILES {
         return others;
@@ -283,11 +283,11 @@ fn chosen(files: &[Arc<SourceFile>], first: &Arc<SourceFile>) -> Vec<Arc<SourceF
 
 /// What numbers and dates mean where a file does not tell, by all files together: nothing, if they disagree.
 fn agreed<'a>(
-    told: impl Iterator<Item = &'a Shape> + Clone,
+    told: impl Iterator<Item = &'a Sniffed> + Clone,
     decimal_given: bool,
 ) -> Vec<(&'static str, Option<Value>)> {
     let values = |name: &'static str, usual: Option<&str>| {
-        let of = move |shape: &'a Shape| match shape.settings.get(name) {
+        let of = move |shape: &'a Sniffed| match shape.settings.get(name) {
             Some(value) => Some(value.clone()),
             None => usual.filter(|_| shape.own.contains(&name)).map(Value::from),
         };
@@ -315,15 +315,15 @@ fn agreed<'a>(
 struct Look {
     file: Arc<SourceFile>,
     /// How it is read and how it begins, if it is text.
-    shaped: Option<Shaped>,
-    start: Start,
+    shaped: Option<Dialect>,
+    start: Sample,
 }
 
 /// Columns of one file.
 pub(crate) struct Columns {
     /// The file's name, and how its text begins and is read.
     pub(crate) file: Arc<SourceFile>,
-    pub(crate) text: Option<(TextFormat, Start)>,
+    pub(crate) text: Option<(TextFormat, Sample)>,
     /// There is no whole record in what was looked at, as in a compressed file that holds nothing.
     blank: bool,
     /// Its first record is longer than what was looked at.
@@ -339,9 +339,9 @@ pub(crate) struct Columns {
 impl Look {
     async fn at(file: Arc<SourceFile>, config: &SourceConfig, known: &[String], most: u64) -> Result<Self> {
         if !matches!(config.format_of(&file.url)?, FileFormat::Text(..)) {
-            return Ok(Self { file, shaped: None, start: Start::default() });
+            return Ok(Self { file, shaped: None, start: Sample::default() });
         }
-        let (shaped, mut start) = sniff::look(&file, config, known, most).await?;
+        let (shaped, mut start) = sniff::sniff(&file, config, known, most).await?;
         let least = start.bytes.len().min(usize::try_from(most).unwrap_or(usize::MAX));
         if most < SAMPLE
             && least < start.bytes.len()
@@ -349,14 +349,14 @@ impl Look {
             && let Some(end) = memchr::memrchr(b'\n', &start.bytes[..least])
         {
             // Many are held at once, and of compressed ones much was read.
-            start = Start { bytes: start.bytes[..=end].to_vec(), complete: false };
+            start = Sample { bytes: start.bytes[..=end].to_vec(), complete: false };
         }
         Ok(Self { file, shaped: Some(shaped), start })
     }
 
     /// Names of its columns, if it is CSV.
     fn names(&self) -> Vec<String> {
-        let Some(Shaped { format: format @ TextFormat::Csv(_), .. }) = &self.shaped else {
+        let Some(Dialect { format: format @ TextFormat::Csv(_), .. }) = &self.shaped else {
             return Vec::new();
         };
         let found = format.infer(&self.start.bytes, self.start.complete, &[]);
@@ -367,7 +367,7 @@ impl Look {
     async fn columns(self, config: &SourceConfig, whole: bool) -> Result<Columns> {
         let Self { file, shaped, start } = self;
         let Some(shaped) = shaped else { return columnar(file, config).await };
-        let Shaped { format, compression, told, .. } = shaped.beside(&file, config)?;
+        let Dialect { format, compression, told, .. } = shaped.beside(&file, config)?;
         let text = start.bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&start.bytes);
         // A record that is cut says nothing.
         let lines = if start.complete { text.len() } else { memchr::memrchr(b'\n', text).unwrap_or(0) };
@@ -391,7 +391,7 @@ impl Look {
                 told.warnings.into_iter().filter(|(setting, _)| !found_of_all.contains_key(*setting));
             columns.warnings = doubts.map(|(_, why)| (String::new(), why)).chain(found.warnings).collect();
             if whole && !start.complete && compression == Compression::None {
-                later_parts(&format, start.bytes.len() as u64, &mut columns).await?;
+                sample_later_parts(&format, start.bytes.len() as u64, &mut columns).await?;
             }
         }
         columns.text = Some((format, start));
@@ -425,12 +425,12 @@ async fn columnar(file: Arc<SourceFile>, config: &SourceConfig) -> Result<Column
 
 /// Keys of JSON that first appear behind the first bytes of a file would be dropped from every row: some parts behind them are
 /// looked at, too. Columns of CSV are all in its header.
-async fn later_parts(format: &TextFormat, from: u64, seen: &mut Columns) -> Result<()> {
+async fn sample_later_parts(format: &TextFormat, from: u64, seen: &mut Columns) -> Result<()> {
     if *format != TextFormat::Ndjson {
         return Ok(());
     }
     let file = seen.file.clone();
-    let mut union = Union::default();
+    let mut union = MergedSchema::default();
     union.add(&seen.schema, &seen.empty);
     let step = (file.size - from) / PARTS;
     for part in 1..=PARTS {

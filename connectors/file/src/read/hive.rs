@@ -60,7 +60,7 @@ fn path_of(url: &str) -> &str {
 }
 
 /// Reads a file, and adds what its folders hold.
-pub(crate) struct InFolders<R> {
+pub(crate) struct HiveReader<R> {
     inner: R,
     schema: SchemaRef,
     /// One row of the columns that the folders hold.
@@ -68,7 +68,7 @@ pub(crate) struct InFolders<R> {
 }
 
 /// What a file itself is asked for, and what its folders add to it.
-pub(crate) struct Parted {
+pub(crate) struct PartitionedRequest {
     /// What the file is asked for.
     pub(crate) wanted: Arc<ReadRequest>,
     values: Vec<(FieldRef, ArrayRef)>,
@@ -80,7 +80,7 @@ pub(crate) struct Parted {
 ///
 /// # Errors
 /// `partition-value` if a folder's value is none of its column.
-pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<Option<Parted>> {
+pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<Option<PartitionedRequest>> {
     let mut values = Vec::new();
     for (name, value) in held {
         let Some((_, field)) = wanted.full_schema.fields().find(name) else { continue };
@@ -110,7 +110,7 @@ pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<
         predicate: Predicate { all: on_file },
         ..ReadRequest::clone(wanted)
     };
-    Ok(Some(Parted { wanted: Arc::new(inner), values, pruned }))
+    Ok(Some(PartitionedRequest { wanted: Arc::new(inner), values, pruned }))
 }
 
 /// A folder's value by the rules for a value of CSV, but `month=01` may be declared an integer.
@@ -137,14 +137,14 @@ fn unbuilt(error: arrow::error::ArrowError) -> Error {
     Error::runtime("folder-columns", "the columns of the folders do not fit the rows").because(error)
 }
 
-impl Parted {
+impl PartitionedRequest {
     /// The reader of the file with the columns of its folders.
-    pub(crate) fn around<R>(self, inner: R, schema: &SchemaRef) -> InFolders<R> {
-        InFolders { inner, schema: schema.clone(), values: self.values }
+    pub(crate) fn around<R>(self, inner: R, schema: &SchemaRef) -> HiveReader<R> {
+        HiveReader { inner, schema: schema.clone(), values: self.values }
     }
 }
 
-impl<R> InFolders<R> {
+impl<R> HiveReader<R> {
     fn with_values(&self, read: &RecordBatch) -> Result<RecordBatch> {
         let rows = read.num_rows();
         let first = UInt32Array::from(vec![0; rows]);
@@ -162,7 +162,7 @@ impl<R> InFolders<R> {
     }
 }
 
-impl Rereader for InFolders<Box<dyn Rereader>> {
+impl Rereader for HiveReader<Box<dyn Rereader>> {
     fn reread(&mut self, record: &Bytes) -> Result<Reread> {
         let read = self.inner.reread(record)?;
         Ok(Reread { rows: self.with_values(&read.rows)?, ..read })
@@ -170,7 +170,7 @@ impl Rereader for InFolders<Box<dyn Rereader>> {
 }
 
 #[async_trait]
-impl SplitReader for InFolders<Box<dyn SplitReader>> {
+impl SplitReader for HiveReader<Box<dyn SplitReader>> {
     async fn next(&mut self, rows: usize) -> Result<Next> {
         match self.inner.next(rows).await? {
             Next::Rows(piece) => Ok(Next::Rows(Piece { rows: self.with_values(&piece.rows)?, ..piece })),
@@ -186,7 +186,7 @@ impl SplitReader for InFolders<Box<dyn SplitReader>> {
         self.inner.grown(size);
     }
 
-    fn marks(&self) -> super::identity::Marks {
+    fn marks(&self) -> super::identity::Signature {
         self.inner.marks()
     }
 
@@ -194,20 +194,20 @@ impl SplitReader for InFolders<Box<dyn SplitReader>> {
         self.inner.content()
     }
 
-    async fn recalls(&mut self, marks: &super::identity::Marks) -> Result<bool> {
-        self.inner.recalls(marks).await
+    async fn matches_signature(&mut self, marks: &super::identity::Signature) -> Result<bool> {
+        self.inner.matches_signature(marks).await
     }
 
     async fn moved(&mut self, file: &Arc<SourceFile>) -> Result<bool> {
         self.inner.moved(file).await
     }
 
-    async fn apart(&mut self) -> Result<Option<bool>> {
-        self.inner.apart().await
+    async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
+        self.inner.follow_unlinked().await
     }
 
-    fn grows_no_more(&mut self) {
-        self.inner.grows_no_more();
+    fn stop_following(&mut self) {
+        self.inner.stop_following();
     }
 }
 

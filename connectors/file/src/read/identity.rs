@@ -25,17 +25,17 @@ pub(crate) const TAIL: u64 = 64;
 
 /// Some bytes of a file, as little as is needed to know them again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Print {
+pub(crate) struct Digest {
     /// How many.
     bytes: u64,
     /// FNV-1a.
     hash: u64,
 }
 
-impl Print {
+impl Digest {
     /// `None` without any bytes.
     fn of(bytes: &[u8]) -> Option<Self> {
-        (!bytes.is_empty()).then(|| Print { bytes: bytes.len() as u64, hash: hash(bytes) })
+        (!bytes.is_empty()).then(|| Digest { bytes: bytes.len() as u64, hash: hash(bytes) })
     }
 
     /// Whether it is one of these bytes, of which there must be enough.
@@ -46,16 +46,16 @@ impl Print {
 
 /// What a file that was read up to some position is known by.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Marks {
+pub(crate) struct Signature {
     /// Its first bytes, at most [`HEAD`]. Positions of earlier versions have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    head: Option<Print>,
+    head: Option<Digest>,
     /// Those before the position, at most [`TAIL`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    tail: Option<Print>,
+    tail: Option<Digest>,
 }
 
-impl Marks {
+impl Signature {
     /// Whether there are none: nothing was read, or nothing that is text.
     pub(crate) fn are_none(&self) -> bool {
         self.tail.is_none()
@@ -69,12 +69,12 @@ impl Marks {
 
 /// The bytes that the marks of a file are made of.
 #[derive(Default)]
-pub(crate) struct Trace {
+pub(crate) struct SignatureWindow {
     first: Vec<u8>,
     last: Vec<u8>,
 }
 
-impl Trace {
+impl SignatureWindow {
     /// Of a file that was read before.
     pub(crate) fn of(first: &[u8], last: &[u8]) -> Self {
         Self { first: first.to_vec(), last: last.to_vec() }
@@ -89,9 +89,9 @@ impl Trace {
     }
 
     /// Whether this may be what the marks were taken of.
-    pub(crate) fn fits(&self, marks: &Marks) -> bool {
+    pub(crate) fn fits(&self, marks: &Signature) -> bool {
         let (first, last) = (&self.first, &self.last);
-        let length = |print: &Print| usize::try_from(print.bytes).unwrap_or(usize::MAX);
+        let length = |print: &Digest| usize::try_from(print.bytes).unwrap_or(usize::MAX);
         marks.head.is_none_or(|head| head.fits(first.get(..length(&head))))
             && marks.tail.is_none_or(|tail| {
                 tail.fits(last.len().checked_sub(length(&tail)).and_then(|from| last.get(from..)))
@@ -99,14 +99,14 @@ impl Trace {
     }
 
     /// The marks of what was read so far.
-    pub(crate) fn marks(&self) -> Marks {
-        Marks { head: Print::of(&self.first), tail: Print::of(&self.last) }
+    pub(crate) fn marks(&self) -> Signature {
+        Signature { head: Digest::of(&self.first), tail: Digest::of(&self.last) }
     }
 }
 
 /// What a file is to a log of which a part was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Likeness {
+pub(crate) enum LogMatch {
     /// Something else.
     Other,
     /// The log, perhaps longer by now.
@@ -127,7 +127,7 @@ pub(crate) async fn compare(
     limits: Limits,
     at: &Progress,
     named: bool,
-) -> Result<Likeness> {
+) -> Result<LogMatch> {
     let untouched = at.fits(file);
     let same = match format {
         // Of nothing that was read nothing can be known again.
@@ -137,13 +137,13 @@ pub(crate) async fn compare(
         FileFormat::Text(_, how) if !at.marks.are_none() => {
             let read = untouched && at.total == Some(at.next);
             return match unpacked(file, *how, limits, at, read).await {
-                Err(e) if e.code() == "file-corrupt" => Ok(Likeness::Cut),
-                compared => unless_gone(compared, Likeness::Other),
+                Err(e) if e.code() == "file-corrupt" => Ok(LogMatch::Cut),
+                compared => unless_gone(compared, LogMatch::Other),
             };
         }
         _ => Ok(untouched),
     };
-    Ok(if unless_gone(same, false)? { Likeness::Same } else { Likeness::Other })
+    Ok(if unless_gone(same, false)? { LogMatch::Same } else { LogMatch::Other })
 }
 
 /// A file that is not there any more, or not as long as it was listed, is another one.
@@ -162,7 +162,7 @@ async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {
     if file.size < at.next {
         return Ok(false);
     }
-    let Marks { head, tail } = at.marks;
+    let Signature { head, tail } = at.marks;
     let head = head.map(|print| (print, 0));
     let tail = tail.filter(|print| print.bytes <= at.next).map(|print| (print, at.next - print.bytes));
     for (print, from) in tail.into_iter().chain(head) {
@@ -179,7 +179,7 @@ struct Unpacked {
     /// What came out of it and is not looked at yet.
     rest: Bytes,
     offset: u64,
-    trace: Trace,
+    trace: SignatureWindow,
 }
 
 impl Unpacked {
@@ -209,21 +209,21 @@ async fn unpacked(
     limits: Limits,
     at: &Progress,
     known: bool,
-) -> Result<Likeness> {
+) -> Result<LogMatch> {
     let stream = decompress(file, how, limits);
-    let mut text = Unpacked { stream, rest: Bytes::new(), offset: 0, trace: Trace::default() };
-    let head = Marks { tail: None, ..at.marks };
+    let mut text = Unpacked { stream, rest: Bytes::new(), offset: 0, trace: SignatureWindow::default() };
+    let head = Signature { tail: None, ..at.marks };
     if !text.read_to(head.head.map_or(0, |print| print.bytes)).await? || !text.trace.fits(&head) {
-        return Ok(Likeness::Other);
+        return Ok(LogMatch::Other);
     }
     // Mostly all was read before it was compressed: then the rest need not be unpacked to know it.
     if known || head.have_head() && how == Compression::Gzip && has_length(file, at.next).await? {
-        return Ok(Likeness::Read);
+        return Ok(LogMatch::Read);
     }
     if !text.read_to(at.next).await? || !text.trace.fits(&at.marks) {
-        return Ok(Likeness::Other);
+        return Ok(LogMatch::Other);
     }
-    Ok(if text.read_to(at.next + 1).await? { Likeness::Same } else { Likeness::Read })
+    Ok(if text.read_to(at.next + 1).await? { LogMatch::Same } else { LogMatch::Read })
 }
 
 /// Whether a gzip file says of itself that its text has this length (modulo 2^32).
@@ -269,13 +269,13 @@ mod tests {
     fn marks_are_known_again_also_where_they_were_taken_of_less() {
         let text: Vec<u8> = (0..3000_u32).flat_map(u32::to_le_bytes).collect();
         for read in [1, 10, 64, 100, 1024, 5000] {
-            let mut trace = Trace::default();
+            let mut trace = SignatureWindow::default();
             text[..read].chunks(7).for_each(|piece| trace.push(piece));
             let marks = trace.marks();
-            let again = Trace::of(&text[..read.min(1024)], &text[read.saturating_sub(64)..read]);
+            let again = SignatureWindow::of(&text[..read.min(1024)], &text[read.saturating_sub(64)..read]);
             assert!(again.fits(&marks), "{read}");
-            let short = Marks { tail: Print::of(&text[read - 1..read]), head: None };
-            assert!(again.fits(&short) && !Trace::of(b"other", b"other").fits(&short), "{read}");
+            let short = Signature { tail: Digest::of(&text[read - 1..read]), head: None };
+            assert!(again.fits(&short) && !SignatureWindow::of(b"other", b"other").fits(&short), "{read}");
         }
     }
 

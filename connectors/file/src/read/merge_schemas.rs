@@ -10,7 +10,7 @@ use conveyor_model::{Error, Result};
 
 /// Columns in the order in which they were first seen, each of a type that takes the values of all files.
 #[derive(Debug, Default)]
-pub(crate) struct Union {
+pub(crate) struct MergedSchema {
     columns: Vec<Column>,
     /// Where they are, by their names.
     places: HashMap<String, usize>,
@@ -41,7 +41,7 @@ fn plain(name: &str) -> String {
     name.trim().to_lowercase()
 }
 
-impl Union {
+impl MergedSchema {
     /// Adds the columns of a file; `empty` names those without a value.
     pub(crate) fn add(&mut self, schema: &Schema, empty: &[String]) {
         let empty: HashSet<&str> = empty.iter().map(String::as_str).collect();
@@ -188,7 +188,7 @@ mod tests {
         let found = Schema::new(vec![Field::new(" Price", DataType::Utf8View, true)]);
         let declared = [Arc::new(Field::new("price", DataType::Float64, true))];
         for near in [true, false] {
-            let mut union = Union { near, ..Union::default() };
+            let mut union = MergedSchema { near, ..MergedSchema::default() };
             union.add(&found, &[]);
             let schema = union.declared(&declared, false);
             assert_eq!(schema.is_ok_and(|s| s.fields().len() == 1 && s.field(0).name() == "price"), near);
@@ -202,7 +202,7 @@ mod tests {
                 fields.iter().map(|(name, kind)| Field::new(*name, kind.clone(), false)).collect::<Vec<_>>(),
             )
         };
-        let mut union = Union::default();
+        let mut union = MergedSchema::default();
         union.add(&schema(&[("id", DataType::Int32), ("note", DataType::Utf8View)]), &["note".into()]);
         union.add(
             &schema(&[("city", DataType::Utf8View), ("note", DataType::Int64), ("id", DataType::Boolean)]),

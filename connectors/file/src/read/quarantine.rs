@@ -17,12 +17,12 @@ use crate::base::listing::SourceFile;
 
 /// What a subtask has set aside.
 #[derive(Debug, Default)]
-pub(crate) struct Aside {
+pub(crate) struct Quarantine {
     files: BTreeMap<Arc<str>, String>,
     told: Option<SetAside>,
 }
 
-impl Aside {
+impl Quarantine {
     /// Sets a file aside.
     pub(crate) fn add(&mut self, url: &Arc<str>, why: &Error) {
         let reason = format!("{} [{}]", why.message(), why.code());
@@ -59,7 +59,7 @@ impl Aside {
 }
 
 /// Whether an error is about what a file holds. Where files cannot be reached, or are others by now, more than one is concerned.
-pub(crate) fn is_about_content(error: &Error) -> bool {
+pub(crate) fn is_content_error(error: &Error) -> bool {
     const OF_PLACES: [&str; 8] = [
         "file-changed",
         "file-vanished",
@@ -145,7 +145,7 @@ pub(crate) fn leave_out<'a>(
     mut others: impl Iterator<Item = &'a str>,
 ) -> Error {
     let error = error.in_split(url);
-    if !is_about_content(&error) {
+    if !is_content_error(&error) {
         return error;
     }
     let ending = |url: &str| {

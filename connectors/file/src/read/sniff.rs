@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conveyor_formats::sniff::{self, Shape};
+use conveyor_formats::sniff::{self, Sniffed};
 use conveyor_formats::{CsvOptions, TextFormat};
 use conveyor_model::{Error, Result};
 use serde_json::Value;
@@ -13,8 +13,8 @@ use serde_json::Value;
 use crate::base::buffer_pool::make_room;
 use crate::base::chunks;
 use crate::base::config::{FileFormat, SourceConfig};
-use crate::base::decompress::{Compression, Packed, decompress};
-use crate::base::dialect::Shaped;
+use crate::base::decompress::{Compression, Packing, decompress};
+use crate::base::dialect::Dialect;
 use crate::base::listing::SourceFile;
 
 /// Bytes of a file that tell its shape, or more, if its first record is longer.
@@ -28,14 +28,14 @@ pub(crate) const QUOTES_ALL: &str = "quotesAll";
 
 /// The start of a file.
 #[derive(Default)]
-pub(crate) struct Start {
+pub(crate) struct Sample {
     pub(crate) bytes: Vec<u8>,
     /// It is all of the file.
     pub(crate) complete: bool,
 }
 
 /// How a file is read.
-pub(crate) struct Reading {
+pub(crate) struct ReadOptions {
     pub(crate) format: FileFormat,
     /// What has to stand before its bad records, so that they can be read again without it.
     pub(crate) preface: Vec<u8>,
@@ -47,27 +47,27 @@ pub(crate) struct Reading {
 ///
 /// # Errors
 /// `BadInput` if its text can be read in two ways, or is none.
-pub(crate) async fn reading(
+pub(crate) async fn read_options(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
     columns: &[String],
-) -> Result<Reading> {
+) -> Result<ReadOptions> {
     let planned = file.format(config)?;
     // What grows tells something else tomorrow.
     if config.follow || file.size == 0 || !matches!(planned, FileFormat::Text(..)) {
-        return Ok(Reading { format: planned, preface: Vec::new(), whole: None });
+        return Ok(ReadOptions { format: planned, preface: Vec::new(), whole: None });
     }
     let (shaped, start) = match config.shapes.get(file) {
-        Some(known) => (known, Start::default()),
+        Some(known) => (known, Sample::default()),
         None => {
-            let (shaped, start) = look(file, config, columns, 0).await?;
+            let (shaped, start) = sniff(file, config, columns, 0).await?;
             config.shapes.put(file, shaped.clone());
             (shaped, start)
         }
     };
     let preface = shaped.preface(&planned);
     let whole = start.complete && shaped.compression == Compression::None;
-    Ok(Reading {
+    Ok(ReadOptions {
         format: FileFormat::Text(shaped.format, shaped.compression),
         preface,
         whole: whole.then(|| start.bytes.into()),
@@ -77,9 +77,9 @@ pub(crate) async fn reading(
 /// The format of a file as it is read.
 ///
 /// # Errors
-/// As [`reading`].
+/// As [`read_options`].
 pub(crate) async fn format_of(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<FileFormat> {
-    reading(file, config, &[]).await.map(|reading| reading.format)
+    read_options(file, config, &[]).await.map(|reading| reading.format)
 }
 
 /// Whether a file can be read in pieces. One that cannot be read at all is opened as a whole, and says why.
@@ -88,9 +88,9 @@ pub(crate) async fn has_pieces(file: &Arc<SourceFile>, config: &SourceConfig) ->
     if config.follow || !matches!(planned, FileFormat::Text(..)) {
         return Ok(super::has_pieces(&planned));
     }
-    match look(file, config, &[], 0).await {
+    match sniff(file, config, &[], 0).await {
         Ok((shaped, _)) => Ok(super::has_pieces(&FileFormat::Text(shaped.format, shaped.compression))),
-        Err(e) if super::quarantine::is_about_content(&e) => Ok(false),
+        Err(e) if super::quarantine::is_content_error(&e) => Ok(false),
         Err(e) => Err(e),
     }
 }
@@ -98,14 +98,14 @@ pub(crate) async fn has_pieces(file: &Arc<SourceFile>, config: &SourceConfig) ->
 /// Looks at the start of a text file, at `most` bytes of it if that is more than its shape takes.
 ///
 /// # Errors
-/// As [`reading`].
-pub(crate) async fn look(
+/// As [`read_options`].
+pub(crate) async fn sniff(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
     columns: &[String],
     most: u64,
-) -> Result<(Shaped, Start)> {
-    tell(file, config, columns, most.max(SHAPE as u64)).await.map_err(|e| e.in_split(&file.url))
+) -> Result<(Dialect, Sample)> {
+    detect(file, config, columns, most.max(SHAPE as u64)).await.map_err(|e| e.in_split(&file.url))
 }
 
 /// What is known of a file while it is looked at.
@@ -114,9 +114,9 @@ struct Look<'a> {
     /// What a person has set, and what the file has told so far.
     text: BTreeMap<String, Value>,
     own: SourceConfig,
-    begin: Start,
+    begin: Sample,
     most: u64,
-    told: Shape,
+    told: Sniffed,
 }
 
 impl Look<'_> {
@@ -148,18 +148,18 @@ impl Look<'_> {
     }
 }
 
-async fn tell(
+async fn detect(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
     columns: &[String],
     most: u64,
-) -> Result<(Shaped, Start)> {
+) -> Result<(Dialect, Sample)> {
     let given = config.given();
     let mut text = given.clone();
     let encoding = text.remove("encoding");
     let is_unpacked = is_unpacked(file, config).await?;
     let mut own = config.written(text.clone())?;
-    if let Some(plain) = own.packed(Packed::None).filter(|_| is_unpacked) {
+    if let Some(plain) = own.packed(Packing::None).filter(|_| is_unpacked) {
         own = plain;
     }
     let mut begin = start(file, &own, most).await?;
@@ -169,7 +169,7 @@ async fn tell(
     }
     let lines = matches!(file.format(&own)?, FileFormat::Text(TextFormat::Lines, _));
     sniff::check_text(&begin.bytes, lines)?;
-    let mut look = Look { file, text, own, begin, most, told: Shape::default() };
+    let mut look = Look { file, text, own, begin, most, told: Sniffed::default() };
     look.encoding(encoding).await?;
     if !given.contains_key("lineEnds") && sniff::ends_with_returns(&look.begin.bytes) {
         look.learn("lineEnds", "cr".into()).await?;
@@ -187,13 +187,13 @@ async fn tell(
         }
         _ => {}
     }
-    Ok((settle(file, config, &look.own, look.told)?, look.begin))
+    Ok((merge_settings(file, config, &look.own, look.told)?, look.begin))
 }
 
 /// Whether a file is plain text although its name says that it is compressed: browsers unpack what they download and keep the name.
 async fn is_unpacked(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<bool> {
     match file.format(config)? {
-        FileFormat::Text(_, compression) if compression.packed() != Packed::None => {
+        FileFormat::Text(_, compression) if compression.packed() != Packing::None => {
             let begin = chunks::get(file, 0..file.size.min(512), true).await?;
             Ok(sniff::kind_of(&begin).is_some_and(|(what, _)| what == "text"))
         }
@@ -202,20 +202,20 @@ async fn is_unpacked(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<bo
 }
 
 /// How a file is compressed whose name says nothing of it.
-fn unexpected(start: &[u8]) -> Option<Packed> {
+fn unexpected(start: &[u8]) -> Option<Packing> {
     match sniff::packed(start)? {
-        "gzip" => Some(Packed::Gzip),
-        _ => Some(Packed::Zstd),
+        "gzip" => Some(Packing::Gzip),
+        _ => Some(Packing::Zstd),
     }
 }
 
 /// Puts together what a person has set, what the file tells, and what other files have told of all.
-fn settle(
+fn merge_settings(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
     own: &SourceConfig,
-    mut told: Shape,
-) -> Result<Shaped> {
+    mut told: Sniffed,
+) -> Result<Dialect> {
     let mut text: BTreeMap<String, Value> = config.given();
     let of_all = config.found().into_iter().filter(|(name, _)| match name.as_str() {
         "decimal" | "thousands" => !told.own.contains(&"decimal"),
@@ -238,10 +238,10 @@ fn settle(
         csv.unclear.clone_from(&told.unclear);
         csv.quotes_all = told.quotes_all;
     }
-    Ok(Shaped { format, compression, text, own: own.clone(), told })
+    Ok(Dialect { format, compression, text, own: own.clone(), told })
 }
 
-impl Shaped {
+impl Dialect {
     /// A byte order mark and a line with the settings of this file, if CSV is written in another way than the plan says.
     fn preface(&self, planned: &FileFormat) -> Vec<u8> {
         let (TextFormat::Csv(csv), FileFormat::Text(TextFormat::Csv(of_plan), _)) = (&self.format, planned)
@@ -269,12 +269,12 @@ impl Shaped {
     /// # Errors
     /// If the settings cannot go together.
     pub(crate) fn beside(self, file: &Arc<SourceFile>, config: &SourceConfig) -> Result<Self> {
-        settle(file, config, &self.own, self.told)
+        merge_settings(file, config, &self.own, self.told)
     }
 }
 
 /// As much of a file's start as tells its shape, whatever more was read: it must tell the same each time.
-fn head(start: &Start) -> (&[u8], bool) {
+fn head(start: &Sample) -> (&[u8], bool) {
     let mut most = SHAPE;
     while most < start.bytes.len() && (most as u64) < LONGEST && !holds_record(&start.bytes[..most]) {
         most *= 2;
@@ -299,9 +299,9 @@ fn append(start: &mut Vec<u8>, piece: &[u8], longest: u64) -> bool {
 }
 
 /// The first bytes of a file's text.
-async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Result<Start> {
+async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Result<Sample> {
     let FileFormat::Text(_, compression) = file.format(config)? else {
-        return Ok(Start { bytes: Vec::new(), complete: true });
+        return Ok(Sample { bytes: Vec::new(), complete: true });
     };
     // One record of the first file is looked at, however long it may be.
     let longest = if most < LONGEST { LONGEST } else { most.max(config.max_record_bytes.saturating_add(1)) };
@@ -310,7 +310,7 @@ async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Resu
         loop {
             let piece = chunks::get(file, bytes.len() as u64..file.size.min(most), true).await?;
             if append(&mut bytes, &piece, longest.min(file.size)) || file.size <= most || most >= longest {
-                return Ok(Start { bytes, complete: file.size <= most });
+                return Ok(Sample { bytes, complete: file.size <= most });
             }
             most = (most + most.min(LONGEST)).min(longest);
         }
@@ -321,15 +321,15 @@ async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Resu
         match piece {
             Ok(piece) => has_record |= append(&mut bytes, &piece, longest),
             // What came before the damage is a sample too; reading the file will tell of the damage.
-            Err(_) if !bytes.is_empty() => return Ok(Start { bytes, complete: false }),
+            Err(_) if !bytes.is_empty() => return Ok(Sample { bytes, complete: false }),
             Err(e) => return Err(e),
         }
         let length = bytes.len() as u64;
         if length >= longest || length >= most && has_record {
-            return Ok(Start { bytes, complete: false });
+            return Ok(Sample { bytes, complete: false });
         }
     }
-    Ok(Start { bytes, complete: true })
+    Ok(Sample { bytes, complete: true })
 }
 
 /// The error of a columnar file, or what the file is instead.
@@ -340,7 +340,7 @@ pub(crate) async fn not_columnar(file: &Arc<SourceFile>, config: &SourceConfig, 
         Ok(FileFormat::Avro) => b"Obj\x01",
         _ => return error,
     };
-    if !super::quarantine::is_about_content(&error) {
+    if !super::quarantine::is_content_error(&error) {
         return error;
     }
     let Ok(begin) = chunks::get(file, 0..file.size.min(512), true).await else { return error };

@@ -10,7 +10,7 @@ use conveyor_model::{Error, Position, Positions, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
 use super::fingerprint::Content;
-use super::identity::Marks;
+use super::identity::Signature;
 use crate::base::listing::SourceFile;
 
 /// A piece of a file, in the units of its format.
@@ -106,7 +106,7 @@ pub(crate) struct Progress {
     pub(crate) gone: bool,
     /// What the file is known by, where it may grow and be renamed.
     #[serde(flatten)]
-    pub(crate) marks: Marks,
+    pub(crate) marks: Signature,
     /// What was read of it. Positions of the first release have none.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub(crate) content: Option<Content>,
@@ -126,7 +126,7 @@ impl Progress {
             total: split.piece.map(|p| p.total),
             node: split.file.node,
             gone: false,
-            marks: Marks::default(),
+            marks: Signature::default(),
             content: None,
         }
     }
@@ -214,7 +214,7 @@ mod tests {
             total: Some(total),
             node: 0,
             gone: false,
-            marks: Marks::default(),
+            marks: Signature::default(),
             content: None,
         };
         let mut positions = Positions::new();

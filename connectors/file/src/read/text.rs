@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use conveyor_formats::read::{BadRecord, Piece, ReadRequest};
+use conveyor_formats::read::{Piece, ReadRequest};
 use conveyor_formats::{DecodeOptions, Decoded, RejectedRecord, TextDecoder, TextFormat};
 use conveyor_model::origin::RowIds;
 use conveyor_model::{Error, Result};
 
 use super::fingerprint::Content;
-use super::identity::{self, Marks, Trace};
+use super::identity::{self, Signature, SignatureWindow};
 use super::split::Split;
 use super::{Next, SplitReader};
 use crate::base::blocking::Blocking;
@@ -35,7 +35,7 @@ pub(crate) struct TextReader {
     /// The file may grow: its end is none, and a half line is to wait.
     grows: bool,
     /// The first and the last bytes that were read, of a file that may be renamed.
-    trace: Option<Trace>,
+    trace: Option<SignatureWindow>,
     /// What was read.
     content: Option<Content>,
     decoder: Box<dyn TextDecoder>,
@@ -91,7 +91,7 @@ impl TextReader {
         let mut reader = Self {
             split: split.clone(),
             grows: wanted.grows && compression == Compression::None,
-            trace: wanted.grows.then(Trace::default),
+            trace: wanted.grows.then(SignatureWindow::default),
             content: None,
             decoder,
             from: Input::Plain(Chunks::new(file.clone(), 0, 0, 0, false)),
@@ -121,7 +121,7 @@ impl TextReader {
     }
 
     /// The same reader, with what stands before the bytes of each bad record, and all of the file if it was read already.
-    pub(crate) fn knowing(mut self, preface: Vec<u8>, whole: Option<Bytes>) -> Self {
+    pub(crate) fn with_preface(mut self, preface: Vec<u8>, whole: Option<Bytes>) -> Self {
         self.preface = preface;
         if let Input::Plain(chunks) = self.from {
             self.from = Input::Plain(chunks.known(whole));
@@ -351,10 +351,10 @@ impl TextReader {
         self.end.is_some_and(|end| self.offset >= end)
     }
 
-    fn bad(&self, record: RejectedRecord) -> BadRecord {
+    fn bad(&self, record: RejectedRecord) -> RejectedRecord {
         let bytes =
             if self.preface.is_empty() { record.bytes } else { [&self.preface[..], &record.bytes].concat() };
-        BadRecord { at: record.offset, error: record.error, bytes }
+        RejectedRecord { bytes, ..record }
     }
 
     async fn piece(&mut self, decoded: Decoded) -> Result<Next> {
@@ -434,20 +434,20 @@ impl SplitReader for TextReader {
         }
     }
 
-    fn marks(&self) -> Marks {
-        self.trace.as_ref().map(Trace::marks).unwrap_or_default()
+    fn marks(&self) -> Signature {
+        self.trace.as_ref().map(SignatureWindow::marks).unwrap_or_default()
     }
 
     fn content(&self) -> Option<Content> {
         Some(self.content.unwrap_or(Content::begin(self.position())))
     }
 
-    async fn recalls(&mut self, marks: &Marks) -> Result<bool> {
+    async fn matches_signature(&mut self, marks: &Signature) -> Result<bool> {
         // Compressed text is read from its start anyway.
         let (Input::Plain(chunks), Some(trace)) = (&self.from, &mut self.trace) else { return Ok(true) };
         let first = chunks.peek(0..self.offset.min(identity::HEAD)).await?;
         let last = chunks.peek(self.offset.saturating_sub(identity::TAIL)..self.offset).await?;
-        *trace = Trace::of(&first, &last);
+        *trace = SignatureWindow::of(&first, &last);
         Ok(trace.fits(marks))
     }
 
@@ -460,14 +460,14 @@ impl SplitReader for TextReader {
         Ok(here)
     }
 
-    async fn apart(&mut self) -> Result<Option<bool>> {
+    async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
         let Input::Plain(chunks) = &mut self.from else { return Ok(None) };
-        let more = chunks.apart().await?;
+        let more = chunks.follow_unlinked().await?;
         self.eof &= more != Some(true);
         Ok(more)
     }
 
-    fn grows_no_more(&mut self) {
+    fn stop_following(&mut self) {
         // What has no line end by now gets none.
         self.grows = false;
     }

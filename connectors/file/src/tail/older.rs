@@ -11,7 +11,7 @@ use crate::base::config::FileFormat;
 use crate::base::decompress::Compression;
 use crate::base::listing::SourceFile;
 use crate::read::fingerprint::{Content, repeats};
-use crate::read::identity::{self, HEAD, TAIL, Trace};
+use crate::read::identity::{self, HEAD, SignatureWindow, TAIL};
 use crate::read::split::{Progress, Split};
 
 /// Places that are remembered of a log.
@@ -73,7 +73,12 @@ impl LogSource {
         let last = chunks::get(file, next.saturating_sub(TAIL)..next, true).await?;
         tracing::warn!(file = %file.url, position = next,
             "an older copy of a followed file was put in its place: what was read of it is not read again");
-        Ok(Progress { next, marks: Trace::of(&first, &last).marks(), content: Some(content), ..begin })
+        Ok(Progress {
+            next,
+            marks: SignatureWindow::of(&first, &last).marks(),
+            content: Some(content),
+            ..begin
+        })
     }
 }
 

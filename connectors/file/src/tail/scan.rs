@@ -14,7 +14,7 @@ use crate::base::decompress::Compression;
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::store_error;
 use crate::read;
-use crate::read::identity::{self, Likeness};
+use crate::read::identity::{self, LogMatch};
 use crate::read::split::{Progress, Split, url_of};
 use crate::watch::quiescence::OPEN_END;
 
@@ -85,9 +85,9 @@ impl LogSource {
     }
 
     /// What a file is to a log, and the file under the name that the log's rows are known by.
-    async fn compare(&mut self, id: &str, file: &SourceFile) -> Result<(Likeness, Arc<SourceFile>)> {
+    async fn compare(&mut self, id: &str, file: &SourceFile) -> Result<(LogMatch, Arc<SourceFile>)> {
         let file = Arc::new(SourceFile { url: url_of(id).into(), ..file.clone() });
-        let Some(log) = self.logs.get(id) else { return Ok((Likeness::Other, file)) };
+        let Some(log) = self.logs.get(id) else { return Ok((LogMatch::Other, file)) };
         let (format, named) = (file.format(&self.config)?, log.place == Some(file.place()));
         Ok((identity::compare(&file, &format, self.config.limits(), &log.at, named).await?, file))
     }
@@ -109,7 +109,7 @@ impl LogSource {
             return Ok(true);
         }
         let (likeness, file) = self.compare(id, &now).await?;
-        let known = matches!(likeness, Likeness::Same | Likeness::Read);
+        let known = matches!(likeness, LogMatch::Same | LogMatch::Read);
         if known {
             free.remove(&now.url);
             self.lies(id, file, likeness).await?;
@@ -138,7 +138,7 @@ impl LogSource {
         others.sort_by_key(|file| !log.at.fits(file));
         for other in others {
             let (likeness, file) = self.compare(id, &other).await?;
-            if matches!(likeness, Likeness::Same | Likeness::Read) {
+            if matches!(likeness, LogMatch::Same | LogMatch::Read) {
                 free.remove(&other.url);
                 self.lies(id, file, likeness).await?;
                 return Ok(true);
@@ -148,7 +148,7 @@ impl LogSource {
     }
 
     /// Notes where a log lies, and has it read on.
-    async fn lies(&mut self, id: &Arc<str>, file: Arc<SourceFile>, likeness: Likeness) -> Result<()> {
+    async fn lies(&mut self, id: &Arc<str>, file: Arc<SourceFile>, likeness: LogMatch) -> Result<()> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(()) };
         log.place = Some(file.place());
         log.lost_us = None;
@@ -162,7 +162,7 @@ impl LogSource {
         }
         log.file = Some(file.clone());
         match likeness {
-            Likeness::Read => {
+            LogMatch::Read => {
                 log.reader = None;
                 let split = Split::whole(&file);
                 log.at = Progress { marks: log.at.marks, ..Progress::of(&split, log.at.next) };
@@ -182,11 +182,11 @@ impl LogSource {
         let since_us = *log.lost_us.get_or_insert(now_us);
         let rested = now_us - since_us >= patience_us;
         if let Some(reader) = &mut log.reader {
-            match reader.apart().await? {
+            match reader.follow_unlinked().await? {
                 Some(true) => log.lost_us = Some(now_us),
                 // Whoever writes a log may go on for a while after it was renamed.
                 Some(false) if !rested => return Ok(()),
-                Some(false) => reader.grows_no_more(),
+                Some(false) => reader.stop_following(),
                 None => log.reader = None,
             }
         }
@@ -217,8 +217,8 @@ impl LogSource {
                 continue;
             }
             match self.compare(id, &other).await? {
-                (Likeness::Same, file) if self.ends(id, &file).await? => return Ok(()),
-                (Likeness::Read, _) => return Ok(()),
+                (LogMatch::Same, file) if self.ends(id, &file).await? => return Ok(()),
+                (LogMatch::Read, _) => return Ok(()),
                 _ => {}
             }
         }
@@ -232,10 +232,10 @@ impl LogSource {
         let Some(log) = self.logs.get_mut(id) else { return Ok(false) };
         let split = Split { id: id.clone(), ..Split::whole(file) };
         let mut reader = read::open(&split, &self.config, &self.wanted, Some(log.at.next)).await?;
-        if !reader.recalls(&log.at.marks).await? {
+        if !reader.matches_signature(&log.at.marks).await? {
             return Ok(false);
         }
-        reader.grows_no_more();
+        reader.stop_following();
         log.reader = Some(reader);
         log.file = Some(file.clone());
         self.queue(id);
@@ -257,7 +257,7 @@ impl LogSource {
             // What cannot be read says so when it is opened.
             _ => return Ok(false),
         };
-        if packed && !self.packing.rests(file, &self.config, &*self.context.clock).await? {
+        if packed && !self.packing.is_quiescent(file, &self.config, &*self.context.clock).await? {
             return Ok(true);
         }
         let mut copy = false;
@@ -265,7 +265,7 @@ impl LogSource {
             let Some(log) = self.logs.get(&id).filter(|log| log.place.is_some()) else { continue };
             let (at, other) = (log.at, log.file.clone());
             copy = match other {
-                _ if packed && at.marks.have_head() => self.compare(&id, file).await?.0 != Likeness::Other,
+                _ if packed && at.marks.have_head() => self.compare(&id, file).await?.0 != LogMatch::Other,
                 Some(other) if !packed => identity::is_copy(file, &other, &at).await?,
                 _ => false,
             };

@@ -17,7 +17,7 @@ const MOST: usize = 100_000;
 
 /// What was heard since the last look.
 #[derive(Default)]
-pub(super) struct Heard {
+pub(super) struct Events {
     /// More has happened than was told.
     pub(super) all: bool,
     /// What has changed.
@@ -25,18 +25,18 @@ pub(super) struct Heard {
 }
 
 /// Listens to folders.
-pub(super) struct Notes {
+pub(super) struct EventListener {
     watcher: RecommendedWatcher,
-    heard: Arc<Mutex<Heard>>,
+    heard: Arc<Mutex<Events>>,
 }
 
-impl Notes {
+impl EventListener {
     /// Listens to nothing yet. `None` where a folder can be changed without this machine's knowing, over a network above all.
     pub(super) fn begin(folder: &Path) -> Option<Self> {
         if !is_local(folder, &fs::read_to_string("/proc/self/mountinfo").ok()?) {
             return None;
         }
-        let heard = Arc::new(Mutex::new(Heard::default()));
+        let heard = Arc::new(Mutex::new(Events::default()));
         let into = heard.clone();
         let hear = move |event: notify::Result<Event>| note(&mut into.lock(), event);
         let watcher = notify::recommended_watcher(hear);
@@ -67,12 +67,12 @@ impl Notes {
     }
 
     /// What was heard since this was asked last.
-    pub(super) fn take(&self) -> Heard {
+    pub(super) fn take(&self) -> Events {
         std::mem::take(&mut self.heard.lock())
     }
 }
 
-fn note(heard: &mut Heard, event: notify::Result<Event>) {
+fn note(heard: &mut Events, event: notify::Result<Event>) {
     let Ok(event) = event else {
         heard.all = true;
         return;

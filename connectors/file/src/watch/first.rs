@@ -97,7 +97,7 @@ impl Round {
                 wanted.push(found);
             }
         }
-        let files = self.ripe(wanted, &begun).await?;
+        let files = self.ready_files(wanted, &begun).await?;
         let (until_us, census) = (self.until_us(), self.census());
         Ok(First { files, named, pasts, kept: before.kept, until_us, census, round: Mutex::new(Some(self)) })
     }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use conveyor_model::Result;
 
 use super::census::Birth;
-use super::events::{Heard, Notes};
+use super::events::{EventListener, Events};
 use super::folder::{self, Content, Entry, Stamp};
-use super::matcher::Shape;
+use super::matcher::Matcher;
 use super::sketch::Known;
 use super::{Changes, Found};
 use crate::base::store::{Location, Store, io_error};
@@ -31,11 +31,11 @@ pub(super) struct Local {
     /// Which of the local paths it is.
     place: u32,
     store: Arc<Store>,
-    shape: Arc<Shape>,
+    shape: Arc<Matcher>,
     /// Paths before this one in the manifest: a file that several name is found under the first.
-    before: Vec<Arc<Shape>>,
+    before: Vec<Arc<Matcher>>,
     folders: BTreeMap<String, Folder>,
-    notes: Option<Notes>,
+    notes: Option<EventListener>,
     /// A look has failed, so that something may have been passed over.
     torn: bool,
 }
@@ -46,8 +46,8 @@ impl Local {
     /// # Errors
     /// `BadInput` for a wildcard that is not well-formed.
     pub(super) fn new(location: &Location, before: &[Local], watched: bool) -> Result<Self> {
-        let shape = Arc::new(Shape::new(&location.path)?);
-        let notes = if watched { Notes::begin(&on_disk(&shape.base)) } else { None };
+        let shape = Arc::new(Matcher::new(&location.path)?);
+        let notes = if watched { EventListener::begin(&on_disk(&shape.base)) } else { None };
         Ok(Self {
             place: before.len() as u32,
             store: Arc::new(location.store.clone()),
@@ -88,14 +88,14 @@ impl Local {
         if known.is_some() && stamp.map(|stamp| stamp.node) != known {
             self.lose(&base, changes);
         }
-        let heard = self.notes.as_ref().map(Notes::take);
+        let heard = self.notes.as_ref().map(EventListener::take);
         let there = self.folders.contains_key(&base) && stamp.is_some_and(|stamp| stamp.folder);
         match heard {
             _ if all || !there => {
                 self.scan(base, true, now_us, changes)?;
             }
-            Some(Heard { all: true, .. }) => self.scan(base, true, now_us, changes)?,
-            Some(Heard { paths, .. }) => {
+            Some(Events { all: true, .. }) => self.scan(base, true, now_us, changes)?,
+            Some(Events { paths, .. }) => {
                 paths.iter().try_for_each(|path| self.touch(path, now_us, changes))?;
             }
             None => self.look_at_stamps(now_us, changes)?,

@@ -16,7 +16,7 @@ enum Segment {
 }
 
 /// What a path names below the folder at its beginning.
-pub(super) struct Shape {
+pub(super) struct Matcher {
     /// The folder, or the one file, without wildcards.
     pub(super) base: String,
     /// There are no wildcards: it may also be the name of one file.
@@ -26,7 +26,7 @@ pub(super) struct Shape {
     hidden: bool,
 }
 
-impl Shape {
+impl Matcher {
     /// The shape of a location's path. A path without wildcards is taken for a folder.
     ///
     /// # Errors
@@ -141,7 +141,7 @@ mod tests {
 
     /// Files below `/d` that a path names.
     fn named(path: &str) -> Vec<&'static str> {
-        let shape = Shape::new(path).unwrap();
+        let shape = Matcher::new(path).unwrap();
         let all = [
             "a.csv",
             ".a.csv",
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(named("d/**/*.csv"), ["a.csv", "x=1/b.csv", "_x=1/b.csv", "_tmp/b.csv", "x/y/c.csv"]);
         assert_eq!(named("d/**/y/*"), ["x/y/c.csv"]);
         assert_eq!(named("d/x*/b.csv"), ["x=1/b.csv"]);
-        let odd = Shape::new("d/[x] y").unwrap();
+        let odd = Matcher::new("d/[x] y").unwrap();
         for (path, wanted) in [
             ("d/[x] y/a.csv", true),
             ("d/[x] y/z/a.csv", true),

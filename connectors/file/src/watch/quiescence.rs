@@ -15,9 +15,9 @@ pub(crate) const OPEN_END: u64 = 10;
 
 /// Files that were seen and not begun, each with the moment since when it has been as it is, in monotonic microseconds.
 #[derive(Default)]
-pub(crate) struct Settling(BTreeMap<Arc<str>, (Arc<SourceFile>, u64)>);
+pub(crate) struct Quiescence(BTreeMap<Arc<str>, (Arc<SourceFile>, u64)>);
 
-impl Settling {
+impl Quiescence {
     /// How long a file has been seen as it is, in microseconds.
     pub(crate) fn seen_us(&mut self, file: &Arc<SourceFile>, clock: &dyn Clock) -> u64 {
         let now = clock.monotonic_us();
@@ -42,7 +42,7 @@ impl Settling {
     ///
     /// # Errors
     /// If the file cannot be read, or its format is unknown.
-    pub(crate) async fn rests(
+    pub(crate) async fn is_quiescent(
         &mut self,
         file: &Arc<SourceFile>,
         config: &SourceConfig,

@@ -8,7 +8,7 @@ use futures::TryStreamExt as _;
 use object_store::path::Path;
 
 use super::folder::Entry;
-use super::matcher::Shape;
+use super::matcher::Matcher;
 use super::{Changes, Found};
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::{Location, Store, store_error};
@@ -23,7 +23,7 @@ static EMPTY: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
 struct Place {
     location: Location,
     store: Arc<Store>,
-    shape: Shape,
+    shape: Matcher,
     /// The greatest name that was listed. Names mostly hold a time: what is new sorts behind.
     last: Option<Path>,
 }
@@ -44,7 +44,7 @@ impl Remote {
     /// `BadInput` for a wildcard that is not well-formed.
     pub(super) fn new(locations: Vec<Location>) -> Result<Self> {
         let places = locations.into_iter().map(|location| {
-            let shape = Shape::new(&location.path)?;
+            let shape = Matcher::new(&location.path)?;
             let store = Arc::new(location.store.clone());
             Ok(Place { location, store, shape, last: None })
         });

@@ -14,11 +14,11 @@ use tokio::task::spawn_blocking;
 use super::census::Census;
 use super::local::Local;
 use super::memory::Memory;
-use super::quiescence::Settling;
+use super::quiescence::Quiescence;
 use super::recognize::tell_replaced;
 use super::remote::Remote;
 use super::sketch::Known;
-use super::{Changes, Desk, Found, Moved, Scope, places};
+use super::{Changes, Found, Mailbox, Moved, Scope, places};
 use crate::base::config::SourceConfig;
 use crate::base::listing::SourceFile;
 use crate::base::store::{Location, file_changed};
@@ -39,14 +39,14 @@ pub(super) struct Round {
     /// The paths, as they are remembered.
     pub(super) paths: Vec<String>,
     pub(super) scope: Scope,
-    desk: Arc<Desk>,
+    desk: Arc<Mailbox>,
     pub(super) locals: Vec<Local>,
     remote: Remote,
     /// New files that somebody may still be writing.
     young: Vec<Found>,
     /// Files that are away while a young one may be the same, compressed or unpacked.
     leaving: Vec<Known>,
-    settling: Settling,
+    settling: Quiescence,
     pub(super) memory: Memory,
     /// Subtasks that have files which had another name, by the hashes of their URLs.
     holders: HashMap<u64, u32>,
@@ -67,7 +67,7 @@ impl Round {
         context: &SourceContext,
         config: &SourceConfig,
         secrets: &dyn Secrets,
-        desk: Arc<Desk>,
+        desk: Arc<Mailbox>,
     ) -> Result<Self> {
         let locations = config.locations(secrets)?;
         let paths = places(&locations);
@@ -88,7 +88,7 @@ impl Round {
             remote: Remote::new(afar)?,
             young: Vec::new(),
             leaving: Vec::new(),
-            settling: Settling::default(),
+            settling: Quiescence::default(),
             memory: Memory::default(),
             holders: HashMap::new(),
             newest_us: 0,
@@ -126,7 +126,7 @@ impl Round {
         self.replaced(&mut changes);
         let mut told = self.moved(&mut changes);
         let rewritten = self.touched(&mut changes, &mut told).await;
-        let come = self.ripe(std::mem::take(&mut changes.come), &BTreeSet::new()).await;
+        let come = self.ready_files(std::mem::take(&mut changes.come), &BTreeSet::new()).await;
         let (come, failed) = come.map_or_else(|e| (Vec::new(), Some(e)), |come| (come, None));
         for file in come {
             match self.memory.is_back(&file, &self.config).await {
@@ -288,7 +288,7 @@ impl Round {
     }
 
     /// Files that nobody writes any more, in the order of their URLs. The others are young. Those in `begun` need not wait.
-    pub(super) async fn ripe(
+    pub(super) async fn ready_files(
         &mut self,
         found: Vec<Found>,
         begun: &BTreeSet<u64>,
@@ -302,7 +302,7 @@ impl Round {
                 && file.store.local
                 && !begun.contains(&found.known.name);
             match if waits {
-                self.settling.rests(&file, &self.config, &*self.context.clock).await
+                self.settling.is_quiescent(&file, &self.config, &*self.context.clock).await
             } else {
                 Ok(true)
             } {

@@ -8,7 +8,7 @@ use conveyor_model::Result;
 use conveyor_model::secret::Secrets;
 use object_store::path::Path;
 
-use super::matcher::Shape;
+use super::matcher::Matcher;
 use crate::base::config::SourceConfig;
 use crate::base::store::{Location, unescape};
 
@@ -16,7 +16,7 @@ use crate::base::store::{Location, unescape};
 struct Place {
     /// What all its URLs begin with.
     base: Arc<str>,
-    shape: Shape,
+    shape: Matcher,
     /// As it is remembered.
     whole: String,
     /// Its end as the manifest has it, if that does not begin at the root, and the URL of the folder in which that lies.
@@ -81,7 +81,7 @@ impl Scope {
                 let home = url_of(&at, above(&at.path, &tail)?)?;
                 Some((tail, home))
             });
-            Ok(Place { base: at.store.base.clone(), shape: Shape::new(&at.path)?, whole: whole(&at), tail })
+            Ok(Place { base: at.store.base.clone(), shape: Matcher::new(&at.path)?, whole: whole(&at), tail })
         });
         places.collect::<Result<_>>().map(Self)
     }

@@ -23,7 +23,7 @@ use crate::base::config::SourceConfig;
 use crate::base::listing::{SourceFile, vanished};
 use crate::base::store::file_changed;
 use crate::read::fingerprint::{self, Content, Whole};
-use crate::read::quarantine::{self, Aside};
+use crate::read::quarantine::{self, Quarantine};
 use crate::read::split::{Progress, Split, fold, url_of};
 use crate::read::{self, Next, SplitReader, resume};
 
@@ -66,7 +66,7 @@ pub(crate) struct FileSource {
     done: Done,
     /// Where all who read the positions know a whole file beside its pieces.
     joiner: Option<Joiner>,
-    aside: Aside,
+    aside: Quarantine,
     /// What was set aside before this start stays so, also in a job.
     was_aside: quarantine::Known,
     draining: bool,
@@ -95,7 +95,7 @@ impl FileSource {
             positions: Positions::new(),
             done: Done::default(),
             joiner: None,
-            aside: Aside::default(),
+            aside: Quarantine::default(),
             was_aside: quarantine::Known::of(&restored),
             draining: false,
             total_bytes: 0,
@@ -144,7 +144,7 @@ impl FileSource {
     }
 
     /// Takes in what has happened to the files since the last time. False if nothing has.
-    async fn hear(&mut self) -> Result<bool> {
+    async fn apply_changes(&mut self) -> Result<bool> {
         let Some(news) = self.watch.news(self.context.subtask)? else { return Ok(false) };
         for (gone, _) in &news.gone {
             if let Some(url) = self.aside.gone(gone.name) {
@@ -262,7 +262,7 @@ impl FileSource {
     fn is_stray(&self, split: &Split, error: &Error) -> bool {
         (self.context.mode == Mode::Streaming || self.was_aside.has(&split.file))
             && !self.positions.contains_key(&*split.id)
-            && quarantine::is_about_content(error)
+            && quarantine::is_content_error(error)
     }
 
     /// The error with the file that it is about.
@@ -365,12 +365,12 @@ impl FileSource {
             if self.context.mode == Mode::Job {
                 return Ok(Read::End);
             }
-            if self.hear().await? {
+            if self.apply_changes().await? {
                 continue;
             }
             // Whoever comes too early for the bell looks again soon.
             drop(tokio::time::timeout(IDLE, self.watch.wait()).await);
-            if self.hear().await? {
+            if self.apply_changes().await? {
                 continue;
             }
             return Ok(Read::Idle);

@@ -10,7 +10,7 @@ use arrow_avro::compression::CompressionCodec;
 use arrow_avro::writer::AvroWriter;
 use arrow_avro::writer::format::AvroOcfFormat;
 use arrow_ipc::writer::{FileWriter, IpcWriteOptions};
-use conveyor_formats::portable::{self, Fit, Form};
+use conveyor_formats::portable::{self, Form, PortableCast};
 use conveyor_formats::{Encoder, TextFormat};
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
@@ -23,7 +23,7 @@ use parquet::file::properties::WriterProperties;
 
 use self::wide::WideEncoder;
 use super::config::{Codec, Encoding, SinkConfig, SinkPlan};
-use crate::base::decompress::{Compression, Packed};
+use crate::base::decompress::{Compression, Packing};
 use crate::read::parquet::intervals;
 
 /// A Parquet column with more distinct values than fit into this is written plain. Every column of every open file first
@@ -65,19 +65,19 @@ pub(crate) fn idle_bytes(plan: &SinkPlan) -> usize {
 ///
 /// # Errors
 /// As [`encoder`].
-pub(crate) fn judge(plan: &SinkPlan) -> Result<Box<dyn Encoder>> {
+pub(crate) fn validator(plan: &SinkPlan) -> Result<Box<dyn Encoder>> {
     let form = match &plan.encoding {
         Encoding::Text(format, _) => return format.encoder(&plan.file_schema),
         Encoding::Parquet(_) => Form::Parquet,
         Encoding::Ipc(_) => Form::Ipc,
         Encoding::Avro(_) => Form::Avro,
     };
-    Ok(Box::new(Judge(Fit::new(&plan.file_schema, form)?)))
+    Ok(Box::new(Validator(PortableCast::new(&plan.file_schema, form)?)))
 }
 
-struct Judge(Fit);
+struct Validator(PortableCast);
 
-impl Encoder for Judge {
+impl Encoder for Validator {
     fn encode(&mut self, rows: &RecordBatch, _out: &mut Vec<u8>) -> Result<Refused> {
         self.0.rows(rows).map(|(_, refused)| refused).map_err(|e| failed("a file", e))
     }
@@ -112,11 +112,11 @@ fn text(
     let inner = format.encoder(schema)?;
     let sink = Shared::default();
     let stream = match compression.packed() {
-        Packed::None => return Ok(inner),
-        Packed::Gzip => {
+        Packing::None => return Ok(inner),
+        Packing::Gzip => {
             Stream::Gzip(flate2::write::GzEncoder::new(sink.clone(), flate2::Compression::fast()))
         }
-        Packed::Zstd => {
+        Packing::Zstd => {
             Stream::Zstd(zstd::Encoder::new(sink.clone(), ZSTD_LEVEL).map_err(|e| failed("zstd", e))?)
         }
     };
@@ -260,7 +260,7 @@ impl Encoder for Compressed {
 
 struct ParquetEncoder {
     writer: ArrowWriter<Shared>,
-    fit: Fit,
+    fit: PortableCast,
     sink: Shared,
     /// A row group is closed when its rows take so many bytes in memory, however few they are.
     row_group_bytes: usize,
@@ -277,7 +277,7 @@ impl ParquetEncoder {
             Codec::Snappy => ParquetCodec::SNAPPY,
             _ => ParquetCodec::UNCOMPRESSED,
         };
-        let fit = Fit::new(schema, Form::Parquet)?;
+        let fit = PortableCast::new(schema, Form::Parquet)?;
         let types = portable::arrow_schema(fit.schema());
         let row_group_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         let is_wide =
@@ -358,7 +358,7 @@ impl Encoder for ParquetEncoder {
 
 struct IpcEncoder {
     writer: FileWriter<Shared>,
-    fit: Fit,
+    fit: PortableCast,
     sink: Shared,
 }
 
@@ -372,7 +372,7 @@ impl IpcEncoder {
         let options =
             IpcWriteOptions::default().try_with_compression(codec).map_err(|e| failed("Arrow IPC", e))?;
         let sink = Shared::default();
-        let fit = Fit::new(schema, Form::Ipc)?;
+        let fit = PortableCast::new(schema, Form::Ipc)?;
         let writer = FileWriter::try_new_with_options(sink.clone(), fit.schema(), options)
             .map_err(|e| unfit("Arrow IPC", e))?;
         Ok(Self { writer, fit, sink })
@@ -402,7 +402,7 @@ impl Encoder for IpcEncoder {
 
 struct AvroEncoder {
     writer: AvroWriter<Shared>,
-    fit: Fit,
+    fit: PortableCast,
     sink: Shared,
 }
 
@@ -413,7 +413,7 @@ impl AvroEncoder {
             Codec::Snappy => Some(CompressionCodec::Snappy),
             _ => None,
         };
-        let fit = Fit::new(schema, Form::Avro)?;
+        let fit = PortableCast::new(schema, Form::Avro)?;
         let sink = Shared::default();
         let writer = arrow_avro::writer::WriterBuilder::new(fit.schema().as_ref().clone())
             .with_compression(codec)

@@ -21,7 +21,7 @@ fn untaken(error: ArrowError) -> Error {
 }
 
 /// A file of one partition while its rows come. Most are so small that they are written in one go.
-struct Made {
+struct OverflowFile {
     folder: String,
     number: u64,
     staged: String,
@@ -33,7 +33,7 @@ struct Made {
     bytes: u64,
 }
 
-impl Made {
+impl OverflowFile {
     /// Writes what is ready.
     async fn write(&mut self, target: &Target) -> Result<()> {
         let writer = match &mut self.writer {
@@ -69,7 +69,7 @@ impl FileSink {
         }
         let places: Vec<u32> = parts.iter().flat_map(|(_, indices)| indices.values()).copied().collect();
         let taken = take_record_batch(rows, &UInt32Array::from(places.clone())).map_err(untaken)?;
-        let refused = self.judge(&taken)?;
+        let refused = self.validate_rows(&taken)?;
         let mut kept = vec![true; taken.num_rows()];
         refused.iter().for_each(|(row, _)| kept[*row] = false);
         let taken = match refused.is_empty() {
@@ -87,10 +87,10 @@ impl FileSink {
     }
 
     /// Which rows the format cannot hold: that has to be said at once.
-    fn judge(&mut self, rows: &RecordBatch) -> Result<Refused> {
+    fn validate_rows(&mut self, rows: &RecordBatch) -> Result<Refused> {
         let judge = match &mut self.judge {
             Some(judge) => judge,
-            None => self.judge.insert(encode::judge(&self.plan)?),
+            None => self.judge.insert(encode::validator(&self.plan)?),
         };
         judge.encode(rows, &mut Vec::new())
     }
@@ -101,12 +101,12 @@ impl FileSink {
             return Ok(());
         }
         let mut drained = self.waiting.drain();
-        let mut made: Option<Made> = None;
+        let mut made: Option<OverflowFile> = None;
         let mut finishing = FuturesUnordered::new();
         loop {
             let next = drained.next().await?;
             let roll_size = self.plan.config.roll_size;
-            let ended = |made: &mut Made| {
+            let ended = |made: &mut OverflowFile| {
                 let size = made.bytes + (made.buffer.len() + made.encoder.buffered()) as u64;
                 size >= roll_size || next.as_ref().is_none_or(|(folder, _)| *folder != made.folder)
             };
@@ -139,10 +139,10 @@ impl FileSink {
         }
     }
 
-    fn make(&mut self, folder: &str) -> Result<Made> {
+    fn make(&mut self, folder: &str) -> Result<OverflowFile> {
         let number = self.next_number;
         self.next_number += 1;
-        Ok(Made {
+        Ok(OverflowFile {
             folder: folder.to_owned(),
             number,
             staged: self.layout.staged(self.context.incarnation, self.context.subtask, number),

@@ -1,6 +1,6 @@
 //! Converts rows that were written earlier to the schema of the file that they go into.
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
+use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use conveyor_formats::convert::convert;
 use conveyor_formats::portable::Form;
@@ -10,7 +10,7 @@ use conveyor_model::{Error, Result};
 ///
 /// # Errors
 /// If a column is missing, or a value does not fit.
-pub(crate) fn fitting(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
+pub(crate) fn conform_to_schema(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
     let unlike = |why: String| Error::bad_input("file-schema", why);
     let found = rows.schema_ref();
     let columns = schema.fields().iter().map(|field| {

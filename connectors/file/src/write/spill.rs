@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::encode::scratch;
-use super::reconcile::fitting;
+use super::reconcile::conform_to_schema;
 use crate::base::store::io_error;
 
 /// Bytes of rows that wait in memory.
@@ -35,20 +35,20 @@ type PartitionRows = (u32, RecordBatch);
 type Parts = Peekable<Box<dyn Iterator<Item = Result<PartitionRows>> + Send>>;
 
 /// Rows that wait.
-pub(crate) struct Waiting {
+pub(crate) struct SpillBuffer {
     schema: SchemaRef,
     /// Where temporary files go.
     place: PathBuf,
     room: usize,
     folders: Vec<String>,
     numbers: HashMap<String, u32>,
-    held: Held,
-    sorted: Vec<Sorted>,
+    held: Buffered,
+    sorted: Vec<SortedRun>,
 }
 
 /// Rows in memory.
 #[derive(Default)]
-struct Held {
+struct Buffered {
     batches: Vec<RecordBatch>,
     /// Partition, batch and row.
     rows: Vec<(u32, u32, u32)>,
@@ -56,14 +56,14 @@ struct Held {
 }
 
 /// A temporary file of rows in the order of their partitions.
-struct Sorted {
+struct SortedRun {
     file: File,
     /// Rows of each partition that it has.
     parts: Vec<(u32, usize)>,
     batch_rows: usize,
 }
 
-impl Waiting {
+impl SpillBuffer {
     /// Nothing waits yet. Temporary files go to the folder `place`, and have no name there.
     pub(crate) fn new(schema: SchemaRef, place: PathBuf) -> Self {
         Self {
@@ -72,7 +72,7 @@ impl Waiting {
             room: ROOM,
             folders: Vec::new(),
             numbers: HashMap::new(),
-            held: Held::default(),
+            held: Buffered::default(),
             sorted: Vec::new(),
         }
     }
@@ -121,7 +121,8 @@ impl Waiting {
         let (files, place, schema) =
             (std::mem::take(&mut self.sorted), self.place.clone(), self.schema.clone());
         let batch_rows = files.iter().map(|file| file.batch_rows).fold(batch_rows, usize::min);
-        let all = aside(move || write(merged(files, Held::default(), &schema)?, batch_rows, &place)).await?;
+        let all =
+            aside(move || write(merged(files, Buffered::default(), &schema)?, batch_rows, &place)).await?;
         self.sorted.push(all);
         Ok(())
     }
@@ -175,7 +176,7 @@ fn unsorted(error: ArrowError) -> Error {
     Error::runtime("partitions-unsorted", "rows could not be sorted by their partitions").because(error)
 }
 
-impl Held {
+impl Buffered {
     /// Rows of a batch, so that one of each temporary file fit into memory together.
     fn batch_rows(&self) -> usize {
         let columns = self.batches.first().map_or(0, RecordBatch::num_columns);
@@ -234,7 +235,7 @@ fn write(
     rows: impl Iterator<Item = Result<PartitionRows>>,
     batch_rows: usize,
     place: &Path,
-) -> Result<Sorted> {
+) -> Result<SortedRun> {
     let failed = |e| io_error(e, &place.display().to_string());
     let mut out = BufWriter::new(unnamed(place)?);
     let (mut parts, mut encoder, mut buffer) = (Vec::<(u32, usize)>::new(), None, Vec::new());
@@ -273,17 +274,17 @@ fn write(
     }
     let mut file = out.into_inner().map_err(|e| failed(e.into_error()))?;
     file.rewind().map_err(failed)?;
-    Ok(Sorted { file, parts, batch_rows })
+    Ok(SortedRun { file, parts, batch_rows })
 }
 
-impl Sorted {
+impl SortedRun {
     /// Its rows again.
     fn parts(self, schema: &SchemaRef) -> Result<Box<dyn Iterator<Item = Result<PartitionRows>> + Send>> {
         let reader = FileReader::try_new(BufReader::new(self.file), None).map_err(unsorted)?;
         let schema = schema.clone();
         let mut left = self.parts.into_iter().peekable();
         let batches = reader.map(move |rows| {
-            let rows = fitting(&rows.map_err(unsorted)?, &schema)?;
+            let rows = conform_to_schema(&rows.map_err(unsorted)?, &schema)?;
             let (mut from, mut parts) = (0, Vec::new());
             while from < rows.num_rows()
                 && let Some((number, length)) = left.peek_mut()
@@ -307,8 +308,8 @@ impl Sorted {
 
 /// All rows in the order of their partitions.
 fn merged(
-    files: Vec<Sorted>,
-    held: Held,
+    files: Vec<SortedRun>,
+    held: Buffered,
     schema: &SchemaRef,
 ) -> Result<impl Iterator<Item = Result<PartitionRows>> + Send + use<>> {
     let mut all: Vec<Parts> = Vec::new();
@@ -344,7 +345,7 @@ mod tests {
     /// Adds `n` rows to `partitions` in turn, and returns what comes out of each.
     async fn sorted(room: usize, n: i64, partitions: i64) -> Vec<(String, Vec<i64>)> {
         let dir = tempfile::tempdir().unwrap();
-        let mut waiting = Waiting::new(rows(0, 0).schema(), dir.path().to_owned());
+        let mut waiting = SpillBuffer::new(rows(0, 0).schema(), dir.path().to_owned());
         waiting.room = room;
         for from in (0..n).step_by(partitions as usize) {
             let parts: Vec<_> = (0..partitions).map(|part| (format!("p={part}"), 1)).collect();
@@ -371,7 +372,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let text: ArrayRef = Arc::new(StringViewArray::from_iter_values(vec!["x".repeat(20_000); 200]));
         let long = RecordBatch::try_from_iter([("text", text)]).unwrap();
-        let mut waiting = Waiting::new(long.schema(), dir.path().to_owned());
+        let mut waiting = SpillBuffer::new(long.schema(), dir.path().to_owned());
         waiting.room = 1;
         waiting.add(long, &[("p=0".to_owned(), 200)]).await.unwrap();
         let (mut drained, mut all) = (waiting.drain(), 0);

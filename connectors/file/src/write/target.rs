@@ -12,7 +12,7 @@ use crate::base::ranges::Remote;
 use crate::base::store::store_error;
 
 /// A part of ours.
-pub(crate) enum PartName {
+pub(crate) enum PartReader {
     /// On the local file system.
     File(File),
     /// From an object store.
@@ -23,12 +23,12 @@ pub(crate) enum PartName {
 ///
 /// # Errors
 /// When it is not there or cannot be read.
-pub(crate) async fn part(target: &Target, name: &str) -> Result<PartName> {
+pub(crate) async fn part(target: &Target, name: &str) -> Result<PartReader> {
     match target {
-        Target::Local(root) => aside(root.join(name), |path| File::open(path)).await.map(PartName::File),
+        Target::Local(root) => aside(root.join(name), |path| File::open(path)).await.map(PartReader::File),
         Target::Remote(..) => {
             let file = file(target, name).await?;
-            Ok(PartName::Remote(Remote::new(file, tokio::runtime::Handle::current())))
+            Ok(PartReader::Remote(Remote::new(file, tokio::runtime::Handle::current())))
         }
     }
 }

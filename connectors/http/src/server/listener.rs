@@ -122,14 +122,14 @@ async fn connect(
     running: watch::Receiver<()>,
 ) {
     stream.set_nodelay(true).ok();
-    let Some(tls) = tls else { return converse(stream, service, running).await };
+    let Some(tls) = tls else { return serve_connection(stream, service, running).await };
     match timeout(HEAD_WITHIN, tls.accept(stream)).await.unwrap_or_else(|late| Err(late.into())) {
-        Ok(stream) => converse(stream, service, running).await,
+        Ok(stream) => serve_connection(stream, service, running).await,
         Err(error) => tracing::debug!(%error, "a TLS handshake has failed"),
     }
 }
 
-async fn converse(
+async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     service: Arc<Service>,
     mut running: watch::Receiver<()>,

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use super::inbox::{Inbox, Key, full};
 use super::{BadRecords, Config};
-use crate::body::{Columns, Format, Rows, apart};
+use crate::body::{Columns, Format, Rows, decode_blocking};
 use crate::digest;
 
 /// Time for a client to send its body.
@@ -164,7 +164,7 @@ impl Service {
                 .help("send smaller requests")
         })??;
         let (turn, service) = (self.decoders.clone().acquire_owned().await, self.clone());
-        let (number, receipt) = apart(move || {
+        let (number, receipt) = decode_blocking(move || {
             // Held here, because this goes on when the client hangs up.
             let _permits = (room, turn);
             service.put(format, key, &headers, bytes)

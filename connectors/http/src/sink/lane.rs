@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::rows::{self, Row};
 use super::{Compression, Config, Format, Idempotency, Results};
-use crate::client::{Answer, Client, Request, Tries};
+use crate::client::{Client, Request, Response, Tries};
 use crate::endpoint::{header_name, shown};
 use crate::{invalid, json};
 
@@ -55,7 +55,7 @@ impl Sender {
             }
             self.bytes.fetch_add(request.body.len() as u64, Relaxed);
             let Some(results) = &self.config.results else { continue };
-            let (later, reason) = self.sort_out(results, &answer, &part, refused)?;
+            let (later, reason) = self.read_row_results(results, &answer, &part, refused)?;
             if later.len() < part.len() {
                 tries = None;
             }
@@ -69,10 +69,10 @@ impl Sender {
     }
 
     /// Reads the result of each row. Returns the rows that are to be sent again, and why.
-    fn sort_out<'a>(
+    fn read_row_results<'a>(
         &self,
         results: &Results,
-        answer: &Answer,
+        answer: &Response,
         rows: &[Row<'a>],
         refused: &mut Refused,
     ) -> Result<(Vec<Row<'a>>, String)> {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use arrow::array::{BooleanArray, RecordBatch, new_null_array};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Schema, SchemaRef};
-use conveyor_formats::read::{BadRecord, Piece};
+use conveyor_formats::RejectedRecord;
+use conveyor_formats::read::Piece;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::origin::RowIds;
@@ -118,8 +119,8 @@ impl Rows {
         }
         bad.sort_by_key(|(at, _)| *at);
         let pruned = (records.len() - kept.len() - bad.len()) as u64;
-        let rejected = bad.into_iter().map(|(at, error)| BadRecord {
-            at: records[at].offset as u64,
+        let rejected = bad.into_iter().map(|(at, error)| RejectedRecord {
+            offset: records[at].offset as u64,
             error,
             bytes: letter::write(&records[at], self.whole_letters),
         });

@@ -194,7 +194,7 @@ impl SchemaReader {
                     RowIds::Listed { at, .. } => at.iter().copied().map(record).collect(),
                 };
                 out.add(piece.rows, from);
-                out.bad.extend(piece.rejected.into_iter().map(|bad| (record(bad.at), bad.error)));
+                out.bad.extend(piece.rejected.into_iter().map(|bad| (record(bad.offset), bad.error)));
             }
             Err(error) => {
                 let error = RowError::new("cast-failed", error.message().replace("the file", "the record"));

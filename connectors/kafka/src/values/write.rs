@@ -8,7 +8,7 @@ use arrow::error::ArrowError;
 use arrow_avro::schema::{AvroSchema, SCHEMA_METADATA_KEY};
 use arrow_avro::writer::WriterBuilder;
 use arrow_avro::writer::format::AvroBinaryFormat;
-use conveyor_formats::portable::{Fit, Form};
+use conveyor_formats::portable::{Form, PortableCast};
 use conveyor_formats::{Encoder, TextFormat};
 use conveyor_model::Result;
 use conveyor_model::sink::Refused;
@@ -45,7 +45,7 @@ impl Encoded {
 
 pub(crate) enum ValueWriter {
     Json(Box<dyn Encoder>),
-    Avro(Fit, Box<arrow_avro::writer::Encoder>, String),
+    Avro(PortableCast, Box<arrow_avro::writer::Encoder>, String),
     Protobuf(String),
 }
 
@@ -56,7 +56,7 @@ impl ValueWriter {
             Format::Raw => return Ok(None),
             Format::Json => Self::Json(TextFormat::Ndjson.encoder(columns)?),
             Format::Protobuf => Self::Protobuf(protobuf_write::schema(columns)?),
-            Format::Avro => avro(Fit::new(columns, Form::Avro)?).map_err(|e| {
+            Format::Avro => avro(PortableCast::new(columns, Form::Avro)?).map_err(|e| {
                 invalid("the columns make no Avro schema").because(e).help("cast or leave out the column")
             })?,
         }))
@@ -102,7 +102,7 @@ impl ValueWriter {
     }
 }
 
-fn avro(fit: Fit) -> Result<ValueWriter, ArrowError> {
+fn avro(fit: PortableCast) -> Result<ValueWriter, ArrowError> {
     let mut columns = fit.schema().as_ref().clone();
     let schema = serde_json::from_str(&AvroSchema::try_from(&columns)?.json_string);
     let mut schema: Value = schema.map_err(|e| ArrowError::JsonError(e.to_string()))?;

@@ -12,7 +12,7 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 
-use crate::connection::Owned;
+use crate::connection::AbortOnDrop;
 use crate::fault::{Fault, Refusal, malformed, unreachable};
 use crate::server::{READER, SESSION, Server, Stream};
 use crate::sql::{joined, quoted};
@@ -95,8 +95,12 @@ impl Replication {
     }
 
     /// The started stream, and a task that reports `confirmed` to the server, also while no message is taken.
-    pub(super) fn report(self, confirmed: watch::Receiver<u64>, clock: Arc<dyn Clock>) -> (Incoming, Owned) {
-        (self.incoming, Owned(tokio::spawn(report(self.outgoing, confirmed, clock))))
+    pub(super) fn report(
+        self,
+        confirmed: watch::Receiver<u64>,
+        clock: Arc<dyn Clock>,
+    ) -> (Incoming, AbortOnDrop) {
+        (self.incoming, AbortOnDrop(tokio::spawn(report(self.outgoing, confirmed, clock))))
     }
 
     async fn log_in(&mut self, server: &Server) -> Result<(), Fault> {

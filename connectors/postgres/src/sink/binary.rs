@@ -6,8 +6,8 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float32Type, Float64Type, Int64Type, TimeUnit};
 use bytes::Bytes;
 
-use super::doubt::surely_fits;
 use super::target::Target;
+use super::validation::always_fits;
 use crate::types::{Builtin, MILLENNIUM_US, Type};
 
 /// What the data begins with: the signature, no flags, no extension.
@@ -30,7 +30,7 @@ impl Values {
                 width,
             ))
         };
-        match surely_fits(array, to).then(|| to.builtin())? {
+        match always_fits(array, to).then(|| to.builtin())? {
             Builtin::BOOL => numbers(array, 0, 1),
             Builtin::INT2 => numbers(array, 0, 2),
             Builtin::INT4 => numbers(array, 0, 4),

@@ -14,12 +14,12 @@ use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Kind, Result};
 
 use super::direct::Direct;
-use super::doubt::{self, Doubt};
+use super::key_range::KeyRange;
 use super::ledger::Ledger;
 use super::lines::Action;
 use super::merge::{BATCH, apply, load};
-use super::span::Span;
 use super::target::Target;
+use super::validation::{self, Validation};
 use super::{Settings, WriteMode};
 use crate::connection::Connection;
 use crate::fault::Fault;
@@ -175,10 +175,10 @@ async fn all_or_none(
 
 /// Copies a batch straight into the table if all of it is new there, and returns whether it did.
 async fn copy_new(connection: &Connection, target: &Target, rows: &RecordBatch) -> Result<bool> {
-    let Some(span) = Span::of(target, rows) else { return Ok(false) };
+    let Some(span) = KeyRange::of(target, rows) else { return Ok(false) };
     let actions = Action::of(target, rows)?;
     let plain = actions.iter().all(|action| *action == Action::Write)
-        && doubt::about(target, rows, &actions) != Doubt::Table;
+        && validation::required(target, rows, &actions) != Validation::Table;
     if !plain || !span.is_new(connection, target).await? {
         return Ok(false);
     }

@@ -131,7 +131,7 @@ pub(super) async fn load(connection: &Connection, target: &Target, rows: &Record
             connection.run("RELEASE part").await
         }
     };
-    let found = sift(connection, 0..rows.len(), copy).await?;
+    let found = bisect(connection, 0..rows.len(), copy).await?;
     refused.extend(found.into_iter().map(|(line, refusal)| (rows[line], refusal.row_error())));
     Ok(refused)
 }
@@ -146,11 +146,11 @@ pub(super) async fn apply(
         let statements = statements(&format!("conveyor_row >= {start} AND conveyor_row < {end}"));
         async move { connection.run(&format!("SAVEPOINT part; {statements}; RELEASE part")).await }
     };
-    sift(connection, rows, run).await
+    bisect(connection, rows, run).await
 }
 
 /// Tries all items at once, then ever smaller parts of what fails, in their order. An attempt sets the savepoint `part` and releases it.
-async fn sift<F: Future<Output = Result<(), Fault>>>(
+async fn bisect<F: Future<Output = Result<(), Fault>>>(
     connection: &Connection,
     all: Range<usize>,
     attempt: impl Fn(Range<usize>) -> F,

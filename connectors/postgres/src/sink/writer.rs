@@ -16,12 +16,12 @@ use conveyor_model::{Batch, Epoch, Result};
 use tokio::time::Instant;
 
 use super::Settings;
-use super::doubt::{self, Doubt};
+use super::dry_run::DryRun;
 use super::ledger::Ledger;
 use super::lines::Action;
 use super::merge::{BATCH, load};
 use super::target::Target;
-use super::trial::Trial;
+use super::validation::{self, Validation};
 use crate::connection::Connection;
 use crate::rows::broken;
 use crate::server::Outage;
@@ -36,7 +36,7 @@ pub(super) struct Writer {
     ledger: Ledger,
     had_table: bool,
     /// Dropped after any failure, together with what it had begun.
-    session: Option<(Connection, Trial)>,
+    session: Option<(Connection, DryRun)>,
     /// When the table's definition was read in this epoch.
     described: Option<Instant>,
     outage: Outage,
@@ -77,7 +77,7 @@ impl Writer {
     }
 
     /// A session for the table as it is now.
-    async fn take_session(&mut self) -> Result<(Connection, Trial)> {
+    async fn take_session(&mut self) -> Result<(Connection, DryRun)> {
         if let Some((connection, trial)) =
             self.session.take().filter(|(connection, _)| !connection.is_closed())
         {
@@ -97,7 +97,7 @@ impl Writer {
         if std::mem::replace(&mut self.had_table, true) && !target.existed {
             self.settings.warn_of_loss();
         }
-        let mut trial = Trial::new(&connection, target).await?;
+        let mut trial = DryRun::new(&connection, target).await?;
         if trial.target.rows_interact() {
             self.recall(&connection, &mut trial).await?;
         }
@@ -107,7 +107,7 @@ impl Writer {
     }
 
     /// Tells a new session of the unpublished rows.
-    async fn recall(&mut self, connection: &Connection, trial: &mut Trial) -> Result<()> {
+    async fn recall(&mut self, connection: &Connection, trial: &mut DryRun) -> Result<()> {
         self.stage().await?;
         let mut first = self.published;
         for (_, part) in &self.parts {
@@ -135,40 +135,40 @@ impl Writer {
     }
 
     /// What may refuse these rows, and a session that can find out.
-    async fn doubt(&mut self, rows: &RecordBatch) -> Result<(Doubt, Connection, Trial)> {
+    async fn validation_for(&mut self, rows: &RecordBatch) -> Result<(Validation, Connection, DryRun)> {
         let (connection, mut trial) = self.take_session().await?;
-        let mut doubt = doubt::about(&trial.target, rows, &Action::of(&trial.target, rows)?);
-        if let Some(checks) = trial.checks.as_ref().filter(|_| doubt != Doubt::Table)
+        let mut doubt = validation::required(&trial.target, rows, &Action::of(&trial.target, rows)?);
+        if let Some(checks) = trial.checks.as_ref().filter(|_| doubt != Validation::Table)
             && !checks.hold(&connection, rows).await?
         {
-            doubt = Doubt::Table;
+            doubt = Validation::Table;
         }
-        let may_pass = doubt == Doubt::Nothing && self.recalled <= self.published;
+        let may_pass = doubt == Validation::None && self.recalled <= self.published;
         if !trial.target.rows_interact()
             || may_pass && trial.pass(&connection, rows, self.published..self.taken).await?
         {
             return Ok((doubt, connection, trial));
         }
         if trial.has_all(self.published) {
-            return Ok((Doubt::Table, connection, trial));
+            return Ok((Validation::Table, connection, trial));
         }
         drop(connection);
         self.recalled = self.taken;
         let (connection, trial) = self.take_session().await?;
-        Ok((Doubt::Table, connection, trial))
+        Ok((Validation::Table, connection, trial))
     }
 
     async fn refused(&mut self, rows: &RecordBatch) -> Result<Refused> {
-        let (doubt, connection, mut trial) = self.doubt(rows).await?;
+        let (doubt, connection, mut trial) = self.validation_for(rows).await?;
         let mut refused = Refused::new();
         match doubt {
-            Doubt::Nothing => {}
-            Doubt::Values => {
+            Validation::None => {}
+            Validation::Values => {
                 connection.run("BEGIN").await?;
                 refused = load(&connection, &trial.target, rows).await?;
                 connection.run("COMMIT").await?;
             }
-            Doubt::Table => {
+            Validation::Table => {
                 self.note_published(self.ledger.begin(&connection).await?.epoch);
                 trial.forget(&connection, self.published).await?;
                 refused = load(&connection, &trial.target, rows).await?;
@@ -178,7 +178,7 @@ impl Writer {
                 }
                 // Only temporary tables have changed.
                 connection.run("SET LOCAL synchronous_commit = off; COMMIT").await?;
-                trial.tidy(&connection).await?;
+                trial.vacuum(&connection).await?;
             }
         }
         self.session = Some((connection, trial));

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::Settings;
 use super::feed::{Event, Feed, Stored};
-use crate::connection::Owned;
+use crate::connection::AbortOnDrop;
 use crate::rows::project;
 use crate::server::{Outage, READER, Server};
 use crate::{changes, query};
@@ -31,7 +31,7 @@ pub(super) struct Reader {
     state: Option<SplitState>,
     /// The place in the server's log up to which everything is committed.
     confirmed: watch::Sender<u64>,
-    task: Option<(Owned, mpsc::Receiver<Event>)>,
+    task: Option<(AbortOnDrop, mpsc::Receiver<Event>)>,
     outage: Outage,
     /// Before the next task begins.
     pause: Duration,
@@ -69,7 +69,7 @@ impl Reader {
         Ok(Some(progress))
     }
 
-    fn start(&self) -> (Owned, mpsc::Receiver<Event>) {
+    fn start(&self) -> (AbortOnDrop, mpsc::Receiver<Event>) {
         let (events, receiver) = mpsc::channel(1);
         let mut feed = Feed {
             server: self.server.clone(),
@@ -87,7 +87,7 @@ impl Reader {
             let ended = read_from(from, &settings, &mut feed, confirmed).await;
             feed.tell(Event::Ended(ended)).await;
         });
-        (Owned(task), receiver)
+        (AbortOnDrop(task), receiver)
     }
 }
 

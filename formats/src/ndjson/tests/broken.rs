@@ -1,7 +1,7 @@
 //! A line is read as a strict parser reads it, whatever lines came before and whichever columns are wanted.
 
 use super::*;
-use crate::ndjson::Spread;
+use crate::ndjson::JsonSplitter;
 
 /// All columns, few of them, and few with a condition that only `amount` 7 meets.
 fn ways() -> [DecodeOptions; 3] {
@@ -48,7 +48,7 @@ fn no_part_of_a_broken_line_passes_for_a_row_or_is_dropped() {
 #[test]
 fn an_element_without_its_end_costs_no_other_one() {
     let mut text = b"[\n {\"amount\":6,\"x\": {}},\n {\"amount\":7,\"x\":[{},{}]\n,\n {\"amount\":8},\n {\"amount\":9}\n]\n".to_vec();
-    Spread::default().rewrite(&mut text);
+    JsonSplitter::default().rewrite(&mut text);
     let found = decode(&JSON, all(&schema(&[("amount", DataType::Int64)])), &text, &[text.len()]);
     assert_eq!(found.json(), "{\"amount\":6}\n{\"amount\":8}\n{\"amount\":9}\n");
     assert_eq!(found.rejected.len(), 1);

@@ -20,7 +20,7 @@ const AT_ONCE: usize = 16;
 
 /// A joined file.
 #[derive(Serialize, Deserialize)]
-struct Joined {
+struct Compacted {
     format: u32,
     entries: Vec<Entry>,
 }
@@ -54,8 +54,8 @@ impl Ledger {
         epochs.retain(|epoch| wanted(*epoch));
         let entries = self.read_all(epochs).await?.into_iter();
         let mut all: BTreeMap<Epoch, Entry> = entries.map(|entry| (entry.epoch, entry)).collect();
-        for name in self.joined().await?.into_iter().filter(|name| wanted(name.first)) {
-            let entries = self.read_joined(name).await?.into_iter().filter(|entry| wanted(entry.epoch));
+        for name in self.compacted_files().await?.into_iter().filter(|name| wanted(name.first)) {
+            let entries = self.read_compacted(name).await?.into_iter().filter(|entry| wanted(entry.epoch));
             entries.for_each(|entry| _ = all.entry(entry.epoch).or_insert(entry));
         }
         Ok(all.into_values().collect())
@@ -78,16 +78,16 @@ impl Ledger {
     }
 
     /// Joined files, the oldest first.
-    async fn joined(&self) -> Result<Vec<Name>> {
+    async fn compacted_files(&self) -> Result<Vec<Name>> {
         let names = self.target.names(&self.layout.joined_manifests()).await?;
         let mut names: Vec<Name> = names.iter().filter_map(|name| Name::parse(name)).collect();
         names.sort_unstable();
         Ok(names)
     }
 
-    async fn read_joined(&self, name: Name) -> Result<Vec<Entry>> {
+    async fn read_compacted(&self, name: Name) -> Result<Vec<Entry>> {
         let place = self.place_of(name);
-        match self.read::<Joined>(&place).await {
+        match self.read::<Compacted>(&place).await {
             Ok(joined) if joined.format == FORMAT => Ok(joined.entries),
             Ok(joined) => Err(self.unreadable(&place).because(format!("its format is {}", joined.format))),
             // It was joined with others since the folder was listed: they stand in that file, which an older one may share.
@@ -100,7 +100,7 @@ impl Ledger {
     ///
     /// # Errors
     /// When the target cannot be read or written. The ledger is whole nevertheless.
-    pub(crate) async fn tidy(&mut self) -> Result<()> {
+    pub(crate) async fn compact_if_due(&mut self) -> Result<()> {
         let files = match self.files {
             Some(files) => files + 1,
             None => self.epochs().await?.len(),
@@ -117,12 +117,13 @@ impl Ledger {
         }
         for level in 1..LEVELS {
             let names: Vec<Name> =
-                self.joined().await?.into_iter().filter(|name| name.level == level).collect();
+                self.compacted_files().await?.into_iter().filter(|name| name.level == level).collect();
             for old in names[..names.len().saturating_sub(MANY)].chunks_exact(MANY) {
                 let mut entries = BTreeMap::new();
                 for name in old {
-                    entries
-                        .extend(self.read_joined(*name).await?.into_iter().map(|entry| (entry.epoch, entry)));
+                    entries.extend(
+                        self.read_compacted(*name).await?.into_iter().map(|entry| (entry.epoch, entry)),
+                    );
                 }
                 let places = old.iter().map(|name| self.place_of(*name)).collect();
                 self.join(entries.into_values().collect(), level + 1, places).await?;
@@ -136,7 +137,7 @@ impl Ledger {
     async fn join(&self, entries: Vec<Entry>, level: u32, places: Vec<String>) -> Result<()> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         let place = self.place_of(Name { first: first.epoch, last: last.epoch, level });
-        let joined = super::compact(&Joined { format: FORMAT, entries })?;
+        let joined = super::compact(&Compacted { format: FORMAT, entries })?;
         fail::fail_point!("ledger-join-before");
         // What is there already was written by one that died before it had deleted the others.
         self.target.put_new(&place, joined).await?;
@@ -203,14 +204,14 @@ mod tests {
         let mut ledger = self::ledger(&objects);
         for epoch in 1..=9000 {
             write(&ledger, epoch).await;
-            ledger.tidy().await.unwrap();
+            ledger.compact_if_due().await.unwrap();
             if epoch % 1000 == 7 {
                 ledger = self::ledger(&objects);
             }
         }
         let epochs = ledger.epochs().await.unwrap();
         assert!((64..=128).contains(&epochs.len()) && epochs.last() == Some(&Epoch(9000)));
-        let joined = ledger.joined().await.unwrap().len();
+        let joined = ledger.compacted_files().await.unwrap().len();
         assert!(joined <= 130, "{joined} joined files of 9,000 entries");
         // What a process leaves that died before it had deleted all that it had joined.
         for epoch in [3, 4200, 8000] {

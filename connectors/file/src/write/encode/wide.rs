@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::Schema;
 use conveyor_formats::Encoder;
-use conveyor_formats::portable::Fit;
+use conveyor_formats::portable::PortableCast;
 use conveyor_model::Result;
 use conveyor_model::credit;
 use conveyor_model::sink::Refused;
@@ -33,7 +33,7 @@ pub(super) struct WideEncoder {
     file: SerializedFileWriter<Shared>,
     /// Each makes the writers of [`BAND`] columns.
     bands: Vec<ArrowRowGroupWriterFactory>,
-    fit: Fit,
+    fit: PortableCast,
     sink: Shared,
     row_group_bytes: usize,
     /// The open row group: batches, each with the bytes of its buffers.
@@ -44,7 +44,7 @@ impl WideEncoder {
     /// Takes over a writer that has no rows yet.
     pub(super) fn new(
         writer: ArrowWriter<Shared>,
-        fit: Fit,
+        fit: PortableCast,
         sink: Shared,
         row_group_bytes: usize,
     ) -> Result<Self, ParquetError> {

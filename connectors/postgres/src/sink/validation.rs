@@ -15,8 +15,8 @@ const DAYS: (i64, i64) = (-719_162, 2_932_896);
 
 /// What may refuse a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Doubt {
-    Nothing,
+pub(super) enum Validation {
+    None,
     /// The types of the columns.
     Values,
     /// The table too.
@@ -24,14 +24,14 @@ pub(super) enum Doubt {
 }
 
 /// Looks at a batch, a column at a time. Whether rows are in each other's way is not looked at, and `CHECK` constraints are left to `checks`.
-pub(super) fn about(target: &Target, rows: &RecordBatch, actions: &[Action]) -> Doubt {
+pub(super) fn required(target: &Target, rows: &RecordBatch, actions: &[Action]) -> Validation {
     let Target { rules, table, .. } = target;
     if rules.needs_trial
         || !target.rows_decide_checks()
         || rules.rewrites
         || table.columns.iter().any(|c| c.generated || c.declared != c.base)
     {
-        return Doubt::Table;
+        return Validation::Table;
     }
     let (mut sure, mut indexed) = (!actions.contains(&Action::Unknown), 0_usize);
     for (field, column) in &target.columns {
@@ -41,22 +41,22 @@ pub(super) fn about(target: &Target, rows: &RecordBatch, actions: &[Action]) -> 
         if nulls.is_some_and(|nulls| {
             nulls.iter().zip(actions).any(|(valid, action)| !valid && action.needs(in_key))
         }) {
-            return Doubt::Table;
+            return Validation::Table;
         }
         if column.indexed {
             indexed = indexed.saturating_add(longest(array));
         }
-        sure &= surely_fits(array, column.base);
+        sure &= always_fits(array, column.base);
     }
     match sure {
-        _ if indexed > INDEXED_BYTES => Doubt::Table,
-        true => Doubt::Nothing,
-        false => Doubt::Values,
+        _ if indexed > INDEXED_BYTES => Validation::Table,
+        true => Validation::None,
+        false => Validation::Values,
     }
 }
 
 /// Whether a column of type `to` takes all these values unchanged.
-pub(super) fn surely_fits(array: &ArrayRef, to: Type) -> bool {
+pub(super) fn always_fits(array: &ArrayRef, to: Type) -> bool {
     use DataType::*;
     let within = |least: i64, most: i64| {
         let numbers = cast(array, &Int64).ok().filter(|numbers| numbers.null_count() == array.null_count());
@@ -93,7 +93,7 @@ pub(super) fn surely_fits(array: &ArrayRef, to: Type) -> bool {
             short && array.as_string_view().iter().flatten().all(|text| !text.as_bytes().contains(&0))
         }
         (Utf8, Builtin::TEXT | Builtin::VARCHAR) => {
-            cast(array, &Utf8View).is_ok_and(|texts| surely_fits(&texts, to))
+            cast(array, &Utf8View).is_ok_and(|texts| always_fits(&texts, to))
         }
         _ => false,
     }

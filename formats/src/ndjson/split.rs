@@ -9,7 +9,7 @@ pub fn is_list(text: &[u8]) -> Option<bool> {
 /// Puts each JSON value of a text on a line of its own: line ends within a value become blanks, and so do the brackets of an array
 /// around all values; the commas between its elements become line ends, and objects that follow each other at once get one.
 #[derive(Debug, Default)]
-pub struct Spread {
+pub struct JsonSplitter {
     /// Open brackets and braces.
     depth: u32,
     quoted: bool,
@@ -24,7 +24,7 @@ pub struct Spread {
     last: u8,
 }
 
-impl Spread {
+impl JsonSplitter {
     /// Rewrites the next piece of the text.
     pub fn rewrite(&mut self, text: &mut Vec<u8>) {
         let mut missing = Vec::new();

@@ -11,8 +11,8 @@ use conveyor_model::sink::Refused;
 
 use super::WriteMode;
 use super::checks::Checks;
+use super::key_range::KeyRange;
 use super::merge::{BATCH, apply};
-use super::span::Span;
 use super::target::Target;
 use crate::catalog::Index;
 use crate::connection::Connection;
@@ -22,7 +22,7 @@ use crate::sql::{joined, list, quoted};
 const STAGED: &str = "pg_temp.conveyor_staged";
 
 /// The temporary tables of one session, made for one state of the target.
-pub(super) struct Trial {
+pub(super) struct DryRun {
     pub(super) target: Target,
     pub(super) checks: Option<Checks>,
     /// Queries for the staged rows that share a unique value with a row of the batch.
@@ -34,13 +34,13 @@ pub(super) struct Trial {
     /// Their room is not free yet.
     untidy: bool,
     /// The keys of unpublished batches, each after the number that its rows end before.
-    spans: Vec<(usize, Span)>,
+    spans: Vec<(usize, KeyRange)>,
     /// Rows before this number may have passed by their span alone, and are not in the temporary table.
     untried: usize,
 }
 
-impl Trial {
-    /// Called within a transaction, as are all methods that use them but [`Trial::tidy`].
+impl DryRun {
+    /// Called within a transaction, as are all methods that use them but [`DryRun::vacuum`].
     pub(super) async fn new(connection: &Connection, target: Target) -> Result<Self> {
         connection.run(&format!("{}; {}", target.temporary(BATCH), target.temporary(STAGED))).await?;
         let (mut collisions, mut any_may_collide) = (Vec::new(), target.rules.exclusion);
@@ -79,7 +79,7 @@ impl Trial {
         rows: &RecordBatch,
         staged: Range<usize>,
     ) -> Result<bool> {
-        let Some(span) = Span::of(&self.target, rows) else { return Ok(false) };
+        let Some(span) = KeyRange::of(&self.target, rows) else { return Ok(false) };
         self.spans.retain(|(end, _)| *end > staged.start);
         if self.spans.iter().any(|(_, other)| span.overlaps(other))
             || !span.is_new(connection, &self.target).await?
@@ -91,7 +91,7 @@ impl Trial {
         Ok(true)
     }
 
-    /// Whether the temporary table has all rows from this number on, as [`Trial::run`] needs it.
+    /// Whether the temporary table has all rows from this number on, as [`DryRun::run`] needs it.
     pub(super) fn has_all(&self, published: usize) -> bool {
         self.untried <= published
     }
@@ -143,8 +143,9 @@ impl Trial {
         rows: &RecordBatch,
         refused: &Refused,
     ) -> Result<()> {
-        self.spans
-            .extend(Span::of(&self.target, rows).map(|span| (first + rows.num_rows() - refused.len(), span)));
+        self.spans.extend(
+            KeyRange::of(&self.target, rows).map(|span| (first + rows.num_rows() - refused.len(), span)),
+        );
         let (columns, refused) = (self.target.names(), list(refused.iter().map(|(row, _)| row)));
         let number = format!("{first} - 1 + row_number() OVER (ORDER BY conveyor_row)");
         let insert = format!(
@@ -164,7 +165,7 @@ impl Trial {
     }
 
     /// The server does not vacuum temporary tables by itself.
-    pub(super) async fn tidy(&mut self, connection: &Connection) -> Result<()> {
+    pub(super) async fn vacuum(&mut self, connection: &Connection) -> Result<()> {
         if std::mem::take(&mut self.untidy) {
             connection.run(&format!("VACUUM {STAGED}")).await?;
         }

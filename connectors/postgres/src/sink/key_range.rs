@@ -18,14 +18,14 @@ const RANGES: usize = 8;
 
 /// Where the keys of a batch lie.
 #[derive(Debug)]
-pub(super) struct Span {
+pub(super) struct KeyRange {
     /// Least and greatest keys. A batch has several such ranges if it was joined of parts that different subtasks have read.
     ranges: Vec<(i64, i64)>,
     /// No key comes twice.
     distinct: bool,
 }
 
-impl Span {
+impl KeyRange {
     /// None if the batch has no keys, or the table no [`integer_key`].
     pub(super) fn of(target: &Target, rows: &RecordBatch) -> Option<Self> {
         let keys = Some(rows.column(integer_key(target)?.0)).filter(|keys| keys.data_type().is_integer())?;

@@ -3,12 +3,13 @@
 
 pub mod fields;
 pub(crate) mod released;
+mod store;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use self::fields::field;
+pub use self::store::{STORE_FIELDS, StoreOptions};
 use crate::lookup::LookupConnector;
 use crate::plan::SinkPlan;
 use crate::sink::SinkConnector;
@@ -74,44 +75,12 @@ pub enum FieldKind {
     Secret,
 }
 
-/// Settings that say how an object store is reached: of sources, sinks, lookups, dead letters and the store of a process.
-pub const STORE_FIELDS: [FieldSpec; 9] = [
-    field(
-        "endpoint",
-        FieldKind::Text,
-        None,
-        "Endpoint of the object store, where it is not the provider's own.",
-    ),
-    field("region", FieldKind::Text, None, "Region of the bucket."),
-    field("accessKeyId", FieldKind::Secret, None, "Key id (S3) or account (Azure)."),
-    field(
-        "secretAccessKey",
-        FieldKind::Secret,
-        None,
-        "Secret key (S3, Azure) or service account JSON (GCS).",
-    ),
-    field("anonymous", FieldKind::Bool, Some("false"), "Sends requests without credentials."),
-    field(
-        "allowHttp",
-        FieldKind::Bool,
-        Some("false"),
-        "Allows endpoints without encryption on other machines than this one.",
-    ),
-    field("caCert", FieldKind::Path, None, "PEM file of certificates to trust in addition to the system's."),
-    field(
-        "retryTimeout",
-        FieldKind::Duration,
-        Some("1m"),
-        "How long a request is repeated while the server cannot be reached or answers 5xx.",
-    ),
-    field(
-        "machineIdentity",
-        FieldKind::Bool,
-        None,
-        "Whether the cloud is asked for this machine's own role where there are no other credentials; by default on machines that know that \
-         they are in that cloud.",
-    ),
-];
+impl FieldKind {
+    /// Whether a manifest writes it as a mapping.
+    pub fn is_mapping(&self) -> bool {
+        matches!(self, Self::Map(_) | Self::Object(_) | Self::Secret)
+    }
+}
 
 /// What a try of a real connection has shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -139,6 +108,21 @@ pub struct Registry {
 }
 
 impl Registry {
+    /// Adds a source under its own name.
+    pub fn add_source(&mut self, source: impl SourceConnector + 'static) {
+        self.sources.insert(source.spec().name, Arc::new(source));
+    }
+
+    /// Adds a sink under its own name.
+    pub fn add_sink(&mut self, sink: impl SinkConnector + 'static) {
+        self.sinks.insert(sink.spec().name, Arc::new(sink));
+    }
+
+    /// Adds a lookup under its own name.
+    pub fn add_lookup(&mut self, lookup: impl LookupConnector + 'static) {
+        self.lookups.insert(lookup.spec().name, Arc::new(lookup));
+    }
+
     /// Whether two sinks write to the same target, however that is reached. Of a connector that is not here, only equal settings tell.
     pub fn same_target(&self, one: &SinkPlan, other: &SinkPlan) -> bool {
         let target = |sink: &SinkPlan| match self.sinks.get(sink.connector.as_str()) {

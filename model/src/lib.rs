@@ -4,6 +4,9 @@
 //! a [`Batch`] of rows with their [`Origin`], [`Frame`]s that travel on edges under [`credit`]s, [`Position`]s in source
 //! splits, [`Epoch`]s that commit in the [`log`], and a [`plan::Plan`] that says what runs.
 
+// Derived code names this crate, also where it is used in it.
+extern crate self as conveyor_model;
+
 pub mod batch;
 pub mod cause;
 pub mod clock;
@@ -31,11 +34,13 @@ pub mod position;
 pub mod predicate;
 pub mod progress;
 pub mod secret;
+pub mod settings;
 pub mod simulation;
 pub mod sink;
 pub mod source;
 pub mod state;
 pub mod step;
+pub mod typed;
 pub mod types;
 pub mod units;
 pub mod waits;

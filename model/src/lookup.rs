@@ -35,6 +35,8 @@ pub trait KeyedTable: Send + Sync {
 }
 
 /// A kind of lookup (`file`, later databases).
+///
+/// New connectors implement [`TypedLookup`](crate::typed::TypedLookup), which provides this trait.
 #[async_trait]
 pub trait LookupConnector: Send + Sync {
     /// Name and settings.
@@ -60,7 +62,14 @@ pub trait LookupConnector: Send + Sync {
         Ok(None)
     }
 
-    /// As [`SourceConnector::newer`](crate::source::SourceConnector::newer).
+    /// As [`SourceConnector::settings_needing_upgrade`](crate::source::SourceConnector::settings_needing_upgrade).
+    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
+        #[expect(deprecated, reason = "connectors may implement the old name")]
+        self.newer(config)
+    }
+
+    /// The old name of [`Self::settings_needing_upgrade`].
+    #[deprecated(note = "renamed to `settings_needing_upgrade`")]
     fn newer(&self, _config: &serde_json::Value) -> Vec<String> {
         Vec::new()
     }

@@ -223,6 +223,8 @@ pub struct SinkContext {
 /// A kind of sink (`file`, `blackhole`, …).
 ///
 /// All that is particular to it is said here: who plans, runs or replays a pipeline asks, and knows no setting by name.
+///
+/// New connectors implement [`TypedSink`](crate::typed::TypedSink), which provides this trait.
 #[async_trait]
 pub trait SinkConnector: Send + Sync {
     /// Name and settings.
@@ -307,11 +309,25 @@ pub trait SinkConnector: Send + Sync {
     }
 
     /// Memory that a subtask may hold beyond the rows on their way to it.
+    fn memory_estimate(&self, config: &serde_json::Value) -> Held {
+        #[expect(deprecated, reason = "connectors may implement the old name")]
+        self.holds(config)
+    }
+
+    /// The old name of [`Self::memory_estimate`].
+    #[deprecated(note = "renamed to `memory_estimate`")]
     fn holds(&self, _config: &serde_json::Value) -> Held {
         Held::default()
     }
 
-    /// As [`SourceConnector::newer`](crate::source::SourceConnector::newer).
+    /// As [`SourceConnector::settings_needing_upgrade`](crate::source::SourceConnector::settings_needing_upgrade).
+    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
+        #[expect(deprecated, reason = "connectors may implement the old name")]
+        self.newer(config)
+    }
+
+    /// The old name of [`Self::settings_needing_upgrade`].
+    #[deprecated(note = "renamed to `settings_needing_upgrade`")]
     fn newer(&self, _config: &serde_json::Value) -> Vec<String> {
         Vec::new()
     }

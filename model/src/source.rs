@@ -161,6 +161,21 @@ pub struct Examined {
     pub warnings: Vec<String>,
 }
 
+impl Examined {
+    /// A source with this schema that decodes only the projected columns, ignores predicates and infers no settings.
+    pub fn new(request: &DiscoverRequest, schema: SchemaRef, notes: Vec<String>) -> Self {
+        let discovered = Discovered { schema, projection: true, predicate: Pushdown::No, notes };
+        Self { discovered, config: request.config.clone(), warnings: Vec::new() }
+    }
+}
+
+impl From<Discovered> for Probe {
+    fn from(found: Discovered) -> Self {
+        let columns = found.schema.fields().len();
+        Self::of(std::iter::once(format!("{columns} columns")).chain(found.notes))
+    }
+}
+
 /// What to look at when a schema is asked for.
 #[derive(Debug, Clone)]
 pub struct DiscoverRequest {
@@ -250,6 +265,8 @@ pub trait Rereader: Send {
 /// A kind of source (`file`, `generator`, …): describes its settings, infers schemas, opens subtasks.
 ///
 /// All that is particular to it is said here: who plans, runs or replays a pipeline asks, and knows no setting by name.
+///
+/// New connectors implement [`TypedSource`](crate::typed::TypedSource), which provides this trait.
 #[async_trait]
 pub trait SourceConnector: Send + Sync {
     /// Name and settings.
@@ -306,6 +323,13 @@ pub trait SourceConnector: Send + Sync {
     }
 
     /// Settings that [`SourceConnector::examine`] adds to those that are written.
+    fn inferred_settings(&self) -> &'static [&'static str] {
+        #[expect(deprecated, reason = "connectors may implement the old name")]
+        self.finds()
+    }
+
+    /// The old name of [`Self::inferred_settings`].
+    #[deprecated(note = "renamed to `inferred_settings`")]
     fn finds(&self) -> &'static [&'static str] {
         &[]
     }
@@ -330,6 +354,13 @@ pub trait SourceConnector: Send + Sync {
 
     /// Settings that a process of an earlier release would pass over or take for something else, each with its value where only that is
     /// new: a cluster does not run such a plan until all its processes know them. For connectors that are delivered with Conveyor.
+    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
+        #[expect(deprecated, reason = "connectors may implement the old name")]
+        self.newer(config)
+    }
+
+    /// The old name of [`Self::settings_needing_upgrade`].
+    #[deprecated(note = "renamed to `settings_needing_upgrade`")]
     fn newer(&self, _config: &serde_json::Value) -> Vec<String> {
         Vec::new()
     }
@@ -340,9 +371,7 @@ pub trait SourceConnector: Send + Sync {
     /// # Errors
     /// As for `discover`, with what is missing (the address, a right, a version) and how to get it.
     async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
-        let found = self.discover(request).await?;
-        let columns = found.schema.fields().len();
-        Ok(Probe::of(std::iter::once(format!("{columns} columns")).chain(found.notes)))
+        Ok(self.discover(request).await?.into())
     }
 
     /// Reads records of `split` once more that a source with these settings has rejected. Of the context, `config`, `full_schema`,
@@ -351,11 +380,7 @@ pub trait SourceConnector: Send + Sync {
     /// # Errors
     /// `BadInput` where the connector does not keep the bytes of what it rejects.
     fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
-        let name = self.spec().name;
-        let why = format!("the connector `{name}` cannot read rejected records once more");
-        Err(Error::bad_input("no-rereader", why)
-            .at(&context.name)
-            .help("correct them at their origin, where they are read again"))
+        Err(no_rereader(self.spec().name, context))
     }
 
     /// Opens one subtask.
@@ -363,4 +388,11 @@ pub trait SourceConnector: Send + Sync {
     /// # Errors
     /// As for `discover`; also when a restored position no longer exists.
     async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>>;
+}
+
+pub(crate) fn no_rereader(name: &str, context: &SourceContext) -> Error {
+    let why = format!("the connector `{name}` cannot read rejected records once more");
+    Error::bad_input("no-rereader", why)
+        .at(&context.name)
+        .help("correct them at their origin, where they are read again")
 }

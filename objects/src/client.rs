@@ -16,7 +16,7 @@ use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, ObjectStore, R
 use url::Url;
 
 use crate::environment::{Cloud, Environment};
-use crate::settings::StoreOptions;
+use crate::settings::{StoreOptions, certificates, keys};
 use crate::wire::Wire;
 use crate::{identity, profile};
 
@@ -72,7 +72,7 @@ impl<'a> Client<'a> {
         secrets: &dyn Secrets,
         environment: &'a Environment,
     ) -> Result<Self> {
-        let (key, secret) = options.keys(secrets)?;
+        let (key, secret) = keys(options, secrets)?;
         let connector = Arc::new(ReqwestConnector::default());
         Ok(Self { url, options, environment, connector, key, secret })
     }
@@ -253,7 +253,7 @@ impl<'a> Client<'a> {
         let may_be_asked =
             |cloud| identity::may_be_asked(self.options.machine_identity, self.environment, cloud);
         let identity = cloud.is_some_and(may_be_asked);
-        Wire { inner: self.connector.clone(), identity, patience: self.options.patience() }
+        Wire { inner: self.connector.clone(), identity, patience: self.options.retry_timeout }
     }
 
     /// How the network is used: what the environment says (`AWS_PROXY_URL`, `AZURE_TIMEOUT`), then the settings.
@@ -281,7 +281,7 @@ impl<'a> Client<'a> {
         }
         options = options.with_allow_http(allowed || plain.is_some());
         let bundle = self.environment.get("AWS_CA_BUNDLE").filter(|_| prefix == "AWS_");
-        for certificate in self.options.certificates(bundle)? {
+        for certificate in certificates(self.options, bundle)? {
             options = options.with_root_certificate(certificate);
         }
         Ok(options)
@@ -294,7 +294,7 @@ impl<'a> Client<'a> {
             max_backoff: Duration::from_secs(5),
             base: 2.0,
         };
-        RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: self.options.patience() }
+        RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: self.options.retry_timeout }
     }
 
     /// The client's own message may quote a key: only its settings are named.

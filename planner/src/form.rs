@@ -36,7 +36,7 @@ pub fn newer(plan: &Plan, registry: &Registry) -> Vec<Newer> {
         if let NodeInput::Source(source) = &node.input
             && let Some(connector) = registry.sources.get(source.connector.as_str())
         {
-            add("source", &source.name, connector.newer(&source.config));
+            add("source", &source.name, connector.settings_needing_upgrade(&source.config));
         }
         for step in node.steps.iter().filter(|step| matches!(step.op, Op::Extension(_))) {
             add("step", &step.name, vec![step.op.keyword().to_owned()]);
@@ -44,12 +44,12 @@ pub fn newer(plan: &Plan, registry: &Registry) -> Vec<Newer> {
         if let NodeOutput::Sink(sink) = &node.output
             && let Some(connector) = registry.sinks.get(sink.connector.as_str())
         {
-            add("sink", &sink.name, connector.newer(&sink.config));
+            add("sink", &sink.name, connector.settings_needing_upgrade(&sink.config));
         }
     }
     for (name, lookup) in &plan.lookups {
         if let Some(connector) = registry.lookups.get(lookup.connector.as_str()) {
-            add("lookup", name, connector.newer(&lookup.config));
+            add("lookup", name, connector.settings_needing_upgrade(&lookup.config));
         }
     }
     if plan.dlq.store.is_some() {

@@ -65,7 +65,10 @@ fn same_source<'a>(
         NodeInput::Edges => None,
     });
     let mut sources = sources.filter(|s| s.name == *request.name && s.connector == connector.spec().name);
-    sources.next().map(|before| &**before).filter(|before| is_same(before, request, connector.finds()))
+    sources
+        .next()
+        .map(|before| &**before)
+        .filter(|before| is_same(before, request, connector.inferred_settings()))
 }
 
 fn keep_of(before: &SourcePlan, found: &mut Examined) {

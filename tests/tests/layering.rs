@@ -10,7 +10,8 @@ use conveyor_tests::workspace::{files, metadata, short};
 /// Crate (without `conveyor-`) and the crates of ours that it may depend on. A crate that is not here fails the test.
 /// `connector-*` stands for each connector.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("model", &[]),
+    ("model-derive", &[]),
+    ("model", &["model-derive"]),
     ("proto", &["model"]),
     ("expr", &["model"]),
     ("objects", &["model"]),

@@ -32,7 +32,7 @@ fn held(output: &NodeOutput, registry: &Registry) -> Held {
     registry
         .sinks
         .get(sink.connector.as_str())
-        .map(|connector| connector.holds(&sink.config))
+        .map(|connector| connector.memory_estimate(&sink.config))
         .unwrap_or_default()
 }
 

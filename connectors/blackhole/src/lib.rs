@@ -3,37 +3,27 @@
 use std::sync::Arc;
 
 use arrow::array::Array;
-use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::{NoLedger, Pace};
-use conveyor_connector_sdk::settings;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
+use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
+use conveyor_model::connector::Registry;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Result};
-use serde::Deserialize;
+use serde_json::Value;
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
-    registry.sinks.insert("blackhole", Arc::new(Blackhole));
+    registry.add_sink(Blackhole);
 }
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "blackhole",
-    doc: "Takes rows and forgets them.",
-    fields: &[FieldSpec {
-        name: "bytesPerSecond",
-        kind: FieldKind::Size,
-        required: false,
-        default: None,
-        doc: "Limit on what each subtask takes, in bytes of memory.",
-    }],
-};
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Config {
+/// Discards all rows.
+#[derive(Settings)]
+#[setting(connector = "blackhole", operational)]
+pub struct Config {
+    /// Rate limit for each subtask, in bytes of memory.
+    #[setting(kind = Size)]
     bytes_per_second: Option<u64>,
 }
 
@@ -66,38 +56,27 @@ impl Sink for Hole {
 }
 
 #[async_trait]
-impl SinkConnector for Blackhole {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
-    }
+impl TypedSink for Blackhole {
+    type Settings = Config;
 
-    fn newer(&self, config: &serde_json::Value) -> Vec<String> {
-        crate::settings::newer("sink blackhole", config)
-    }
-
-    fn target(&self, _config: &serde_json::Value) -> serde_json::Value {
-        serde_json::Value::Null
-    }
-
-    fn alters_rows(&self, _setting: &str) -> bool {
-        false
-    }
-
-    fn delivery(&self) -> Delivery {
-        Delivery::ExactlyOnce
-    }
-
-    fn check(&self, config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
-        crate::settings::parse::<Config>("blackhole", config).map(drop)
-    }
-
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        let config: Config = crate::settings::parse("blackhole", &context.config)?;
+    async fn open(&self, config: Config, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(Hole { pace: Pace::new(config.bytes_per_second), bytes: 0 }))
     }
 
-    async fn committer(&self, _context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: Config, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(NoLedger::default()))
+    }
+
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
+    }
+
+    fn target_info(&self, _: Config) -> TargetInfo {
+        TargetInfo { identity: Some(Value::Null), ..TargetInfo::default() }
+    }
+
+    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
+        newer("sink blackhole", config)
     }
 }
 

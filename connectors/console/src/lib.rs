@@ -4,44 +4,30 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
 use arrow::util::display::FormatOptions;
 use arrow::util::pretty::pretty_format_batches_with_options;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::Output;
-use conveyor_connector_sdk::settings;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
+use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
+use conveyor_model::connector::Registry;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Error, Result};
-use serde::Deserialize;
+use serde_json::Value;
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
-    registry.sinks.insert("console", Arc::new(Console::default()));
+    registry.add_sink(Console::default());
 }
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "console",
-    doc: "Prints the first rows as a table, and the number of rows at the end.",
-    fields: &[FieldSpec {
-        name: "limit",
-        kind: FieldKind::Integer { min: 0, max: 1_000_000 },
-        required: false,
-        default: Some("10"),
-        doc: "Rows to print; the others are only counted.",
-    }],
-};
-
-#[derive(Debug, Deserialize)]
-struct Config {
-    #[serde(default = "ten")]
+/// Prints the first rows as a table, and the row count at the end.
+#[derive(Settings)]
+#[setting(connector = "console")]
+pub struct Config {
+    /// Number of rows to print. The others are only counted.
+    #[setting(default = 10, max = 1_000_000)]
     limit: usize,
-}
-
-fn ten() -> usize {
-    10
 }
 
 /// Rows of one sink that are not printed yet, gathered from all its subtasks.
@@ -162,41 +148,35 @@ impl Committer for ConsoleCommitter {
 }
 
 #[async_trait]
-impl SinkConnector for Console {
-    fn takes_stdout(&self) -> bool {
-        true
-    }
+impl TypedSink for Console {
+    type Settings = Config;
 
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
-    }
-
-    fn newer(&self, config: &serde_json::Value) -> Vec<String> {
-        crate::settings::newer("sink console", config)
-    }
-
-    fn target(&self, _config: &serde_json::Value) -> serde_json::Value {
-        serde_json::Value::Null
-    }
-
-    fn delivery(&self) -> Delivery {
-        Delivery::AtLeastOnce
-    }
-
-    fn check(&self, config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
-        crate::settings::parse::<Config>("console", config).map(drop)
-    }
-
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        let config: Config = crate::settings::parse("console", &context.config)?;
+    async fn open(&self, config: Config, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let gathered = self.shared(&context);
         Ok(Box::new(ConsoleSink { output: self.output.clone(), gathered, limit: config.limit, bytes: 0 }))
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(
+        &self,
+        _: Config,
+        context: SinkContext,
+        _: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Committer>> {
         let gathered = self.shared(&context);
         let (name, output) = (context.name, self.output.clone());
         Ok(Box::new(ConsoleCommitter { name, output, gathered, newest: None }))
+    }
+
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { writes_stdout: true, ..SinkCapabilities::default() }
+    }
+
+    fn target_info(&self, _: Config) -> TargetInfo {
+        TargetInfo { identity: Some(Value::Null), ..TargetInfo::default() }
+    }
+
+    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
+        newer("sink console", config)
     }
 }
 

@@ -6,7 +6,6 @@ pub(crate) mod chunks;
 pub(crate) mod config;
 pub(crate) mod decompress;
 pub(crate) mod dialect;
-pub(crate) mod fields;
 pub(crate) mod listing;
 pub(crate) mod ranges;
 pub(crate) mod store;

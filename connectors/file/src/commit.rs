@@ -26,7 +26,7 @@ use conveyor_objects::Pieces;
 use self::ledger::Ledger;
 use crate::base::decompress::Compression;
 use crate::base::store::locate;
-use crate::write::config::{Encoding, Existing, SinkPlan};
+use crate::write::config::{Encoding, Existing, SinkConfig, SinkPlan};
 use crate::write::layout::{Layout, STAGING};
 use crate::write::publish::publish;
 use crate::write::target::Target;
@@ -54,8 +54,8 @@ impl FileCommitter {
     ///
     /// # Errors
     /// `BadInput` as [`SinkPlan::new`].
-    pub(crate) fn open(context: SinkContext, secrets: &dyn Secrets) -> Result<Self> {
-        let plan = SinkPlan::new(&context.config, &context.schema, context.mode)?;
+    pub(crate) fn open(config: SinkConfig, context: SinkContext, secrets: &dyn Secrets) -> Result<Self> {
+        let plan = SinkPlan::new(config, &context.schema, context.mode)?;
         let target = Target::new(locate(&plan.folder, &plan.config.store, secrets)?)?;
         let layout = Layout::new(&context, &plan);
         let ledger = Ledger::new(&context, &plan, &layout, &target);

@@ -1,53 +1,17 @@
-//! What an edit of the settings of files means: for positions of a source, for the target of a sink, for rows.
+//! What an edit of the settings of files means: for positions of a source, and for the target of a sink.
 
-use conveyor_model::connector::STORE_FIELDS;
+use conveyor_connector_sdk::settings::{ConnectorSettings as _, Setting as _};
 use conveyor_model::source::Survival;
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::overlap;
 use crate::base::config::{Format, SourceConfig, by_name};
 use crate::base::decompress::Compression;
 
-/// Settings that a look at the files adds to what is written.
-pub(crate) const FOUND: [&str; 13] = [
-    "dateOrder",
-    "decimal",
-    "delimiter",
-    "encoding",
-    "escape",
-    "found",
-    "lineEnds",
-    "multiline",
-    "nullValues",
-    "quote",
-    "skipLines",
-    "thousands",
-    "trim",
-];
-
 /// Settings that say what a source reads.
 const PLACES: [&str; 2] = ["path", "paths"];
 /// Settings that let a file be read as a whole alone.
 const WHOLE: [&str; 2] = ["multiline", "follow"];
-/// Settings that say how soon and in what pieces files are read or written.
-const PACE: [&str; 8] = [
-    "pollInterval",
-    "rangeBytes",
-    "bytesPerSecond",
-    "existing",
-    "rollSize",
-    "rollTime",
-    "maxRowGroupRows",
-    "maxRowGroupBytes",
-];
-
-/// Whether other rows come of the same files with another value of this setting.
-pub(crate) fn alters_rows(setting: &str) -> bool {
-    !PLACES.contains(&setting)
-        && !PACE.contains(&setting)
-        && !STORE_FIELDS.iter().any(|field| field.name == setting)
-}
 
 /// What becomes of the positions of a source.
 pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {
@@ -77,7 +41,7 @@ fn counts_otherwise(before: &Value, after: &Value) -> bool {
 
 /// Format and compression, by the files' names where the settings do not say them.
 fn units(config: &Value) -> (Option<Format>, Compression) {
-    let patterns = crate::settings::parse("file", config).and_then(|config: SourceConfig| config.patterns());
+    let patterns = SourceConfig::from_config(config).and_then(|config| config.patterns());
     let (format, compression) = by_name(patterns.unwrap_or_default().first().map_or("", String::as_str));
     let compression = match config["compression"].as_str() {
         Some("none") => Compression::None,
@@ -85,14 +49,13 @@ fn units(config: &Value) -> (Option<Format>, Compression) {
         Some("zstd") => Compression::Zstd,
         _ => compression,
     };
-    (Format::deserialize(&config["format"]).ok().or(format), compression)
+    (Format::parse(&config["format"]).ok().or(format), compression)
 }
 
 /// What tells a sink's target from others: its path, however that is written, and whether it is a folder. How the store is reached is
 /// no part of it.
-pub(crate) fn target(config: &Value) -> Value {
-    let path = config["path"].as_str().unwrap_or_default();
-    let name = overlap::name(&Value::Null, path).unwrap_or_else(|| path.to_owned());
+pub(crate) fn target(path: &str) -> Value {
+    let name = overlap::name(None, path).unwrap_or_else(|| path.to_owned());
     json!([name.trim_end_matches('/'), is_one_file(path)])
 }
 
@@ -101,14 +64,10 @@ pub(crate) fn is_one_file(path: &str) -> bool {
     by_name(path).0.is_some() && !path.ends_with('/')
 }
 
-/// The format in which a sink writes, if the settings say one.
-pub(crate) fn written_format(config: &Value) -> Option<Format> {
-    let named = by_name(config["path"].as_str().unwrap_or_default()).0;
-    Format::deserialize(&config["format"]).ok().or(named)
-}
-
 #[cfg(test)]
 mod tests {
+    use conveyor_model::sink::SinkConnector as _;
+
     use super::*;
 
     #[test]
@@ -145,7 +104,8 @@ mod tests {
 
     #[test]
     fn one_target_has_one_name() {
-        let of = |path: &str| target(&json!({"path": path, "accessKeyId": "x"}));
+        let target = |config: &Value| crate::FileSinkConnector::default().target(config);
+        let of = |path: &str| target(&json!({"path": path, "accessKeyId": {"secret": {"env": "X"}}}));
         assert_eq!(of("out"), of("./out/"));
         assert_eq!(of("s3://b/out"), of("s3://b/out/"));
         assert_eq!(of("out/a.csv"), target(&json!({"path": "out//a.csv", "existing": "append"})));

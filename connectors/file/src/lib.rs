@@ -16,9 +16,6 @@ mod tail;
 mod watch;
 mod write;
 
-use std::sync::Arc;
-
-use conveyor_connector_sdk::settings;
 use conveyor_model::connector::Registry;
 
 pub use conveyor_formats::guard::decoder_running;
@@ -31,9 +28,9 @@ pub use source::FileSourceConnector;
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
-    registry.sources.insert("file", Arc::new(FileSourceConnector::default()));
-    registry.sinks.insert("file", Arc::new(FileSinkConnector::default()));
-    registry.lookups.insert("file", Arc::new(FileLookup::default()));
+    registry.add_source(FileSourceConnector::default());
+    registry.add_sink(FileSinkConnector::default());
+    registry.add_lookup(FileLookup::default());
 }
 
 #[cfg(test)]

@@ -1,21 +1,23 @@
 //! Files as lookup tables: the same readers as the source's, and no tolerance for rows that do not parse.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::typed::TypedLookup;
 use conveyor_formats::RejectedRecord;
 use conveyor_formats::read::ReadRequest;
-use conveyor_model::connector::ConnectorSpec;
-use conveyor_model::lookup::{LookupConnector, LookupRequest};
+use conveyor_model::lookup::LookupRequest;
 use conveyor_model::plan::Mode;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Result};
 use conveyor_objects::EnvSecrets;
+use serde_json::Value;
 
-use crate::base::fields::{format_fields, store_fields};
+use crate::base::config::SourceConfig;
 use crate::read::discover::{self, Found};
 use crate::read::quarantine::Known;
 use crate::read::split::Split;
@@ -25,11 +27,13 @@ use crate::watch::source::project;
 /// Rows of one batch of a table.
 const BATCH_ROWS: usize = 8192;
 
-static SPEC: LazyLock<ConnectorSpec> = LazyLock::new(|| ConnectorSpec {
-    name: "file",
-    doc: "A table in files: CSV, NDJSON, Parquet, Arrow IPC or Avro, local or in an object store.",
-    fields: [format_fields(), store_fields()].into_iter().flatten().collect::<Vec<_>>().leak(),
-});
+/// A table in CSV, JSON, NDJSON, Parquet, Arrow IPC or Avro files, local or in an object store.
+#[derive(Settings)]
+#[setting(connector = "file")]
+pub struct LookupConfig {
+    #[setting(flatten)]
+    files: SourceConfig,
+}
 
 /// Loads tables from files.
 pub struct FileLookup {
@@ -43,12 +47,20 @@ impl Default for FileLookup {
 }
 
 impl FileLookup {
-    async fn table(&self, request: &LookupRequest) -> Result<Found> {
-        discover::look(&request.config, &*self.secrets, &request.declared, Mode::Job, &Known::default()).await
+    async fn table(&self, config: SourceConfig, request: &LookupRequest) -> Result<Found> {
+        discover::look(
+            &request.config,
+            config,
+            &*self.secrets,
+            &request.declared,
+            Mode::Job,
+            &Known::default(),
+        )
+        .await
     }
 
-    async fn read(&self, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
-        let Found { config, files, schema: full_schema, .. } = self.table(request).await?;
+    async fn read(&self, config: SourceConfig, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
+        let Found { config, files, schema: full_schema, .. } = self.table(config, request).await?;
         let projection = match request.projection.is_empty() {
             true => full_schema.fields().iter().map(|f| f.name().clone()).collect(),
             false => request.projection.clone(),
@@ -88,21 +100,19 @@ fn bad_row(url: &str, bad: &RejectedRecord) -> Error {
 }
 
 #[async_trait]
-impl LookupConnector for FileLookup {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
-    }
+impl TypedLookup for FileLookup {
+    type Settings = LookupConfig;
 
-    fn newer(&self, config: &serde_json::Value) -> Vec<String> {
-        crate::settings::newer("lookup file", config)
-    }
-
-    async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef> {
-        let table = self.table(request).await;
+    async fn discover(&self, config: &LookupConfig, request: &LookupRequest) -> Result<SchemaRef> {
+        let table = self.table(config.files.clone(), request).await;
         table.map(|found| found.schema).map_err(|e| e.at(&request.name))
     }
 
-    async fn load(&self, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
-        self.read(request).await.map_err(|e| e.at(&request.name))
+    async fn load(&self, config: LookupConfig, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
+        self.read(config.files, request).await.map_err(|e| e.at(&request.name))
+    }
+
+    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
+        newer("lookup file", config)
     }
 }

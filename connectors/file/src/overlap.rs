@@ -3,17 +3,16 @@
 use std::path::{Path as FsPath, PathBuf};
 
 use glob::Pattern;
-use serde_json::Value;
 
 use crate::base::listing::{MATCH, is_pattern};
 use crate::base::store::{local, unescape};
 
 /// The name of a path or URL that every way of writing it has in common, with the endpoint where one is set. `None` if it
 /// cannot be a path.
-pub(crate) fn name(config: &Value, path: &str) -> Option<String> {
+pub(crate) fn name(endpoint: Option<&str>, path: &str) -> Option<String> {
     let path = path.strip_prefix("file://").map(unescape).unwrap_or_else(|| path.to_owned());
     if path.contains("://") {
-        let endpoint = config["endpoint"].as_str().unwrap_or_default();
+        let endpoint = endpoint.unwrap_or_default();
         return Some(format!("{}/{}", endpoint.trim_end_matches('/'), path.trim_end_matches('/')));
     }
     local(&linked(FsPath::new(&path))).ok().map(|location| format!("/{}", location.path))
@@ -49,28 +48,25 @@ pub(crate) fn covers(pattern: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn the_same_file_has_one_name() {
-        let none = json!({});
-        let plain = name(&none, "/data/out/x.csv");
+        let plain = name(None, "/data/out/x.csv");
         for other in
             ["/data/out/./x.csv", "/data/in/../out/x.csv", "file:///data/out/x.csv", "/data//out/x.csv"]
         {
-            assert_eq!(name(&none, other), plain, "{other}");
+            assert_eq!(name(None, other), plain, "{other}");
         }
         let folder = tempfile::tempdir().expect("a folder");
         let real = folder.path().canonicalize().expect("it is there").join("real");
         std::fs::create_dir(&real).expect("a folder");
         let link = folder.path().join("link");
         std::os::unix::fs::symlink(&real, &link).expect("a link");
-        let of = |path: &FsPath| name(&none, &path.join("new/x.csv").display().to_string());
+        let of = |path: &FsPath| name(None, &path.join("new/x.csv").display().to_string());
         assert_eq!(of(&link), of(&real));
-        let here = json!({"endpoint": "http://127.0.0.1:9000"});
-        assert_ne!(name(&here, "s3://b/x.csv"), name(&none, "s3://b/x.csv"));
+        let here = Some("http://127.0.0.1:9000");
+        assert_ne!(name(here, "s3://b/x.csv"), name(None, "s3://b/x.csv"));
     }
 
     #[test]

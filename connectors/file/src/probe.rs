@@ -110,6 +110,7 @@ fn try_folder(folder: &Path) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_connector_sdk::settings::ConnectorSettings as _;
     use conveyor_objects::EnvSecrets;
 
     use super::*;
@@ -149,7 +150,7 @@ mod tests {
         assert!(error.to_string().contains(&file.display().to_string()), "{error}");
         let watched = async |path: PathBuf| {
             let config = serde_json::json!({"path": path.display().to_string()});
-            super::watched(&crate::settings::parse("file", &config).unwrap(), &EnvSecrets).await
+            super::watched(&SourceConfig::from_config(&config).unwrap(), &EnvSecrets).await
         };
         assert_eq!(watched(folder.path().join("in/*.csv")).await.unwrap_err().code(), "folder-not-found");
         for there in ["*.csv", "later.csv", "file"] {

@@ -105,7 +105,7 @@ pub(crate) async fn open(
     from: Option<u64>,
 ) -> Result<Box<dyn SplitReader>> {
     let held =
-        if config.reads_folders() { hive::held(&config.patterns()?, &split.file.url) } else { Vec::new() };
+        if config.folder_columns { hive::held(&config.patterns()?, &split.file.url) } else { Vec::new() };
     match hive::part(wanted, &held, &split.file.url)? {
         None => open_file(split, config, wanted, from).await,
         Some(parted) if parted.pruned => Ok(Box::new(hive::LeftOut(from.unwrap_or(0)))),

@@ -1,22 +1,25 @@
 //! The file sink as a connector.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_connector_sdk::settings::newer;
+use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::Result;
-use conveyor_model::connector::{ConnectorSpec, Probe};
-use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::connector::Probe;
+use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
-use conveyor_model::sink::{Committer, Held, Product, Sink, SinkConnector, SinkContext, SinkRequest};
+use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_objects::EnvSecrets;
+use serde_json::Value;
 
 use super::{edit, overlap, probe};
-use crate::base::config::Format;
+use crate::base::config::{Format, by_name};
 use crate::commit::FileCommitter;
 use crate::commit::ledger::Whole;
 use crate::write::FileSink;
-use crate::write::config::{self, SinkConfig, SinkPlan};
+use crate::write::config::{Encoding, SinkConfig, SinkPlan};
 
 /// Points in the file sink at which a test can stop the process, with the cargo feature `failpoints`: before and after
 /// every step that outlives it.
@@ -43,12 +46,6 @@ pub const LEDGER_FAILPOINTS: [&str; 2] = ["ledger-join-before", "ledger-join-aft
 /// Such a point that only comes where a name is given by copying: in object stores.
 pub const REMOTE_FAILPOINTS: [&str; 1] = ["file-publish-after-copy"];
 
-static SPEC: LazyLock<ConnectorSpec> = LazyLock::new(|| ConnectorSpec {
-    name: "file",
-    doc: "Files: CSV, NDJSON, Parquet, Arrow IPC, Avro and plain lines, local or in an object store, exactly once.",
-    fields: config::fields().leak(),
-});
-
 /// Writes files.
 pub struct FileSinkConnector {
     secrets: Arc<dyn Secrets>,
@@ -61,101 +58,80 @@ impl Default for FileSinkConnector {
 }
 
 #[async_trait]
-impl SinkConnector for FileSinkConnector {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+impl TypedSink for FileSinkConnector {
+    type Settings = SinkConfig;
+
+    async fn open(
+        &self,
+        config: SinkConfig,
+        context: SinkContext,
+        _: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Sink>> {
+        let name = context.name.clone();
+        Ok(Box::new(FileSink::open(config, context, &*self.secrets).map_err(|e| e.at(name))?))
     }
 
-    fn newer(&self, config: &serde_json::Value) -> Vec<String> {
-        crate::settings::newer("sink file", config)
+    async fn committer(
+        &self,
+        config: SinkConfig,
+        context: SinkContext,
+        _: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Committer>> {
+        let name = context.name.clone();
+        Ok(Box::new(FileCommitter::open(config, context, &*self.secrets).map_err(|e| e.at(name))?))
     }
 
-    fn destination(&self, config: &serde_json::Value) -> Option<String> {
-        // A query may hold a token.
-        config["path"].as_str()?.split('?').next().map(str::to_owned)
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
     }
 
-    fn target(&self, config: &serde_json::Value) -> serde_json::Value {
-        edit::target(config)
+    fn check_schema(&self, config: SinkConfig, schema: &SchemaRef, mode: Mode) -> Result<()> {
+        SinkPlan::new(config, schema, mode)?.check_name()
     }
 
-    fn alters_rows(&self, setting: &str) -> bool {
-        edit::alters_rows(setting)
-    }
-
-    fn for_replay(&self, mut config: serde_json::Value) -> serde_json::Value {
-        // A sink that makes one file has made it.
-        config["existing"] = "append".into();
-        config
-    }
-
-    fn unfinished_place(&self, config: &serde_json::Value, mode: Mode) -> Option<&'static str> {
-        let one = mode == Mode::Job && edit::is_one_file(config["path"].as_str().unwrap_or_default());
-        one.then_some("as parts below its `_conveyor/` unless the job has ended")
-    }
-
-    fn writes_types(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> bool {
-        let plan = SinkPlan::new(config, schema, mode);
-        plan.is_ok_and(|plan| !matches!(plan.encoding, config::Encoding::Text(..)))
-    }
-
-    fn holds(&self, config: &serde_json::Value) -> Held {
-        match (edit::written_format(config), crate::settings::parse::<SinkConfig>("file", config)) {
-            (Some(Format::Parquet), Ok(config)) => {
-                Held { bytes: config.max_row_group_bytes, setting: Some("maxRowGroupBytes") }
-            }
-            _ => Held::default(),
+    fn target_info(&self, config: SinkConfig) -> TargetInfo {
+        let path = config.path.as_str();
+        TargetInfo {
+            identity: Some(edit::target(path)),
+            // A query may hold a token.
+            description: path.split('?').next().map(str::to_owned),
+            memory_estimate: match config.format.or(by_name(path).0) {
+                Some(Format::Parquet) => {
+                    Held { bytes: config.max_row_group_bytes, setting: Some("maxRowGroupBytes") }
+                }
+                _ => Held::default(),
+            },
+            // A sink that makes one file has made it.
+            replay_overrides: vec![("existing", "append".into())],
+            parts_location: edit::is_one_file(path)
+                .then_some("as parts below its `_conveyor/` unless the job has ended"),
+            ..TargetInfo::default()
         }
     }
 
-    async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
+    fn output_info(&self, config: SinkConfig, schema: &SchemaRef, mode: Mode) -> OutputInfo {
+        let Ok(plan) = SinkPlan::new(config, schema, mode) else { return OutputInfo::default() };
+        let folders = plan.config.partition_by.iter().map(|column| format!("{column}=x/"));
+        let some = || format!("{}part-000001-1-0-0-00000000.{}", folders.collect::<String>(), plan.extension);
+        let path =
+            format!("{}/{}", plan.folder.trim_end_matches('/'), plan.single.clone().unwrap_or_else(some));
+        let name = overlap::name(plan.config.store.endpoint.as_deref(), &path);
+        OutputInfo {
+            product: name.map(|name| Product { name, only: plan.single.is_some() }),
+            stores_types: !matches!(plan.encoding, Encoding::Text(..)),
+            parts_layout: Whole::of(&plan).and_then(|whole| serde_json::to_value(whole).ok()),
+        }
+    }
+
+    async fn test_connection(&self, config: SinkConfig, request: &SinkRequest) -> Result<Probe> {
         let tried = async {
-            let plan = SinkPlan::new(&request.config, &request.schema, request.mode)?;
+            let plan = SinkPlan::new(config, &request.schema, request.mode)?;
             probe::writable(&plan.folder, &plan.config.store, &*self.secrets).await
         };
         tried.await.map_err(|e| e.at(&request.name))
     }
 
-    fn delivery(&self) -> Delivery {
-        Delivery::ExactlyOnce
-    }
-
-    fn check(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
-        SinkPlan::new(config, schema, mode)?.check_name()
-    }
-
-    fn product(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Option<Product> {
-        let plan = SinkPlan::new(config, schema, mode).ok()?;
-        let folders = plan.config.partition_by.iter().map(|column| format!("{column}=x/"));
-        let some = || format!("{}part-000001-1-0-0-00000000.{}", folders.collect::<String>(), plan.extension);
-        let name = plan.single.clone().unwrap_or_else(some);
-        let name = overlap::name(config, &format!("{}/{name}", plan.folder.trim_end_matches('/')))?;
-        Some(Product { name, only: plan.single.is_some() })
-    }
-
-    fn unfinished(
-        &self,
-        config: &serde_json::Value,
-        schema: &SchemaRef,
-        mode: Mode,
-    ) -> Option<serde_json::Value> {
-        let plan = SinkPlan::new(config, schema, mode).ok()?;
-        serde_json::to_value(Whole::of(&plan)?).ok()
-    }
-
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        let name = context.name.clone();
-        match FileSink::open(context, &*self.secrets) {
-            Ok(sink) => Ok(Box::new(sink)),
-            Err(e) => Err(e.at(name)),
-        }
-    }
-
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
-        let name = context.name.clone();
-        match FileCommitter::open(context, &*self.secrets) {
-            Ok(committer) => Ok(Box::new(committer)),
-            Err(e) => Err(e.at(name)),
-        }
+    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
+        newer("sink file", config)
     }
 }

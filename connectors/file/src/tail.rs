@@ -123,8 +123,11 @@ impl LogSource {
     ///
     /// # Errors
     /// `BadInput` if the files cannot be listed, or one of them was half read in pieces.
-    pub(crate) async fn open(mut context: SourceContext, secrets: &dyn Secrets) -> Result<Self> {
-        let config: SourceConfig = crate::settings::parse("file", &context.config)?;
+    pub(crate) async fn open(
+        config: SourceConfig,
+        mut context: SourceContext,
+        secrets: &dyn Secrets,
+    ) -> Result<Self> {
         let wanted = wanted(&context, true)?;
         let restored = std::mem::take(&mut context.restore);
         let restored = watch::by_name(&context, &config, secrets, restored).await?;

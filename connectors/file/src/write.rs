@@ -24,7 +24,7 @@ use conveyor_model::sink::{Refused, Sink, SinkContext};
 use conveyor_model::{Batch, Epoch, Error, Kind, Result};
 use conveyor_objects::Writer;
 
-use self::config::SinkPlan;
+use self::config::{SinkConfig, SinkPlan};
 use self::layout::Layout;
 use self::spill::SpillBuffer;
 use self::target::Target;
@@ -115,8 +115,8 @@ impl FileSink {
     ///
     /// # Errors
     /// `BadInput` as [`SinkPlan::new`].
-    pub(crate) fn open(context: SinkContext, secrets: &dyn Secrets) -> Result<Self> {
-        let plan = SinkPlan::new(&context.config, &context.schema, context.mode)?;
+    pub(crate) fn open(config: SinkConfig, context: SinkContext, secrets: &dyn Secrets) -> Result<Self> {
+        let plan = SinkPlan::new(config, &context.schema, context.mode)?;
         let location = locate(&plan.folder, &plan.config.store, secrets)?;
         // A local target has room for what is to be written there anyway.
         let scratch =

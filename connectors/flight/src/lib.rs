@@ -12,44 +12,31 @@ use std::sync::Arc;
 
 use arrow::datatypes::Schema;
 use async_trait::async_trait;
-use conveyor_connector_sdk::settings;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
+use conveyor_connector_sdk::settings::{ConnectorSettings, Settings, newer};
+use conveyor_connector_sdk::typed::TypedSource;
+use conveyor_model::connector::Registry;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext, Survival,
-};
-use conveyor_model::{Error, Result};
-use serde::Deserialize;
+use conveyor_model::source::{DiscoverRequest, Examined, Source, SourceContext, Survival};
+use conveyor_model::{Error, Positions, Result};
 
 pub use intake::{Accepted, Intake, Offered};
 pub use ledger::subtask_of;
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
-    registry.sources.insert("flight", Arc::new(FlightSource::default()));
+    registry.add_source(FlightSource::default());
 }
 
 /// Its name in manifests and plans, for the process that serves its clients.
-pub const NAME: &str = "flight";
-/// Bytes that wait to be read, where the manifest does not say.
-const BUFFER_BYTES: u64 = 32 << 20;
+pub const NAME: &str = Config::NAME;
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: NAME,
-    doc: "Rows that clients put by Arrow Flight's DoPut; each batch is acknowledged once its epoch is committed.",
-    fields: &[FieldSpec {
-        name: "bufferBytes",
-        kind: FieldKind::Size,
-        required: false,
-        default: Some("32MiB"),
-        doc: "Rows that wait to be read; a put waits while they are more.",
-    }],
-};
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Config {
-    buffer_bytes: Option<u64>,
+/// Rows that clients send with Arrow Flight's DoPut. Each batch is acknowledged after the checkpoint that contains it.
+#[derive(Settings)]
+#[setting(connector = "flight", operational)]
+pub struct Config {
+    /// Memory for rows that wait to be read. A DoPut blocks while it is full.
+    #[setting(kind = Size, default = "32MiB")]
+    buffer_bytes: u64,
 }
 
 /// Takes rows from Arrow Flight clients.
@@ -67,25 +54,18 @@ impl FlightSource {
 }
 
 #[async_trait]
-impl SourceConnector for FlightSource {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+impl TypedSource for FlightSource {
+    type Settings = Config;
+
+    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
+        newer("source flight", config)
     }
 
-    fn newer(&self, config: &serde_json::Value) -> Vec<String> {
-        crate::settings::newer("source flight", config)
-    }
-
-    fn positions_after(&self, _before: &serde_json::Value, _after: &serde_json::Value) -> Survival {
+    fn positions_after_edit(&self, _before: &serde_json::Value, _after: &serde_json::Value) -> Survival {
         Survival::Whole
     }
 
-    fn alters_rows(&self, _setting: &str) -> bool {
-        false
-    }
-
-    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        let _: Config = crate::settings::parse("flight", &request.config)?;
+    async fn discover(&self, _: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         if request.declared.is_empty() {
             return Err(Error::bad_input("schema-needed", "what clients will put is not known yet")
                 .at(&request.name)
@@ -96,16 +76,11 @@ impl SourceConnector for FlightSource {
                 .at(&request.name)
                 .help("set `mode: streaming`"));
         }
-        Ok(Discovered {
-            schema: Arc::new(Schema::new(request.declared.clone())),
-            projection: true,
-            predicate: Pushdown::No,
-            notes: vec!["clients put exactly the declared columns".to_owned()],
-        })
+        let notes = vec!["clients put exactly the declared columns".to_owned()];
+        Ok(Examined::new(request, Arc::new(Schema::new(request.declared.clone())), notes))
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
-        let config: Config = crate::settings::parse("flight", &context.config)?;
+    async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
         let intake = self.intake.as_ref().ok_or_else(|| {
             Error::bad_input(
                 "no-flight-service",
@@ -114,8 +89,7 @@ impl SourceConnector for FlightSource {
             .at(&context.name)
             .help("`conveyorctl run` serves it, and so do the sidecars of a cluster")
         })?;
-        let buffer = config.buffer_bytes.unwrap_or(BUFFER_BYTES);
-        source::open(intake, context, buffer)
+        source::open(intake, context, config.buffer_bytes)
     }
 }
 

@@ -15,20 +15,18 @@ use std::time::Duration;
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
-use conveyor_connector_sdk::settings;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
+use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::typed::TypedSource;
+use conveyor_model::connector::Registry;
 use conveyor_model::credit::cost;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Source, SourceConnector, SourceContext, SourceRows, Survival,
-};
+use conveyor_model::source::{DiscoverRequest, Examined, Read, Source, SourceContext, SourceRows, Survival};
 use conveyor_model::{Batch, Error, Kind, Origin, Position, Positions, Result, SplitState};
-use serde::Deserialize;
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
-    registry.sources.insert("generator", Arc::new(Generator));
+    registry.add_source(Generator);
 }
 
 /// Rows of one lane that follow each other.
@@ -40,58 +38,21 @@ const IDLE_US: u64 = 100_000;
 
 const KINDS: &[&str] = &["records", "nexmark", "nexmark-person", "nexmark-auction", "nexmark-bid"];
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "generator",
-    doc: "Made-up rows with a fixed seed: web-shop events, or the persons, auctions and bids of Nexmark.",
-    fields: &[
-        FieldSpec {
-            name: "kind",
-            kind: FieldKind::OneOf(KINDS),
-            required: false,
-            default: Some("records"),
-            doc: "What the rows are.",
-        },
-        FieldSpec {
-            name: "rows",
-            kind: FieldKind::Integer { min: 0, max: i64::MAX },
-            required: false,
-            default: None,
-            doc: "Number of rows; needed in job mode.",
-        },
-        FieldSpec {
-            name: "seed",
-            kind: FieldKind::Integer { min: 0, max: i64::MAX },
-            required: false,
-            default: Some("1"),
-            doc: "Other seeds make other rows.",
-        },
-        FieldSpec {
-            name: "rowsPerSecond",
-            kind: FieldKind::Number,
-            required: false,
-            default: None,
-            doc: "Pace of all subtasks together; by default as fast as possible.",
-        },
-    ],
-};
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Config {
-    #[serde(default = "default_kind")]
+/// Reproducible test data: web shop events, or the persons, auctions and bids of the Nexmark benchmark.
+#[derive(Debug, Settings)]
+#[setting(connector = "generator")]
+pub struct Config {
+    /// The data set.
+    #[setting(kind = OneOf(KINDS), default = "records")]
     kind: String,
+    /// Number of rows. Required in job mode.
     rows: Option<u64>,
-    #[serde(default = "default_seed")]
+    /// The same seed gives the same rows.
+    #[setting(default = 1)]
     seed: u64,
+    /// Rate of all subtasks together. Unlimited by default.
+    #[setting(operational)]
     rows_per_second: Option<f64>,
-}
-
-fn default_kind() -> String {
-    KINDS[0].to_owned()
-}
-
-fn default_seed() -> u64 {
-    1
 }
 
 impl Config {
@@ -136,16 +97,14 @@ impl Config {
 pub struct Generator;
 
 #[async_trait]
-impl SourceConnector for Generator {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+impl TypedSource for Generator {
+    type Settings = Config;
+
+    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
+        newer("source generator", config)
     }
 
-    fn newer(&self, config: &serde_json::Value) -> Vec<String> {
-        crate::settings::newer("source generator", config)
-    }
-
-    fn positions_after(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
+    fn positions_after_edit(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
         match ["kind", "seed"].iter().any(|setting| before[setting] != after[setting]) {
             true => Survival::Partly(
                 "rows made so far stay; those after them are of the other kind or seed".to_owned(),
@@ -154,12 +113,7 @@ impl SourceConnector for Generator {
         }
     }
 
-    fn alters_rows(&self, setting: &str) -> bool {
-        setting != "rowsPerSecond"
-    }
-
-    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        let config: Config = crate::settings::parse("generator", &request.config)?;
+    async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let schema = config.schema().map_err(|e| e.at(&request.name))?;
         if request.mode == Mode::Job && config.rows.is_none() {
             return Err(Error::bad_input("rows-missing", "a generator without `rows` never ends")
@@ -183,11 +137,10 @@ impl SourceConnector for Generator {
             }
         }
         let notes = vec![format!("{} with seed {}", config.kind, config.seed)];
-        Ok(Discovered { schema, projection: true, predicate: Pushdown::No, notes })
+        Ok(Examined::new(request, schema, notes))
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
-        let config: Config = crate::settings::parse("generator", &context.config)?;
+    async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
         let full = config.schema()?;
         let fields = context.projection.iter().map(|name| match full.field_with_name(name) {
             Ok(field) => Ok(Arc::new(field.clone())),
@@ -380,6 +333,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use conveyor_connector_sdk::conformance::{SourceCase, check_source};
+    use conveyor_connector_sdk::settings::ConnectorSettings as _;
     use conveyor_model::predicate::Predicate;
     use conveyor_model::{Clock, PipelineId};
 
@@ -417,7 +371,7 @@ mod tests {
                 restore: restore.clone(),
                 clock: clock.clone(),
             };
-            all.push(Generator.open(context).await.unwrap());
+            all.push(Generator.open(Config::from_config(&context.config).unwrap(), context).await.unwrap());
         }
         all
     }

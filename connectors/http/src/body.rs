@@ -8,6 +8,7 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use bytes::Bytes;
 use conveyor_connector_sdk::reread;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_formats::convert::{fit, pick};
 use conveyor_formats::{CsvOptions, DecodeOptions, RejectedRecord, TextFormat};
 use conveyor_model::batch::BATCH_ROWS;
@@ -19,7 +20,6 @@ use conveyor_model::source::{Reread, Rereader, SourceContext, SourceRows};
 use conveyor_model::{Batch, Error, Origin, Result, RowRef};
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use serde::Deserialize;
 
 use super::{ipc, json};
 
@@ -27,8 +27,7 @@ use super::{ipc, json};
 const CSV_SPLIT: &str = ".csv";
 
 /// How the records of a body are written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(super) enum Format {
     Json,
     Ndjson,
@@ -57,19 +56,20 @@ impl Format {
 }
 
 /// Settings of all that read bodies.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[derive(Debug, Clone, Settings)]
+#[setting(default)]
 pub(super) struct Bodies {
+    /// Format of the bodies. By default it follows from each `Content-Type`.
     format: Option<Format>,
+    /// Where the records are in a JSON body: a field name, or a path such as `/data/items`. By default the body is a record or an array
+    /// of records.
     records: Option<String>,
+    /// Maximum size of a body as it is transferred.
+    #[setting(kind = Size, default = "16MiB", operational)]
     pub(super) max_body_bytes: usize,
+    /// Maximum size of a body after decompression, and of its rows in memory.
+    #[setting(kind = Size, default = "64MiB", operational)]
     max_decompressed_bytes: usize,
-}
-
-impl Default for Bodies {
-    fn default() -> Self {
-        Self { format: None, records: None, max_body_bytes: 16 << 20, max_decompressed_bytes: 64 << 20 }
-    }
 }
 
 impl Bodies {

@@ -152,7 +152,7 @@ impl Client {
                 Ok(answer) => answer,
                 Err(error) if error.kind() == Kind::Unavailable => {
                     tries.pause(error, &HeaderMap::new()).await?;
-                    in_doubt_until = Instant::now() + Duration::from_millis(self.endpoint.timeout);
+                    in_doubt_until = Instant::now() + self.endpoint.timeout;
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -262,7 +262,7 @@ pub(super) fn for_good(error: Error) -> Error {
 }
 
 fn build(endpoint: &Endpoint, url: &Url) -> Result<reqwest::Client> {
-    let builder = endpoint.tls.http_client(url)?.timeout(Duration::from_millis(endpoint.timeout));
+    let builder = endpoint.tls.http_client(url)?.timeout(endpoint.timeout);
     builder.build().map_err(|e| Error::runtime("http-client", "the HTTP client cannot be set up").because(e))
 }
 
@@ -276,7 +276,7 @@ pub(super) struct Tries<'a> {
 
 impl<'a> Tries<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
-        let deadline = Instant::now() + Duration::from_millis(client.endpoint.retry_timeout);
+        let deadline = Instant::now() + client.endpoint.retry_timeout;
         Self { client, deadline, delay: FIRST_DELAY, told: false }
     }
 
@@ -341,10 +341,11 @@ fn date(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use conveyor_connector_sdk::settings::Setting as _;
 
     #[tokio::test(start_paused = true)]
     async fn delays_grow_obey_the_server_and_end() {
-        let endpoint = serde_json::from_value(serde_json::json!({"url": "http://localhost/"})).unwrap();
+        let endpoint = Endpoint::parse(&serde_json::json!({"url": "http://localhost/"})).unwrap();
         let client = Client::new(endpoint, Bodies::default()).unwrap();
         let waits = conveyor_model::waits::Waits::default();
         client.set_waiting(waits.place());

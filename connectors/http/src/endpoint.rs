@@ -1,53 +1,54 @@
 //! The settings of all that make requests: the URL, credentials and patience.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::Result;
 use conveyor_model::secret::{SecretRef, Secrets as _};
 use conveyor_objects::EnvSecrets;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use reqwest::Url;
-use serde::Deserialize;
 
-use super::invalid;
+use super::{STATUSES, invalid};
 use conveyor_connector_sdk::tls::{Tls, is_loopback};
 
-/// A server and how it is asked. Times are in milliseconds.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+/// A server, and how requests are made to it.
+#[derive(Debug, Clone, Settings)]
+#[setting(operational)]
 pub(super) struct Endpoint {
+    /// The URL to request, with `http://` or `https://`.
     pub(super) url: String,
+    /// Bearer token. Secrets are read again for each request.
     token: Option<SecretRef>,
+    /// User name for basic authentication at `url`.
     username: Option<String>,
+    /// Password for basic authentication at `url`.
     password: Option<SecretRef>,
+    /// Additional headers for each request to `url`.
+    #[setting(default)]
     headers: BTreeMap<String, String>,
+    /// Headers whose values are secrets, such as an API key.
+    #[setting(default)]
     secret_headers: BTreeMap<String, SecretRef>,
+    /// Certificates for `https`.
+    #[setting(default)]
     pub(super) tls: Tls,
+    /// Allows sending credentials to another machine without TLS.
+    #[setting(default = false)]
     insecure: bool,
-    pub(super) timeout: u64,
+    /// Timeout of one request to `url`, including its response.
+    #[setting(default = "30s")]
+    pub(super) timeout: Duration,
+    /// Statuses from `url` that are retried. `Retry-After` is respected.
+    #[setting(kind = STATUSES, default = "[408, 425, 429, 500, 502, 503, 504]")]
     pub(super) retry_on: Vec<u16>,
-    pub(super) retry_timeout: u64,
-}
-
-impl Default for Endpoint {
-    fn default() -> Self {
-        Self {
-            url: String::new(),
-            token: None,
-            username: None,
-            password: None,
-            headers: BTreeMap::new(),
-            secret_headers: BTreeMap::new(),
-            tls: Tls::default(),
-            insecure: false,
-            timeout: 30_000,
-            retry_on: vec![408, 425, 429, 500, 502, 503, 504],
-            retry_timeout: 15 * 60_000,
-        }
-    }
+    /// How long a request to `url` is retried before it fails.
+    #[setting(default = "15m")]
+    pub(super) retry_timeout: Duration,
 }
 
 impl Endpoint {
@@ -89,7 +90,7 @@ impl Endpoint {
 
     /// The same for a person who waits for the answer.
     pub(super) fn impatient(&self) -> Self {
-        Self { retry_timeout: self.retry_timeout.min(5_000), ..self.clone() }
+        Self { retry_timeout: self.retry_timeout.min(Duration::from_secs(5)), ..self.clone() }
     }
 
     /// The headers of a request, with the secrets as they are now; and those secrets, to keep them out of messages.
@@ -146,13 +147,14 @@ pub(super) fn shown(url: &Url) -> String {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_connector_sdk::settings::Setting as _;
     use serde_json::json;
 
     use super::*;
 
     #[test]
     fn credentials_stay_out_of_plans_and_off_open_lines() {
-        let check = |config| serde_json::from_value::<Endpoint>(config).unwrap().check();
+        let check = |config| Endpoint::parse(&config).unwrap().check();
         let token = json!({"secret": {"env": "T"}});
         for config in [
             json!({"url": "https://me:hidden@api.invalid/"}),

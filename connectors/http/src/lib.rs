@@ -5,7 +5,6 @@
 mod body;
 mod client;
 mod endpoint;
-mod fields;
 mod ipc;
 mod json;
 mod lookup;
@@ -15,11 +14,8 @@ mod server;
 mod sink;
 mod source;
 
-use std::sync::Arc;
-
-use conveyor_connector_sdk::settings;
 use conveyor_model::Error;
-use conveyor_model::connector::Registry;
+use conveyor_model::connector::{FieldKind, Registry};
 
 pub use lookup::HttpLookup;
 pub use sink::HttpSink;
@@ -27,13 +23,13 @@ pub use source::HttpSource;
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
-    registry.sources.insert("http", Arc::new(HttpSource));
-    registry.sinks.insert("http", Arc::new(HttpSink));
-    registry.lookups.insert("http", Arc::new(HttpLookup));
+    registry.add_source(HttpSource);
+    registry.add_sink(HttpSink);
+    registry.add_lookup(HttpLookup);
 }
 
-/// Its name in manifests.
-const NAME: &str = "http";
+/// A setting that lists HTTP error statuses.
+const STATUSES: FieldKind = FieldKind::List(&FieldKind::Integer { min: 400, max: 599 });
 
 /// Settings that have the right types and still cannot be used.
 fn invalid(why: impl std::fmt::Display) -> Error {

@@ -10,13 +10,14 @@ use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use arrow::util::display::array_value_to_string;
 use async_trait::async_trait;
-use conveyor_model::connector::{ConnectorSpec, Probe};
-use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::typed::TypedLookup;
+use conveyor_model::connector::Probe;
+use conveyor_model::lookup::{KeyedTable, LookupRequest};
 use conveyor_model::{Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Url;
-use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -24,8 +25,7 @@ use super::body::{Bodies, Columns, Records, declared_schema, decode_blocking};
 use super::client::{Client, Request, for_good};
 use super::endpoint::{Endpoint, shown};
 use super::paging::{Page, Paging};
-use super::{NAME, fields, invalid};
-use crate::settings;
+use super::{STATUSES, invalid};
 
 /// All but the characters that mean nothing in any part of a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -36,31 +36,40 @@ const LONGEST_URL: usize = 8000;
 #[derive(Debug, Default)]
 pub struct HttpLookup;
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Config {
-    #[serde(flatten)]
-    endpoint: Endpoint,
-    #[serde(flatten)]
+/// A table behind a URL. If `url` has a placeholder `{column}` for each key column, it is requested for each key and requires `schema`.
+/// Otherwise the whole table is loaded.
+#[derive(Debug, Settings)]
+#[setting(connector = "http", validate = Self::validate)]
+pub struct Config {
+    #[setting(flatten)]
     bodies: Bodies,
-    concurrency: Option<usize>,
-    miss_on: Option<Vec<u16>>,
+    /// Requests in flight, when keys are requested.
+    #[setting(default = 8, min = 1, max = 256)]
+    concurrency: usize,
+    /// Statuses that mean a key has no row.
+    #[setting(kind = STATUSES, default = "[404, 410]")]
+    miss_on: Vec<u16>,
+    /// How to find the next page, when the whole table is loaded.
     paging: Option<Paging>,
+    #[setting(flatten)]
+    endpoint: Endpoint,
 }
 
 impl Config {
-    fn parse(request: &LookupRequest) -> Result<Self> {
-        let mut config: Self = settings::parse(NAME, &request.config)?;
-        config.endpoint.retry_on.retain(|status| !config.miss_on.iter().flatten().any(|miss| miss == status));
-        config.paging.iter().try_for_each(Paging::check)?;
-        if config.endpoint.check()?.host_str().is_some_and(|host| host.contains('{')) {
+    fn validate(&mut self, written: &Value) -> Result<()> {
+        // What the manifest says of a status counts before a default.
+        if written.get("missOn").is_some() {
+            self.endpoint.retry_on.retain(|status| !self.miss_on.contains(status));
+        }
+        self.paging.iter().try_for_each(Paging::check)?;
+        if self.endpoint.check()?.host_str().is_some_and(|host| host.contains('{')) {
             return Err(invalid("a key would choose the server")
                 .help("write `{column}` in the path or the query of `url`"));
         }
-        if config.paging.is_some() && !config.keys().is_empty() {
+        if self.paging.is_some() && !self.keys().is_empty() {
             return Err(invalid("`paging` has no meaning for a `url` with keys").help("leave it out"));
         }
-        Ok(config)
+        Ok(())
     }
 
     /// The columns that the URL names.
@@ -70,19 +79,12 @@ impl Config {
 }
 
 #[async_trait]
-impl LookupConnector for HttpLookup {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &fields::LOOKUP
-    }
+impl TypedLookup for HttpLookup {
+    type Settings = Config;
 
-    fn newer(&self, config: &Value) -> Vec<String> {
-        settings::newer("lookup http", config)
-    }
-
-    async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef> {
-        let config = Config::parse(request)?;
+    async fn discover(&self, config: &Config, request: &LookupRequest) -> Result<SchemaRef> {
         if config.keys().is_empty() {
-            let client = Client::new(config.endpoint.impatient(), config.bodies)?;
+            let client = Client::new(config.endpoint.impatient(), config.bodies.clone())?;
             let url = Page::first(client.url.clone(), config.paging.as_ref()).url(&client.url)?;
             return client
                 .send(&Request::get(url), &[])
@@ -98,18 +100,20 @@ impl LookupConnector for HttpLookup {
         }
     }
 
-    async fn probe(&self, request: &LookupRequest) -> Result<Probe> {
-        let mut probe = Probe::of([format!("{} columns", self.discover(request).await?.fields().len())]);
-        let config = Config::parse(request)?;
+    async fn test_connection(&self, config: &Config, request: &LookupRequest) -> Result<Probe> {
+        let mut probe =
+            Probe::of([format!("{} columns", self.discover(config, request).await?.fields().len())]);
         let any_key: Vec<_> = config.keys().into_iter().map(|name| (name, "0".to_owned())).collect();
         if let Some(url) = filled(&config.endpoint.url, &any_key).filter(|_| !any_key.is_empty()) {
-            probe.seen.extend(Client::new(config.endpoint, config.bodies)?.probe(url).await?.seen);
+            probe
+                .seen
+                .extend(Client::new(config.endpoint.clone(), config.bodies.clone())?.probe(url).await?.seen);
         }
         Ok(probe)
     }
 
-    async fn load(&self, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
-        let Config { endpoint, bodies, paging, .. } = Config::parse(request)?;
+    async fn load(&self, config: Config, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
+        let Config { endpoint, bodies, paging, .. } = config;
         let client = Client::new(endpoint, bodies)?;
         let mut next = Some(Page::first(client.url.clone(), paging.as_ref()));
         let (mut table, mut known) = (Vec::new(), None);
@@ -131,8 +135,12 @@ impl LookupConnector for HttpLookup {
         Ok(table)
     }
 
-    async fn keyed(&self, request: &LookupRequest, keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
-        let config = Config::parse(request)?;
+    async fn open_keyed(
+        &self,
+        config: Config,
+        request: &LookupRequest,
+        keys: &[String],
+    ) -> Result<Option<Arc<dyn KeyedTable>>> {
         if config.keys().is_empty() {
             return Ok(None);
         }
@@ -141,11 +149,11 @@ impl LookupConnector for HttpLookup {
             return Err(invalid("`url` names other columns than the step's `on`")
                 .help(format!("write {} in it", wanted.join(" and "))));
         }
-        let concurrency = config.concurrency.unwrap_or(8).max(1);
+        let concurrency = config.concurrency.max(1);
         Ok(Some(Arc::new(Table {
             columns: columns(&declared_schema(&request.declared)?, request)?,
             client: Client::new(config.endpoint, config.bodies)?,
-            miss_on: config.miss_on.unwrap_or_else(|| vec![404, 410]),
+            miss_on: config.miss_on,
             concurrency,
             turns: Semaphore::new(concurrency),
         })))

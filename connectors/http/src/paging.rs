@@ -1,6 +1,7 @@
 //! From one page of an API to the next.
 
 use conveyor_connector_sdk::hash::hash;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::{Error, Result};
 use hyper::header::LINK;
 use reqwest::Url;
@@ -11,8 +12,7 @@ use super::client::Response;
 use super::endpoint::shown;
 use super::{invalid, json};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum By {
     Link,
     Token,
@@ -21,13 +21,21 @@ enum By {
 }
 
 /// The setting `paging`.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Settings)]
 pub(super) struct Paging {
+    /// `link` follows the URL in `next` or in the `Link` header. `token` sends the value in `next`. `page` and `offset` count pages or
+    /// records until a page is empty.
     by: By,
+    /// Where a JSON body has the next URL or token, written like `records`.
     next: Option<String>,
+    /// The query parameter for the token, page or offset. By default the value of `by`.
     param: Option<String>,
+    /// Number of the first page (1 by default) or offset of the first record (0 by default).
+    #[setting(max = 1_000_000_000)]
     first: Option<u64>,
-    pub(super) resume: Option<bool>,
+    /// Whether a restart resumes at the saved page. Otherwise the interrupted poll starts over and delivers its rows twice.
+    #[setting(default = true, only = Source)]
+    pub(super) resume: bool,
 }
 
 /// A page that is to be read. Part of a stored position.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use arrow::datatypes::{FieldRef, SchemaRef};
 use async_trait::async_trait;
 use conveyor_connector_sdk::hash::hash;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{Read, Source, SourceContext, Survival};
 use conveyor_model::waits::Waiting;
@@ -30,16 +31,21 @@ use super::{invalid, json};
 const SPLIT: &str = "pages";
 
 /// Settings of a source with `url`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Settings)]
 pub(super) struct Config {
-    #[serde(flatten)]
-    endpoint: Endpoint,
-    #[serde(flatten)]
+    #[setting(flatten)]
     bodies: Bodies,
-    poll_interval: Option<u64>,
+    /// With `url`: pause between two polls.
+    #[setting(default = "1m", operational)]
+    poll_interval: Duration,
+    /// With `url`: how to find the next page.
+    #[setting(operational)]
     paging: Option<Paging>,
+    /// With `url`: reads only new records. Without it each poll delivers all records.
+    #[setting(operational)]
     incremental: Option<Incremental>,
+    #[setting(flatten)]
+    pub(super) endpoint: Endpoint,
 }
 
 /// The stored position.
@@ -88,9 +94,7 @@ impl Config {
         let fresh = || State { cursor: self.first_cursor(), ..State::default() };
         let mut state = restored(&context.restore, SPLIT)?.unwrap_or_else(fresh);
         let settings = hash(route(&context.config));
-        if state.settings != settings
-            || self.paging.as_ref().is_some_and(|paging| paging.resume == Some(false))
-        {
+        if state.settings != settings || self.paging.as_ref().is_some_and(|paging| !paging.resume) {
             (state.next, state.settings) = (None, settings);
         }
         let rested = state
@@ -98,7 +102,7 @@ impl Config {
             .map(|ended| Duration::from_micros((context.clock.wall_us() - ended).max(0) as u64));
         Ok(Box::new(Poller {
             due: Instant::now()
-                + rested.map_or(Duration::ZERO, |rested| self.interval().saturating_sub(rested)),
+                + rested.map_or(Duration::ZERO, |rested| self.poll_interval.saturating_sub(rested)),
             done: context.mode == Mode::Job && rested.is_some(),
             draining: false,
             fetch: JoinSet::new(),
@@ -115,10 +119,6 @@ impl Config {
     /// Without `paging`, a server that limits its answers is read by asking from the new cursor.
     fn pages_by_cursor(&self) -> bool {
         self.paging.is_none() && self.incremental.as_ref().is_some_and(|by| by.param.is_some())
-    }
-
-    fn interval(&self) -> Duration {
-        Duration::from_millis(self.poll_interval.unwrap_or(60_000))
     }
 
     fn first_cursor(&self) -> Cursor {
@@ -241,7 +241,7 @@ impl Poller {
             state.next.is_some() || config.pages_by_cursor() && state.cursor.value != self.state.cursor.value;
         state.ended_us = (!goes_on && config.incremental.is_none()).then(|| self.context.clock.wall_us());
         if !goes_on {
-            self.due = Instant::now() + config.interval();
+            self.due = Instant::now() + config.poll_interval;
             self.done = self.context.mode == Mode::Job;
         }
         self.state = state;

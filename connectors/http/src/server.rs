@@ -7,9 +7,11 @@ mod request;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::tls::Tls;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::{SecretRef, Secrets as _};
@@ -33,51 +35,51 @@ use super::source::{IDLE, restored, stored, unreadable};
 /// The only split.
 const SPLIT: &str = "requests";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum BadRecords {
     Dlq,
     Refuse,
 }
 
-/// Settings of a source with `listen`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+/// Settings of a source with `listen`. The descriptions of those that `url` also has cover both.
+#[derive(Debug, Settings)]
+#[setting(operational)]
 pub(super) struct Config {
-    listen: String,
-    path: Option<String>,
-    #[serde(flatten)]
+    /// Address and port to listen on, such as `127.0.0.1:8080`. Requires `schema`. Give either `listen` or `url`.
+    pub(super) listen: String,
+    #[setting(flatten, alters_rows)]
     bodies: Bodies,
+    /// The bearer token that clients must send, or that is sent to `url`. It is read again for each request.
     token: Option<SecretRef>,
+    /// Certificates for `https`. With `listen` and `caCert`, every client needs a certificate from these CAs.
     tls: Option<Tls>,
+    /// Allows `listen` on other addresses than loopback without TLS and authentication, and sending credentials to a `url` on another
+    /// machine without TLS.
+    #[setting(default = false)]
     insecure: bool,
+    /// With `listen`: the only path that accepts rows. By default every path does.
+    path: Option<String>,
+    /// With `listen`: whether an invalid record becomes a dead letter, or its whole request is refused with 422.
+    #[setting(default = "dlq")]
     bad_records: BadRecords,
+    /// With `listen`: the header that identifies a retried request.
+    #[setting(default = "Idempotency-Key")]
     idempotency_header: String,
+    /// With `listen`: how many of the latest idempotency keys are remembered. Each adds 22 bytes to a checkpoint.
+    #[setting(default = 10_000, min = 1, max = 50_000)]
     idempotency_keys: usize,
+    /// With `listen`: requests above this rate get 429. Unlimited by default.
+    #[setting(min = 1, max = 1_000_000)]
     requests_per_second: Option<u32>,
+    /// With `listen`: memory for incoming bodies, and as much again for rows that wait to be read. Requests get 429 while it is full.
+    #[setting(kind = Size, default = "32MiB")]
     buffer_bytes: usize,
+    /// With `listen`: maximum number of open connections. Others wait.
+    #[setting(default = 512, min = 1, max = 10_000)]
     max_connections: usize,
-    commit_timeout: u64,
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Self {
-            listen: String::new(),
-            path: None,
-            bodies: Bodies::default(),
-            token: None,
-            tls: None,
-            insecure: false,
-            bad_records: BadRecords::Dlq,
-            idempotency_header: "Idempotency-Key".to_owned(),
-            idempotency_keys: 10_000,
-            requests_per_second: None,
-            buffer_bytes: 32 << 20,
-            max_connections: 512,
-            commit_timeout: 120_000,
-        }
-    }
+    /// With `listen`: how long a request waits for its checkpoint before it gets 503. Keep it above the checkpoint interval.
+    #[setting(default = "2m")]
+    commit_timeout: Duration,
 }
 
 /// The stored position.

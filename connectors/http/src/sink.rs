@@ -3,109 +3,117 @@
 mod lane;
 mod rows;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::NoLedger;
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::typed::{TargetInfo, TypedSink};
 use conveyor_formats::{Encoder, TextFormat};
-use conveyor_model::connector::{ConnectorSpec, Probe};
+use conveyor_model::connector::Probe;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Held, Refused, Sink, SinkConnector, SinkContext, SinkRequest};
+use conveyor_model::plan::Mode;
+use conveyor_model::sink::{Committer, Held, Refused, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Result};
 use futures::future::try_join_all;
 use lane::Sender;
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::body::Bodies;
 use super::client::{Client, for_good};
 use super::endpoint::{Endpoint, header_name};
-use super::{NAME, fields, invalid};
-use crate::settings;
+use super::{STATUSES, invalid};
 
 /// Sends rows to a URL.
 #[derive(Debug, Default)]
 pub struct HttpSink;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum Format {
     Json,
     Ndjson,
     Object,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum Compression {
     None,
     Gzip,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum Idempotency {
     Request,
     Row,
     None,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Settings)]
 struct Results {
+    /// Where the response has the array: a field name, or a path such as `/data/items`. By default the response is the array.
     list: Option<String>,
-    status: Option<String>,
+    /// The field of a result that has its HTTP status, or `true` or `false`.
+    #[setting(default = "status")]
+    status: String,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Config {
-    #[serde(flatten)]
-    endpoint: Endpoint,
+/// Sends rows to a URL as JSON, at least once. Idempotency keys let the server drop duplicates.
+#[derive(Debug, Settings)]
+#[setting(connector = "http", validate = Self::validate, operational)]
+pub struct Config {
+    /// HTTP method.
+    #[setting(kind = OneOf(&["POST", "PUT", "PATCH"]), default = "POST")]
     method: String,
+    /// The body: an array of objects (`json`), one object per line (`ndjson`), or a single row (`object`).
+    #[setting(default = "json")]
     format: Format,
+    /// `Content-Encoding` of the bodies.
+    #[setting(default = "none")]
     compression: Compression,
-    batch_rows: Option<usize>,
+    /// Maximum number of rows in a request.
+    #[setting(default = 500, min = 1, max = 1_000_000)]
+    batch_rows: usize,
+    /// Maximum size of a request before compression. A larger row is sent alone.
+    #[setting(kind = Size, default = "1MiB")]
     batch_bytes: usize,
+    /// Key columns. Rows with equal keys are sent in order.
+    #[setting(default)]
     key: Vec<String>,
+    /// Requests in flight for each subtask.
+    #[setting(default = 1, min = 1, max = 256)]
     concurrency: usize,
+    /// `request`: a retried request keeps its idempotency key. `row`: one row per request, with a key that also survives a restart.
+    #[setting(default = "request")]
     idempotency: Idempotency,
+    /// The header for the idempotency key.
+    #[setting(default = "Idempotency-Key")]
     idempotency_header: String,
+    /// Adds a field with this name to each row, with an id that survives a restart.
+    #[setting(alters_rows)]
     id_field: Option<String>,
+    /// Statuses that mean a row is invalid. The request is split in halves until the invalid rows are found; they become dead letters.
+    #[setting(kind = STATUSES, default = "[400, 409, 413, 422]")]
     reject_on: Vec<u16>,
+    /// For servers whose 2xx response has an array with a result for each row, in row order.
     results: Option<Results>,
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Self {
-            endpoint: Endpoint::default(),
-            method: "POST".to_owned(),
-            format: Format::Json,
-            compression: Compression::None,
-            batch_rows: None,
-            batch_bytes: 1 << 20,
-            key: Vec::new(),
-            concurrency: 1,
-            idempotency: Idempotency::Request,
-            idempotency_header: "Idempotency-Key".to_owned(),
-            id_field: None,
-            reject_on: vec![400, 409, 413, 422],
-            results: None,
-        }
-    }
+    #[setting(flatten)]
+    endpoint: Endpoint,
 }
 
 impl Config {
-    fn parse(written: &Value) -> Result<Self> {
-        let mut config: Self = settings::parse(NAME, written)?;
+    fn validate(&mut self, written: &Value) -> Result<()> {
         // What the manifest says of a status counts before a default.
         if written.get("rejectOn").is_some() {
-            config.endpoint.retry_on.retain(|status| !config.reject_on.contains(status));
+            self.endpoint.retry_on.retain(|status| !self.reject_on.contains(status));
         }
-        Ok(config)
+        if written.get("batchRows").is_some() && self.batch_rows > self.most_rows() {
+            return Err(invalid("`format: object` and `idempotency: row` send one row a request")
+                .help("leave `batchRows` out"));
+        }
+        Ok(())
     }
 
     /// Most rows in a request.
@@ -113,23 +121,16 @@ impl Config {
         if self.format == Format::Object || self.idempotency == Idempotency::Row {
             1
         } else {
-            self.batch_rows.unwrap_or(500).max(1)
+            self.batch_rows.max(1)
         }
     }
 }
 
 #[async_trait]
-impl SinkConnector for HttpSink {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &fields::SINK
-    }
+impl TypedSink for HttpSink {
+    type Settings = Config;
 
-    fn delivery(&self) -> Delivery {
-        Delivery::AtLeastOnce
-    }
-
-    fn check(&self, config: &Value, schema: &SchemaRef, _mode: Mode) -> Result<()> {
-        let config = Config::parse(config)?;
+    fn check_schema(&self, config: Config, schema: &SchemaRef, _mode: Mode) -> Result<()> {
         config.endpoint.check()?;
         header_name(&config.idempotency_header)?;
         if let Some(name) = config.key.iter().find(|name| schema.index_of(name).is_err()) {
@@ -141,51 +142,30 @@ impl SinkConnector for HttpSink {
             return Err(invalid(format!("`idField` names `{name}`, which the rows have already"))
                 .help("choose another name"));
         }
-        if config.batch_rows.is_some_and(|rows| rows > config.most_rows()) {
-            return Err(invalid("`format: object` and `idempotency: row` send one row a request")
-                .help("leave `batchRows` out"));
-        }
         TextFormat::Ndjson.encoder(schema).map(drop)
     }
 
-    fn keeps_together(&self, config: &Value) -> Vec<String> {
-        Config::parse(config).map(|config| config.key).unwrap_or_default()
-    }
-
-    fn target(&self, config: &Value) -> Value {
-        config["url"].clone()
-    }
-
-    fn alters_rows(&self, setting: &str) -> bool {
-        setting == "idField"
-    }
-
-    fn for_replay(&self, mut config: Value) -> Value {
-        // A server that has stored its refusal under the row's key would only repeat it.
-        if config["idempotency"] == "row" {
-            config["idempotency"] = "request".into();
-            config["batchRows"] = 1.into();
+    fn target_info(&self, config: Config) -> TargetInfo {
+        let bytes = config.batch_bytes.saturating_mul(2 * config.concurrency) as u64;
+        TargetInfo {
+            identity: Some(config.endpoint.url.into()),
+            key_columns: config.key,
+            memory_estimate: Held { bytes, setting: Some("batchBytes") },
+            replay_overrides: match config.idempotency {
+                // A server that has stored its refusal under the row's key would only repeat it.
+                Idempotency::Row => vec![("idempotency", "request".into()), ("batchRows", 1.into())],
+                _ => Vec::new(),
+            },
+            ..TargetInfo::default()
         }
-        config
     }
 
-    fn holds(&self, config: &Value) -> Held {
-        let bytes = Config::parse(config)
-            .map_or(0, |config| config.batch_bytes.saturating_mul(2 * config.concurrency));
-        Held { bytes: bytes as u64, setting: Some("batchBytes") }
-    }
-
-    fn newer(&self, config: &Value) -> Vec<String> {
-        settings::newer("sink http", config)
-    }
-
-    async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
-        let client = Client::new(Config::parse(&request.config)?.endpoint, Bodies::default())?;
+    async fn test_connection(&self, config: Config, _: &SinkRequest) -> Result<Probe> {
+        let client = Client::new(config.endpoint, Bodies::default())?;
         client.probe(client.url.clone()).await
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        let config = Config::parse(&context.config)?;
+    async fn open(&self, config: Config, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let client = Client::new(config.endpoint.clone(), Bodies::default())?;
         Ok(Box::new(Writer {
             name: format!("{}/{}", context.pipeline, context.name),
@@ -194,7 +174,7 @@ impl SinkConnector for HttpSink {
         }))
     }
 
-    async fn committer(&self, _context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: Config, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(NoLedger::default()))
     }
 }

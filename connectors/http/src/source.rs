@@ -4,20 +4,18 @@ use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use conveyor_model::connector::{ConnectorSpec, Probe};
+use conveyor_connector_sdk::settings::{Settings, names};
+use conveyor_connector_sdk::typed::{InputInfo, TypedSource};
+use conveyor_model::connector::Probe;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Pushdown, Read, Rereader, Source, SourceConnector, SourceContext,
-    Survival,
-};
+use conveyor_model::source::{DiscoverRequest, Examined, Read, Rereader, Source, SourceContext, Survival};
 use conveyor_model::{Error, Kind, Position, Positions, Result, SplitState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::body::{self, Columns};
-use super::{NAME, fields, invalid, poll, server};
-use crate::settings;
+use super::{invalid, poll, server};
 
 /// Longest wait before [`Read::Idle`].
 pub(super) const IDLE: Duration = Duration::from_millis(100);
@@ -28,46 +26,47 @@ const VERSION: u32 = 1;
 #[derive(Debug, Default)]
 pub struct HttpSource;
 
-enum Config {
-    Server(Box<server::Config>),
-    Poll(Box<poll::Config>),
+/// Rows that clients post, acknowledged after their checkpoint (`listen`), or rows polled from an API (`url`).
+#[derive(Settings)]
+#[setting(connector = "http", validate = Self::validate)]
+pub struct Config {
+    #[setting(flatten)]
+    server: Option<server::Config>,
+    #[setting(flatten)]
+    poll: Option<poll::Config>,
 }
 
 impl Config {
-    fn parse(config: &Value) -> Result<Self> {
-        let has = |name: &str| config.get(name).is_some();
-        if has("listen") == has("url") {
-            return Err(invalid("a source needs either `listen` or `url`")
-                .help("`listen` takes rows from clients, `url` polls a server"));
-        }
-        let (own, foreign) =
-            if has("url") { ("url", &fields::OF_SERVER[..]) } else { ("listen", &fields::OF_POLL[..]) };
-        if let Some(name) = foreign.iter().find(|name| has(name)) {
-            return Err(invalid(format!("`{name}` has no meaning with `{own}`")).help("leave it out"));
-        }
-        if has("url") {
-            settings::parse(NAME, config).map(Self::Poll)
-        } else {
-            settings::parse(NAME, config).map(Self::Server)
+    fn validate(&mut self, written: &Value) -> Result<()> {
+        let (of_server, of_poll) = (names::<server::Config>(), names::<poll::Config>());
+        let (mode, own, other) = match (&self.server, &self.poll) {
+            (Some(_), None) => ("listen", of_server, of_poll),
+            (None, Some(_)) => ("url", of_poll, of_server),
+            _ => return Err(no_mode()),
+        };
+        match other.iter().find(|name| !own.contains(name) && written.get(name).is_some()) {
+            Some(name) => Err(invalid(format!("`{name}` has no meaning with `{mode}`")).help("leave it out")),
+            None => Ok(()),
         }
     }
 }
 
+fn no_mode() -> Error {
+    invalid("a source needs either `listen` or `url`")
+        .help("`listen` takes rows from clients, `url` polls a server")
+}
+
 #[async_trait]
-impl SourceConnector for HttpSource {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &fields::SOURCE
+impl TypedSource for HttpSource {
+    type Settings = Config;
+
+    fn input(&self, config: &Config) -> InputInfo {
+        let url = config.poll.as_ref().map(|poll| poll.endpoint.url.as_str());
+        let address = url.or(config.server.as_ref().map(|server| server.listen.as_str()));
+        InputInfo { identity: Some(address.into()), ..InputInfo::default() }
     }
 
-    fn newer(&self, config: &Value) -> Vec<String> {
-        settings::newer("source http", config)
-    }
-
-    fn place(&self, config: &Value) -> Value {
-        config.get("url").unwrap_or(&config["listen"]).clone()
-    }
-
-    fn positions_after(&self, before: &Value, after: &Value) -> Survival {
+    fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
         match (before.get("url"), after.get("url")) {
             (None, None) => Survival::Whole,
             (Some(_), Some(_)) => poll::survival(before, after),
@@ -77,45 +76,39 @@ impl SourceConnector for HttpSource {
         }
     }
 
-    fn alters_rows(&self, setting: &str) -> bool {
-        matches!(setting, "format" | "records")
-    }
-
-    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request).await?.discovered)
-    }
-
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+    async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let mut warnings = Vec::new();
-        let (schema, note) = match Config::parse(&request.config)? {
-            Config::Server(config) => config.discover(request)?,
-            Config::Poll(config) => config.discover(&request.declared, &mut warnings).await?,
+        let (schema, note) = match &config.server {
+            Some(server) => server.discover(request)?,
+            None => {
+                config.poll.as_ref().ok_or_else(no_mode)?.discover(&request.declared, &mut warnings).await?
+            }
         };
-        let discovered = Discovered { schema, projection: true, predicate: Pushdown::No, notes: vec![note] };
-        Ok(Examined { discovered, config: request.config.clone(), warnings })
+        Ok(Examined { warnings, ..Examined::new(request, schema, vec![note]) })
     }
 
-    async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
-        let columns = self.discover(request).await?.schema.fields().len();
-        let seen = match Config::parse(&request.config)? {
-            Config::Server(config) => config.probe().await?,
-            Config::Poll(_) => "the first page can be read".to_owned(),
+    async fn test_connection(&self, config: &Config, request: &DiscoverRequest) -> Result<Probe> {
+        let columns =
+            self.discover(config, request, &Positions::new()).await?.discovered.schema.fields().len();
+        let seen = match &config.server {
+            Some(server) => server.probe().await?,
+            None => "the first page can be read".to_owned(),
         };
         Ok(Probe::of([format!("{columns} columns"), seen]))
     }
 
-    fn rereader(&self, context: &SourceContext, split: &str) -> Result<Box<dyn Rereader>> {
+    fn replay_decoder(&self, _: Config, context: &SourceContext, split: &str) -> Result<Box<dyn Rereader>> {
         body::rereader(context, split)
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
         let columns = Columns::new(&context.full_schema, &context.projection)?;
         if context.subtask > 0 {
             return Ok(Box::new(IdleSubtask { schema: columns.wanted, ended: context.mode == Mode::Job }));
         }
-        match Config::parse(&context.config)? {
-            Config::Server(config) => config.open(context, columns).await,
-            Config::Poll(config) => config.open(context, columns),
+        match config.server {
+            Some(server) => server.open(context, columns).await,
+            None => config.poll.ok_or_else(no_mode)?.open(context, columns),
         }
     }
 }

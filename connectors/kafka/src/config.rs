@@ -1,52 +1,61 @@
 //! The settings that source and sink share.
 
+use std::time::Duration;
+
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::tls::Tls;
+use conveyor_model::connector::FieldKind;
 use conveyor_model::secret::{SecretRef, Secrets as _};
 use conveyor_model::{Error, Result};
 use conveyor_objects::EnvSecrets;
-use serde::Deserialize;
-use serde_json::Value;
 
 use super::patience::Patience;
 use super::registry::RegistryConfig;
 use super::wire::is_topic_name;
 
 /// How a cluster is reached.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone, Settings)]
+#[setting(operational)]
 pub(crate) struct Connection {
+    /// Bootstrap brokers, as `host:port`.
     pub(super) brokers: Vec<String>,
+    /// SASL authentication.
     pub(super) sasl: Option<Sasl>,
+    /// Encrypts the connections to the brokers. `{}` trusts the system's CAs.
     pub(super) tls: Option<Tls>,
-    retry_timeout: Option<u64>,
-    #[serde(default)]
+    /// How long a running pipeline retries unreachable brokers or an unreachable registry before it fails.
+    #[setting(default = "15m")]
+    retry_timeout: Duration,
+    /// Client properties, with Kafka's names. Only these are supported.
+    #[setting(default)]
     pub(super) properties: Properties,
 }
 
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Settings)]
 pub(super) struct Sasl {
+    /// The mechanism that the broker's listener uses.
     pub(super) mechanism: Mechanism,
-    #[serde(default)]
+    /// User name. Not used with `OAUTHBEARER`.
+    #[setting(default)]
     pub(super) username: String,
+    /// The password, or the token for `OAUTHBEARER`. It is read again for each connection.
     pub(super) password: SecretRef,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(super) enum Mechanism {
-    #[serde(rename = "PLAIN")]
+    #[setting(name = "PLAIN")]
     Plain,
-    #[serde(rename = "SCRAM-SHA-256")]
+    #[setting(name = "SCRAM-SHA-256")]
     ScramSha256,
-    #[serde(rename = "SCRAM-SHA-512")]
+    #[setting(name = "SCRAM-SHA-512")]
     ScramSha512,
-    #[serde(rename = "OAUTHBEARER")]
+    #[setting(name = "OAUTHBEARER")]
     Bearer,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(super) enum Format {
-    #[default]
     Json,
     Avro,
     Protobuf,
@@ -54,64 +63,60 @@ pub(super) enum Format {
 }
 
 /// The client properties that a manifest may set.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Debug, Clone, Settings)]
+#[setting(default)]
 pub(super) struct Properties {
-    #[serde(rename = "client.id")]
-    pub(super) client_id: String,
-    #[serde(rename = "request.timeout.ms")]
-    pub(super) request_ms: u64,
-    #[serde(rename = "socket.connection.setup.timeout.ms")]
-    pub(super) connect_ms: u64,
-    #[serde(rename = "metadata.max.age.ms")]
-    pub(super) metadata_ms: u64,
-    #[serde(rename = "send.buffer.bytes")]
-    pub(super) send_buffer: Option<usize>,
-    #[serde(rename = "receive.buffer.bytes")]
-    pub(super) receive_buffer: Option<usize>,
-    #[serde(rename = "isolation.level")]
+    /// Whether records of open and aborted transactions are read.
+    #[setting(name = "isolation.level", default = "read_committed", only = Source)]
+    #[setting(kind = OneOf(&["read_committed", "read_uncommitted"]))]
     isolation: String,
-    #[serde(rename = "fetch.max.bytes")]
+    /// Bytes that a subtask requests from all brokers together.
+    #[setting(name = "fetch.max.bytes", kind = Size, default = "4MiB", only = Source)]
     pub(super) fetch_bytes: usize,
-    #[serde(rename = "max.partition.fetch.bytes")]
+    /// Bytes of one partition in a fetch. By default its share, and at least 1MiB.
+    #[setting(name = "max.partition.fetch.bytes", kind = Size, only = Source)]
     pub(super) partition_bytes: Option<usize>,
-    #[serde(rename = "fetch.min.bytes")]
+    /// Bytes that a broker waits for before it responds.
+    #[setting(name = "fetch.min.bytes", default = 1, min = 1, max = 1 << 26, only = Source)]
     pub(super) fetch_min_bytes: i32,
-    #[serde(rename = "fetch.max.wait.ms")]
+    /// How long a broker waits for `fetch.min.bytes`.
+    #[setting(name = "fetch.max.wait.ms", kind = MILLISECONDS, default = 500, only = Source)]
     pub(super) fetch_wait_ms: u64,
-    #[serde(rename = "transaction.timeout.ms")]
+    /// Time limit for writing the rows of one checkpoint. If a pipeline is killed and not restarted, consumers are blocked this long.
+    #[setting(name = "transaction.timeout.ms", kind = MILLISECONDS, default = 300_000, only = Sink)]
     pub(super) transaction_ms: i32,
-    #[serde(rename = "batch.size")]
+    /// Size of a record batch before compression.
+    #[setting(name = "batch.size", kind = Size, default = 1_000_000, only = Sink)]
     pub(super) batch_bytes: usize,
-    #[serde(rename = "max.request.size")]
+    /// Maximum size of a record. The topic's own limit also applies.
+    #[setting(name = "max.request.size", kind = Size, default = "64MiB", only = Sink)]
     pub(super) request_bytes: usize,
+    /// The client's name in the brokers' logs and quotas.
+    #[setting(name = "client.id", default = "conveyor")]
+    pub(super) client_id: String,
+    /// Timeout of one request.
+    #[setting(name = "request.timeout.ms", kind = MILLISECONDS, default = 30_000)]
+    pub(super) request_ms: u64,
+    /// Timeout for connecting and authenticating.
+    #[setting(name = "socket.connection.setup.timeout.ms", kind = MILLISECONDS, default = 10_000)]
+    pub(super) connect_ms: u64,
+    /// How often to check for new partitions.
+    #[setting(name = "metadata.max.age.ms", kind = MILLISECONDS, default = 5_000)]
+    pub(super) metadata_ms: u64,
+    /// Size of a socket's send buffer.
+    #[setting(name = "send.buffer.bytes", kind = Size)]
+    pub(super) send_buffer: Option<usize>,
+    /// Size of a socket's receive buffer.
+    #[setting(name = "receive.buffer.bytes", kind = Size)]
+    pub(super) receive_buffer: Option<usize>,
 }
+
+const MILLISECONDS: FieldKind = FieldKind::Integer { min: 10, max: 86_400_000 };
 
 /// Most bytes in any property: a connection takes no message of over 100 MiB.
 const MAX_BYTES: usize = 64 << 20;
 /// Longest wait for one answer in `doctor` and `plan --check`.
 const CHECK_REQUEST_MS: u64 = 12_000;
-
-impl Default for Properties {
-    fn default() -> Self {
-        Self {
-            client_id: "conveyor".to_owned(),
-            request_ms: 30_000,
-            connect_ms: 10_000,
-            metadata_ms: 5_000,
-            send_buffer: None,
-            receive_buffer: None,
-            isolation: "read_committed".to_owned(),
-            fetch_bytes: 4 << 20,
-            partition_bytes: None,
-            fetch_min_bytes: 1,
-            fetch_wait_ms: 500,
-            transaction_ms: 300_000,
-            batch_bytes: 1_000_000,
-            request_bytes: MAX_BYTES,
-        }
-    }
-}
 
 impl Properties {
     pub(super) fn reads_committed(&self) -> bool {
@@ -120,6 +125,13 @@ impl Properties {
 }
 
 impl Connection {
+    /// Identifies the cluster, in whatever order the brokers are listed.
+    pub(super) fn sorted_brokers(&self) -> Vec<String> {
+        let mut brokers = self.brokers.clone();
+        brokers.sort_unstable();
+        brokers
+    }
+
     /// For a check that somebody waits for: a silent broker is named before the check as a whole is given up.
     pub(super) fn shorten_timeout(&mut self) {
         self.properties.request_ms = self.properties.request_ms.min(CHECK_REQUEST_MS);
@@ -158,7 +170,7 @@ impl Connection {
     }
 
     pub(super) fn patience(&self) -> Patience {
-        Patience::new(self.retry_timeout.unwrap_or(15 * 60 * 1000))
+        Patience::new(self.retry_timeout.as_millis() as u64)
     }
 }
 
@@ -199,11 +211,4 @@ pub(super) fn topic_missing(name: &str) -> Error {
 pub(super) fn reveal(secret: &SecretRef) -> Result<String> {
     String::from_utf8(EnvSecrets.resolve(secret)?)
         .map_err(|_| invalid("a secret is not UTF-8").help("store it as text"))
-}
-
-/// A list of names whose order means nothing.
-pub(super) fn sorted(names: &Value) -> Vec<&str> {
-    let mut names: Vec<&str> = names.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    names.sort_unstable();
-    names
 }

@@ -4,7 +4,6 @@
 //! registry. Guarantees and rights are in `docs/systems/kafka.md`, the reasons in ADR 20.
 
 mod config;
-mod fields;
 mod patience;
 mod registry;
 mod sink;
@@ -13,9 +12,6 @@ mod values;
 mod varint;
 mod wire;
 
-use std::sync::Arc;
-
-use conveyor_connector_sdk::settings;
 use conveyor_model::connector::Registry;
 
 pub use sink::KafkaSink;
@@ -23,6 +19,6 @@ pub use source::KafkaSource;
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
-    registry.sources.insert("kafka", Arc::new(KafkaSource::default()));
-    registry.sinks.insert("kafka", Arc::new(KafkaSink));
+    registry.add_source(KafkaSource::default());
+    registry.add_sink(KafkaSink);
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::tls::Tls;
 use conveyor_model::secret::SecretRef;
 use conveyor_model::{Error, Kind, Result};
@@ -21,13 +22,19 @@ const MAX_REFERENCES: usize = 1000;
 /// Newest versions of a subject that a Protobuf schema is compared with.
 const MAX_VERSIONS: usize = 100;
 
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Settings)]
 pub(super) struct RegistryConfig {
+    /// Base URL of the API.
     url: String,
+    /// The subject of the value schema.
+    #[setting(shown_default = "TOPIC-value")]
     subject: Option<String>,
+    /// User name or API key.
     username: Option<String>,
+    /// The password or API secret. Without `username`, a bearer token.
     password: Option<SecretRef>,
-    #[serde(default)]
+    /// Certificates for an `https` URL.
+    #[setting(default)]
     tls: Tls,
 }
 

@@ -13,19 +13,17 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use conveyor_model::connector::{ConnectorSpec, Probe};
+use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
+use conveyor_model::connector::Probe;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{
-    Committer, Held, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging,
-};
+use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{PipelineId, Result};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::config::SinkConfig;
 use self::ledger::Ledger;
 use self::target::Target;
-use super::config::{invalid, sorted};
-use super::fields;
+use super::config::invalid;
 use super::patience::briefly;
 use super::registry::Registry;
 use super::wire::Producer;
@@ -34,57 +32,41 @@ use super::wire::Producer;
 pub struct KafkaSink;
 
 #[async_trait]
-impl SinkConnector for KafkaSink {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &fields::SINK
+impl TypedSink for KafkaSink {
+    type Settings = SinkConfig;
+
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
     }
 
-    fn delivery(&self) -> Delivery {
-        Delivery::ExactlyOnce
+    fn check_schema(&self, config: SinkConfig, schema: &SchemaRef, _mode: Mode) -> Result<()> {
+        layout::Layout::new(&config, schema).map(drop)
     }
 
-    fn check(&self, config: &Value, schema: &SchemaRef, _mode: Mode) -> Result<()> {
-        layout::Layout::new(&SinkConfig::parse(config)?, schema).map(drop)
+    fn target_info(&self, config: SinkConfig) -> TargetInfo {
+        let (brokers, ledger) =
+            (config.connection.sorted_brokers(), [config.ledger_topic, config.transactional_id_prefix]);
+        TargetInfo {
+            identity: Some(json!({"brokers": brokers, "topic": config.topic, "ledger": ledger})),
+            description: config.topic.map(|topic| format!("the topic {topic}")),
+            key_columns: Vec::from_iter(config.key.or(config.partition_column)),
+            memory_estimate: Held {
+                bytes: subtask::OPEN_BYTES as u64 + conveyor_connector_sdk::staged::HELD_BYTES,
+                setting: None,
+            },
+            ..TargetInfo::default()
+        }
     }
 
-    fn keeps_together(&self, config: &Value) -> Vec<String> {
-        config["key"].as_str().or(config["partitionColumn"].as_str()).map(str::to_owned).into_iter().collect()
-    }
-
-    fn destination(&self, config: &Value) -> Option<String> {
-        Some(format!("the topic {}", config["topic"].as_str()?))
-    }
-
-    fn target(&self, config: &Value) -> Value {
-        let ledger =
-            SinkConfig::parse(config).ok().map(|config| json!([config.ledger_topic(), config.prefix()]));
-        json!({"brokers": sorted(&config["brokers"]), "topic": config["topic"], "ledger": ledger})
-    }
-
-    fn product(&self, config: &Value, _schema: &SchemaRef, mode: Mode) -> Option<Product> {
+    fn output_info(&self, config: SinkConfig, _schema: &SchemaRef, mode: Mode) -> OutputInfo {
         // A job ends at the offsets of its start, so it may write to the topic that it reads.
-        let name = json!([sorted(&config["brokers"]), config["topic"].as_str()?]).to_string();
-        (mode == Mode::Streaming && config["topicColumn"].is_null()).then_some(Product { name, only: false })
+        let topic = config.topic.filter(|_| mode == Mode::Streaming && config.topic_column.is_none());
+        let name = topic.map(|topic| json!([config.connection.sorted_brokers(), topic]).to_string());
+        let product = name.map(|name| Product { name, only: false });
+        OutputInfo { product, stores_types: config.format.has_schemas(), parts_layout: None }
     }
 
-    fn alters_rows(&self, setting: &str) -> bool {
-        fields::alters_rows(setting)
-    }
-
-    fn writes_types(&self, config: &Value, _schema: &SchemaRef, _mode: Mode) -> bool {
-        SinkConfig::parse(config).is_ok_and(|config| config.format.has_schemas())
-    }
-
-    fn holds(&self, _config: &Value) -> Held {
-        Held { bytes: subtask::OPEN_BYTES as u64 + conveyor_connector_sdk::staged::HELD_BYTES, setting: None }
-    }
-
-    fn newer(&self, config: &Value) -> Vec<String> {
-        crate::settings::newer("sink kafka", config)
-    }
-
-    async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
-        let mut config = SinkConfig::parse(&request.config)?;
+    async fn test_connection(&self, mut config: SinkConfig, request: &SinkRequest) -> Result<Probe> {
         config.connection.shorten_timeout();
         let target = Target::new(config);
         let Target { config, client } = &target;
@@ -129,19 +111,25 @@ impl SinkConnector for KafkaSink {
         Ok(Probe { seen })
     }
 
-    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
-        Ok(Box::new(subtask::Subtask::open(SinkConfig::parse(&context.config)?, context, staging).await?))
+    async fn open(
+        &self,
+        config: SinkConfig,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Sink>> {
+        Ok(Box::new(subtask::Subtask::open(config, context, staging).await?))
     }
 
-    async fn committer_staged(
+    async fn committer(
         &self,
+        config: SinkConfig,
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
         if context.delivery == Delivery::AtLeastOnce {
             return Ok(Box::new(conveyor_connector_sdk::plain::NoLedger::default()));
         }
-        let target = Target::new(SinkConfig::parse(&context.config)?);
+        let target = Target::new(config);
         let ledger = ledger(&target, &context.pipeline, &context.name);
         Ok(Box::new(commit::Transactions::new(target, ledger, context, staging)))
     }
@@ -150,7 +138,7 @@ impl SinkConnector for KafkaSink {
 fn ledger(Target { config, client }: &Target, pipeline: &PipelineId, sink: &str) -> Ledger {
     Ledger {
         client: client.clone(),
-        topic: config.ledger_topic().into(),
+        topic: config.ledger_topic.as_str().into(),
         key: config.transactional_id(pipeline, sink),
     }
 }

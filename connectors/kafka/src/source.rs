@@ -11,21 +11,21 @@ mod place;
 mod rows;
 mod subtask;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use conveyor_model::Result;
-use conveyor_model::connector::{ConnectorSpec, Probe};
-use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Rereader, Source, SourceConnector, SourceContext, Survival,
-};
+use conveyor_connector_sdk::settings::Setting as _;
+use conveyor_connector_sdk::typed::{InputInfo, TypedSource};
+use conveyor_model::connector::Probe;
+use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
+use conveyor_model::{Positions, Result};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use self::config::SourceConfig;
 use self::rows::Rows;
-use super::config::{sorted, topic_missing};
-use super::fields;
+use super::config::topic_missing;
 use super::patience::briefly;
 use super::wire::Client;
 
@@ -37,32 +37,31 @@ pub struct KafkaSource {
 }
 
 #[async_trait]
-impl SourceConnector for KafkaSource {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &fields::SOURCE
+impl TypedSource for KafkaSource {
+    type Settings = SourceConfig;
+
+    async fn discover(
+        &self,
+        config: &SourceConfig,
+        request: &DiscoverRequest,
+        _: &Positions,
+    ) -> Result<Examined> {
+        discover::examine(config, request).await
     }
 
-    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(discover::examine(request).await?.discovered)
+    fn reads_product(&self, config: &SourceConfig, product: &str) -> bool {
+        let name = |topic| json!([config.connection.sorted_brokers(), topic]).to_string();
+        config.topics.iter().any(|topic| name(topic) == product)
     }
 
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
-        discover::examine(request).await
+    fn input(&self, config: &SourceConfig) -> InputInfo {
+        let identity = json!({"brokers": config.connection.sorted_brokers(), "topics": config.topics});
+        InputInfo { identity: Some(identity), ..InputInfo::default() }
     }
 
-    fn reads(&self, config: &Value, product: &str) -> bool {
-        let name = |topic| json!([sorted(&config["brokers"]), topic]).to_string();
-        sorted(&config["topics"]).into_iter().any(|topic| name(topic) == product)
-    }
-
-    fn place(&self, config: &Value) -> Value {
-        json!({"brokers": sorted(&config["brokers"]), "topics": sorted(&config["topics"])})
-    }
-
-    fn positions_after(&self, before: &Value, after: &Value) -> Survival {
-        let known = sorted(&before["topics"]);
-        let new: Vec<&str> =
-            sorted(&after["topics"]).into_iter().filter(|topic| !known.contains(topic)).collect();
+    fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
+        let topics = |config: &Value| BTreeSet::<String>::parse(&config["topics"]).unwrap_or_default();
+        let new = Vec::from_iter(&topics(after) - &topics(before));
         // Other brokers may be the same cluster: the topic's id in each position tells when they are asked.
         match new.is_empty() {
             true => Survival::Whole,
@@ -73,16 +72,8 @@ impl SourceConnector for KafkaSource {
         }
     }
 
-    fn alters_rows(&self, setting: &str) -> bool {
-        fields::alters_rows(setting)
-    }
-
-    fn newer(&self, config: &Value) -> Vec<String> {
-        crate::settings::newer("source kafka", config)
-    }
-
-    async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
-        let mut config = SourceConfig::parse(&request.config)?;
+    async fn test_connection(&self, settings: &SourceConfig, request: &DiscoverRequest) -> Result<Probe> {
+        let mut config = settings.clone();
         config.connection.shorten_timeout();
         let (client, mut seen) = (Client::new(&config.connection), Vec::new());
         for name in &config.topics {
@@ -96,11 +87,19 @@ impl SourceConnector for KafkaSource {
             seen.push(briefly(read).await?);
         }
         seen.push(format!("brokers: {}", client.brokers()));
-        seen.push(format!("columns: {}", self.discover(request).await?.schema.fields().len()));
+        seen.push(format!(
+            "columns: {}",
+            discover::examine(settings, request).await?.discovered.schema.fields().len()
+        ));
         Ok(Probe { seen })
     }
 
-    fn rereader(&self, context: &SourceContext, split: &str) -> Result<Box<dyn Rereader>> {
+    fn replay_decoder(
+        &self,
+        config: SourceConfig,
+        context: &SourceContext,
+        split: &str,
+    ) -> Result<Box<dyn Rereader>> {
         let same = |known: &SourceContext| {
             (&known.config, &known.full_schema, &known.projection, &known.predicate)
                 == (&context.config, &context.full_schema, &context.projection, &context.predicate)
@@ -108,15 +107,12 @@ impl SourceConnector for KafkaSource {
         let mut replayed = self.replayed.lock();
         let known = match replayed.take().filter(|(known, _)| same(known)) {
             Some(known) => known,
-            None => (
-                context.clone(),
-                Arc::new(Mutex::new(Rows::new(&SourceConfig::parse(&context.config)?, context)?)),
-            ),
+            None => (context.clone(), Arc::new(Mutex::new(Rows::new(&config, context)?))),
         };
         Ok(Box::new(letter::Letters { rows: replayed.insert(known).1.clone(), split: split.to_owned() }))
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
-        Ok(Box::new(subtask::Subtask::open(&SourceConfig::parse(&context.config)?, &context).await?))
+    async fn open(&self, config: SourceConfig, context: SourceContext) -> Result<Box<dyn Source>> {
+        Ok(Box::new(subtask::Subtask::open(&config, &context).await?))
     }
 }

@@ -14,9 +14,11 @@ mod stream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, Int64Array};
 use arrow::datatypes::FieldRef;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
@@ -31,10 +33,6 @@ use super::rows::Untyped;
 use super::source::Feed;
 use super::sql::TableName;
 use super::types::{Builtin, Type};
-
-/// Names of the [`Settings`], the required one first.
-pub(super) const SETTINGS: &[&str] =
-    &["tables", "snapshot", "slot", "publication", "schemaChanges", "toast", "heartbeat"];
 
 /// `insert`, `update`, `delete` or `truncate`.
 pub(super) const CHANGE: &str = "_change";
@@ -63,32 +61,41 @@ pub(super) fn is_added(column: &str) -> bool {
     ADDED.iter().any(|(name, _)| *name == column)
 }
 
-/// Settings of `mode: changes`.
-#[derive(Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+/// Settings of `mode: changes`, the required one first.
+#[derive(Clone, Settings)]
+#[setting(operational)]
 pub(super) struct Settings {
-    tables: Vec<String>,
-    snapshot: Option<bool>,
+    /// With `mode: changes`: the tables, as `schema.table`.
+    pub(super) tables: Vec<String>,
+    /// With `mode: changes`: first reads the existing rows of each table, as inserts.
+    #[setting(default = true)]
+    snapshot: bool,
+    /// With `mode: changes`: name of the replication slot. By default it is derived from the names of the pipeline and the source.
     slot: Option<String>,
+    /// With `mode: changes`: an existing publication of the tables. By default one is created with the name of the slot.
     publication: Option<String>,
+    /// With `mode: changes`: what to do when a table's columns change: stop (`halt`), continue with new columns in `_extra` (`evolve`),
+    /// or turn its changes into dead letters (`dlq`).
+    #[setting(default = "halt", alters_rows)]
     schema_changes: SchemaChanges,
+    /// With `mode: changes`: what to do when an update omits a large unchanged (TOAST) value: read it from the table (`fetch`), stop
+    /// (`halt`), or make a dead letter (`dlq`).
+    #[setting(default = "fetch", alters_rows)]
     toast: Toast,
-    heartbeat: Option<u64>,
+    /// With `mode: changes`: how often the slot advances while the tables do not change.
+    #[setting(default = "10s")]
+    heartbeat: Duration,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, PartialEq, Settings)]
 enum SchemaChanges {
-    #[default]
     Halt,
     Evolve,
     Dlq,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, PartialEq, Settings)]
 enum Toast {
-    #[default]
     Fetch,
     Halt,
     Dlq,

@@ -16,9 +16,6 @@ mod sql;
 mod types;
 mod values;
 
-use std::sync::Arc;
-
-use conveyor_connector_sdk::settings;
 use conveyor_model::connector::Registry;
 
 pub use lookup::PostgresLookup;
@@ -27,7 +24,7 @@ pub use source::PostgresSource;
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
-    registry.sources.insert("postgres", Arc::new(PostgresSource));
-    registry.sinks.insert("postgres", Arc::new(PostgresSink));
-    registry.lookups.insert("postgres", Arc::new(PostgresLookup));
+    registry.add_source(PostgresSource);
+    registry.add_sink(PostgresSink);
+    registry.add_lookup(PostgresLookup);
 }

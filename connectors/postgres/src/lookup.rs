@@ -5,10 +5,11 @@ use std::sync::Arc;
 use arrow::array::{Array, RecordBatch};
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::typed::TypedLookup;
 use conveyor_model::batch::BATCH_ROWS;
-use conveyor_model::connector::fields::field;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, Probe};
-use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
+use conveyor_model::connector::Probe;
+use conveyor_model::lookup::{KeyedTable, LookupRequest};
 use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 
@@ -22,25 +23,26 @@ use super::{query, values};
 /// Most keys in one statement.
 const KEYS: usize = 500;
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "postgres",
-    doc: "A table, view or query of PostgreSQL, loaded whole or asked by key.",
-    fields: &[
-        server::URL,
-        server::PASSWORD,
-        field("table", FieldKind::Text, None, "The table or view, as `schema.table`."),
-        field("query", FieldKind::Text, None, "A `SELECT`, in place of `table`."),
-        field(
-            "mode",
-            FieldKind::OneOf(&["bulk", "key"]),
-            Some("bulk"),
-            "`bulk` loads all rows, again after each `refresh`; `key` asks for the keys that come, and keeps the answers for that time.",
-        ),
-        server::TLS,
-        server::TIMEOUT,
-        server::RETRY_TIMEOUT,
-    ],
-};
+/// A PostgreSQL table, view or query, loaded whole or queried by key.
+#[derive(Settings)]
+#[setting(connector = "postgres")]
+pub struct Config {
+    /// The table or view, as `schema.table`.
+    table: Option<String>,
+    /// A `SELECT`, instead of `table`.
+    query: Option<String>,
+    /// `bulk` loads all rows, and again after each `refresh`. `key` queries the keys that occur, and caches the results for `refresh`.
+    #[setting(default = "bulk")]
+    mode: LookupMode,
+    #[setting(flatten)]
+    server: server::Settings,
+}
+
+#[derive(PartialEq, Settings)]
+enum LookupMode {
+    Bulk,
+    Key,
+}
 
 /// The lookup `postgres`.
 #[derive(Debug, Default)]
@@ -57,8 +59,12 @@ struct Relation {
 }
 
 impl Relation {
-    async fn open(request: &LookupRequest, projection: &[String]) -> Result<(Self, Connection)> {
-        let from = match (request.config["table"].as_str(), request.config["query"].as_str()) {
+    async fn open(
+        config: &Config,
+        request: &LookupRequest,
+        projection: &[String],
+    ) -> Result<(Self, Connection)> {
+        let from = match (&config.table, &config.query) {
             (Some(table), None) => TableName::parse(table)?.sql(),
             (None, Some(query)) => subquery(query),
             _ => {
@@ -69,7 +75,7 @@ impl Relation {
                 .help("give one of them"));
             }
         };
-        let server = Server::new(&request.config, READER)?;
+        let server = Server::new(&config.server, READER)?;
         let connection = Connection::open(&server).await?;
         let columns = query::columns(&connection, &from).await?;
         let schema = Schema::new(types::fields(&columns, &request.declared)?);
@@ -153,17 +159,15 @@ impl KeyedTable for Relation {
 }
 
 #[async_trait]
-impl LookupConnector for PostgresLookup {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+impl TypedLookup for PostgresLookup {
+    type Settings = Config;
+
+    async fn discover(&self, config: &Config, request: &LookupRequest) -> Result<SchemaRef> {
+        Ok(Relation::open(config, request, &[]).await?.0.schema)
     }
 
-    async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef> {
-        Ok(Relation::open(request, &[]).await?.0.schema)
-    }
-
-    async fn load(&self, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
-        let (relation, connection) = Relation::open(request, &request.projection).await?;
+    async fn load(&self, config: Config, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
+        let (relation, connection) = Relation::open(&config, request, &request.projection).await?;
         let mut rows = connection.stream(&relation.select()).await?;
         let (mut texts, mut batches) = (Texts::new(relation.schema.fields().len()), Vec::new());
         while let Some(row) = rows.next().await? {
@@ -176,15 +180,20 @@ impl LookupConnector for PostgresLookup {
         Ok(batches)
     }
 
-    async fn keyed(&self, request: &LookupRequest, _keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
-        if request.config["mode"] != "key" {
+    async fn open_keyed(
+        &self,
+        config: Config,
+        request: &LookupRequest,
+        _keys: &[String],
+    ) -> Result<Option<Arc<dyn KeyedTable>>> {
+        if config.mode != LookupMode::Key {
             return Ok(None);
         }
-        Ok(Some(Arc::new(Relation::open(request, &request.projection).await?.0)))
+        Ok(Some(Arc::new(Relation::open(&config, request, &request.projection).await?.0)))
     }
 
-    async fn probe(&self, request: &LookupRequest) -> Result<Probe> {
-        let (relation, connection) = Relation::open(request, &[]).await?;
+    async fn test_connection(&self, config: &Config, request: &LookupRequest) -> Result<Probe> {
+        let (relation, connection) = Relation::open(config, request, &[]).await?;
         query::probe(&connection, &relation.from).await?;
         Ok(Probe::of([
             format!("server {}", connection.version),

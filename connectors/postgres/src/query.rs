@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use conveyor_connector_sdk::hash::hash;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -20,22 +21,27 @@ use super::source::Feed;
 use super::sql::{digest, list, literal, names, quoted, subquery};
 use super::types::{Type, no_column};
 
-/// Names of the [`Settings`], the required one first.
-pub(super) const SETTINGS: &[&str] = &["query", "incremental", "key", "pollInterval", "lateCommits"];
-
 /// Most rows of one value that a position names one by one.
 const TIES: usize = 10_000;
 
-/// Settings of `mode: query`.
-#[derive(Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// Settings of `mode: query`, the required one first.
+#[derive(Clone, Settings)]
+#[setting(operational)]
 pub(super) struct Settings {
+    /// With `mode: query`: a `SELECT`.
+    #[setting(alters_rows)]
     pub(super) query: String,
+    /// With `mode: query`: a column that increases with each new or changed row. Without it the query is read once.
     incremental: Option<String>,
-    #[serde(default)]
+    /// With `mode: query`: columns that distinguish rows with the same value of `incremental`. By default all columns.
+    #[setting(default)]
     key: Vec<String>,
-    poll_interval: Option<u64>,
-    late_commits: Option<u64>,
+    /// With `mode: query`: pause between two polls.
+    #[setting(default = "1s")]
+    poll_interval: Duration,
+    /// With `mode: query`: how long to wait for open transactions, which may still commit lower values of `incremental`.
+    #[setting(default = "10m")]
+    late_commits: Duration,
 }
 
 impl Settings {
@@ -207,7 +213,7 @@ impl Query<'_> {
                 return Ok(());
             }
             self.feed.quiet().await;
-            sleep(Duration::from_millis(self.settings.poll_interval.unwrap_or(1000))).await;
+            sleep(self.settings.poll_interval).await;
         }
     }
 
@@ -273,8 +279,7 @@ impl Query<'_> {
             "SELECT virtualxid, pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'virtualxid' AND mode = 'ExclusiveLock'
                 AND datname = current_database() AND usesysid IS NOT NULL AND application_name NOT IN ('{READER}', 'pg_dump')"
         );
-        let (began, limit) =
-            (Instant::now(), Duration::from_millis(self.settings.late_commits.unwrap_or(600_000)));
+        let (began, limit) = (Instant::now(), self.settings.late_commits);
         let mut left = if limit.is_zero() { Vec::new() } else { self.connection.rows(&open).await? };
         while !left.is_empty() {
             let processes = list(left.iter().filter_map(|row| row.get(1)));

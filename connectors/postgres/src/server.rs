@@ -6,15 +6,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use conveyor_connector_sdk::tls::{self, Tls};
-use conveyor_model::connector::fields::field;
-use conveyor_model::connector::{FieldKind, FieldSpec};
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::tls::Tls;
 use conveyor_model::secret::{SecretRef, Secrets as _};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_objects::EnvSecrets;
-use serde::Deserialize;
-use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -41,39 +38,23 @@ const CONNECT: Duration = Duration::from_secs(20);
 /// Time without an answer after which the status says so.
 const SLOW: Duration = Duration::from_secs(3);
 
-pub(super) const URL: FieldSpec = FieldSpec {
-    name: "url",
-    kind: FieldKind::Text,
-    required: true,
-    default: None,
-    doc: "`postgres://USER@HOST:PORT/DATABASE`. Other machines are reached by TLS with a checked certificate, unless it ends \
-        with `?sslmode=disable`.",
-};
-pub(super) const PASSWORD: FieldSpec =
-    field("password", FieldKind::Secret, None, "The user's password, read again for each connection.");
-pub(super) const TLS: FieldSpec = field(
-    "tls",
-    FieldKind::Object(&tls::FIELDS),
-    None,
-    "Certificates. With them TLS is used on this machine too.",
-);
-pub(super) const TIMEOUT: FieldSpec =
-    field("timeout", FieldKind::Duration, Some("10m"), "Longest wait for one answer of the server.");
-pub(super) const RETRY_TIMEOUT: FieldSpec = field(
-    "retryTimeout",
-    FieldKind::Duration,
-    Some("15m"),
-    "How long a running pipeline tries again while the server is away, full, or refuses the login.",
-);
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Settings {
+/// How the server is reached.
+#[derive(Clone, Settings)]
+#[setting(operational)]
+pub(super) struct Settings {
+    /// `postgres://USER@HOST:PORT/DATABASE`. Connections to other machines use TLS and verify the certificate, unless the URL ends with
+    /// `?sslmode=disable`.
     url: String,
+    /// The user's password. It is read again for each connection.
     password: Option<SecretRef>,
+    /// Certificates. If given, connections to this machine use TLS too.
     tls: Option<Tls>,
-    timeout: Option<u64>,
-    retry_timeout: Option<u64>,
+    /// How long to wait for one response from the server.
+    #[setting(default = "10m")]
+    timeout: Duration,
+    /// How long a running pipeline retries while the server is unreachable, is out of resources, or refuses the login.
+    #[setting(default = "15m")]
+    retry_timeout: Duration,
 }
 
 /// A connection's bytes, plain or encrypted.
@@ -96,8 +77,8 @@ pub(super) struct Server {
 
 impl Server {
     /// From a connector's settings, for sessions named [`READER`] or [`WRITER`].
-    pub(super) fn new(settings: &Value, application: &str) -> Result<Arc<Self>> {
-        let mut settings: Settings = crate::settings::parse("postgres", settings)?;
+    pub(super) fn new(settings: &Settings, application: &str) -> Result<Arc<Self>> {
+        let mut settings = settings.clone();
         let url = settings
             .url
             .replace("sslmode=verify-full", "sslmode=require")
@@ -132,7 +113,7 @@ impl Server {
         }
         let place = format!("{}:{port}/{database}", if host == "localhost" { "127.0.0.1" } else { &host });
         config.dbname(database).application_name(application);
-        let timeout = Duration::from_millis(settings.timeout.unwrap_or(600_000));
+        let timeout = settings.timeout;
         Ok(Arc::new(Self {
             config,
             place,
@@ -146,7 +127,7 @@ impl Server {
     }
 
     /// The database that settings name, whichever user logs in.
-    pub(super) fn place_of(settings: &Value) -> Option<String> {
+    pub(super) fn place_of(settings: &Settings) -> Option<String> {
         Self::new(settings, READER).ok().map(|server| server.place.clone())
     }
 
@@ -282,7 +263,7 @@ pub(super) struct Outage {
 impl Outage {
     /// The pause before the next try; or the error, if it will not pass or has lasted for `retryTimeout`.
     pub(super) fn pause(&mut self, server: &Server, error: Error) -> Result<Duration> {
-        let limit = Duration::from_millis(server.settings.retry_timeout.unwrap_or(900_000));
+        let limit = server.settings.retry_timeout;
         if error.kind() != Kind::Unavailable || self.since.get_or_insert_with(Instant::now).elapsed() >= limit
         {
             return Err(error);
@@ -305,13 +286,14 @@ impl Outage {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_connector_sdk::settings::Setting as _;
     use serde_json::json;
 
     use super::*;
 
     #[test]
     fn other_machines_get_tls_and_urls_hold_no_password() {
-        let server = |url: &str| Server::new(&json!({"url": url}), READER);
+        let server = |url: &str| Server::new(&Settings::parse(&json!({"url": url})).unwrap(), READER);
         let encrypted = |url| server(url).unwrap().settings.tls.is_some();
         assert!(
             encrypted("postgres://u@db.example/shop")

@@ -20,72 +20,50 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, SchemaRef};
 use async_trait::async_trait;
-use conveyor_model::connector::fields::field;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Probe};
-use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{
-    Committer, Held, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging,
-};
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
+use conveyor_model::connector::Probe;
+use conveyor_model::plan::Mode;
+use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Error, Result};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::ledger::Ledger;
 use self::target::Target;
-use super::changes::{CHANGE, is_added};
+use super::changes::is_added;
 use super::connection::Connection;
 use super::server::{self, Server, WRITER};
 use super::sql::{NAME_BYTES, TableName};
 use super::types::{declaration, no_column};
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "postgres",
-    doc: "A PostgreSQL table. Rows are appended, updated by key, or applied as changes, exactly once.",
-    fields: &[
-        server::URL,
-        server::PASSWORD,
-        FieldSpec {
-            name: "table",
-            kind: FieldKind::Text,
-            required: true,
-            default: None,
-            doc: "The table, as `schema.table`.",
-        },
-        field(
-            "mode",
-            FieldKind::OneOf(&["append", "upsert", "changes"]),
-            Some("append"),
-            "`upsert` replaces the row with the same key; `changes` also deletes and truncates, as the change column says.",
-        ),
-        field(
-            "key",
-            FieldKind::List(&FieldKind::Text),
-            None,
-            "Columns of a unique index; by default the table's primary key. A created table gets them as its primary key.",
-        ),
-        field(
-            "changeColumn",
-            FieldKind::Text,
-            Some(CHANGE),
-            "With `mode: changes`: the column that says `insert`, `update`, `delete` or `truncate`.",
-        ),
-        field("create", FieldKind::Bool, Some("true"), "Creates the table if it is not there."),
-        field(
-            "ledger",
-            FieldKind::Text,
-            None,
-            "The table that records written epochs; by default `conveyor_ledger` in the schema of `table`.",
-        ),
-        server::TLS,
-        server::TIMEOUT,
-        server::RETRY_TIMEOUT,
-    ],
-};
+/// Writes to a PostgreSQL table exactly once: appends rows, upserts them by key, or applies CDC changes.
+#[derive(Settings)]
+#[setting(connector = "postgres")]
+pub struct Config {
+    /// The table, as `schema.table`.
+    #[setting(operational)]
+    table: String,
+    /// `upsert` replaces the row with the same key. `changes` also deletes and truncates, as `changeColumn` says.
+    #[setting(default = "append")]
+    mode: WriteMode,
+    /// The columns of a unique index. By default the table's primary key. They become the primary key of a created table.
+    #[setting(default)]
+    key: Vec<String>,
+    /// With `mode: changes`: the column that says `insert`, `update`, `delete` or `truncate`.
+    #[setting(default = "_change")]
+    change_column: String,
+    /// Creates the table if it does not exist.
+    #[setting(default = true, operational)]
+    create: bool,
+    /// The table that records which checkpoints are written. By default `conveyor_ledger` in the schema of `table`.
+    #[setting(operational)]
+    ledger: Option<String>,
+    #[setting(flatten)]
+    server: server::Settings,
+}
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Settings)]
 enum WriteMode {
-    #[default]
     Append,
     Upsert,
     Changes,
@@ -102,26 +80,14 @@ struct Settings {
 }
 
 impl Settings {
-    fn parse(config: &Value) -> Result<Self> {
-        #[derive(Default, Deserialize)]
-        #[serde(rename_all = "camelCase", default)]
-        struct Written {
-            table: String,
-            ledger: Option<String>,
-            mode: WriteMode,
-            key: Vec<String>,
-            change_column: Option<String>,
-            create: Option<bool>,
-        }
-        let Written { table, ledger, mode, key, change_column, create } =
-            crate::settings::parse("postgres", config)?;
+    fn new(Config { table, mode, key, change_column, create, ledger, server }: Config) -> Result<Self> {
         let table = TableName::parse(&table)?;
         Ok(Self {
-            server: Server::new(config, WRITER)?,
+            server: Server::new(&server, WRITER)?,
             ledger: ledger
                 .map_or_else(|| Ok(table.sibling("conveyor_ledger")), |name| TableName::parse(&name))?,
-            change_column: change_column.unwrap_or_else(|| CHANGE.to_owned()),
-            create: create.unwrap_or(true),
+            change_column,
+            create,
             table,
             mode,
             key,
@@ -162,17 +128,15 @@ impl Settings {
 pub struct PostgresSink;
 
 #[async_trait]
-impl SinkConnector for PostgresSink {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+impl TypedSink for PostgresSink {
+    type Settings = Config;
+
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
     }
 
-    fn delivery(&self) -> Delivery {
-        Delivery::ExactlyOnce
-    }
-
-    fn check(&self, config: &Value, schema: &SchemaRef, _mode: Mode) -> Result<()> {
-        let settings = Settings::parse(config)?;
+    fn check_schema(&self, config: Config, schema: &SchemaRef, _mode: Mode) -> Result<()> {
+        let settings = Settings::new(config)?;
         let names = || schema.fields().iter().map(|field| field.name());
         if let Some(name) = settings.key.iter().find(|name| schema.index_of(name).is_err()) {
             return Err(no_column(name, names()));
@@ -197,43 +161,31 @@ impl SinkConnector for PostgresSink {
         })
     }
 
-    fn keeps_together(&self, config: &Value) -> Vec<String> {
-        Settings::parse(config).map(|settings| settings.key).unwrap_or_default()
+    fn target_info(&self, config: Config) -> TargetInfo {
+        let identity = |of: Settings| json!({"database": of.server.place, "table": of.table.sql(), "ledger": of.ledger.sql()});
+        TargetInfo {
+            description: Some(format!("the table {}", config.table)),
+            key_columns: config.key.clone(),
+            identity: Settings::new(config).ok().map(identity),
+            serial: true,
+            // As much again for the part that the committer sends.
+            memory_estimate: Held { bytes: 2 * conveyor_connector_sdk::staged::HELD_BYTES, setting: None },
+            ..TargetInfo::default()
+        }
     }
 
-    fn is_serial(&self, _config: &Value) -> bool {
-        true
+    fn output_info(&self, config: Config, _schema: &SchemaRef, _mode: Mode) -> OutputInfo {
+        let product =
+            |of: Settings| Product { name: format!("{}/{}", of.server.place, of.table), only: false };
+        OutputInfo {
+            product: Settings::new(config).ok().map(product),
+            stores_types: true,
+            parts_layout: None,
+        }
     }
 
-    fn destination(&self, config: &Value) -> Option<String> {
-        Some(format!("the table {}", config["table"].as_str()?))
-    }
-
-    fn target(&self, config: &Value) -> Value {
-        let target = |of: Settings| json!({"database": of.server.place, "table": of.table.sql(), "ledger": of.ledger.sql()});
-        Settings::parse(config).map_or_else(|_| config.clone(), target)
-    }
-
-    fn product(&self, config: &Value, _schema: &SchemaRef, _mode: Mode) -> Option<Product> {
-        let Settings { server, table, .. } = Settings::parse(config).ok()?;
-        Some(Product { name: format!("{}/{table}", server.place), only: false })
-    }
-
-    fn alters_rows(&self, setting: &str) -> bool {
-        matches!(setting, "mode" | "key" | "changeColumn")
-    }
-
-    fn writes_types(&self, _config: &Value, _schema: &SchemaRef, _mode: Mode) -> bool {
-        true
-    }
-
-    fn holds(&self, _config: &Value) -> Held {
-        // As much again for the part that the committer sends.
-        Held { bytes: 2 * conveyor_connector_sdk::staged::HELD_BYTES, setting: None }
-    }
-
-    async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
-        let settings = Settings::parse(&request.config)?;
+    async fn test_connection(&self, config: Config, request: &SinkRequest) -> Result<Probe> {
+        let settings = Settings::new(config)?;
         let (connection, ledger) =
             (settings.connect().await?, Ledger::new(&settings, &request.pipeline, &request.name));
         let exists = connection.is(&settings.table.exists()).await?;
@@ -256,15 +208,21 @@ impl SinkConnector for PostgresSink {
         Ok(Probe::of(seen))
     }
 
-    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
-        Ok(Box::new(writer::Writer::open(&context, staging).await?))
+    async fn open(
+        &self,
+        config: Config,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Sink>> {
+        Ok(Box::new(writer::Writer::open(Settings::new(config)?, &context, staging).await?))
     }
 
-    async fn committer_staged(
+    async fn committer(
         &self,
+        config: Config,
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        Ok(Box::new(committer::Publisher::open(context, staging).await?))
+        Ok(Box::new(committer::Publisher::open(Settings::new(config)?, context, staging).await?))
     }
 }

@@ -7,14 +7,11 @@ use std::sync::Arc;
 
 use arrow::datatypes::Schema;
 use async_trait::async_trait;
-use conveyor_model::connector::fields::field;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, Probe};
-use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Pushdown, Rereader, Source, SourceConnector, SourceContext,
-    Survival,
-};
-use conveyor_model::{Error, Result};
-use serde::Deserialize;
+use conveyor_connector_sdk::settings::{Setting as _, Settings, names};
+use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
+use conveyor_model::connector::Probe;
+use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
+use conveyor_model::{Error, Positions, Result};
 use serde_json::{Value, json};
 
 pub(super) use self::feed::Feed;
@@ -25,103 +22,36 @@ use super::sql::{TableName, list};
 use super::types::{self, Builtin};
 use super::{changes, query};
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "postgres",
-    doc: "The rows of PostgreSQL tables followed by their changes, or the rows of a query.",
-    fields: &[
-        server::URL,
-        server::PASSWORD,
-        field(
-            "mode",
-            FieldKind::OneOf(&["changes", "query"]),
-            None,
-            "What is read; by default `changes` with `tables`, and `query` with `query`.",
-        ),
-        field("tables", FieldKind::List(&FieldKind::Text), None, "Changes: the tables, as `schema.table`."),
-        field(
-            "snapshot",
-            FieldKind::Bool,
-            Some("true"),
-            "Changes: begins with the rows that a table has, as inserts.",
-        ),
-        field(
-            "slot",
-            FieldKind::Text,
-            None,
-            "Changes: name of the replication slot; by default made from the names of pipeline and source.",
-        ),
-        field(
-            "publication",
-            FieldKind::Text,
-            None,
-            "Changes: an existing publication of the tables; by default one is created with the slot's name.",
-        ),
-        field(
-            "schemaChanges",
-            FieldKind::OneOf(&["halt", "evolve", "dlq"]),
-            Some("halt"),
-            "Changes: when a table's columns change, stop, go on with new columns in `_extra`, or make dead letters of its changes.",
-        ),
-        field(
-            "toast",
-            FieldKind::OneOf(&["fetch", "halt", "dlq"]),
-            Some("fetch"),
-            "Changes: when an update leaves out a large unchanged value, read it from the table, stop, or make a dead letter.",
-        ),
-        field(
-            "heartbeat",
-            FieldKind::Duration,
-            Some("10s"),
-            "Changes: how often the slot advances while the tables are quiet.",
-        ),
-        field("query", FieldKind::Text, None, "Query: a `SELECT`."),
-        field(
-            "incremental",
-            FieldKind::Text,
-            None,
-            "Query: a column that grows with each new or changed row. Without it the query is read once.",
-        ),
-        field(
-            "key",
-            FieldKind::List(&FieldKind::Text),
-            None,
-            "Query: columns that tell rows with one value of `incremental` apart; by default all.",
-        ),
-        field(
-            "pollInterval",
-            FieldKind::Duration,
-            Some("1s"),
-            "Query: the pause between two looks for new rows.",
-        ),
-        field(
-            "lateCommits",
-            FieldKind::Duration,
-            Some("10m"),
-            "Query: longest wait for open transactions, which may yet commit lower values of `incremental`.",
-        ),
-        server::TLS,
-        server::TIMEOUT,
-        server::RETRY_TIMEOUT,
-    ],
-};
-
-/// What is read.
-#[derive(Clone)]
-enum Settings {
-    Changes(changes::Settings),
-    Query(query::Settings),
+/// Change data capture (CDC) from PostgreSQL tables, starting with a snapshot; or the rows of a query.
+#[derive(Settings)]
+#[setting(connector = "postgres", validate = Self::validate)]
+pub struct Config {
+    /// What to read. By default `changes` if `tables` is given, and `query` if `query` is given.
+    mode: Option<ReadMode>,
+    #[setting(flatten)]
+    changes: Option<changes::Settings>,
+    #[setting(flatten)]
+    query: Option<query::Settings>,
+    #[setting(flatten)]
+    server: server::Settings,
 }
 
-impl Settings {
-    fn parse(config: &Value) -> Result<Self> {
-        let has = |setting: &str| config.get(setting).is_some();
-        let mode = config["mode"].as_str().unwrap_or(if has("query") { "query" } else { "changes" });
-        let (own, others) = match mode {
-            "query" => (query::SETTINGS, changes::SETTINGS),
-            _ => (changes::SETTINGS, query::SETTINGS),
+#[derive(Clone, Copy, PartialEq, Settings)]
+enum ReadMode {
+    Changes,
+    Query,
+}
+
+impl Config {
+    fn validate(&mut self, written: &Value) -> Result<()> {
+        let has = |setting: &str| written.get(setting).is_some();
+        let (of_query, of_changes) = (names::<query::Settings>(), names::<changes::Settings>());
+        let (mode, own, others) = match self.mode.map_or(has("query"), |mode| mode == ReadMode::Query) {
+            true => ("query", of_query, of_changes),
+            false => ("changes", of_changes, of_query),
         };
         let help = "write `mode: changes` with `tables`, or `mode: query` with `query`";
-        if !has(own[0]) || config[own[0]] == json!([]) {
+        if written[own[0]].is_null() || written[own[0]] == json!([]) {
             return Err(Error::bad_input("postgres-settings", format!("`mode: {mode}` needs `{}`", own[0]))
                 .help(help));
         }
@@ -132,12 +62,30 @@ impl Settings {
             )
             .help(help));
         }
-        match mode {
-            "query" => crate::settings::parse("postgres", config).map(Self::Query),
-            _ => crate::settings::parse("postgres", config).map(Self::Changes),
-        }
+        Ok(())
     }
 
+    /// The settings of the mode that is used.
+    fn reading(&self) -> Settings {
+        let query = self.query.clone().map(Settings::Query);
+        query
+            .or_else(|| self.changes.clone().map(Settings::Changes))
+            .expect("`validate` requires one of them")
+    }
+
+    fn tables(&self) -> Vec<String> {
+        normalized(self.changes.as_ref().map_or(&[], |changes| &changes.tables))
+    }
+}
+
+/// What is read.
+#[derive(Clone)]
+enum Settings {
+    Changes(changes::Settings),
+    Query(query::Settings),
+}
+
+impl Settings {
     /// The one split of the source.
     fn split(&self) -> &'static str {
         match self {
@@ -152,19 +100,12 @@ impl Settings {
 pub struct PostgresSource;
 
 #[async_trait]
-impl SourceConnector for PostgresSource {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
-    }
+impl TypedSource for PostgresSource {
+    type Settings = Config;
 
-    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request).await?.discovered)
-    }
-
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
-        let settings = Settings::parse(&request.config)?;
-        let connection = Connection::open(&Server::new(&request.config, READER)?).await?;
-        let (columns, added, warnings) = match &settings {
+    async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
+        let connection = Connection::open(&Server::new(&config.server, READER)?).await?;
+        let (columns, added, warnings) = match config.reading() {
             Settings::Changes(of) => {
                 (of.columns(&connection).await?, of.added_fields(), changes::warnings(request.mode))
             }
@@ -180,28 +121,30 @@ impl SourceConnector for PostgresSource {
                 as `decimal(18, 2)` for example")
         });
         let notes = notes.collect();
-        let discovered = Discovered { schema, projection: true, predicate: Pushdown::No, notes };
-        Ok(Examined { discovered, config: request.config.clone(), warnings })
+        Ok(Examined { warnings, ..Examined::new(request, schema, notes) })
     }
 
-    fn states_columns(&self) -> bool {
-        true
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities { schema_from_catalog: true, ..SourceCapabilities::default() }
     }
 
-    fn reads(&self, config: &Value, product: &str) -> bool {
-        Server::new(config, READER).is_ok_and(|server| {
-            tables(config).iter().any(|table| format!("{}/{table}", server.place) == product)
-        })
+    fn reads_product(&self, config: &Config, product: &str) -> bool {
+        let place = Server::place_of(&config.server);
+        place.is_some_and(|place| config.tables().iter().any(|table| format!("{place}/{table}") == product))
     }
 
-    fn place(&self, config: &Value) -> Value {
-        json!({"database": Server::place_of(config), "tables": tables(config), "query": config["query"]})
+    fn input(&self, config: &Config) -> InputInfo {
+        let (database, query) = (Server::place_of(&config.server), config.query.as_ref().map(|of| &of.query));
+        let identity = json!({"database": database, "tables": config.tables(), "query": query});
+        InputInfo { identity: Some(identity), ..InputInfo::default() }
     }
 
-    fn positions_after(&self, before: &Value, after: &Value) -> Survival {
+    fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
         let differs = |setting: &str| before[setting] != after[setting];
-        let database =
-            |config| Server::new(config, READER).ok().map(|s| s.config.get_dbname().map(str::to_owned));
+        let server = |config| Server::new(&server::Settings::parse(config).ok()?, READER).ok();
+        let database = |config| server(config).map(|server| server.config.get_dbname().map(str::to_owned));
+        let place = |config| server(config).map(|server| server.place.clone());
+        let tables = |config: &Value| normalized(&Vec::parse(&config["tables"]).unwrap_or_default());
         if database(before) != database(after) {
             return Survival::Lost("it is another database".to_owned());
         }
@@ -217,7 +160,7 @@ impl SourceConnector for PostgresSource {
             let why = "it goes on at the last value of `incremental`: rows with that value may come again, older ones do not";
             return Survival::Partly(why.to_owned());
         }
-        if Server::place_of(before) != Server::place_of(after) {
+        if place(before) != place(after) {
             return Survival::Partly(
                 "they are valid only if the new address leads to the same database".to_owned(),
             );
@@ -229,14 +172,11 @@ impl SourceConnector for PostgresSource {
         }
     }
 
-    fn alters_rows(&self, setting: &str) -> bool {
-        matches!(setting, "mode" | "query" | "toast" | "schemaChanges")
-    }
-
-    async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
-        let columns = self.discover(request).await?.schema.fields().len();
-        let connection = Connection::open(&Server::new(&request.config, READER)?).await?;
-        let right = match Settings::parse(&request.config)? {
+    async fn test_connection(&self, config: &Config, request: &DiscoverRequest) -> Result<Probe> {
+        let columns =
+            self.discover(config, request, &Positions::new()).await?.discovered.schema.fields().len();
+        let connection = Connection::open(&Server::new(&config.server, READER)?).await?;
+        let right = match config.reading() {
             Settings::Changes(of) => changes::probe(&connection, &of).await.map(|()| "may replicate")?,
             Settings::Query(of) => {
                 query::probe(&connection, &super::sql::subquery(&of.query)).await.map(|()| "may read")?
@@ -249,18 +189,17 @@ impl SourceConnector for PostgresSource {
         ]))
     }
 
-    fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
+    fn replay_decoder(&self, _: Config, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
         Ok(Box::new(Records(project(&context.full_schema, &context.projection)?)))
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
-        Ok(Box::new(reader::Reader::new(Settings::parse(&context.config)?, context)?))
+    async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
+        Ok(Box::new(reader::Reader::new(config.reading(), Server::new(&config.server, READER)?, context)?))
     }
 }
 
 /// The tables of settings, however they are spelled and ordered.
-fn tables(config: &Value) -> Vec<String> {
-    let written = Vec::<String>::deserialize(&config["tables"]).unwrap_or_default();
+fn normalized(written: &[String]) -> Vec<String> {
     let mut names: Vec<_> =
         written.iter().flat_map(|text| TableName::parse(text)).map(|name| name.to_string()).collect();
     names.sort();
@@ -277,7 +216,7 @@ mod tests {
         let after = |setting: &str, value: Value| {
             let mut after = before.clone();
             after[setting] = value;
-            PostgresSource.positions_after(&before, &after)
+            PostgresSource.positions_after_edit(&before, &after)
         };
         assert_eq!(after("url", json!("postgres://b@127.0.0.1:5432/shop")), Survival::Whole);
         assert_eq!(after("tables", json!(["public.items", "orders", "more"])), Survival::Whole);

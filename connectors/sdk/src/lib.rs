@@ -1,6 +1,6 @@
 //! What connectors are built from: settings, TLS, staging, and the conformance suite.
 //!
-//! The traits that a connector implements are in `conveyor-model`, record formats in `conveyor-formats`. See `docs/connectors.md`.
+//! The traits that a connector implements are in [`typed`], record formats in `conveyor-formats`. See `docs/connectors.md`.
 
 #[cfg(feature = "conformance")]
 pub mod conformance;
@@ -11,3 +11,5 @@ pub mod settings;
 pub mod staged;
 #[cfg(feature = "tls")]
 pub mod tls;
+
+pub use conveyor_model::typed;

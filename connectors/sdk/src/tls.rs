@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use conveyor_model::connector::{FieldKind, FieldSpec};
 use conveyor_model::secret::{SecretRef, Secrets as _};
 use conveyor_model::{Error, Result};
 use conveyor_objects::EnvSecrets;
@@ -11,45 +10,22 @@ use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use serde::Deserialize;
 
-/// The settings of [`Tls`], for a mapping `tls` of a connector.
-pub const FIELDS: [FieldSpec; 3] = [
-    FieldSpec {
-        name: "caCert",
-        kind: FieldKind::Path,
-        required: false,
-        default: None,
-        doc: "PEM file of the authorities to trust, in place of the system's.",
-    },
-    FieldSpec {
-        name: "cert",
-        kind: FieldKind::Path,
-        required: false,
-        default: None,
-        doc: "PEM file of this client's certificate and its chain, if the server asks for one.",
-    },
-    FieldSpec {
-        name: "key",
-        kind: FieldKind::Secret,
-        required: false,
-        default: None,
-        doc: "The private key of `cert` in PEM form, without a password.",
-    },
-];
+use crate::settings::Settings;
 
 /// A certificate with its chain, and its private key.
 pub type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// Whom one side of a connection trusts, and who it is. Every call reads the files again, so that renewed certificates are used.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// The trusted CAs and the identity of one side of a connection. Every call reads the files again, so that renewed certificates are used.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Settings)]
 pub struct Tls {
-    /// File of the trusted authorities.
+    /// PEM file of the CA certificates to trust. They replace the system's.
+    #[setting(kind = Path)]
     pub ca_cert: Option<String>,
-    /// File of its own certificate.
+    /// PEM file of the certificate and chain that Conveyor presents.
+    #[setting(kind = Path)]
     pub cert: Option<String>,
-    /// The key of that certificate.
+    /// The private key of `cert`, in PEM format and not encrypted.
     pub key: Option<SecretRef>,
 }
 

@@ -10,18 +10,19 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use conveyor_connector_sdk::reread;
+use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::typed::{SourceCapabilities, TypedSource};
 use conveyor_formats::ndjson::{JsonSplitter, is_list};
-use conveyor_formats::{DecodeOptions, Decoded, TextDecoder, TextFormat};
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec};
+use conveyor_formats::{CsvOptions, DecodeOptions, Decoded, TextDecoder, TextFormat};
 use conveyor_model::dead_letter::Rejected;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Rereader, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Examined, Pushdown, Read, Rereader, Source, SourceContext, SourceRows,
 };
 use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, RowRef, SplitState};
 use tokio::sync::mpsc;
 
-use super::Config;
+use super::Text;
 
 /// Bytes asked for at a time.
 const CHUNK: usize = 1 << 20;
@@ -30,29 +31,25 @@ const IDLE: Duration = Duration::from_millis(100);
 /// The split's name.
 const SPLIT: &str = "stdin";
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "stdin",
-    doc: "Standard input, as text. Cannot be read again: rows not committed when a run is killed are lost.",
-    fields: &[
-        super::FORMAT,
-        super::HEADER,
-        super::DELIMITER,
-        FieldSpec {
-            name: "nullValues",
-            kind: FieldKind::List(&FieldKind::Text),
-            required: false,
-            default: None,
-            doc: "CSV fields that mean null.",
-        },
-        FieldSpec {
-            name: "maxRecordBytes",
-            kind: FieldKind::Size,
-            required: false,
-            default: Some("16MiB"),
-            doc: "Longest record; a longer one is a dead letter with its first 64 KiB.",
-        },
-    ],
-};
+/// Text from standard input. It cannot be read again, so a crash loses the rows since the last checkpoint.
+#[derive(Settings)]
+#[setting(connector = "stdin")]
+pub struct Config {
+    #[setting(flatten)]
+    text: Text,
+    /// CSV: values that mean null, in addition to the empty field.
+    #[setting(default = r"['\N']")]
+    null_values: Vec<String>,
+    /// Maximum size of a record. A longer one becomes a dead letter with its first 64 KiB.
+    #[setting(kind = Size, default = "16MiB")]
+    max_record_bytes: usize,
+}
+
+impl Config {
+    fn format(&self) -> Result<TextFormat> {
+        self.text.format(CsvOptions { null_values: self.null_values.clone(), ..CsvOptions::default() })
+    }
+}
 
 type OpenStream = Arc<dyn Fn() -> Box<dyn std::io::Read + Send> + Send + Sync>;
 
@@ -74,26 +71,27 @@ impl Stdin {
 }
 
 #[async_trait]
-impl SourceConnector for Stdin {
-    fn takes_stdin(&self) -> bool {
-        true
+impl TypedSource for Stdin {
+    type Settings = Config;
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities { reads_stdin: true, ..SourceCapabilities::default() }
     }
 
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
+        newer("source stdin", config)
     }
 
-    fn newer(&self, config: &serde_json::Value) -> Vec<String> {
-        crate::settings::newer("source stdin", config)
-    }
-
-    fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
-        let config: Config = crate::settings::parse("stdin", &context.config)?;
+    fn replay_decoder(
+        &self,
+        config: Config,
+        context: &SourceContext,
+        _split: &str,
+    ) -> Result<Box<dyn Rereader>> {
         Ok(Box::new(reread::Records(config.format()?.decoder(reread::options(context))?)))
     }
 
-    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        let config: Config = crate::settings::parse("stdin", &request.config)?;
+    async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let format = config.format()?;
         let schema = match format {
             TextFormat::Lines => format.infer(&[], true, &request.declared)?.schema,
@@ -108,11 +106,12 @@ impl SourceConnector for Stdin {
             _ => Arc::new(arrow::datatypes::Schema::new(request.declared.clone())),
         };
         let notes = vec!["standard input: the declared columns are all columns".to_owned()];
-        Ok(Discovered { schema, projection: true, predicate: Pushdown::Exact, notes })
+        let mut examined = Examined::new(request, schema, notes);
+        examined.discovered.predicate = Pushdown::Exact;
+        Ok(examined)
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
-        let config: Config = crate::settings::parse("stdin", &context.config)?;
+    async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
         let format = config.format()?;
         let decoder = format.decoder(DecodeOptions {
             full_schema: context.full_schema.clone(),

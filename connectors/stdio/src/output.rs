@@ -7,34 +7,36 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::{NoLedger, Output};
-use conveyor_formats::{Encoder, TextFormat};
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec};
+use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
+use conveyor_formats::{CsvOptions, Encoder, TextFormat};
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::plan::Mode;
+use conveyor_model::sink::{Committer, Refused, Sink, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Result};
+use serde_json::Value;
 
-use super::Config;
+use super::Text;
 
 /// Bytes gathered before they are written within an epoch.
 const FLUSH: usize = 256 << 10;
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "stdout",
-    doc: "Standard output, in lines. At least once: a reader of a pipe cannot be told to forget.",
-    fields: &[
-        super::FORMAT,
-        super::HEADER,
-        super::DELIMITER,
-        FieldSpec {
-            name: "nullValue",
-            kind: FieldKind::Text,
-            required: false,
-            default: Some("\"\""),
-            doc: "What stands for null in CSV.",
-        },
-    ],
-};
+/// Writes rows as lines of text to standard output. After a crash some rows may be printed twice.
+#[derive(Settings)]
+#[setting(connector = "stdout")]
+pub struct Config {
+    #[setting(flatten)]
+    text: Text,
+    /// CSV: the text that is written for null.
+    #[setting(default = "")]
+    null_value: String,
+}
+
+impl Config {
+    fn format(self) -> Result<TextFormat> {
+        self.text.format(CsvOptions { null_text: self.null_value, ..CsvOptions::default() })
+    }
+}
 
 /// Writes to standard output.
 pub struct Stdout {
@@ -105,34 +107,26 @@ impl Sink for StdoutSink {
 }
 
 #[async_trait]
-impl SinkConnector for Stdout {
-    fn takes_stdout(&self) -> bool {
-        true
+impl TypedSink for Stdout {
+    type Settings = Config;
+
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { writes_stdout: true, ..SinkCapabilities::default() }
     }
 
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+    fn target_info(&self, _: Config) -> TargetInfo {
+        TargetInfo { identity: Some(Value::Null), ..TargetInfo::default() }
     }
 
-    fn newer(&self, config: &serde_json::Value) -> Vec<String> {
-        crate::settings::newer("sink stdout", config)
+    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
+        newer("sink stdout", config)
     }
 
-    fn target(&self, _config: &serde_json::Value) -> serde_json::Value {
-        serde_json::Value::Null
-    }
-
-    fn delivery(&self) -> Delivery {
-        Delivery::AtLeastOnce
-    }
-
-    fn check(&self, config: &serde_json::Value, schema: &SchemaRef, _mode: Mode) -> Result<()> {
-        let config: Config = crate::settings::parse("stdout", config)?;
+    fn check_schema(&self, config: Config, schema: &SchemaRef, _mode: Mode) -> Result<()> {
         config.format()?.encoder(schema).map(drop)
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        let config: Config = crate::settings::parse("stdout", &context.config)?;
+    async fn open(&self, config: Config, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let format = config.format()?;
         let key = format!("{}/{}/{}", context.pipeline, context.name, context.incarnation);
         {
@@ -150,7 +144,7 @@ impl SinkConnector for Stdout {
         Ok(Box::new(StdoutSink { output: self.output.clone(), encoder, buffer: Vec::new(), bytes: 0 }))
     }
 
-    async fn committer(&self, _context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: Config, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(NoLedger::default()))
     }
 }

@@ -376,7 +376,7 @@ impl Checker<'_> {
         for entry in entries {
             let is_map = matches!(entry.node.value, Value::Map(_));
             let forms = fields.iter().filter(|f| f.name == entry.key);
-            let Some(field) = forms.min_by_key(|f| takes_mapping(&f.kind) != is_map) else {
+            let Some(field) = forms.min_by_key(|f| f.kind.is_mapping() != is_map) else {
                 let help = did_you_mean(&entry.key, fields.iter().map(|f| f.name));
                 let message = format!("there is no setting `{}` here", shown(&entry.key));
                 self.diags.error_help("unknown-key", &entry.at, message, help);
@@ -453,10 +453,6 @@ pub(crate) fn is_name(text: &str) -> bool {
         && edge(text.chars().next())
         && edge(text.chars().last())
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
-}
-
-fn takes_mapping(kind: &FieldKind) -> bool {
-    matches!(kind, FieldKind::Map(_) | FieldKind::Object(_) | FieldKind::Secret)
 }
 
 /// What was probably meant by a text that is no name.

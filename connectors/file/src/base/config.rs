@@ -1,23 +1,23 @@
-//! Settings of the file source and lookup, and what the name of a file tells about its format. [`fields`](super::fields) describes them.
+//! Settings of the file source and lookup, and what the name of a file tells about its format.
 
 use std::collections::BTreeMap;
 
+use conveyor_connector_sdk::settings::{ConnectorSettings as _, Setting, Settings};
 use conveyor_formats::sniff::help_for_extension;
 use conveyor_formats::{CsvOptions, DateOrder, Multiline, TextFormat};
+use conveyor_model::connector::FieldKind;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Result};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 
 use super::decompress::{Compression, Limits, Packing};
 use super::dialect::DialectCache;
 use super::store::{Location, StoreOptions, locate};
 use super::transcode::Transcoding;
-use crate::settings::OneOrMany;
 
 /// A file's format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(crate) enum Format {
     /// Separated values.
     Csv,
@@ -34,9 +34,6 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Words for `format` in a manifest.
-    pub(crate) const WORDS: &'static [&'static str] = &["csv", "ndjson", "lines", "parquet", "ipc", "avro"];
-
     /// Whether it is read and written as lines of text.
     pub(crate) fn is_text(self) -> bool {
         matches!(self, Format::Csv | Format::Ndjson | Format::Lines)
@@ -87,105 +84,137 @@ pub(crate) fn is_tsv(name: &str) -> bool {
     lower.ends_with(".tsv") || lower.ends_with(".tsv.gz") || lower.ends_with(".tsv.zst")
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum CompressionSetting {
-    #[default]
     Auto,
     None,
     Gzip,
     Zstd,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Settings)]
 #[serde(rename_all = "lowercase")]
 enum LineEnds {
-    #[default]
     Lf,
     Cr,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Settings)]
 #[serde(rename_all = "lowercase")]
 enum DateOrderSetting {
     Dmy,
     Mdy,
 }
 
-/// Settings that a text file can tell by itself.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+/// Settings that sniffing can detect. Each is `None` unless it was given or detected.
+#[derive(Debug, Clone, Serialize, Settings)]
 #[serde(rename_all = "camelCase")]
 struct TextSettings {
+    /// CSV: values that mean null, in addition to the empty field.
+    #[setting(shown_default = r"['\N']", inferred)]
     null_values: Option<Vec<String>>,
+    /// CSV: whether the first line has the column names.
+    #[setting(shown_default = true)]
     header: Option<bool>,
+    /// CSV: the character between fields; a tab for .tsv files. Semicolons, tabs and a `sep=` line are detected automatically.
+    #[setting(shown_default = ",", inferred)]
     delimiter: Option<String>,
+    /// CSV: the character around quoted fields. `''` turns quoting off.
+    #[setting(shown_default = "\"", inferred)]
     quote: Option<String>,
+    /// CSV: the character that escapes a quote in a quoted field, in addition to doubling it: a backslash in MySQL and Hive exports.
+    #[setting(inferred)]
     escape: Option<String>,
-    encoding: Option<String>,
-    line_ends: Option<LineEnds>,
+    /// CSV: number of lines to skip before the header, such as a title. Detected automatically when unambiguous.
+    #[setting(shown_default = 0, max = 1_000_000, inferred)]
     skip_lines: Option<usize>,
+    /// CSV: the decimal separator. `,` is detected automatically when unambiguous.
+    #[setting(shown_default = ".", inferred)]
     decimal: Option<String>,
+    /// CSV: the thousands separator: `,` `.` `'` or a space. Detected automatically when unambiguous.
+    #[setting(inferred)]
     thousands: Option<String>,
+    /// CSV: removes spaces around values. Detected automatically when a space follows each delimiter.
+    #[setting(shown_default = false, inferred)]
     trim: Option<bool>,
+    /// CSV: whether the day or the month comes first in dates such as 01/02/2024. Detected automatically when unambiguous.
+    #[setting(inferred)]
     date_order: Option<DateOrderSetting>,
+    /// Encoding of text files: `windows-1252`, `utf-16le` and others. UTF-16 is detected automatically.
+    #[setting(shown_default = "utf-8", inferred)]
+    encoding: Option<String>,
+    /// Line breaks: `lf` accepts \n and \r\n, `cr` the \r of classic Mac OS. Detected automatically.
+    #[setting(shown_default = "lf", inferred)]
+    line_ends: Option<LineEnds>,
+    /// JSON: `true` reads an array of objects, or objects that span lines. CSV: whether quoted fields may contain line breaks; `true`
+    /// reads each file in one piece, `false` takes each line as a record. Detected automatically.
+    #[setting(inferred)]
     multiline: Option<bool>,
 }
 
-/// Settings of the file source; the lookup takes a part of them.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct SourceConfig {
-    path: Option<OneOrMany>,
-    paths: Option<OneOrMany>,
+/// One path, or a list of them.
+#[derive(Debug, Clone, Default)]
+struct Paths(Vec<String>);
+
+impl Setting for Paths {
+    const KIND: FieldKind = FieldKind::Path;
+
+    fn parse(value: &Value) -> Result<Self, String> {
+        value.as_str().map_or_else(|| Vec::parse(value), |path| Ok(vec![path.to_owned()])).map(Self)
+    }
+}
+
+/// Reads CSV, JSON, NDJSON, Parquet, Arrow IPC, Avro or plain text files, local or in an object store.
+///
+/// The lookup has the same settings, except those that are marked for the source.
+#[derive(Debug, Clone, Settings)]
+#[setting(connector = "file")]
+pub struct SourceConfig {
+    /// Local path or URL (file, s3, gs, az, https). It may be a glob with `*`, `?`, `[..]` and `**`; a name such as `data [1].csv` also
+    /// matches itself. A folder means all files in it and its subfolders.
+    #[setting(default, operational)]
+    path: Paths,
+    /// More paths, in addition to `path`.
+    #[setting(default, kind = List(&Path), operational)]
+    paths: Paths,
+    /// File format. By default it follows from the file extension.
     format: Option<Format>,
-    #[serde(default)]
+    /// Compression of text files. `auto` detects it from the first bytes.
+    #[setting(default = "auto")]
     compression: CompressionSetting,
-    folder_columns: Option<bool>,
-    /// How text is written.
-    #[serde(flatten)]
+    /// Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files.
+    #[setting(default = true)]
+    pub(crate) folder_columns: bool,
+    #[setting(flatten)]
     text: TextSettings,
-    /// Which of these settings nobody has made: the first file has told them, and each other file tells its own.
-    #[serde(default)]
+    /// The text settings that were sniffed from the first file. Each other file is sniffed for its own.
+    #[setting(default, hidden, inferred)]
     found: Vec<String>,
-    /// How files are read that were opened last.
-    #[serde(skip)]
+    /// The dialects of recently opened files.
+    #[setting(skip)]
     pub(crate) shapes: DialectCache,
-    #[serde(default = "default_record_bytes")]
-    pub(crate) max_record_bytes: u64,
-    #[serde(default = "default_range_bytes")]
-    pub(crate) range_bytes: u64,
-    /// Milliseconds.
-    #[serde(default = "default_poll")]
-    pub(crate) poll_interval: u64,
-    #[serde(default)]
-    pub(crate) follow: bool,
-    #[serde(default = "default_limit")]
+    /// Maximum decompressed size of one file.
+    #[setting(kind = Size, default = "1TiB")]
     decompressed_limit: u64,
-    #[serde(default = "default_ratio")]
+    /// Maximum ratio of decompressed to compressed size. It applies after the first 64 MiB.
+    #[setting(default = 500, min = 1)]
     max_ratio: u64,
-    /// Where the files lie.
-    #[serde(flatten)]
+    /// Maximum size of a text record. A longer one becomes a dead letter with its first 64 KiB.
+    #[setting(kind = Size, default = "8MiB", only = Source)]
+    pub(crate) max_record_bytes: u64,
+    /// Size of the ranges into which large files are split for parallel reading.
+    #[setting(kind = Size, default = "16MiB", only = Source, operational)]
+    pub(crate) range_bytes: u64,
+    /// Streaming: how often to check for new files and appended text.
+    ///
+    /// In milliseconds.
+    #[setting(kind = Duration, default = "1s", only = Source, operational)]
+    pub(crate) poll_interval: u64,
+    /// Streaming: reads text that is appended to files, like `tail -F`.
+    #[setting(default = false, only = Source)]
+    pub(crate) follow: bool,
+    #[setting(flatten)]
     pub(crate) store: StoreOptions,
-}
-
-fn default_record_bytes() -> u64 {
-    8 << 20
-}
-
-fn default_range_bytes() -> u64 {
-    16 << 20
-}
-
-fn default_poll() -> u64 {
-    1000
-}
-
-fn default_limit() -> u64 {
-    1 << 40
-}
-
-fn default_ratio() -> u64 {
-    500
 }
 
 /// What a file is, once its name and the settings are put together.
@@ -207,8 +236,7 @@ impl SourceConfig {
     /// # Errors
     /// `BadInput` if there are none.
     pub(crate) fn patterns(&self) -> Result<Vec<String>> {
-        let all: Vec<String> =
-            self.path.iter().chain(self.paths.iter()).flat_map(|p| p.clone().into_vec()).collect();
+        let all = [&self.path.0[..], &self.paths.0].concat();
         if all.iter().all(String::is_empty) {
             return Err(Error::bad_input("path-missing", "neither `path` nor `paths` names a file")
                 .help("set `path: data/*.csv`"));
@@ -218,7 +246,7 @@ impl SourceConfig {
 
     /// The same settings for other paths.
     pub(crate) fn at(&self, paths: &[String]) -> Self {
-        Self { path: None, paths: Some(OneOrMany::Many(paths.to_vec())), ..self.clone() }
+        Self { path: Paths::default(), paths: Paths(paths.to_vec()), ..self.clone() }
     }
 
     /// Where the files lie.
@@ -246,7 +274,7 @@ impl SourceConfig {
     /// # Errors
     /// `BadInput` if a setting has no such value.
     pub(crate) fn written(&self, text: BTreeMap<String, Value>) -> Result<Self> {
-        let text = crate::settings::parse("file", &Value::Object(text.into_iter().collect()))?;
+        let text = Self::from_config(&Value::Object(text.into_iter().collect()))?.text;
         Ok(Self { text, found: Vec::new(), ..self.clone() })
     }
 
@@ -261,9 +289,9 @@ impl SourceConfig {
             .then(|| Self { compression, ..self.clone() })
     }
 
-    /// Whether folders called `column=value` hold columns.
-    pub(crate) fn reads_folders(&self) -> bool {
-        self.folder_columns.unwrap_or(true)
+    /// Whether the first line of a CSV file is read as data.
+    pub(crate) fn is_headerless(&self) -> bool {
+        self.text.header == Some(false)
     }
 
     /// Limits on decompression.

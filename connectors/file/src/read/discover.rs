@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_formats::sniff::Sniffed;
 use conveyor_formats::{TextFormat, columnar, infer};
 use conveyor_model::plan::Mode;
@@ -75,12 +76,12 @@ pub(crate) async fn files(config: &SourceConfig, secrets: &dyn Secrets) -> Resul
 /// `BadInput` if there are none, one is not of its format, or the declared columns do not fit them.
 pub(crate) async fn look(
     settings: &Value,
+    config: SourceConfig,
     secrets: &dyn Secrets,
     declared: &[FieldRef],
     mode: Mode,
     aside: &Known,
 ) -> Result<Found> {
-    let config: SourceConfig = crate::settings::parse("file", settings)?;
     let files = match files(&config, secrets).await {
         Err(e) if e.code() == "file-not-found" && mode == Mode::Streaming => Vec::new(),
         other => other?,
@@ -145,7 +146,7 @@ impl Found {
         if !found.is_empty() {
             self.settings["found"] = found.into();
         }
-        self.config = crate::settings::parse("file", &self.settings)?;
+        self.config = SourceConfig::from_config(&self.settings)?;
         Ok(())
     }
 
@@ -254,7 +255,7 @@ impl Found {
     /// Columns that the folders of the files hold; their types are told by all their values.
     fn folder_columns(&self, union: &mut MergedSchema) {
         let Ok(patterns) = self.config.patterns() else { return };
-        if !self.config.reads_folders() {
+        if !self.config.folder_columns {
             return;
         }
         let mut values: BTreeMap<String, Vec<String>> = BTreeMap::new();

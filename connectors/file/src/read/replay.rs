@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::{Schema, SchemaRef};
 use bytes::Bytes;
 use conveyor_connector_sdk::reread::Records;
+use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_formats::read::ReadRequest;
 use conveyor_formats::{DecodeOptions, Decoded, TextDecoder, TextFormat};
 use conveyor_model::source::Rereader;
@@ -20,9 +21,9 @@ use crate::base::config::{FileFormat, SourceConfig};
 pub(crate) fn rereader(settings: &Value, split: &str, options: DecodeOptions) -> Result<Box<dyn Rereader>> {
     let plain =
         |options| Ok(Box::new(Records(record_decoder(settings, split, options)?)) as Box<dyn Rereader>);
-    let config: SourceConfig = crate::settings::parse("file", settings)?;
+    let config = SourceConfig::from_config(settings)?;
     let url = url_of(split);
-    let held = if config.reads_folders() { hive::held(&config.patterns()?, url) } else { Vec::new() };
+    let held = if config.folder_columns { hive::held(&config.patterns()?, url) } else { Vec::new() };
     if held.is_empty() {
         return plain(options);
     }
@@ -46,9 +47,7 @@ pub fn record_decoder(
     split: &str,
     options: DecodeOptions,
 ) -> Result<Box<dyn TextDecoder>> {
-    let config: SourceConfig = serde_json::from_value(settings.clone()).map_err(|e| {
-        Error::bad_input("settings-invalid", "the settings of a file source cannot be read").because(e)
-    })?;
+    let config = SourceConfig::from_config(settings)?;
     Ok(match config.format_of(url_of(split))? {
         FileFormat::Text(format, _) => Box::new(Single {
             decoder: format.decoder(options.clone())?,

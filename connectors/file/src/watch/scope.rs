@@ -130,13 +130,14 @@ fn escaped(base: &str, path: &str) -> Option<Arc<str>> {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_connector_sdk::settings::ConnectorSettings as _;
     use conveyor_objects::EnvSecrets;
     use serde_json::json;
 
     use super::*;
 
     fn scope(path: &str) -> Scope {
-        let config = crate::settings::parse("file", &json!({"path": path})).unwrap();
+        let config = SourceConfig::from_config(&json!({"path": path})).unwrap();
         Scope::new(&config, &EnvSecrets).unwrap()
     }
 

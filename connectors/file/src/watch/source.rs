@@ -79,8 +79,11 @@ impl FileSource {
     ///
     /// # Errors
     /// `BadInput` if nothing matches, or a file that was read is no longer what it was.
-    pub(crate) async fn open(mut context: SourceContext, secrets: &dyn Secrets) -> Result<Self> {
-        let config: SourceConfig = crate::settings::parse("file", &context.config)?;
+    pub(crate) async fn open(
+        config: SourceConfig,
+        mut context: SourceContext,
+        secrets: &dyn Secrets,
+    ) -> Result<Self> {
         let wanted = wanted(&context, false)?;
         let watch = Watch::join(&context);
         let restored = std::mem::take(&mut context.restore);

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{Schema, SchemaRef};
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_formats::{CsvOptions, TextFormat};
-use conveyor_model::connector::fields::field;
-use conveyor_model::connector::{FieldKind, FieldSpec};
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
-use serde::Deserialize;
 
 use crate::base::config::{Format, by_name, is_tsv, one_byte};
 use crate::base::decompress::Compression;
 use crate::base::store::StoreOptions;
 
 /// Compression of what a sink writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(crate) enum Codec {
     /// None.
     None,
@@ -31,11 +28,9 @@ pub(crate) enum Codec {
 }
 
 /// What happens to a file that is there before the first run of a sink that makes one file.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(crate) enum Existing {
     /// The pipeline does not start.
-    #[default]
     Error,
     /// Rows are added behind its own.
     Append,
@@ -43,46 +38,57 @@ pub(crate) enum Existing {
     Replace,
 }
 
-/// Settings as written.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct SinkConfig {
+/// Writes CSV, NDJSON, Parquet, Arrow IPC, Avro or plain text files exactly once, locally or to an object store.
+#[derive(Debug, Clone, Settings)]
+#[setting(connector = "file")]
+pub struct SinkConfig {
+    /// Folder or URL prefix. In job mode a file name (out/x.parquet) writes a single file.
+    #[setting(kind = Path, operational)]
     pub(crate) path: String,
-    format: Option<Format>,
+    /// File format. By default it follows from the extension of `path`, if there is one.
+    #[setting(shown_default = "ndjson")]
+    pub(crate) format: Option<Format>,
+    /// Text: `none`, `gzip` or `zstd`. Parquet and Avro: `zstd` (default), `snappy` or `none`. Arrow IPC: `none` (default), `lz4` or `zstd`.
     compression: Option<Codec>,
-    #[serde(default = "default_roll_size")]
+    /// Closes a file when it reaches this size.
+    #[setting(kind = Size, default = "128MiB", operational)]
     pub(crate) roll_size: u64,
-    /// Milliseconds.
+    /// Closes a file when it has been open this long. Every checkpoint also closes all files.
+    ///
+    /// In milliseconds.
+    #[setting(kind = Duration, operational)]
     pub(crate) roll_time: Option<u64>,
-    #[serde(default)]
+    /// Columns that become Hive partitions: folders named `column=value`. Each subtask writes one file for each value and checkpoint.
+    #[setting(default)]
     pub(crate) partition_by: Vec<String>,
-    #[serde(default = "default_row_group")]
+    /// Maximum number of rows in a Parquet row group.
+    #[setting(default = 1_048_576, min = 1, max = 1 << 40, operational)]
     pub(crate) max_row_group_rows: usize,
-    #[serde(default = "default_row_group_bytes")]
+    /// Closes a Parquet row group when it uses this much memory. Each subtask holds one for each open file. Larger row groups compress
+    /// better.
+    #[setting(kind = Size, default = "16MiB", operational)]
     pub(crate) max_row_group_bytes: u64,
-    #[serde(default)]
+    /// CSV: the text that is written for null.
+    #[setting(default = "")]
     null_value: String,
-    header: Option<bool>,
+    /// CSV: whether the first line has the column names.
+    #[setting(default = true)]
+    header: bool,
+    /// CSV: the character between fields; a tab for .tsv files.
+    #[setting(shown_default = ",")]
     delimiter: Option<String>,
-    quote: Option<String>,
-    pub(crate) bytes_per_second: Option<u64>,
-    #[serde(default)]
+    /// CSV: the character around fields that need quoting.
+    #[setting(default = "\"")]
+    quote: String,
+    /// What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace`
+    /// deletes this pipeline's old files once the new ones are written.
+    #[setting(default = "error", operational)]
     pub(crate) existing: Existing,
-    /// Where the files go.
-    #[serde(flatten)]
+    /// Rate limit for each subtask.
+    #[setting(kind = Size, operational)]
+    pub(crate) bytes_per_second: Option<u64>,
+    #[setting(flatten)]
     pub(crate) store: StoreOptions,
-}
-
-fn default_roll_size() -> u64 {
-    128 << 20
-}
-
-fn default_row_group() -> usize {
-    1 << 20
-}
-
-fn default_row_group_bytes() -> u64 {
-    16 << 20
 }
 
 /// How rows become bytes.
@@ -140,8 +146,7 @@ impl SinkPlan {
     ///
     /// # Errors
     /// `BadInput` with what to do.
-    pub(crate) fn new(config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Result<Self> {
-        let config: SinkConfig = crate::settings::parse("file", config)?;
+    pub(crate) fn new(config: SinkConfig, schema: &SchemaRef, mode: Mode) -> Result<Self> {
         if config.path.is_empty() {
             return Err(Error::bad_input("path-missing", "`path` does not say where to write"));
         }
@@ -214,18 +219,14 @@ fn encoding(config: &SinkConfig, format: Format, named: Compression) -> Result<E
 
 fn csv(config: &SinkConfig) -> Result<CsvOptions> {
     let mut csv = CsvOptions { null_text: config.null_value.clone(), ..CsvOptions::default() };
-    if let Some(header) = config.header {
-        csv.header = header;
-    }
+    csv.header = config.header;
     if is_tsv(&config.path) {
         csv.delimiter = b'\t';
     }
     if let Some(delimiter) = &config.delimiter {
         csv.delimiter = one_byte("delimiter", delimiter)?;
     }
-    if let Some(quote) = &config.quote {
-        csv.quote = Some(one_byte("quote", quote)?);
-    }
+    csv.quote = Some(one_byte("quote", &config.quote)?);
     Ok(csv)
 }
 
@@ -270,79 +271,4 @@ fn columns(config: &SinkConfig, schema: &SchemaRef) -> Result<(Vec<usize>, Vec<u
             .help("leave a column out of `partitionBy`"));
     }
     Ok((file, partition))
-}
-
-/// Compressions of all formats.
-const CODECS: &[&str] = &["none", "gzip", "zstd", "snappy", "lz4"];
-
-/// Settings for `schema` and the checks of the planner.
-pub(crate) fn fields() -> Vec<FieldSpec> {
-    let mut fields = vec![
-        FieldSpec {
-            required: true,
-            ..field(
-                "path",
-                FieldKind::Path,
-                None,
-                "Folder or URL prefix; a file's name (out/x.parquet) makes one file, in job mode.",
-            )
-        },
-        field(
-            "format",
-            FieldKind::OneOf(Format::WORDS),
-            Some("ndjson"),
-            "Format; by default told by the path's extension.",
-        ),
-        field(
-            "compression",
-            FieldKind::OneOf(CODECS),
-            None,
-            "Text: none gzip zstd; Parquet and Avro: zstd (default) snappy none; IPC: none lz4 zstd.",
-        ),
-        field("rollSize", FieldKind::Size, Some("128MiB"), "A file that has grown to this size is closed."),
-        field(
-            "rollTime",
-            FieldKind::Duration,
-            None,
-            "A file that has been open this long is closed; every checkpoint closes all files.",
-        ),
-        field(
-            "partitionBy",
-            FieldKind::List(&FieldKind::Text),
-            None,
-            "Columns that become folders, `column=value`, as Hive has them. Each subtask writes one file for each value and epoch.",
-        ),
-        field(
-            "maxRowGroupRows",
-            FieldKind::Integer { min: 1, max: 1 << 40 },
-            Some("1048576"),
-            "Most rows in a Parquet row group.",
-        ),
-        field(
-            "maxRowGroupBytes",
-            FieldKind::Size,
-            Some("16MiB"),
-            "Memory at which a Parquet row group is closed. Every subtask holds one for each open file, so this bounds the sink's memory; larger \
-             ones make fewer and better compressed row groups.",
-        ),
-        field("nullValue", FieldKind::Text, Some("\"\""), "What stands for null in CSV."),
-        field(
-            "header",
-            FieldKind::Bool,
-            Some("true"),
-            "Whether the first line of a CSV file names the columns.",
-        ),
-        field("delimiter", FieldKind::Text, Some(","), "Character between CSV fields."),
-        field("quote", FieldKind::Text, Some("\""), "Character around CSV fields that need it."),
-        field(
-            "existing",
-            FieldKind::OneOf(&["error", "append", "replace"]),
-            Some("error"),
-            "What to do with output that is there: in a folder `replace` lets the files of this pipeline from before a `--reset` go; of one file, \
-             what to do if it is there before the pipeline has made it.",
-        ),
-        field("bytesPerSecond", FieldKind::Size, None, "Limit on what each subtask writes."),
-    ];
-    fields.extend(crate::base::fields::store_fields());
-    fields
 }

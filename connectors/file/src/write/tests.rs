@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int64Array, StringViewArray};
 use conveyor_connector_sdk::conformance::TestClock;
+use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_model::origin::RowIds;
 use conveyor_model::{Incarnation, Origin, PipelineId};
 use conveyor_objects::EnvSecrets;
@@ -25,7 +26,7 @@ fn open(config: Value, rows: &RecordBatch) -> FileSink {
         forgotten: None,
         clock: Arc::new(TestClock::default()),
     };
-    FileSink::open(context, &EnvSecrets).unwrap()
+    FileSink::open(SinkConfig::from_config(&context.config).unwrap(), context, &EnvSecrets).unwrap()
 }
 
 /// A row for each of `partitions`, with a text that compresses badly.

@@ -9,6 +9,7 @@ use std::mem::discriminant;
 
 use arrow::compute::kernels::cast_utils::{parse_decimal, string_to_timestamp_nanos};
 use arrow::datatypes::Decimal128Type;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::{Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
@@ -18,13 +19,18 @@ use crate::{digest, invalid, json};
 const MOST_HASHES: usize = 20_000;
 
 /// The setting `incremental`.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Settings)]
 pub(super) struct Incremental {
+    /// The cursor: a field of each JSON record that increases, written like `records`. A number, a date or a timestamp.
     pub(super) column: String,
+    /// The query parameter that gets the greatest value read so far.
     pub(super) param: Option<String>,
+    /// The value for the first poll.
     start: Option<String>,
+    /// The field that distinguishes records with the same cursor value. By default their whole text is compared.
     id: Option<String>,
-    #[serde(default)]
+    /// Compares the values as text, byte by byte.
+    #[setting(default = false)]
     text: bool,
 }
 
@@ -159,12 +165,13 @@ impl Cursor {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_connector_sdk::settings::Setting as _;
     use proptest::collection::vec;
 
     use super::*;
 
     fn settings() -> Incremental {
-        serde_json::from_value(serde_json::json!({"column": "v"})).unwrap()
+        Incremental::parse(&serde_json::json!({"column": "v"})).unwrap()
     }
 
     #[test]

@@ -134,7 +134,7 @@ async fn serve_connection(
     service: Arc<Service>,
     mut running: watch::Receiver<()>,
 ) {
-    let last_request = LIFETIME + Duration::from_millis(service.config.commit_timeout);
+    let last_request = LIFETIME + service.config.commit_timeout;
     let answer = service_fn(move |request| service.clone().answer(request).map(Ok::<_, Infallible>));
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN).max_buf_size(BUFFER);

@@ -171,7 +171,7 @@ impl Service {
         })
         .await?;
         let mut committed = self.committed.clone();
-        let patience = Duration::from_millis(self.config.commit_timeout);
+        let patience = self.config.commit_timeout;
         match timeout(patience, committed.wait_for(|committed| *committed >= number)).await {
             Ok(Ok(_)) => Ok(receipt),
             _ => Err(Error::new(

@@ -87,7 +87,7 @@ impl Sender {
         if json::records(&lines).count() != rows.len() {
             return Err(unreadable());
         }
-        let place = results.status.as_deref().unwrap_or("status");
+        let place = results.status.as_str();
         let (mut later, mut reason) = (Vec::new(), String::new());
         for (row, result) in rows.iter().zip(json::records(&lines)) {
             let status = match json::find(result, place) {

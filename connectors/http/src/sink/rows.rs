@@ -125,13 +125,16 @@ fn id(sink: &str, batch: &Batch, index: usize, object: &[u8]) -> u128 {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_connector_sdk::settings::ConnectorSettings as _;
+
     use super::*;
 
     #[test]
     fn a_request_is_as_large_as_its_limit_allows() {
         let rows = [Row { index: 0, object: br#"{"n":1}"#, key: 0, id: 7 }; 20];
         for batch_bytes in 1..400 {
-            let config = Config { batch_bytes, id_field: Some("id".into()), ..Config::default() };
+            let defaults = Config::from_config(&serde_json::json!({"url": "http://localhost/"})).unwrap();
+            let config = Config { batch_bytes, id_field: Some("id".into()), ..defaults };
             let count = next_request(&config, &rows);
             let size = |count| body(&config, &rows[..count]).len();
             assert!(

@@ -97,7 +97,7 @@ impl Subtask {
         let config = &self.target.config;
         let named = topics.into_iter().flatten().flatten().chain(config.topic.as_deref());
         let new = named.filter(|name| {
-            !self.looked.contains(*name) && is_topic_name(name) && *name != config.ledger_topic()
+            !self.looked.contains(*name) && is_topic_name(name) && *name != config.ledger_topic
         });
         let new: Vec<String> = new.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect();
         for name in new {

@@ -31,7 +31,7 @@ impl Target {
         briefly(|| async {
             match self.client.topic(name).await? {
                 Some(_) => return Ok(()),
-                None if self.config.create_topic == Some(false) => return Err(topic_missing(name)),
+                None if !self.config.create_topic => return Err(topic_missing(name)),
                 None => self.client.create(name, self.config.partitions, &[], trial).await?,
             }
             // Looked for again until the brokers know it.

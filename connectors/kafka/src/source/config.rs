@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::Result;
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::extras::Extra;
@@ -12,54 +12,81 @@ use crate::config::{Connection, Format, check_topic, invalid};
 use crate::registry::RegistryConfig;
 use crate::wire::Mark;
 
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct SourceConfig {
-    #[serde(flatten)]
-    pub(super) connection: Connection,
+/// Reads records from Kafka topics. A job stops at the offsets that were the latest when it started.
+#[derive(Debug, Clone, Settings)]
+#[setting(connector = "kafka", validate = Self::validate)]
+pub struct SourceConfig {
+    /// The topics. All their partitions are read, including those added later.
+    #[setting(operational)]
     pub(super) topics: BTreeSet<String>,
-    #[serde(default)]
-    start: Value,
-    #[serde(default)]
+    /// Where to start a topic that has no saved offsets: `earliest`, `latest`, or a time such as `2026-03-01T09:00:00Z`.
+    #[setting(default = "earliest", operational)]
+    start: String,
+    /// Or offsets by partition: `{0: 17}` or `{orders/0: 17}`. Other partitions start at `earliest`.
+    #[setting(name = "start", kind = Map(&u64::KIND), default, operational)]
+    start_offsets: BTreeMap<String, i64>,
+    /// Format of the record values. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes.
+    #[setting(default = "json")]
     pub(super) format: Format,
+    /// A schema registry with Confluent's API and wire format.
+    #[setting(operational)]
     pub(super) registry: Option<RegistryConfig>,
+    /// Protobuf: the message whose fields become the columns. By default the first one in the schema.
     pub(super) message: Option<String>,
+    /// Adds a column with the record key: a string, unless `schema` declares another type.
     key_column: Option<String>,
-    #[serde(default)]
+    /// Adds columns with record headers, as `{header: column}`. They are typed like `keyColumn`.
+    #[setting(default)]
     header_columns: BTreeMap<String, String>,
+    /// Adds a column with the topic.
     topic_column: Option<String>,
+    /// Adds a column with the partition.
     partition_column: Option<String>,
+    /// Adds a column with the offset.
     offset_column: Option<String>,
+    /// Adds a column with the record's timestamp.
     timestamp_column: Option<String>,
+    /// Adds a column that is true for tombstones (records without a value). Without it they are filtered out, except with `format: raw`.
     tombstone_column: Option<String>,
+    /// The consumer group that offsets are committed to, for monitoring only: they are never read back. `''` for none.
+    #[setting(shown_default = "conveyor.NAMESPACE.PIPELINE.SOURCE", operational)]
     pub(super) group: Option<String>,
-    on_data_loss: Option<String>,
+    /// What to do when unread records were deleted, or the topic was deleted and created again.
+    #[setting(default = "fail", operational)]
+    on_data_loss: OnDataLoss,
+    #[setting(flatten)]
+    pub(super) connection: Connection,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
+enum OnDataLoss {
+    Fail,
+    Continue,
 }
 
 impl SourceConfig {
-    pub(super) fn parse(config: &Value) -> Result<Self> {
-        let config: Self = crate::settings::parse("kafka", config)?;
-        config.connection.check()?;
-        config.format.check(config.registry.as_ref())?;
-        let first = config.topics.first().ok_or_else(|| invalid("`topics` is empty").help("name a topic"))?;
-        config.topics.iter().try_for_each(|topic| check_topic(topic))?;
-        config.start_mark()?;
-        config.start_offsets(first)?;
+    fn validate(&mut self, _written: &Value) -> Result<()> {
+        self.connection.check()?;
+        self.format.check(self.registry.as_ref())?;
+        let first = self.topics.first().ok_or_else(|| invalid("`topics` is empty").help("name a topic"))?;
+        self.topics.iter().try_for_each(|topic| check_topic(topic))?;
+        self.start_mark()?;
+        self.start_offsets(first)?;
         let mut names = BTreeSet::new();
-        match config.extras().into_iter().find(|(name, _)| !names.insert(name.clone())) {
+        match self.extras().into_iter().find(|(name, _)| !names.insert(name.clone())) {
             Some((name, _)) => {
                 Err(invalid(format!("two settings add a column `{name}`")).help("give them different names"))
             }
-            None => Ok(config),
+            None => Ok(()),
         }
     }
 
     /// Where partitions begin for which no offset is given.
     pub(super) fn start_mark(&self) -> Result<Mark> {
         match self.start.as_str() {
-            None | Some("earliest") => Ok(Mark::First),
-            Some("latest") => Ok(self.end_mark()),
-            Some(time) => string_to_timestamp_nanos(time).map(|ns| Mark::Time(ns.saturating_add(999_999) / 1_000_000)).map_err(|_| {
+            "earliest" => Ok(Mark::First),
+            "latest" => Ok(self.end_mark()),
+            time => string_to_timestamp_nanos(time).map(|ns| Mark::Time(ns.saturating_add(999_999) / 1_000_000)).map_err(|_| {
                 invalid(format!("`start` cannot be `{time}`"))
                     .help("write `earliest`, `latest`, a time such as `2026-03-01T09:00:00Z`, or offsets such as `{0: 17}`")
             }),
@@ -69,16 +96,14 @@ impl SourceConfig {
     /// The offsets that are given for partitions of a topic.
     pub(super) fn start_offsets(&self, topic: &str) -> Result<BTreeMap<i32, i64>> {
         let mut offsets = BTreeMap::new();
-        for (key, offset) in self.start.as_object().into_iter().flatten() {
+        for (key, offset) in &self.start_offsets {
             let (named, partition) =
                 key.split_once('/').unwrap_or((if self.topics.len() == 1 { topic } else { "" }, key));
-            let (true, Ok(partition), Some(offset)) =
-                (self.topics.contains(named), partition.parse(), offset.as_i64())
-            else {
+            let (true, Ok(partition)) = (self.topics.contains(named), partition.parse()) else {
                 return Err(invalid(format!("`{key}` under `start` names no partition of `topics`"))
                     .help("write `{0: 17}` with one topic, and `{orders/0: 17}` with several"));
             };
-            offsets.extend((named == topic).then_some((partition, offset)));
+            offsets.extend((named == topic).then_some((partition, *offset)));
         }
         Ok(offsets)
     }
@@ -89,7 +114,7 @@ impl SourceConfig {
     }
 
     pub(super) fn accepts_loss(&self) -> bool {
-        self.on_data_loss.as_deref() == Some("continue")
+        self.on_data_loss == OnDataLoss::Continue
     }
 
     pub(super) fn keeps_tombstones(&self) -> bool {

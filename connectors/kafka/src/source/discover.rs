@@ -23,8 +23,7 @@ const SAMPLE_BYTES: usize = 256 << 10;
 /// Fetches for each of them: the first ones may bring only aborted records.
 const SAMPLE_FETCHES: usize = 32;
 
-pub(super) async fn examine(request: &DiscoverRequest) -> Result<Examined> {
-    let config = SourceConfig::parse(&request.config)?;
+pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) -> Result<Examined> {
     let extras = config.extras();
     let is_extra = |field: &FieldRef| extras.iter().any(|(name, _)| name == field.name());
     let declared: Vec<FieldRef> = request.declared.iter().filter(|field| !is_extra(field)).cloned().collect();
@@ -35,7 +34,7 @@ pub(super) async fn examine(request: &DiscoverRequest) -> Result<Examined> {
             Vec::new()
         }
         (Format::Json, _) => {
-            let inferred = TextFormat::Ndjson.infer(&briefly(|| sample(&config)).await?, false, &[])?;
+            let inferred = TextFormat::Ndjson.infer(&briefly(|| sample(config)).await?, false, &[])?;
             notes = inferred.notes;
             warnings.extend(inferred.warnings.into_iter().map(|(_, warning)| warning));
             inferred.schema.fields().to_vec()
@@ -49,7 +48,7 @@ pub(super) async fn examine(request: &DiscoverRequest) -> Result<Examined> {
             None => vec![Arc::new(Field::new(RAW, Extra::Value.data_type(), true))],
         },
         (_, Some(registry)) => {
-            registered(&config, &Registry::new(registry)?, !declared.is_empty(), &mut notes).await?
+            registered(config, &Registry::new(registry)?, !declared.is_empty(), &mut notes).await?
         }
     };
     if let Some(both) = fields.iter().find(|field| is_extra(field)) {

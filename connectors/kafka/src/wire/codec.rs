@@ -1,8 +1,7 @@
 //! Compression of record batches.
 
+use conveyor_connector_sdk::settings::Settings;
 use std::io::{self, Read, Write};
-
-use serde::Deserialize;
 
 /// Most bytes that one batch may have when it is decompressed.
 const MAX_BYTES: usize = 256 << 20;
@@ -10,10 +9,8 @@ const MAX_BYTES: usize = 256 << 20;
 const XERIAL: &[u8] = b"\x82SNAPPY\0";
 
 /// A compression, with its number in a batch's attributes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(crate) enum Codec {
-    #[default]
     None = 0,
     Gzip = 1,
     Snappy = 2,

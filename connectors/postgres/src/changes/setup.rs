@@ -76,7 +76,7 @@ impl<'a> Session<'a> {
         }
         for table in &session.tables {
             let followed = at.of(table);
-            if settings.snapshot == Some(false) {
+            if !settings.snapshot {
                 followed.copied = Copied::All;
             }
         }

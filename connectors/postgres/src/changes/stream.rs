@@ -83,7 +83,7 @@ struct Stream<'a> {
 
 impl<'a> Stream<'a> {
     async fn run(&mut self, mut incoming: Incoming) -> Result<()> {
-        let heartbeat = Duration::from_millis(self.session.settings.heartbeat.unwrap_or(10_000));
+        let heartbeat = self.session.settings.heartbeat;
         let (mut beat, mut due) = (Instant::now() + heartbeat, None);
         loop {
             while let Some(data) = incoming.arrived()? {

@@ -44,8 +44,11 @@ pub(super) struct Publisher {
 
 impl Publisher {
     /// Connects, and changes nothing.
-    pub(super) async fn open(context: SinkContext, staging: Arc<dyn Staging>) -> Result<Self> {
-        let settings = Settings::parse(&context.config)?;
+    pub(super) async fn open(
+        settings: Settings,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Self> {
         Ok(Self {
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
             connection: Some(settings.connect().await?),

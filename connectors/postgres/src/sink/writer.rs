@@ -54,8 +54,11 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Creates or checks the table.
-    pub(super) async fn open(context: &SinkContext, staging: Arc<dyn Staging>) -> Result<Self> {
-        let settings = Settings::parse(&context.config)?;
+    pub(super) async fn open(
+        settings: Settings,
+        context: &SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Self> {
         let mut writer = Self {
             schema: context.schema.clone(),
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),

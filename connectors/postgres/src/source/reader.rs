@@ -15,7 +15,7 @@ use super::Settings;
 use super::feed::{Event, Feed, Stored};
 use crate::connection::AbortOnDrop;
 use crate::rows::project;
-use crate::server::{Outage, READER, Server};
+use crate::server::{Outage, Server};
 use crate::{changes, query};
 
 /// How long a read waits for rows.
@@ -39,10 +39,10 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(settings: Settings, context: SourceContext) -> Result<Self> {
+    pub(super) fn new(settings: Settings, server: Arc<Server>, context: SourceContext) -> Result<Self> {
         let state = context.restore.get(settings.split()).filter(|_| context.subtask == 0).cloned();
         let reader = Self {
-            server: Server::new(&context.config, READER)?,
+            server,
             schema: project(&context.full_schema, &context.projection)?,
             batch_rows: Arc::new(context.batch_rows.into()),
             confirmed: watch::Sender::new(0),

@@ -149,6 +149,7 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_connector_sdk::settings::ConnectorSettings as _;
     use std::sync::Arc;
 
     use conveyor_connector_sdk::conformance::TestClock;
@@ -162,6 +163,7 @@ mod tests {
 
     use super::*;
     use crate::base::store::Store;
+    use crate::write::config::SinkConfig;
     use crate::write::config::SinkPlan;
     use crate::write::layout::Layout;
     use crate::write::target::Target;
@@ -185,7 +187,9 @@ mod tests {
             forgotten: None,
             clock: Arc::new(TestClock::default()),
         };
-        let plan = SinkPlan::new(&context.config, &context.schema, context.mode).unwrap();
+        let plan =
+            SinkPlan::new(SinkConfig::from_config(&context.config).unwrap(), &context.schema, context.mode)
+                .unwrap();
         let store = Store::new(objects.clone(), "s3://b");
         let target = Target::Remote(store, Path::from("out"));
         let layout = Layout::new(&context, &plan);

@@ -1,0 +1,225 @@
+//! Sinks with typed settings.
+
+use std::sync::Arc;
+
+use arrow_schema::SchemaRef;
+use async_trait::async_trait;
+use serde_json::Value;
+
+use crate::Result;
+use crate::connector::{ConnectorSpec, Probe, released};
+use crate::plan::{Delivery, Mode};
+use crate::settings::{ConnectorSettings, Role};
+use crate::sink::{
+    Committer, Held, NoStaging, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging,
+};
+
+/// What holds for a sink connector, whatever its settings.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SinkCapabilities {
+    /// It can deliver exactly once. Otherwise it delivers at least once, and `plan` says so.
+    pub exactly_once: bool,
+    /// It writes to the process's standard output, so nothing else may.
+    pub writes_stdout: bool,
+}
+
+/// What the settings say about a sink's destination.
+#[derive(Debug, Clone, Default)]
+pub struct TargetInfo {
+    /// Identifies the destination, however it is reached: a table and its server, but no password. Rows committed for one destination
+    /// never go to another. `None` stands for the setting `path` or, without one, for all settings but secrets.
+    pub identity: Option<Value>,
+    /// Where users find the rows, in a few words and without secrets.
+    pub description: Option<String>,
+    /// Columns by which the destination updates rows. Rows with equal keys reach one subtask, in source order.
+    pub key_columns: Vec<String>,
+    /// One subtask must see all rows in source order, because the effect of a row depends on rows with other keys.
+    pub serial: bool,
+    /// Memory that a subtask holds for itself.
+    pub memory_estimate: Held,
+    /// Settings that are overridden when dead letters are replayed into the same destination.
+    pub replay_overrides: Vec<(&'static str, Value)>,
+    /// Where the parts of a job's output are until its end assembles them. Continues "rows committed so far stay in the old target, ".
+    pub parts_location: Option<&'static str>,
+}
+
+/// What a sink makes of rows with a given schema.
+#[derive(Debug, Clone, Default)]
+pub struct OutputInfo {
+    /// What it writes, so that the planner can detect loops and sinks that overwrite each other.
+    pub product: Option<Product>,
+    /// The destination stores column types, so a column keeps its type from run to run.
+    pub stores_types: bool,
+    /// What the parts of a job's output must have in common for its end to assemble them. `None` if nothing is assembled.
+    pub parts_layout: Option<Value>,
+}
+
+/// A sink connector. `Settings`, `open` and `committer` are required.
+#[async_trait]
+pub trait TypedSink: Send + Sync {
+    /// Its name, description and settings.
+    type Settings: ConnectorSettings;
+
+    /// Opens the writer of one subtask. It may keep rows in `staging` until their epoch commits.
+    ///
+    /// # Errors
+    /// When the destination cannot be written.
+    async fn open(
+        &self,
+        settings: Self::Settings,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Sink>>;
+
+    /// Opens the committer, which publishes what the subtasks have prepared.
+    ///
+    /// # Errors
+    /// When the destination is unreachable.
+    async fn committer(
+        &self,
+        settings: Self::Settings,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Committer>>;
+
+    /// What holds whatever the settings.
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities::default()
+    }
+
+    /// Checks the settings against the schema of the rows when planning, without touching the destination.
+    ///
+    /// # Errors
+    /// `BadInput`, for example for a column type that the destination cannot store.
+    fn check_schema(&self, _settings: Self::Settings, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
+        Ok(())
+    }
+
+    /// What the settings say about the destination.
+    fn target_info(&self, _settings: Self::Settings) -> TargetInfo {
+        TargetInfo::default()
+    }
+
+    /// What it makes of rows with this schema.
+    fn output_info(&self, _settings: Self::Settings, _schema: &SchemaRef, _mode: Mode) -> OutputInfo {
+        OutputInfo::default()
+    }
+
+    /// Tests the connection for `doctor` and `plan --check`, without side effects. By default nothing is tested.
+    ///
+    /// # Errors
+    /// What is missing (the address, a permission, a version) and how to get it.
+    async fn test_connection(&self, _settings: Self::Settings, _request: &SinkRequest) -> Result<Probe> {
+        Ok(Probe::default())
+    }
+
+    /// See [`SourceConnector::settings_needing_upgrade`](crate::source::SourceConnector::settings_needing_upgrade).
+    fn settings_needing_upgrade(&self, _config: &Value) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+#[async_trait]
+impl<T: TypedSink> SinkConnector for T {
+    fn spec(&self) -> &'static ConnectorSpec {
+        &T::Settings::table(Role::Sink).spec
+    }
+
+    fn delivery(&self) -> Delivery {
+        if self.capabilities().exactly_once { Delivery::ExactlyOnce } else { Delivery::AtLeastOnce }
+    }
+
+    fn takes_stdout(&self) -> bool {
+        self.capabilities().writes_stdout
+    }
+
+    fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
+        self.check_schema(T::Settings::from_config(config)?, schema, mode)
+    }
+
+    fn keeps_together(&self, config: &Value) -> Vec<String> {
+        target(self, config).key_columns
+    }
+
+    fn is_serial(&self, config: &Value) -> bool {
+        target(self, config).serial
+    }
+
+    fn product(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Option<Product> {
+        output(self, config, schema, mode).product
+    }
+
+    fn unfinished(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Option<Value> {
+        output(self, config, schema, mode).parts_layout
+    }
+
+    fn unfinished_place(&self, config: &Value, mode: Mode) -> Option<&'static str> {
+        target(self, config).parts_location.filter(|_| mode == Mode::Job)
+    }
+
+    fn target(&self, config: &Value) -> Value {
+        target(self, config).identity.unwrap_or_else(|| released::target(config))
+    }
+
+    fn destination(&self, config: &Value) -> Option<String> {
+        target(self, config).description
+    }
+
+    fn alters_rows(&self, setting: &str) -> bool {
+        !T::Settings::table(Role::Sink).operational.contains(&setting)
+    }
+
+    fn for_replay(&self, mut config: Value) -> Value {
+        for (setting, value) in target(self, &config).replay_overrides {
+            config[setting] = value;
+        }
+        config
+    }
+
+    fn writes_types(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> bool {
+        output(self, config, schema, mode).stores_types
+    }
+
+    fn holds(&self, config: &Value) -> Held {
+        target(self, config).memory_estimate
+    }
+
+    fn newer(&self, config: &Value) -> Vec<String> {
+        TypedSink::settings_needing_upgrade(self, config)
+    }
+
+    async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
+        self.test_connection(T::Settings::from_config(&request.config)?, request).await
+    }
+
+    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+        self.open_staged(context, Arc::new(NoStaging)).await
+    }
+
+    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+        self.committer_staged(context, Arc::new(NoStaging)).await
+    }
+
+    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+        TypedSink::open(self, T::Settings::from_config(&context.config)?, context, staging).await
+    }
+
+    async fn committer_staged(
+        &self,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Committer>> {
+        TypedSink::committer(self, T::Settings::from_config(&context.config)?, context, staging).await
+    }
+}
+
+/// Invalid settings give the default here; `check` reports them.
+fn target<T: TypedSink>(sink: &T, config: &Value) -> TargetInfo {
+    T::Settings::from_config(config).map(|settings| sink.target_info(settings)).unwrap_or_default()
+}
+
+fn output<T: TypedSink>(sink: &T, config: &Value, schema: &SchemaRef, mode: Mode) -> OutputInfo {
+    T::Settings::from_config(config)
+        .map(|settings| sink.output_info(settings, schema, mode))
+        .unwrap_or_default()
+}

@@ -1,0 +1,182 @@
+//! Sources with typed settings.
+
+use async_trait::async_trait;
+use serde_json::Value;
+
+use crate::connector::{ConnectorSpec, Probe, released};
+use crate::settings::{ConnectorSettings, Role};
+use crate::source::{
+    DiscoverRequest, Discovered, Examined, Rereader, Source, SourceConnector, SourceContext, Survival,
+    no_rereader,
+};
+use crate::{Positions, Result};
+
+/// What holds for a source connector, whatever its settings.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SourceCapabilities {
+    /// It reads the process's standard input, which only one source can do.
+    pub reads_stdin: bool,
+    /// The columns come from a catalog, so each start follows it. Otherwise they stay as they were inferred at the first start.
+    pub schema_from_catalog: bool,
+    /// Rows with the same key can reach different subtasks although the data is ordered, as with the ranges of a file. Before a sink
+    /// that needs the order, such a source gets one subtask unless it sets `parallelism`.
+    pub spreads_keys: bool,
+}
+
+/// What the settings say about the data that a source reads.
+#[derive(Debug, Clone, Default)]
+pub struct InputInfo {
+    /// Identifies the data, however it is reached: a renamed source with the same identity would read the same rows again. `None`
+    /// stands for the setting `path` or, without one, for all settings but secrets.
+    pub identity: Option<Value>,
+    /// Columns are matched by name, so the planner may keep the column order of an earlier run.
+    pub matches_columns_by_name: bool,
+}
+
+/// A source connector. `Settings`, `discover` and `open` are required.
+#[async_trait]
+pub trait TypedSource: Send + Sync {
+    /// Its name, description and settings.
+    type Settings: ConnectorSettings;
+
+    /// Looks at the data and says which columns it has. `restored` has the saved positions if the pipeline resumes.
+    ///
+    /// # Errors
+    /// `BadInput` if the data is missing or does not match the settings; `Unavailable` if the system is unreachable.
+    async fn discover(
+        &self,
+        settings: &Self::Settings,
+        request: &DiscoverRequest,
+        restored: &Positions,
+    ) -> Result<Examined>;
+
+    /// Opens the reader of one subtask.
+    ///
+    /// # Errors
+    /// As for `discover`; also when a restored position does not exist any more.
+    async fn open(&self, settings: Self::Settings, context: SourceContext) -> Result<Box<dyn Source>>;
+
+    /// What holds whatever the settings.
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default()
+    }
+
+    /// What the settings say about the data.
+    fn input(&self, _settings: &Self::Settings) -> InputInfo {
+        InputInfo::default()
+    }
+
+    /// Whether it reads the [`Product`](crate::sink::Product) with this name that a sink of the same connector writes. The planner
+    /// refuses such a loop.
+    fn reads_product(&self, _settings: &Self::Settings, _product: &str) -> bool {
+        false
+    }
+
+    /// Whether saved positions survive an edit. The settings are as the two plans hold them. By default a change of `format` or
+    /// `compression` loses the positions, and after any other change the remaining splits resume.
+    fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
+        released::positions_after(before, after)
+    }
+
+    /// Tests the connection for `doctor` and `plan --check`, without side effects. By default it calls `discover`.
+    ///
+    /// # Errors
+    /// What is missing (the address, a permission, a version) and how to get it.
+    async fn test_connection(&self, settings: &Self::Settings, request: &DiscoverRequest) -> Result<Probe> {
+        Ok(TypedSource::discover(self, settings, request, &Positions::new()).await?.discovered.into())
+    }
+
+    /// A decoder for rejected records of `split`, which `dlq replay` needs.
+    ///
+    /// # Errors
+    /// By default `BadInput`: the connector cannot replay.
+    fn replay_decoder(
+        &self,
+        _settings: Self::Settings,
+        context: &SourceContext,
+        _split: &str,
+    ) -> Result<Box<dyn Rereader>> {
+        Err(no_rereader(Self::Settings::NAME, context))
+    }
+
+    /// See [`SourceConnector::settings_needing_upgrade`].
+    fn settings_needing_upgrade(&self, _config: &Value) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+#[async_trait]
+impl<T: TypedSource> SourceConnector for T {
+    fn spec(&self) -> &'static ConnectorSpec {
+        &T::Settings::table(Role::Source).spec
+    }
+
+    fn takes_stdin(&self) -> bool {
+        self.capabilities().reads_stdin
+    }
+
+    fn reads(&self, config: &Value, product: &str) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| self.reads_product(&settings, product))
+    }
+
+    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
+        Ok(self.examine(request).await?.discovered)
+    }
+
+    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+        self.examine_on(request, &Positions::new()).await
+    }
+
+    async fn examine_on(&self, request: &DiscoverRequest, restore: &Positions) -> Result<Examined> {
+        TypedSource::discover(self, &T::Settings::from_config(&request.config)?, request, restore).await
+    }
+
+    fn states_columns(&self) -> bool {
+        self.capabilities().schema_from_catalog
+    }
+
+    fn reads_by_name(&self, config: &Value) -> bool {
+        input(self, config).matches_columns_by_name
+    }
+
+    fn scatters_keys(&self) -> bool {
+        self.capabilities().spreads_keys
+    }
+
+    fn finds(&self) -> &'static [&'static str] {
+        &T::Settings::table(Role::Source).inferred
+    }
+
+    fn place(&self, config: &Value) -> Value {
+        input(self, config).identity.unwrap_or_else(|| released::target(config))
+    }
+
+    fn positions_after(&self, before: &Value, after: &Value) -> Survival {
+        self.positions_after_edit(before, after)
+    }
+
+    fn alters_rows(&self, setting: &str) -> bool {
+        !T::Settings::table(Role::Source).operational.contains(&setting)
+    }
+
+    fn newer(&self, config: &Value) -> Vec<String> {
+        TypedSource::settings_needing_upgrade(self, config)
+    }
+
+    async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
+        self.test_connection(&T::Settings::from_config(&request.config)?, request).await
+    }
+
+    fn rereader(&self, context: &SourceContext, split: &str) -> Result<Box<dyn Rereader>> {
+        self.replay_decoder(T::Settings::from_config(&context.config)?, context, split)
+    }
+
+    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+        TypedSource::open(self, T::Settings::from_config(&context.config)?, context).await
+    }
+}
+
+/// Invalid settings give the default here; `discover` reports them.
+fn input<T: TypedSource>(source: &T, config: &Value) -> InputInfo {
+    T::Settings::from_config(config).map(|settings| source.input(&settings)).unwrap_or_default()
+}

@@ -9,27 +9,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
 use arrow::json::ArrayWriter;
 use async_trait::async_trait;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Probe};
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::typed::{SinkCapabilities, TypedSink};
+use conveyor_model::connector::Probe;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Batch, Epoch, Error, Kind, Result};
 use serde_json::{Value, json};
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "book",
-    doc: "One JSON file with all rows.",
-    fields: &[FieldSpec {
-        name: "path",
-        kind: FieldKind::Path,
-        required: true,
-        default: None,
-        doc: "The file.",
-    }],
-};
+/// One JSON file with all rows.
+#[derive(Settings)]
+#[setting(connector = "book")]
+pub(crate) struct Config {
+    /// The file.
+    path: PathBuf,
+}
 
 /// Writes books.
 pub(crate) struct Book;
@@ -42,10 +38,6 @@ struct Open {
     rows: Vec<RecordBatch>,
 }
 
-fn path(config: &Value) -> PathBuf {
-    config["path"].as_str().unwrap_or_default().into()
-}
-
 fn unwritable(path: &std::path::Path, error: std::io::Error) -> Error {
     Error::new(Kind::Unavailable, "book-unwritable", "the book cannot be written")
         .in_split(path.display())
@@ -54,8 +46,8 @@ fn unwritable(path: &std::path::Path, error: std::io::Error) -> Error {
 }
 
 impl Open {
-    fn new(context: &SinkContext, staging: Arc<dyn Staging>) -> Self {
-        Self { path: path(&context.config), incarnation: context.incarnation.0, staging, rows: Vec::new() }
+    fn new(config: Config, context: &SinkContext, staging: Arc<dyn Staging>) -> Self {
+        Self { path: config.path, incarnation: context.incarnation.0, staging, rows: Vec::new() }
     }
 
     /// What stands in the book.
@@ -99,21 +91,14 @@ impl Open {
 }
 
 #[async_trait]
-impl SinkConnector for Book {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+impl TypedSink for Book {
+    type Settings = Config;
+
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
     }
 
-    fn delivery(&self) -> Delivery {
-        Delivery::ExactlyOnce
-    }
-
-    fn check(&self, _config: &Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
-        Ok(())
-    }
-
-    async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
-        let path = path(&request.config);
+    async fn test_connection(&self, Config { path }: Config, _: &SinkRequest) -> Result<Probe> {
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
         let found =
             std::fs::metadata(folder.unwrap_or_else(|| ".".as_ref())).map_err(|e| unwritable(&path, e))?;
@@ -123,16 +108,22 @@ impl SinkConnector for Book {
         }
     }
 
-    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
-        Ok(Box::new(Open::new(&context, staging)))
+    async fn open(
+        &self,
+        config: Config,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Sink>> {
+        Ok(Box::new(Open::new(config, &context, staging)))
     }
 
-    async fn committer_staged(
+    async fn committer(
         &self,
+        config: Config,
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        Ok(Box::new(Open::new(&context, staging)))
+        Ok(Box::new(Open::new(config, &context, staging)))
     }
 }
 
@@ -194,7 +185,8 @@ impl Committer for Open {
 #[cfg(test)]
 mod tests {
     use arrow::array::StringArray;
-    use conveyor_connectors::conformance::{SinkCase, check_sink, show};
+    use conveyor_connector_sdk::conformance::{SinkCase, check_sink, show};
+    use conveyor_model::plan::Mode;
 
     use super::*;
 

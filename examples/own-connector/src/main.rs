@@ -1,15 +1,17 @@
-//! Conveyor with one more source, `vcard`, and one more sink, `book`.
+//! Conveyor with two more sources, `counter` and `vcard`, and one more sink, `book`.
 
 mod book;
 mod card;
+#[expect(unreachable_pub, reason = "CONTRIBUTING.md shows this file as the root of a crate")]
+mod counter;
 mod vcard;
 
 use std::process::ExitCode;
-use std::sync::Arc;
 
 fn main() -> ExitCode {
     let mut registry = conveyor_connectors::registry();
-    registry.sources.insert("vcard", Arc::new(vcard::Vcard));
-    registry.sinks.insert("book", Arc::new(book::Book));
+    counter::register(&mut registry);
+    registry.add_source(vcard::Vcard);
+    registry.add_sink(book::Book);
     conveyor_cli::main(registry)
 }

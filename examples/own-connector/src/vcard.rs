@@ -11,13 +11,13 @@ use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, StringArray};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use async_trait::async_trait;
 use bytes::Bytes;
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec};
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::typed::TypedSource;
 use conveyor_model::dead_letter::{Rejected, RowError};
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Reread, Rereader, Source, SourceConnector, SourceContext,
-    SourceRows, Survival,
+    DiscoverRequest, Examined, Read, Reread, Rereader, Source, SourceContext, SourceRows, Survival,
 };
 use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, RowRef, SplitState};
 use serde_json::Value;
@@ -27,17 +27,13 @@ use crate::card::{COLUMNS, values};
 /// Longest card that is read, in bytes: they may hold photos.
 const MAX_CARD: u64 = 16 << 20;
 
-static SPEC: ConnectorSpec = ConnectorSpec {
-    name: "vcard",
-    doc: "Address books: the cards of all .vcf files in a folder.",
-    fields: &[FieldSpec {
-        name: "folder",
-        kind: FieldKind::Path,
-        required: true,
-        default: None,
-        doc: "Folder of the address books.",
-    }],
-};
+/// Address books: the cards of all .vcf files in a folder.
+#[derive(Settings)]
+#[setting(connector = "vcard")]
+pub(crate) struct Config {
+    /// Folder of the address books.
+    folder: PathBuf,
+}
 
 /// Reads address books.
 pub(crate) struct Vcard;
@@ -59,10 +55,6 @@ fn books(folder: &Path) -> Result<Vec<String>> {
     Ok(found)
 }
 
-fn folder(config: &Value) -> PathBuf {
-    config["folder"].as_str().unwrap_or_default().into()
-}
-
 /// The wanted columns of some cards.
 fn rows(schema: &SchemaRef, cards: &[[Option<String>; 4]]) -> Result<RecordBatch> {
     let column = |field: &Arc<Field>| {
@@ -79,32 +71,27 @@ fn schema<'a>(columns: impl Iterator<Item = &'a str>) -> SchemaRef {
 }
 
 #[async_trait]
-impl SourceConnector for Vcard {
-    fn spec(&self) -> &'static ConnectorSpec {
-        &SPEC
+impl TypedSource for Vcard {
+    type Settings = Config;
+
+    async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
+        let books = books(&config.folder).map_err(|e| e.at(&request.name))?;
+        let notes = vec![format!("{} address books", books.len())];
+        Ok(Examined::new(request, schema(COLUMNS.into_iter()), notes))
     }
 
-    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        let books = books(&folder(&request.config)).map_err(|e| e.at(&request.name))?;
-        Ok(Discovered {
-            schema: schema(COLUMNS.into_iter()),
-            projection: true,
-            predicate: Pushdown::No,
-            notes: vec![format!("{} address books", books.len())],
-        })
-    }
-
-    fn positions_after(&self, _before: &Value, _after: &Value) -> Survival {
+    fn positions_after_edit(&self, _before: &Value, _after: &Value) -> Survival {
         Survival::Partly("address books of the same name are read on, others from the start".to_owned())
     }
 
-    fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
+    fn replay_decoder(&self, _: Config, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
         Ok(Box::new(Again(schema(context.projection.iter().map(String::as_str)))))
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
         let schema = schema(context.projection.iter().map(String::as_str));
-        let mut source = Cards { schema, books: BTreeMap::new(), draining: false, context };
+        let mut source =
+            Cards { folder: config.folder, schema, books: BTreeMap::new(), draining: false, context };
         for (name, state) in source.context.restore.clone() {
             if source.context.takes(&name) {
                 let next = state.position.0.as_u64().unwrap_or(0);
@@ -125,6 +112,7 @@ struct Book {
 
 /// One subtask.
 struct Cards {
+    folder: PathBuf,
     context: SourceContext,
     schema: SchemaRef,
     books: BTreeMap<String, Book>,
@@ -134,7 +122,7 @@ struct Cards {
 impl Cards {
     /// Takes up the address books of its share that have appeared.
     fn look(&mut self) -> Result<()> {
-        for name in books(&folder(&self.context.config))? {
+        for name in books(&self.folder)? {
             if self.context.takes(&name) {
                 self.books.entry(name).or_insert(Book { next: 0, done: false, open: None });
             }
@@ -187,7 +175,7 @@ impl Source for Cards {
             tokio::time::sleep(Duration::from_millis(100)).await;
             return Ok(Read::Idle);
         };
-        let path = folder(&self.context.config).join(name);
+        let path = self.folder.join(name);
         let split: Arc<str> = name.as_str().into();
         let (start, mut at, mut cards, mut rejected) = (book.next, Vec::new(), Vec::new(), Vec::new());
         while cards.len() + rejected.len() < self.context.batch_rows.max(1) {
@@ -251,7 +239,7 @@ impl Rereader for Again {
 
 #[cfg(test)]
 mod tests {
-    use conveyor_connectors::conformance::{SourceCase, check_new_splits, check_source};
+    use conveyor_connector_sdk::conformance::{SourceCase, check_new_splits, check_source};
     use serde_json::json;
 
     use super::*;

@@ -32,13 +32,13 @@ pub struct Connection {
     io: Io,
     info: PeerInfo,
     /// What the caller has to say first; nothing at the end that called.
-    opening: Option<Opening>,
+    first_bytes: Option<FirstBytes>,
     /// The listener's place, free again when the connection ends.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
 /// The first bytes of a caller. HTTP/2 waits for them without an end, and looks for signs of life only behind them.
-struct Opening {
+struct FirstBytes {
     missing: usize,
     until: Pin<Box<Sleep>>,
 }
@@ -62,20 +62,20 @@ pub(crate) fn buffered(stream: Wire) -> Buffered {
 impl Connection {
     pub(crate) fn plain(stream: Wire, address: SocketAddr) -> Self {
         let info = PeerInfo { address, name: None, tls: false };
-        Self { io: Io::Plain(stream), info, opening: None, _slot: None }
+        Self { io: Io::Plain(stream), info, first_bytes: None, _slot: None }
     }
 
     pub(crate) fn tls(stream: TlsStream<Buffered>, address: SocketAddr, name: Option<PeerName>) -> Self {
         let info = PeerInfo { address, name, tls: true };
-        Self { io: Io::Tls(Box::new(stream)), info, opening: None, _slot: None }
+        Self { io: Io::Tls(Box::new(stream)), info, first_bytes: None, _slot: None }
     }
 
     /// The connection of a caller who has a place at a listener, and gives it back where nothing comes. `h2`: only HTTP/2 is spoken
     /// there.
     pub(crate) fn accepted(self, slot: OwnedSemaphorePermit, h2: bool) -> Self {
         let missing = if h2 || self.is_h2() { PREFACE } else { 1 };
-        let opening = Opening { missing, until: Box::pin(sleep(FIRST_BYTES_TIMEOUT)) };
-        Self { opening: Some(opening), _slot: Some(slot), ..self }
+        let first_bytes = FirstBytes { missing, until: Box::pin(sleep(FIRST_BYTES_TIMEOUT)) };
+        Self { first_bytes: Some(first_bytes), _slot: Some(slot), ..self }
     }
 
     /// Whether both sides have agreed on HTTP/2.
@@ -108,16 +108,16 @@ impl AsyncRead for Connection {
             Io::Plain(io) => Pin::new(io).poll_read(cx, buf),
             Io::Tls(io) => Pin::new(io).poll_read(cx, buf),
         };
-        let Some(opening) = &mut this.opening else { return read };
+        let Some(first_bytes) = &mut this.first_bytes else { return read };
         if read.is_pending() {
-            return opening.until.as_mut().poll(cx).map(|()| {
+            return first_bytes.until.as_mut().poll(cx).map(|()| {
                 let what = format!("the caller said nothing within {FIRST_BYTES_TIMEOUT:?}");
                 Err(io::Error::new(io::ErrorKind::TimedOut, what))
             });
         }
-        opening.missing = opening.missing.saturating_sub(buf.filled().len() - before);
-        if opening.missing == 0 {
-            this.opening = None;
+        first_bytes.missing = first_bytes.missing.saturating_sub(buf.filled().len() - before);
+        if first_bytes.missing == 0 {
+            this.first_bytes = None;
         }
         read
     }

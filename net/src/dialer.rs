@@ -133,13 +133,13 @@ impl Dialer {
         stream.prepare().map_err(unreachable)?;
         match &self.tls {
             None => Ok(Connection::plain(stream, address)),
-            Some(tls) => shake(tls, host, stream, address, expect, protocol).await,
+            Some(tls) => handshake(tls, host, stream, address, expect, protocol).await,
         }
     }
 }
 
 /// The handshake, and whether the right process is there.
-async fn shake(
+async fn handshake(
     tls: &Tls,
     host: &str,
     stream: Wire,

@@ -92,7 +92,7 @@ where
         .max_headers(MAX_HEADERS)
         .max_buf_size(MAX_HEADER_LIST as usize)
         .serve_connection(io, service);
-    until_its_end(connection, |c| c.graceful_shutdown(), stop).await
+    drive_connection(connection, |c| c.graceful_shutdown(), stop).await
 }
 
 async fn over_h2<I, S, B>(io: I, service: S, stop: CancellationToken) -> hyper::Result<()>
@@ -115,11 +115,11 @@ where
         .initial_stream_window_size(CONTROL_STREAM_WINDOW)
         .initial_connection_window_size(CONTROL_CONNECTION_WINDOW)
         .serve_connection(io, service);
-    until_its_end(connection, |c| c.graceful_shutdown(), stop).await
+    drive_connection(connection, |c| c.graceful_shutdown(), stop).await
 }
 
 /// Serves a connection. When it is old it takes no new requests, and when the server stops those under way have a little time.
-async fn until_its_end<C>(
+async fn drive_connection<C>(
     connection: C,
     no_more: fn(Pin<&mut C>),
     stop: CancellationToken,

@@ -44,13 +44,13 @@ pub struct Listener {
     port: Port,
     tls: Option<Arc<Tls>>,
     callers: Callers,
-    places: Places,
+    slots: Slots,
     handshakes: JoinSet<Option<Connection>>,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
 /// Room for connections.
-struct Places {
+struct Slots {
     /// For anybody.
     open: Arc<Semaphore>,
     /// For callers with a certificate.
@@ -59,7 +59,7 @@ struct Places {
     full: bool,
 }
 
-impl Places {
+impl Slots {
     fn new(open: usize, certified: usize) -> Self {
         Self {
             open: Arc::new(Semaphore::new(open)),
@@ -70,9 +70,9 @@ impl Places {
 
     /// A place, if there is one for such a caller.
     fn take(&mut self, certified: bool, address: SocketAddr) -> Option<OwnedSemaphorePermit> {
-        let place = |of: &Arc<Semaphore>| of.clone().try_acquire_owned().ok();
-        let kept = if certified { place(&self.certified) } else { None };
-        let taken = kept.or_else(|| place(&self.open));
+        let slot = |of: &Arc<Semaphore>| of.clone().try_acquire_owned().ok();
+        let kept = if certified { slot(&self.certified) } else { None };
+        let taken = kept.or_else(|| slot(&self.open));
         if taken.is_none() && !self.full {
             tracing::warn!(
                 "there are {MAX_CONNECTIONS} connections, or too many without a certificate: {address} and others are turned away"
@@ -83,7 +83,7 @@ impl Places {
     }
 
     /// Whether anybody could have a place.
-    fn are_there(&self) -> bool {
+    fn any_free(&self) -> bool {
         self.open.available_permits() + self.certified.available_permits() > 0
     }
 }
@@ -108,7 +108,7 @@ impl Listener {
             port,
             tls,
             callers: exposure.callers,
-            places: Places::new(MAX_CONNECTIONS - CERTIFIED_CONNECTIONS, CERTIFIED_CONNECTIONS),
+            slots: Slots::new(MAX_CONNECTIONS - CERTIFIED_CONNECTIONS, CERTIFIED_CONNECTIONS),
             handshakes: JoinSet::new(),
             pause: None,
         })
@@ -126,8 +126,8 @@ impl Listener {
 
     /// Other numbers of connections than the table's, for tests.
     #[cfg(test)]
-    pub(crate) fn set_places(&mut self, open: usize, certified: usize) {
-        self.places = Places::new(open, certified);
+    pub(crate) fn set_slots(&mut self, open: usize, certified: usize) {
+        self.slots = Slots::new(open, certified);
     }
 
     /// The next connection, after its handshake. Cancel-safe: what is under way goes on at the next call.
@@ -140,7 +140,7 @@ impl Listener {
             while let Poll::Ready(Some(done)) = self.handshakes.poll_join_next(cx) {
                 match done {
                     Ok(Some(connection)) => {
-                        if let Some(connection) = self.place(connection) {
+                        if let Some(connection) = self.admit(connection) {
                             return Poll::Ready(connection);
                         }
                     }
@@ -176,14 +176,14 @@ impl Listener {
             tracing::debug!("{address} left at once: {error}");
             return None;
         }
-        let Some(tls) = &self.tls else { return self.place(Connection::plain(stream, address)) };
-        if !self.places.are_there() {
+        let Some(tls) = &self.tls else { return self.admit(Connection::plain(stream, address)) };
+        if !self.slots.any_free() {
             // Says so.
-            return self.places.take(false, address).and(None);
+            return self.slots.take(false, address).and(None);
         }
         match tls.server(self.callers) {
             Ok(config) => {
-                self.handshakes.spawn(shake(stream, address, config));
+                self.handshakes.spawn(handshake(stream, address, config));
             }
             Err(error) => tracing::error!("{address} was turned away: {error}"),
         }
@@ -192,10 +192,10 @@ impl Listener {
 
     /// The connection, if there is a place for it. Who has a certificate is known only behind the handshake; where there is no TLS nobody
     /// has one.
-    fn place(&mut self, connection: Connection) -> Option<Connection> {
+    fn admit(&mut self, connection: Connection) -> Option<Connection> {
         let info = connection.info();
-        let place = self.places.take(info.name.is_some() || !info.tls, info.address)?;
-        Some(connection.accepted(place, self.callers != Callers::Rest))
+        let slot = self.slots.take(info.name.is_some() || !info.tls, info.address)?;
+        Some(connection.accepted(slot, self.callers != Callers::Rest))
     }
 }
 
@@ -208,7 +208,7 @@ impl Stream for Listener {
 }
 
 /// The handshake of one connection; none if it fails, which costs the listener nothing.
-async fn shake(stream: Wire, address: SocketAddr, config: Arc<ServerConfig>) -> Option<Connection> {
+async fn handshake(stream: Wire, address: SocketAddr, config: Arc<ServerConfig>) -> Option<Connection> {
     let stream = match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(buffered(stream))).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {

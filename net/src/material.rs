@@ -15,7 +15,7 @@ use crate::limits::MAX_IDENTITY_FILE;
 use crate::peer::PeerName;
 
 /// Code of the error for a certificate that holds at another time.
-pub(crate) const NOT_NOW: &str = "tls-expired";
+pub(crate) const OUTSIDE_VALIDITY: &str = "tls-expired";
 
 /// Where a process finds its identity, and whom it believes. All files are PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Material {
     /// Reads certificates and key out of the bytes, and checks that they belong together and hold `now`, in seconds since 1970.
     ///
     /// # Errors
-    /// `BadInput`; with the code [`NOT_NOW`] where the same bytes may be good at another time.
+    /// `BadInput`; with the code [`OUTSIDE_VALIDITY`] where the same bytes may be good at another time.
     pub(crate) fn parse(files: &Files, paths: &Paths, now: i64) -> Result<Self> {
         let roots = Arc::new(roots(&files.ca, &paths.ca)?);
         let identity = match (&files.identity, &paths.identity) {
@@ -160,7 +160,7 @@ fn check_dates(leaf: &CertificateDer<'_>, path: &Path, now: i64) -> Result<()> {
         return Ok(());
     }
     let sentence = format!("the certificate holds from {} to {}, not now", dates.not_before, dates.not_after);
-    Err(wrong(path, NOT_NOW, sentence)
+    Err(wrong(path, OUTSIDE_VALIDITY, sentence)
         .help("make a new one (`conveyorctl certs --renew`), and check the clock"))
 }
 

@@ -13,7 +13,7 @@ use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::UnixTime;
 
 use crate::listener::Callers;
-use crate::material::{Files, Material, NOT_NOW, Paths, TlsSettings, provider};
+use crate::material::{Files, Material, OUTSIDE_VALIDITY, Paths, TlsSettings, provider};
 use crate::peer::{PeerName, Role};
 use crate::reload::Reload;
 
@@ -126,7 +126,7 @@ impl Reload for Tls {
         }
         let material = Material::parse(&files, &self.paths, (self.now)());
         // One that does not hold yet, or not by a clock that is wrong, is looked at until it does.
-        if material.as_ref().err().is_none_or(|error| error.code() != NOT_NOW) {
+        if material.as_ref().err().is_none_or(|error| error.code() != OUTSIDE_VALIDITY) {
             *self.seen.lock() = fingerprint;
         }
         let configs = Configs::build(&material?)?;

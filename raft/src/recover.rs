@@ -40,7 +40,7 @@ pub(crate) struct Found {
 ///
 /// # Errors
 /// `Corrupt` if an acknowledged entry is damaged or missing, or if the log is of an unknown version.
-pub(crate) fn look(disk: &dyn Disk, dir: &Path) -> Result<Found> {
+pub(crate) fn read_log(disk: &dyn Disk, dir: &Path) -> Result<Found> {
     let names = disk.list(dir).map_err(|e| error::io("list its files", dir, e))?;
     let mut state = ClusterState::default();
     let newest = names.iter().filter_map(|n| snapshot::parse_name(n)).max();
@@ -83,9 +83,9 @@ pub(crate) fn look(disk: &dyn Disk, dir: &Path) -> Result<Found> {
 /// Reads the log in `dir`, cuts off a torn tail and removes what a crash left behind.
 ///
 /// # Errors
-/// As [`look`].
+/// As [`read_log`].
 pub(crate) fn recover(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Recovered> {
-    let Found { state, covered, names, segments, end } = look(disk.as_ref(), dir)?;
+    let Found { state, covered, names, segments, end } = read_log(disk.as_ref(), dir)?;
     let Some(&first) = segments.last() else {
         let file = segment::create(disk.as_ref(), dir, 1)?;
         let path = dir.join(segment::name(1));

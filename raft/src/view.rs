@@ -10,7 +10,7 @@ use crate::disk::{Disk, RealDisk};
 use crate::{ClusterState, recover};
 
 /// Looks at files that change underneath before what they say is taken for damage.
-const LOOKS: usize = 8;
+const READ_ATTEMPTS: usize = 8;
 
 /// The state of a log at the moment when it was opened.
 ///
@@ -31,16 +31,16 @@ impl LogView {
     }
 
     pub(crate) fn open_on(disk: &dyn Disk, dir: &Path) -> Result<Self> {
-        let mut looked = recover::look(disk, dir);
-        for _ in 1..LOOKS {
+        let mut result = recover::read_log(disk, dir);
+        for _ in 1..READ_ATTEMPTS {
             // A snapshot replaces segments, and a record may be half there, between two steps of one look. Damage looks
             // the same every time.
-            match &looked {
-                Err(_) => looked = recover::look(disk, dir),
+            match &result {
+                Err(_) => result = recover::read_log(disk, dir),
                 Ok(_) => break,
             }
         }
-        looked.map(|found| Self { state: found.state })
+        result.map(|found| Self { state: found.state })
     }
 }
 

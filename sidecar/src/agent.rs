@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use crate::host::Host;
-use crate::members::{Members, News};
+use crate::members::{MemberEvent, Members};
 use search::Search;
 use session::Session;
 
@@ -34,7 +34,7 @@ const STORE_WITHIN: Duration = Duration::from_secs(1);
 const LEADER: &str = "conveyor-leader";
 
 /// How a session ended.
-pub(crate) enum Over {
+pub(crate) enum SessionEnd {
     /// Nothing runs here, and nothing will: the process may go.
     Drained,
     /// The connection is gone, or the router is not to be listened to.
@@ -48,7 +48,7 @@ pub(crate) struct Agent {
     /// `host:port` at which others reach this process.
     endpoint: String,
     members: Members,
-    news: mpsc::UnboundedReceiver<News>,
+    news: mpsc::UnboundedReceiver<MemberEvent>,
     /// The highest term heard.
     term: u64,
     /// What was found beside this process.
@@ -94,12 +94,12 @@ impl Agent {
         while let Some(session) = self.seek(lost.take(), drain).await {
             let router = session.router.clone();
             tracing::info!(%router, "attached");
-            self.host.board.attach(true);
+            self.host.status.attach(true);
             let over = self.hold(session, drain).await;
-            self.host.board.attach(false);
+            self.host.status.attach(false);
             match over {
-                Over::Drained => return,
-                Over::Lost(error) => {
+                SessionEnd::Drained => return,
+                SessionEnd::Lost(error) => {
                     tracing::warn!(%error, "lost the router; looking for the one that leads");
                     lost = Some(router);
                 }
@@ -183,12 +183,12 @@ impl Agent {
     }
 
     /// Takes note of what a member says; the message to pass on, if there is a router to pass it to.
-    fn note(&mut self, news: &News) -> Option<ToRouter> {
+    fn note(&mut self, news: &MemberEvent) -> Option<ToRouter> {
         match news {
-            News::Report(id, incarnation, report) => {
+            MemberEvent::Report(id, incarnation, report) => {
                 self.members.note(id, *incarnation, report).map(ToRouter::Report)
             }
-            News::Ended(id, incarnation) => self.members.ended(id, *incarnation).then(|| {
+            MemberEvent::Ended(id, incarnation) => self.members.ended(id, *incarnation).then(|| {
                 ToRouter::Stopped(v1::Stopped { pipeline: Some(id.into()), incarnation: incarnation.0 })
             }),
         }

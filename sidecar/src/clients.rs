@@ -14,7 +14,7 @@ use crate::directory::flights;
 use crate::service::{Listen, Service, Serving};
 
 /// Time for clients to hear of the last commits, and to hang up.
-const HANG_UP_WITHIN: Duration = Duration::from_secs(2);
+const CLOSE_GRACE: Duration = Duration::from_secs(2);
 
 /// Whether clients have to feed a source of the plan.
 pub fn is_fed(plan: &Plan) -> bool {
@@ -41,7 +41,7 @@ impl Clients {
         let service = Service::bind(listen, Settings::default(), clock, String::new()).await?;
         let uri = format!("{scheme}://{}", service.address()?);
         let (exchange, source) = (service.exchange().clone(), service.source());
-        let serving = service.serve(Arc::new(Here { plans, uri: uri.clone() }));
+        let serving = service.serve(Arc::new(LocalDirectory { plans, uri: uri.clone() }));
         Ok(Self { serving, exchange, source, uri })
     }
 
@@ -58,18 +58,18 @@ impl Clients {
 
     /// Ends the service once clients have heard what is committed.
     pub async fn close(self) {
-        self.serving.close(HANG_UP_WITHIN).await;
+        self.serving.close(CLOSE_GRACE).await;
     }
 }
 
 /// All is here.
-struct Here {
+struct LocalDirectory {
     plans: Vec<Plan>,
     uri: String,
 }
 
 #[async_trait]
-impl Directory for Here {
+impl Directory for LocalDirectory {
     async fn flights(&self, pipeline: Option<&PipelineId>) -> Result<Vec<Flight>> {
         let meant = self.plans.iter().filter(|plan| pipeline.is_none_or(|id| *id == plan.pipeline));
         Ok(meant.flat_map(|plan| flights(plan, |_| Some(self.uri.clone()))).collect())

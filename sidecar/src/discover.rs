@@ -18,7 +18,7 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
 /// Time between two looks at all ports.
-const EVERY: Duration = Duration::from_secs(10);
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for a port to take a connection.
 const CONNECT_WITHIN: Duration = Duration::from_millis(200);
 /// Time for a service to say what it is.
@@ -31,12 +31,12 @@ const MAX_NAMES: usize = 64;
 const FLIGHT: &str = "arrow.flight.protocol.FlightService";
 
 /// Looks at the ports again and again, and tells what it finds. Ends when nobody wants to know.
-pub(crate) async fn keep_looking(
+pub(crate) async fn scan_periodically(
     ports: RangeInclusive<u16>,
     own: SocketAddr,
     found: watch::Sender<Vec<FoundService>>,
 ) {
-    let mut ticks = interval(EVERY);
+    let mut ticks = interval(SCAN_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Both are cancel-safe: nothing is kept between two looks.
     loop {
@@ -44,7 +44,7 @@ pub(crate) async fn keep_looking(
             _ = ticks.tick() => {}
             () = found.closed() => return,
         }
-        let now = look(ports.clone(), own).await;
+        let now = scan(ports.clone(), own).await;
         found.send_if_modified(|before| {
             let changed = *before != now;
             if changed {
@@ -56,7 +56,7 @@ pub(crate) async fn keep_looking(
 }
 
 /// One look at all ports of this host, in their order.
-pub(crate) async fn look(ports: RangeInclusive<u16>, own: SocketAddr) -> Vec<FoundService> {
+pub(crate) async fn scan(ports: RangeInclusive<u16>, own: SocketAddr) -> Vec<FoundService> {
     let addresses = ports
         .filter(|port| *port != own.port())
         .map(|port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
@@ -130,13 +130,13 @@ mod tests {
             tonic::transport::Server::builder().add_service(reflection).serve_with_incoming(incoming),
         );
         let own: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        let found = look(silent_port..=silent_port, own).await;
+        let found = scan(silent_port..=silent_port, own).await;
         assert_eq!((found.len(), found[0].protocol.as_str()), (1, "tcp"));
-        let found = look(grpc_port..=grpc_port, own).await;
+        let found = scan(grpc_port..=grpc_port, own).await;
         assert_eq!(found[0].protocol, "grpc");
         assert!(found[0].names.iter().any(|n| n.contains("ServerReflection")), "{found:?}");
         assert!(
-            look(silent_port..=silent_port, silent.local_addr().unwrap()).await.is_empty(),
+            scan(silent_port..=silent_port, silent.local_addr().unwrap()).await.is_empty(),
             "its own port"
         );
         serving.abort();

@@ -10,15 +10,15 @@ use conveyor_flight::{Filter, Filters};
 use conveyor_model::{Error, Result};
 
 /// Longest predicate, in bytes.
-const MOST_SQL: usize = 16 << 10;
+const MAX_SQL: usize = 16 << 10;
 
 /// Compiles predicates in the dialect of manifests.
 pub(crate) struct SqlFilters;
 
 impl Filters for SqlFilters {
     fn compile(&self, schema: &SchemaRef, predicate: &str) -> Result<Filter> {
-        if predicate.len() > MOST_SQL {
-            let what = format!("the predicate has {} bytes; {MOST_SQL} are the most", predicate.len());
+        if predicate.len() > MAX_SQL {
+            let what = format!("the predicate has {} bytes; {MAX_SQL} are the most", predicate.len());
             return Err(Error::bad_input("predicate-too-long", what));
         }
         let expr = Expr::compile_boolean(predicate, schema).map_err(|e| {

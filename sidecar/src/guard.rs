@@ -34,27 +34,27 @@ pub(crate) struct Guarded<S> {
 }
 
 /// By what a caller may go on.
-enum Right {
+enum Credential {
     /// By the certificate of the connection, for as long as that lasts.
     Certificate,
     /// By a token, or because none is asked for.
-    Token(Pass),
+    Token(TokenGrant),
 }
 
 /// A token that was shown, and what for.
-struct Pass {
+struct TokenGrant {
     guard: Guard,
     header: Option<String>,
     needed: Access,
 }
 
-impl Pass {
+impl TokenGrant {
     fn check(&self) -> Result<(), Denied> {
         self.guard.user(self.header.as_deref(), self.needed).map(drop)
     }
 
     /// Waits until the token is none any more, or one for less.
-    async fn withdrawn(self) -> Status {
+    async fn revoked(self) -> Status {
         if !self.guard.has_tokens() {
             return std::future::pending().await;
         }
@@ -70,19 +70,19 @@ impl Pass {
 }
 
 impl<S> Guarded<S> {
-    fn check<B>(&self, request: &Request<B>) -> Result<Right, Denied> {
+    fn check<B>(&self, request: &Request<B>) -> Result<Credential, Denied> {
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         // Rows between tasks: for sidecars alone, and a token does not help.
         if method == "DoExchange" {
             let info = request.extensions().get::<PeerInfo>();
-            return self.guard.peer(info, &[Role::Sidecar]).map(|_| Right::Certificate);
+            return self.guard.peer(info, &[Role::Sidecar]).map(|_| Credential::Certificate);
         }
         let needed = if method == "DoPut" { Access::Operator } else { Access::Viewer };
         let text = |_| Denied::Unauthenticated("the authorization is not text");
         let header = request.headers().get(AUTHORIZATION).map(|value| value.to_str().map_err(text));
         let header = header.transpose()?.map(str::to_owned);
-        let pass = Pass { guard: self.guard.clone(), header, needed };
-        pass.check().map(|()| Right::Token(pass))
+        let grant = TokenGrant { guard: self.guard.clone(), header, needed };
+        grant.check().map(|()| Credential::Token(grant))
     }
 }
 
@@ -99,9 +99,9 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let pass = match self.check(&request) {
-            Ok(Right::Certificate) => return self.inner.call(request).boxed(),
-            Ok(Right::Token(pass)) => pass,
+        let grant = match self.check(&request) {
+            Ok(Credential::Certificate) => return self.inner.call(request).boxed(),
+            Ok(Credential::Token(grant)) => grant,
             Err(denied) => {
                 let answer = Status::from(denied).into_http();
                 return async { Ok(answer) }.boxed();
@@ -109,11 +109,11 @@ where
         };
         let answer = self.inner.call(request);
         async move {
-            let mut withdrawn = pass.withdrawn().boxed();
+            let mut revoked = grant.revoked().boxed();
             // A call that has not answered is dropped when its token is taken back, as if the caller had gone.
             tokio::select! {
-                answer = answer => answer.map(|a| a.map(|body| Body::new(Lasting { body: Some(body), withdrawn }))),
-                status = &mut withdrawn => Ok(status.into_http()),
+                answer = answer => answer.map(|a| a.map(|body| Body::new(RevocableBody { body: Some(body), revoked }))),
+                status = &mut revoked => Ok(status.into_http()),
             }
         }
         .boxed()
@@ -121,13 +121,13 @@ where
 }
 
 /// An answer that ends when the caller may no longer have it.
-struct Lasting {
+struct RevocableBody {
     /// Absent behind the end.
     body: Option<Body>,
-    withdrawn: BoxFuture<'static, Status>,
+    revoked: BoxFuture<'static, Status>,
 }
 
-impl tonic::codegen::Body for Lasting {
+impl tonic::codegen::Body for RevocableBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -138,7 +138,7 @@ impl tonic::codegen::Body for Lasting {
         let this = self.get_mut();
         let Some(body) = &mut this.body else { return Poll::Ready(None) };
         // First: there may always be more rows.
-        let Poll::Ready(status) = this.withdrawn.poll_unpin(context) else {
+        let Poll::Ready(status) = this.revoked.poll_unpin(context) else {
             return Pin::new(body).poll_frame(context);
         };
         this.body = None;

@@ -13,9 +13,9 @@ use conveyor_proto::{committed_from_wire, object_from_wire, pipeline_from_wire, 
 use conveyor_store::{DeadLetterStore, Store};
 use tokio::sync::watch;
 
-use crate::board::Board;
 use crate::config::{Config, SidecarComponents};
 use crate::routers::Routers;
+use crate::status::ProcessStatus;
 
 /// What members share.
 pub(crate) struct Host {
@@ -23,7 +23,7 @@ pub(crate) struct Host {
     pub(crate) components: SidecarComponents,
     pub(crate) store: Arc<Store>,
     pub(crate) exchange: Arc<FlightExchange>,
-    pub(crate) board: Arc<Board>,
+    pub(crate) status: Arc<ProcessStatus>,
     pub(crate) routers: Arc<Routers>,
     pub(crate) room: Room,
 }

@@ -10,24 +10,24 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, Request, Response, StatusCode};
 
-use crate::board::Board;
 use crate::heartbeat::resident_bytes;
 use crate::prometheus::{self, Gauge};
+use crate::status::ProcessStatus;
 
 /// What a request is answered from. Clones are the same one.
 #[derive(Clone)]
-pub(crate) struct Pages(pub(crate) Arc<Parts>);
+pub(crate) struct Endpoints(pub(crate) Arc<Parts>);
 
 pub(crate) struct Parts {
     pub(crate) id: String,
     pub(crate) guard: Guard,
-    pub(crate) board: Arc<Board>,
+    pub(crate) status: Arc<ProcessStatus>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-impl Pages {
+impl Endpoints {
     /// Answers a request.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Pages {
         }
         Ok(match request.uri().path() {
             "/healthz" => page(StatusCode::OK, TEXT, "ok\n"),
-            "/readyz" if self.0.board.is_attached() => page(StatusCode::OK, TEXT, "ready\n"),
+            "/readyz" if self.0.status.is_attached() => page(StatusCode::OK, TEXT, "ready\n"),
             "/readyz" => page(StatusCode::SERVICE_UNAVAILABLE, TEXT, "no router leads this sidecar\n"),
             "/metrics" => match self.refusal(&request) {
                 Some(refusal) => refusal,
@@ -68,7 +68,7 @@ impl Pages {
     }
 
     fn metrics(&self) -> Response<Full<Bytes>> {
-        let Parts { id, board, clock, .. } = &*self.0;
+        let Parts { id, status, clock, .. } = &*self.0;
         let gauges = [
             Gauge {
                 name: "process_resident",
@@ -80,11 +80,11 @@ impl Pages {
                 name: "router_attached",
                 help: "Whether a router leads this sidecar",
                 bytes: false,
-                value: f64::from(u8::from(board.is_attached())),
+                value: f64::from(u8::from(status.is_attached())),
             },
         ];
         let labels = [("sidecar", id.as_str())];
-        match prometheus::render(board.snapshots(clock.monotonic_us()), &labels, &gauges) {
+        match prometheus::render(status.snapshots(clock.monotonic_us()), &labels, &gauges) {
             Ok(text) => page(StatusCode::OK, prometheus::CONTENT_TYPE, text),
             Err(error) => page(StatusCode::INTERNAL_SERVER_ERROR, TEXT, error.to_string()),
         }

@@ -4,7 +4,6 @@
 //! other sidecars over Arrow Flight. It decides nothing about placement. [`Clients`] are those of a process without a cluster.
 
 mod agent;
-mod board;
 mod clients;
 mod config;
 mod directory;
@@ -20,6 +19,7 @@ pub mod prometheus;
 mod routers;
 mod run;
 mod service;
+mod status;
 mod sticky;
 
 pub use clients::{Clients, is_fed};

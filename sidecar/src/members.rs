@@ -18,7 +18,7 @@ use crate::sticky::{Sticky, note};
 
 /// What members tell the agent.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum MemberEvent {
     /// A report of a member.
     Report(PipelineId, Incarnation, Report),
     /// A member's tasks have ended.
@@ -42,13 +42,13 @@ pub(crate) struct Members {
     host: Arc<Host>,
     compute: Compute,
     running: BTreeMap<PipelineId, MemberTask>,
-    news: mpsc::UnboundedSender<News>,
+    news: mpsc::UnboundedSender<MemberEvent>,
     tasks: TaskTracker,
 }
 
 impl Members {
     /// None yet; what they tell comes out at the other end.
-    pub(crate) fn new(host: Arc<Host>, compute: Compute) -> (Self, mpsc::UnboundedReceiver<News>) {
+    pub(crate) fn new(host: Arc<Host>, compute: Compute) -> (Self, mpsc::UnboundedReceiver<MemberEvent>) {
         let (news, told) = mpsc::unbounded_channel();
         (Self { host, compute, running: BTreeMap::new(), news, tasks: TaskTracker::new() }, told)
     }
@@ -120,10 +120,10 @@ impl Members {
             }
             host.work(deploy, place, metrics).await;
             // When the agent is gone there is nobody to tell.
-            drop(news.send(News::Ended(of, incarnation)));
+            drop(news.send(MemberEvent::Ended(of, incarnation)));
         };
         let work = self.tasks.spawn(work.instrument(span));
-        self.host.board.enter(id, incarnation, metrics_seen.clone());
+        self.host.status.enter(id, incarnation, metrics_seen.clone());
         let member = MemberTask {
             incarnation,
             progress,
@@ -151,7 +151,7 @@ impl Members {
                 false
             }
             Some(member) => {
-                self.host.board.leave(id, member.incarnation);
+                self.host.status.leave(id, member.incarnation);
                 self.running.remove(id);
                 true
             }
@@ -188,7 +188,7 @@ impl Members {
         member.over = true;
         let stopped = member.stop.is_cancelled();
         if stopped {
-            self.host.board.leave(id, incarnation);
+            self.host.status.leave(id, incarnation);
             self.running.remove(id);
         }
         stopped
@@ -206,12 +206,12 @@ impl Members {
 /// Hands reports on with the name of what they are about, until the member is gone.
 async fn forward(
     mut reports: mpsc::UnboundedReceiver<Report>,
-    news: mpsc::UnboundedSender<News>,
+    news: mpsc::UnboundedSender<MemberEvent>,
     id: PipelineId,
     incarnation: Incarnation,
 ) {
     while let Some(report) = reports.recv().await {
-        if news.send(News::Report(id.clone(), incarnation, report)).is_err() {
+        if news.send(MemberEvent::Report(id.clone(), incarnation, report)).is_err() {
             return;
         }
     }

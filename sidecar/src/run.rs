@@ -13,14 +13,14 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
-use crate::board::Board;
 use crate::config::{Config, SidecarComponents};
 use crate::directory::RouterDirectory;
-use crate::discover::keep_looking;
+use crate::discover::scan_periodically;
 use crate::host::Host;
-use crate::http::{Pages, Parts};
+use crate::http::{Endpoints, Parts};
 use crate::routers::Routers;
 use crate::service::{Listen, Service};
+use crate::status::ProcessStatus;
 
 /// How a sidecar is told to end.
 #[derive(Debug, Clone, Default)]
@@ -62,8 +62,8 @@ pub async fn run(
     let exchange = service.exchange().clone();
     components.registry.sources.insert(FLIGHT, service.source());
     let over = CancellationToken::new();
-    let board = Arc::new(Board::default());
-    let pages = serve_pages(&config, &components, service.guard(), &board, &over).await?;
+    let status = Arc::new(ProcessStatus::default());
+    let pages = serve_endpoints(&config, &components, service.guard(), &status, &over).await?;
     let routers = Arc::new(Routers::new(config.routers.clone()));
     let mut serving =
         service.serve(Arc::new(RouterDirectory::new(dialer.clone(), routers.clone(), store.clone())));
@@ -71,10 +71,10 @@ pub async fn run(
     tracing::info!(%address, id = %config.id, compression = ?config.edges.compression, "listens");
     let compute = Compute::start(config.worker_threads)?;
     let room = conveyor_engine::state::Room::new(config.memory_bytes / 4, std::env::temp_dir());
-    let host = Arc::new(Host { config, components, store, exchange, board, routers, room });
+    let host = Arc::new(Host { config, components, store, exchange, status, routers, room });
     let (found, services) = watch::channel(Vec::new());
     if let Some(ports) = host.config.discovery_ports.clone() {
-        tokio::spawn(keep_looking(ports, address, found));
+        tokio::spawn(scan_periodically(ports, address, found));
     }
     let mut agent = Agent::new(host, dialer, endpoint, compute, services);
     // Cancel-safe: the process ends after either.
@@ -92,11 +92,11 @@ pub async fn run(
 }
 
 /// Serves metrics and probes until `over`, where there is an address for them.
-async fn serve_pages(
+async fn serve_endpoints(
     config: &Config,
     components: &SidecarComponents,
     guard: &Guard,
-    board: &Arc<Board>,
+    status: &Arc<ProcessStatus>,
     over: &CancellationToken,
 ) -> Result<Option<JoinHandle<()>>> {
     let Some(address) = config.http else { return Ok(None) };
@@ -108,10 +108,10 @@ async fn serve_pages(
         insecure: config.insecure,
     };
     let listener = Listener::bind(&exposure, components.tls.clone()).await?;
-    let pages = Pages(Arc::new(Parts {
+    let pages = Endpoints(Arc::new(Parts {
         id: config.id.clone(),
         guard: guard.clone(),
-        board: board.clone(),
+        status: status.clone(),
         clock: components.clock.clone(),
     }));
     let service = tower::service_fn(move |request| pages.clone().answer(request));

@@ -144,11 +144,11 @@ impl Serving {
     }
 
     /// Takes no new calls, gives those under way so much time, and ends all edges.
-    pub(crate) async fn close(self, patience: Duration) {
+    pub(crate) async fn close(self, grace: Duration) {
         self.over.cancel();
         if !self.served.is_finished() {
             // How it ends is of no use to anybody any more.
-            drop(timeout(patience, self.served).await);
+            drop(timeout(grace, self.served).await);
         }
         self.exchange.close().await;
         self.reloading.abort();

@@ -20,7 +20,7 @@ pub(crate) struct Sticky {
     failed: Option<TaskReport>,
 }
 
-/// The task that a report is about; `of` is the task of an ack, which the report holds in another form.
+/// Retains a report for resending. `of` is the task of an ack, which the report holds only in encoded form.
 pub(crate) fn note(sticky: &mut Sticky, of: Option<TaskId>, report: &TaskReport) {
     let Some(kind) = &report.report else { return };
     let slot = match kind {

@@ -193,7 +193,7 @@ pub(crate) fn dlq_folder(id: &PipelineId, operator: &str, date: &str) -> String 
 }
 
 /// `-<life>`, or nothing.
-fn behind(life: &str) -> String {
+fn life_suffix(life: &str) -> String {
     if life.is_empty() { String::new() } else { format!("-{life}") }
 }
 
@@ -205,11 +205,11 @@ pub(crate) fn dlq_part(
     sequence: u64,
     life: &str,
 ) -> String {
-    format!("part-{:020}-{}-{task}-{sequence}{}.parquet", epoch.0, incarnation.0, behind(life))
+    format!("part-{:020}-{}-{task}-{sequence}{}.parquet", epoch.0, incarnation.0, life_suffix(life))
 }
 
 /// Name of a file that holds what some others did, given the key of the newest of them.
-pub(crate) fn dlq_joined(newest: &str, parts: usize, random: &str) -> String {
+pub(crate) fn dlq_compacted(newest: &str, parts: usize, random: &str) -> String {
     let stem = newest.strip_suffix(".parquet").unwrap_or(newest);
     let stem = stem.split_once(KEPT).map_or(stem, |(stem, _)| stem);
     format!("{stem}{KEPT}j{parts}-{random}.parquet")
@@ -218,7 +218,7 @@ pub(crate) fn dlq_joined(newest: &str, parts: usize, random: &str) -> String {
 /// Name of what a purge leaves of a file. It may be purged again and again: its name does not grow.
 pub(crate) fn dlq_kept(key: &str, random: &str) -> String {
     match parts_of(key) {
-        Some(parts) => dlq_joined(key, parts, random),
+        Some(parts) => dlq_compacted(key, parts, random),
         None => {
             let stem = key.strip_suffix(".parquet").unwrap_or(key);
             format!("{}{KEPT}{random}.parquet", stem.split_once(KEPT).map_or(stem, |(stem, _)| stem))
@@ -280,7 +280,7 @@ pub(crate) fn dlq_staged(
     (sequence, random): (u64, &str),
     life: &str,
 ) -> String {
-    format!("{}{:020}-{task}-{sequence}-{random}{}.staged", dlq_staging(id), i.0, behind(life))
+    format!("{}{:020}-{task}-{sequence}-{random}{}.staged", dlq_staging(id), i.0, life_suffix(life))
 }
 
 /// The incarnation and the life of a staged file's key.
@@ -337,13 +337,13 @@ pub(crate) fn purged_files() -> String {
 }
 
 /// Joins of files under way.
-pub(crate) fn joining() -> String {
+pub(crate) fn compacting() -> String {
     format!("{DLQ_HIDDEN}/joining/")
 }
 
 /// The join under way in a folder of published files.
-pub(crate) fn join_intent(folder: &str) -> String {
-    format!("{}{}.json", joining(), part(folder))
+pub(crate) fn compaction_intent(folder: &str) -> String {
+    format!("{}{}.json", compacting(), part(folder))
 }
 
 #[cfg(test)]

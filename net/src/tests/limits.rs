@@ -53,7 +53,7 @@ async fn something_else_than_tls_is_cut() {
 #[tokio::test]
 async fn connections_are_bounded_and_their_places_come_back() {
     let mut listener = listen(None, Callers::Rest).await;
-    listener.set_places(1, 0);
+    listener.set_slots(1, 0);
     let address = listener.local_address().unwrap();
     let _first = TcpStream::connect(address).await.unwrap();
     let held = listener.accept().await;
@@ -110,7 +110,7 @@ async fn callers_with_a_certificate_find_a_place_when_others_fill_the_rest() {
     let folder = authority();
     let folder = folder.path();
     let mut listener = listen(Some(tls(folder, "router-1")), Callers::Grpc).await;
-    listener.set_places(1, 1);
+    listener.set_slots(1, 1);
     let address = listener.local_address().unwrap();
     let anybody = || shaken(address, raw_client(folder, None));
     let (first, _stream) = tokio::join!(listener.accept(), anybody());

@@ -11,7 +11,7 @@ use openraft::raft::ClientWriteResponse;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
-use super::progress::{Progress, Waits};
+use super::progress::{PendingGuard, Progress};
 use super::term;
 use super::types::{Answers, Batch, Peer, Types};
 
@@ -26,7 +26,7 @@ const QUEUE_BYTES: usize = 8 << 20;
 
 /// Why a command has no answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum NotDone {
+pub(crate) enum ProposeError {
     /// This node does not lead; the command is in no log that will be agreed.
     NotLeader,
     /// It may or may not be applied.
@@ -35,14 +35,14 @@ pub(crate) enum NotDone {
     Stopped(String),
 }
 
-type Answer = Result<Outcome, NotDone>;
+type Answer = Result<Outcome, ProposeError>;
 
 struct Waiting {
     command: Command,
     bytes: usize,
     answer: oneshot::Sender<Answer>,
     room: OwnedSemaphorePermit,
-    waits: Waits,
+    waits: PendingGuard,
 }
 
 /// Where commands wait for the next entry.
@@ -81,7 +81,7 @@ impl Batcher {
     /// has gone before its entry was made is dropped.
     pub(crate) async fn propose(&self, command: Command, bytes: usize) -> Answer {
         let began = Instant::now();
-        let stopped = || NotDone::Stopped("its queue is closed".to_owned());
+        let stopped = || ProposeError::Stopped("its queue is closed".to_owned());
         let wanted = u32::try_from(bytes.clamp(1, QUEUE_BYTES)).expect("the queue is below 4 GiB");
         let room = self.room.clone().acquire_many_owned(wanted).await.map_err(|_| stopped())?;
         let (answer, answered) = oneshot::channel();
@@ -158,7 +158,7 @@ impl Writer {
         let writer = self.clone();
         tokio::spawn(async move {
             let outcome = match written {
-                Err(fatal) => Err(NotDone::Stopped(fatal.to_string())),
+                Err(fatal) => Err(ProposeError::Stopped(fatal.to_string())),
                 Ok(answer) => writer.answer(answer, term, (slot, waits)).await,
             };
             // A caller that no longer waits has given up its answer.
@@ -175,7 +175,7 @@ impl Writer {
 
     /// What becomes of an entry that was handed over in `term`. It holds `slot` for no longer than that term lasts: the next entries must not wait
     /// for one that is never answered.
-    async fn answer<S>(&self, mut answer: Written, term: u64, slot: S) -> Result<Answers, NotDone> {
+    async fn answer<S>(&self, mut answer: Written, term: u64, slot: S) -> Result<Answers, ProposeError> {
         let answered = term::within(&self.raft, term, &mut answer).await;
         drop(slot);
         let answered = match answered {
@@ -183,7 +183,9 @@ impl Writer {
             // The next leader's entries soon tell whether this one was agreed.
             None => match timeout(self.within, answer).await {
                 Ok(answered) => answered,
-                Err(_) => return Err(NotDone::Unknown("another leader was elected meanwhile".to_owned())),
+                Err(_) => {
+                    return Err(ProposeError::Unknown("another leader was elected meanwhile".to_owned()));
+                }
             },
         };
         match answered {
@@ -191,9 +193,9 @@ impl Writer {
                 self.progress.agreed();
                 Ok(done.data)
             }
-            Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(NotDone::NotLeader),
-            Ok(Err(other)) => Err(NotDone::Unknown(other.to_string())),
-            Err(_) => Err(NotDone::Stopped("its node is gone".to_owned())),
+            Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeader),
+            Ok(Err(other)) => Err(ProposeError::Unknown(other.to_string())),
+            Err(_) => Err(ProposeError::Stopped("its node is gone".to_owned())),
         }
     }
 }

@@ -62,8 +62,8 @@ impl ReplicatedLog {
             Some(NodeAddress { id, address: node.address.clone() })
         };
         // A leader without a majority may have been replaced; after the longest wait of an election it says so itself.
-        let patience = self.settings.patience();
-        let heard = seen.millis_since_quorum_ack.is_some_and(|ms| Duration::from_millis(ms) < patience);
+        let leader_timeout = self.settings.leader_timeout();
+        let heard = seen.millis_since_quorum_ack.is_some_and(|ms| Duration::from_millis(ms) < leader_timeout);
         let goes_on = self.progress.standstill().is_none();
         Leadership {
             term: seen.current_term,

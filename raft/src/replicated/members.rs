@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::quorum::{Change, Standing, check_change};
 use super::reach::Reach;
-use super::transport::{astray, failed};
+use super::transport::{failed, unexpected_response};
 use super::types::Peer;
 use super::{NodeAddress, ReplicatedLog, Rpc, in_time, stopped, term, unanswered};
 
@@ -183,7 +183,7 @@ impl ReplicatedLog {
         let me = self.identity().node;
         let reach = |id| match seen.current_leader == Some(me) {
             true if id == me => Reach::Answers,
-            true => self.link.answers.reach(id, seen.current_term, self.settings.patience()),
+            true => self.link.answers.reach(id, seen.current_term, self.settings.leader_timeout()),
             false => Reach::Unknown,
         };
         let node = |(id, peer): (&u64, &Peer)| NodeStatus {
@@ -234,13 +234,13 @@ impl ReplicatedLog {
         match in_time(self.settings.answer_within, answer).await?? {
             Response::Hello(introduction) => Ok(introduction),
             Response::Failure(failure) => Err(failed(failure)),
-            _ => Err(astray()),
+            _ => Err(unexpected_response()),
         }
     }
 
     /// Checks a change before it is made. In its first moments a leader does not know yet who answers, and waits for that.
     async fn check(&self, change: Change) -> Result<()> {
-        let deadline = Instant::now() + self.settings.patience();
+        let deadline = Instant::now() + self.settings.leader_timeout();
         let mut metrics = self.raft.metrics();
         loop {
             metrics.mark_unchanged();

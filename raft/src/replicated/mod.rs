@@ -2,7 +2,7 @@
 //!
 //! openraft decides who leads and what is agreed. Around it: [`store`] makes log and vote durable, [`machine`] applies,
 //! [`batcher`] makes many commands one entry, [`transport`] and [`server`] are the two ends of the network seam, [`members`]
-//! changes who takes part, [`steward`] does what a leader does unasked, [`identity`] says who a data directory belongs to. No type of openraft
+//! changes who takes part, [`maintenance`] does what a leader does unasked, [`identity`] says who a data directory belongs to. No type of openraft
 //! leaves this module.
 
 mod batcher;
@@ -10,6 +10,7 @@ mod identity;
 mod leadership;
 pub(crate) mod level;
 pub(crate) mod machine;
+mod maintenance;
 mod members;
 mod progress;
 mod quorum;
@@ -20,7 +21,6 @@ mod runtime;
 mod server;
 mod settings;
 mod silence;
-mod steward;
 pub(crate) mod store;
 mod term;
 mod transport;
@@ -42,16 +42,16 @@ use openraft::error::{CheckIsLeaderError, RaftError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use self::batcher::{Batcher, NotDone};
+use self::batcher::{Batcher, ProposeError};
 pub(crate) use self::identity::refuse_replicated;
 use self::machine::Machine;
+use self::maintenance::{Maintenance, MembershipLock, Readers};
 use self::progress::Progress;
 use self::reach::Answers;
 use self::server::Server;
 use self::silence::Silence;
-use self::steward::{Readers, Steward, Turn};
 use self::store::LogStore;
-use self::transport::{Clients, Link, astray, failed};
+use self::transport::{Clients, Link, failed, unexpected_response};
 use self::types::{Peer, Types};
 use self::wal::Wal;
 use crate::disk::{DirLock, Disk, RealDisk, create_dir};
@@ -80,9 +80,9 @@ pub struct ReplicatedLog {
     machine: Machine,
     progress: Arc<Progress>,
     /// Held by who changes the members.
-    changing: Arc<Turn>,
+    changing: Arc<MembershipLock>,
     readers: Arc<Readers>,
-    _steward: Steward,
+    _maintenance: Maintenance,
     lock: Mutex<Option<DirLock>>,
 }
 
@@ -163,9 +163,10 @@ impl ReplicatedLog {
             halted: Mutex::new(None),
         };
         let (changing, readers) = (Arc::default(), Arc::new(Readers::new(level::NEWEST)));
-        let _steward = Steward::start(&raft, &link, &machine, &changing, &progress, &readers, &settings);
+        let _maintenance =
+            Maintenance::start(&raft, &link, &machine, &changing, &progress, &readers, &settings);
         let lock = Mutex::new(lock);
-        Ok(Self { raft, link, server, settings, machine, progress, changing, readers, _steward, lock })
+        Ok(Self { raft, link, server, settings, machine, progress, changing, readers, _maintenance, lock })
     }
 
     /// Who this node is.
@@ -301,9 +302,9 @@ impl ReplicatedLog {
             let done = timeout_at(deadline, self.server.batcher.propose(command.clone(), bytes)).await;
             return match done.map_err(|_| unanswered())? {
                 Ok(outcome) => Ok(Some(outcome)),
-                Err(NotDone::NotLeader) => Ok(None),
-                Err(NotDone::Unknown(why)) => Err(unanswered().because(why)),
-                Err(NotDone::Stopped(why)) => Err(stopped().because(why)),
+                Err(ProposeError::NotLeader) => Ok(None),
+                Err(ProposeError::Unknown(why)) => Err(unanswered().because(why)),
+                Err(ProposeError::Stopped(why)) => Err(stopped().because(why)),
             };
         }
         let body = Request::Propose(v1::CommandBatch { commands: vec![command.into()], level: 0 });
@@ -312,7 +313,7 @@ impl ReplicatedLog {
             Some(Response::Propose(mut outcomes)) if outcomes.outcomes.len() == 1 => {
                 Ok(Some(outcomes.outcomes.remove(0).try_into()?))
             }
-            Some(_) => Err(astray()),
+            Some(_) => Err(unexpected_response()),
         }
     }
 
@@ -332,7 +333,7 @@ impl ReplicatedLog {
             match self.ask_leader(leader, &peer, Rpc::ReadIndex, body, deadline).await {
                 Ok(None) => return Ok(false),
                 Ok(Some(Response::ReadNext(next))) => next,
-                Ok(Some(_)) => return Err(astray()),
+                Ok(Some(_)) => return Err(unexpected_response()),
                 // The leader has gone. A question does no harm twice, and another leader may come before the deadline.
                 Err(error) if error.code() == "log-unanswered" => return Ok(false),
                 Err(error) => return Err(error),

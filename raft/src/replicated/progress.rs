@@ -10,7 +10,7 @@ use tokio::time::Instant;
 pub(crate) struct Progress {
     state: Mutex<State>,
     /// Longest time without anything agreed that is no standstill.
-    patience: Duration,
+    stall_timeout: Duration,
 }
 
 struct State {
@@ -20,19 +20,19 @@ struct State {
 }
 
 impl Progress {
-    pub(crate) fn new(patience: Duration) -> Arc<Self> {
+    pub(crate) fn new(stall_timeout: Duration) -> Arc<Self> {
         let state = State { waiting: 0, since: Instant::now() };
-        Arc::new(Self { state: Mutex::new(state), patience })
+        Arc::new(Self { state: Mutex::new(state), stall_timeout })
     }
 
     /// A command waits until what this returns is dropped.
-    pub(crate) fn wait(self: &Arc<Self>) -> Waits {
+    pub(crate) fn wait(self: &Arc<Self>) -> PendingGuard {
         let mut state = self.state.lock();
         if state.waiting == 0 {
             state.since = Instant::now();
         }
         state.waiting += 1;
-        Waits(self.clone())
+        PendingGuard(self.clone())
     }
 
     /// Something that was proposed here is agreed.
@@ -42,12 +42,12 @@ impl Progress {
 
     /// For how long nothing was agreed although somebody waits, if that is a standstill.
     pub(crate) fn standstill(&self) -> Option<Duration> {
-        self.waits_for(self.patience)
+        self.waits_for(self.stall_timeout)
     }
 
     /// The same early enough that people hear of it before the leader makes room.
     pub(crate) fn slow(&self) -> Option<Duration> {
-        self.waits_for(self.patience / 2)
+        self.waits_for(self.stall_timeout / 2)
     }
 
     fn waits_for(&self, at_least: Duration) -> Option<Duration> {
@@ -56,15 +56,15 @@ impl Progress {
         (state.waiting > 0 && since >= at_least).then_some(since)
     }
 
-    pub(crate) fn patience(&self) -> Duration {
-        self.patience
+    pub(crate) fn stall_timeout(&self) -> Duration {
+        self.stall_timeout
     }
 }
 
 /// Somebody waits for something to be agreed.
-pub(crate) struct Waits(Arc<Progress>);
+pub(crate) struct PendingGuard(Arc<Progress>);
 
-impl Drop for Waits {
+impl Drop for PendingGuard {
     fn drop(&mut self) {
         self.0.state.lock().waiting -= 1;
     }

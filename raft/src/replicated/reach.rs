@@ -77,11 +77,11 @@ impl Answers {
     }
 
     /// How a member does for the leader of `term`, who waits for an answer for as long as `patience`.
-    pub(crate) fn reach(&self, member: u64, term: u64, patience: Duration) -> Reach {
+    pub(crate) fn reach(&self, member: u64, term: u64, leader_timeout: Duration) -> Reach {
         let all = self.heard.lock();
         let Some(heard) = all.get(&member).filter(|heard| heard.term == term) else { return Reach::Unknown };
         match heard.at.elapsed() {
-            silent if silent >= patience => Reach::Silent(silent),
+            silent if silent >= leader_timeout => Reach::Silent(silent),
             _ if heard.answered => Reach::Answers,
             // Nothing is known yet.
             _ => Reach::Unknown,

@@ -100,8 +100,8 @@ impl Replay {
                 return Err(error::corrupt(path, at as u64, "a record stands where it cannot"));
             }
             self.apply(&found).map_err(|why| match why {
-                Wrong::Order(why) => error::corrupt(path, at as u64, why),
-                Wrong::Bytes(e) => e.in_split(path.display()).at_position(format!("byte {at}")),
+                ReplayError::Order(why) => error::corrupt(path, at as u64, why),
+                ReplayError::Bytes(e) => e.in_split(path.display()).at_position(format!("byte {at}")),
             })?;
             at += length;
         }
@@ -111,13 +111,15 @@ impl Replay {
         Ok(at)
     }
 
-    fn apply(&mut self, found: &Record<'_>) -> Result<(), Wrong> {
+    fn apply(&mut self, found: &Record<'_>) -> Result<(), ReplayError> {
         let reached = &mut self.reached;
         match found.kind {
             Kind::Head => {
                 let head = head(found.payload)?;
                 if self.begun && head != *reached {
-                    return Err(Wrong::Order("a segment does not go on where the one before it ends".into()));
+                    return Err(ReplayError::Order(
+                        "a segment does not go on where the one before it ends".into(),
+                    ));
                 }
                 self.begun = true;
                 *reached = head;
@@ -127,7 +129,7 @@ impl Replay {
                 let next = reached.next;
                 if !reached.append(found.index) {
                     let why = format!("entry {next} should follow, but entry {} does", found.index);
-                    return Err(Wrong::Order(why));
+                    return Err(ReplayError::Order(why));
                 }
                 let message = decode::<v1::LogEntry>("entry", found.payload)?;
                 let entry = entry_from_wire(log_id(found.term, found.index), message)?;
@@ -135,7 +137,10 @@ impl Replay {
             }
             Kind::Truncate => {
                 if found.index > reached.next || found.index < reached.committed_next {
-                    return Err(Wrong::Order(format!("entry {} cannot have been replaced", found.index)));
+                    return Err(ReplayError::Order(format!(
+                        "entry {} cannot have been replaced",
+                        found.index
+                    )));
                 }
                 self.entries.split_off(&found.index);
                 reached.next = found.index;
@@ -164,14 +169,14 @@ impl Replay {
     }
 }
 
-enum Wrong {
+enum ReplayError {
     Order(String),
     Bytes(Error),
 }
 
-impl From<Error> for Wrong {
+impl From<Error> for ReplayError {
     fn from(error: Error) -> Self {
-        Wrong::Bytes(error)
+        ReplayError::Bytes(error)
     }
 }
 

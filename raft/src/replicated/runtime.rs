@@ -12,12 +12,12 @@ use rand_core_06::{Error, RngCore};
 pub(crate) struct Runtime;
 
 /// Chance: of the simulation, or the thread's.
-pub(crate) enum Chance {
+pub(crate) enum Random {
     Seeded,
     Thread(<TokioRuntime as AsyncRuntime>::ThreadLocalRng),
 }
 
-impl RngCore for Chance {
+impl RngCore for Random {
     fn next_u32(&mut self) -> u32 {
         match self {
             Self::Seeded => (simulation::next() >> 32) as u32,
@@ -52,7 +52,7 @@ impl AsyncRuntime for Runtime {
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Chance;
+    type ThreadLocalRng = Random;
     type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
     type OneshotReceiverError = <TokioRuntime as AsyncRuntime>::OneshotReceiverError;
     type OneshotReceiver<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotReceiver<T>;
@@ -95,7 +95,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        if simulation::on() { Chance::Seeded } else { Chance::Thread(TokioRuntime::thread_rng()) }
+        if simulation::on() { Random::Seeded } else { Random::Thread(TokioRuntime::thread_rng()) }
     }
 
     fn oneshot<T>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>)

@@ -13,7 +13,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::batcher::{Batcher, NotDone};
+use super::batcher::{Batcher, ProposeError};
 use super::identity::Identity;
 use super::machine::MAX_SNAPSHOT;
 use super::store::Reader;
@@ -191,11 +191,11 @@ impl Server {
             match answer {
                 Ok(outcome) => outcomes.push((&outcome).into()),
                 // Some of the commands may be done; only a request of one can be said not to be.
-                Err(NotDone::NotLeader) if outcomes.is_empty() => return Err(self.not_leader()),
-                Err(NotDone::NotLeader) => {
+                Err(ProposeError::NotLeader) if outcomes.is_empty() => return Err(self.not_leader()),
+                Err(ProposeError::NotLeader) => {
                     return Err(failure(v1::FailureKind::Unknown, "the leader changed"));
                 }
-                Err(NotDone::Unknown(why) | NotDone::Stopped(why)) => {
+                Err(ProposeError::Unknown(why) | ProposeError::Stopped(why)) => {
                     return Err(failure(v1::FailureKind::Unknown, why));
                 }
             }

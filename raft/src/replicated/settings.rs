@@ -47,7 +47,7 @@ impl Default for Settings {
 impl Settings {
     /// How long a leader may go without an answer before it counts as none: the longest wait of an election, when another
     /// one may lead.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn leader_timeout(&self) -> Duration {
         2 * self.election.1
     }
 

@@ -22,14 +22,14 @@ use super::types::Peer;
 pub(crate) struct Silence {
     metrics: OnceLock<watch::Receiver<RaftMetrics<u64, Peer>>>,
     progress: Arc<Progress>,
-    rhythm: Rhythm,
+    timing: Timing,
     /// Until then it speaks, because somebody stands for election who cannot win against its log.
     speaks_until: Mutex<Option<Instant>>,
 }
 
 /// Lengths of the silence and of what is before and between.
 #[derive(Debug, Clone, Copy)]
-struct Rhythm {
+struct Timing {
     /// Without an answer of a majority for so long, the leader falls silent; without anything agreed, after the patience of [`Progress`].
     after: Duration,
     /// For so long, which is more than followers wait before they elect another one.
@@ -41,8 +41,8 @@ struct Rhythm {
 impl Silence {
     /// For these settings of the log: the longest wait before an election, and the pause between heartbeats.
     pub(crate) fn new(election: Duration, heartbeat: Duration, progress: Arc<Progress>) -> Self {
-        let rhythm = Rhythm { after: 2 * election, quiet: 3 * election, speak: 2 * heartbeat };
-        Self { metrics: OnceLock::new(), progress, rhythm, speaks_until: Mutex::default() }
+        let timing = Timing { after: 2 * election, quiet: 3 * election, speak: 2 * heartbeat };
+        Self { metrics: OnceLock::new(), progress, timing, speaks_until: Mutex::default() }
     }
 
     /// From now on the node says how it stands; before that nobody is silent.
@@ -53,7 +53,7 @@ impl Silence {
 
     /// This node has refused its vote to somebody of a later term.
     pub(crate) fn refused_vote(&self) {
-        *self.speaks_until.lock() = Some(Instant::now() + 2 * self.rhythm.speak);
+        *self.speaks_until.lock() = Some(Instant::now() + 2 * self.timing.speak);
     }
 
     /// Whether this node leads and is to be silent now.
@@ -63,13 +63,13 @@ impl Silence {
         }
         let Some(metrics) = self.metrics.get() else { return false };
         let unheard = metrics.borrow().millis_since_quorum_ack;
-        let stands = Rhythm { after: self.progress.patience(), ..self.rhythm };
-        unheard.is_some_and(|ms| self.rhythm.is_silent(Duration::from_millis(ms)))
+        let stands = Timing { after: self.progress.stall_timeout(), ..self.timing };
+        unheard.is_some_and(|ms| self.timing.is_silent(Duration::from_millis(ms)))
             || self.progress.standstill().is_some_and(|since| stands.is_silent(since))
     }
 }
 
-impl Rhythm {
+impl Timing {
     fn is_silent(&self, unheard: Duration) -> bool {
         let Some(over) = unheard.checked_sub(self.after) else { return false };
         over.as_millis() % (self.quiet + self.speak).as_millis().max(1) < self.quiet.as_millis()
@@ -83,9 +83,9 @@ mod tests {
     #[test]
     fn a_leader_without_a_majority_is_silent_and_speaks_now_and_then() {
         let progress = Progress::new(Duration::from_secs(5));
-        let Silence { rhythm, .. } =
+        let Silence { timing, .. } =
             Silence::new(Duration::from_millis(900), Duration::from_millis(150), progress);
-        let silent = |ms| rhythm.is_silent(Duration::from_millis(ms));
+        let silent = |ms| timing.is_silent(Duration::from_millis(ms));
         assert!(
             [0, 1_000, 1_799].into_iter().all(|ms| !silent(ms)),
             "a majority answers, or did a moment ago"

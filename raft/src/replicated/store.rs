@@ -263,7 +263,7 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut ops = Vec::new();
-        let mut news = News::default();
+        let mut kinds = EntryKinds::default();
         {
             let mut memory = self.memory.0.write();
             for entry in entries {
@@ -274,14 +274,14 @@ impl RaftLogStorage<Types> for LogStore {
                     ops.push(Op::Truncate(index));
                 }
                 let payload = encode(&entry_to_wire(&entry));
-                news.note(&entry);
+                kinds.note(&entry);
                 memory.entries.insert(index, (entry, payload.len()));
                 memory.reached.append(index);
                 ops.push(Op::Append { index, term, payload });
             }
         }
         self.send(ops, Waiting::Append(callback)).map_err(|e| StorageIOError::write_logs(&e))?;
-        news.pass();
+        kinds.pass();
         Ok(())
     }
 
@@ -305,12 +305,12 @@ impl RaftLogStorage<Types> for LogStore {
 
 /// What entries are about, for crash points at the moment when they are proposed and not agreed.
 #[derive(Default)]
-struct News {
+struct EntryKinds {
     commits: bool,
     members: bool,
 }
 
-impl News {
+impl EntryKinds {
     fn note(&mut self, entry: &Entry) {
         if !cfg!(feature = "failpoints") {
             return;

@@ -128,7 +128,7 @@ pub(crate) fn failed(failure: v1::Failure) -> Error {
 }
 
 /// An answer of another kind than the question.
-pub(crate) fn astray() -> Error {
+pub(crate) fn unexpected_response() -> Error {
     unknown("answer", "is not one to what was asked")
 }
 
@@ -198,7 +198,7 @@ impl RaftNetwork<Types> for Client {
         self.link.answers.asked(self.target, rpc.vote.leader_id.term);
         let body = Request::Append(wire::append_to_wire(&rpc));
         let read = |answer| {
-            let Response::Append(reply) = answer else { return Err(astray()) };
+            let Response::Append(reply) = answer else { return Err(unexpected_response()) };
             let reply = wire::append_reply_from_wire(reply)?;
             let conflicts = matches!(reply, AppendEntriesResponse::Conflict);
             if conflicts && self.link.answers.has_acknowledged(self.target, rpc.prev_log_id) {
@@ -226,7 +226,7 @@ impl RaftNetwork<Types> for Client {
                 // Without a vote the pieces came out of order.
                 reply.vote.map(|vote| wire::vote_from_wire(Some(vote))).transpose()
             }
-            _ => Err(astray()),
+            _ => Err(unexpected_response()),
         };
         match self.ask(Rpc::Snapshot, body, read).await? {
             Some(vote) => Ok(InstallSnapshotResponse { vote }),
@@ -243,7 +243,7 @@ impl RaftNetwork<Types> for Client {
         let body = Request::Vote(wire::vote_request_to_wire(&rpc));
         let read = |answer| match answer {
             Response::Vote(reply) => wire::vote_reply_from_wire(reply),
-            _ => Err(astray()),
+            _ => Err(unexpected_response()),
         };
         Ok(self.ask(Rpc::Vote, body, read).await?)
     }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use super::{Agent, Over, Refused};
+use super::{Agent, Refused, SessionEnd};
 use crate::heartbeat::resident_bytes;
 
 /// Messages that wait for the network; more, and the sidecar waits too.
@@ -113,7 +113,7 @@ impl Agent {
     }
 
     /// Holds a session until it is over.
-    pub(crate) async fn hold(&mut self, mut session: Session, drain: &CancellationToken) -> Over {
+    pub(crate) async fn hold(&mut self, mut session: Session, drain: &CancellationToken) -> SessionEnd {
         self.term = session.term;
         let mut beats = interval(session.heartbeat);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -134,12 +134,12 @@ impl Agent {
                 answer = session.answers.message() => {
                     heard = Instant::now();
                     match answer {
-                        Ok(Some(message)) => match self.obey(message) {
+                        Ok(Some(message)) => match self.execute(message) {
                             Ok(reply) => reply,
                             Err(over) => return over,
                         },
-                        Ok(None) => return Over::Lost(lost("the router ended the stream")),
-                        Err(status) => return Over::Lost(lost("the stream broke").because(status.message().to_owned())),
+                        Ok(None) => return SessionEnd::Lost(lost("the router ended the stream")),
+                        Err(status) => return SessionEnd::Lost(lost("the stream broke").because(status.message().to_owned())),
                     }
                 }
                 news = self.news.recv() => news.and_then(|news| self.note(&news)),
@@ -160,14 +160,14 @@ impl Agent {
                     Some(ToRouter::Draining(v1::Done {}))
                 }
                 // Routers of the first release may never say that nothing runs here.
-                () = sleep_until(busy + session.lease), if idle => return Over::Drained,
-                () = sleep_until(silent) => return Over::Lost(lost("the router is silent")),
+                () = sleep_until(busy + session.lease), if idle => return SessionEnd::Drained,
+                () = sleep_until(silent) => return SessionEnd::Lost(lost("the router is silent")),
             };
             if let Some(message) = to_send {
                 match timeout(session.lease, session.send(message)).await {
                     Ok(Ok(())) => {}
-                    Ok(Err(error)) => return Over::Lost(error),
-                    Err(_) => return Over::Lost(lost("the router takes nothing any more")),
+                    Ok(Err(error)) => return SessionEnd::Lost(error),
+                    Err(_) => return SessionEnd::Lost(lost("the router takes nothing any more")),
                 }
             }
         }
@@ -188,12 +188,12 @@ impl Agent {
     }
 
     /// Does what the router says; what to answer.
-    fn obey(&mut self, message: v1::RouterMessage) -> Result<Option<ToRouter>, Over> {
+    fn execute(&mut self, message: v1::RouterMessage) -> Result<Option<ToRouter>, SessionEnd> {
         if message.term < self.term {
-            return Err(Over::Lost(lost("a router of an older term goes on talking")));
+            return Err(SessionEnd::Lost(lost("a router of an older term goes on talking")));
         }
         self.term = message.term;
-        let named = |id| pipeline_from_wire("message", id).map_err(Over::Lost);
+        let named = |id| pipeline_from_wire("message", id).map_err(SessionEnd::Lost);
         match message.message {
             Some(FromRouter::Deploy(deploy)) => {
                 let id: PipelineId = named(deploy.pipeline.clone())?;
@@ -221,7 +221,7 @@ impl Agent {
                 self.host.routers.name(pong.routers);
                 Ok(None)
             }
-            Some(FromRouter::Drained(_)) => Err(Over::Drained),
+            Some(FromRouter::Drained(_)) => Err(SessionEnd::Drained),
             // A message that this version does not know is none that it has to act on.
             Some(FromRouter::Welcome(_)) | None => Ok(None),
         }

@@ -16,7 +16,7 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 
-use super::join::JoinEntry;
+use super::compact::OriginalFile;
 use super::reader::DeadLetterFile;
 use super::schema::{
     EPOCH, EVENT_TIME, FORMAT, FORMAT_KEY, LIFE_KEY, MESSAGE, PARTS_KEY, POSITION, RAW, ROW_JSON, schema,
@@ -38,7 +38,7 @@ impl Encoder {
     }
 
     /// A file that holds what others did.
-    pub(crate) fn with_parts(schema: SchemaRef, life: &str, parts: &[JoinEntry]) -> Result<Self> {
+    pub(crate) fn with_parts(schema: SchemaRef, life: &str, parts: &[OriginalFile]) -> Result<Self> {
         let mut pairs = Vec::new();
         if !parts.is_empty() {
             let json = nested::to_json("list of joined files", &parts)?;
@@ -81,7 +81,7 @@ fn options(life: &str, mut pairs: Vec<KeyValue>) -> ArrowWriterOptions {
 pub(crate) struct Letters {
     pub(crate) batches: Vec<RecordBatch>,
     /// The files that it was made of, if it was.
-    pub(crate) parts: Vec<JoinEntry>,
+    pub(crate) parts: Vec<OriginalFile>,
 }
 
 /// All of a dead-letter file.
@@ -91,7 +91,7 @@ pub(crate) fn decode_whole(place: &str, bytes: Bytes, file: &DeadLetterFile) -> 
 }
 
 /// The files that a file was made of, if it was.
-pub(crate) fn parts(place: &str, bytes: &Bytes) -> Result<Vec<JoinEntry>> {
+pub(crate) fn parts(place: &str, bytes: &Bytes) -> Result<Vec<OriginalFile>> {
     let unreadable = |e: ParquetError| damaged(place, "cannot be read").because(e);
     let known = ArrowReaderMetadata::load(bytes, ArrowReaderOptions::new()).map_err(unreadable)?;
     let pairs = known.metadata().file_metadata().key_value_metadata();

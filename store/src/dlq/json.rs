@@ -12,7 +12,7 @@ use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, NullableEncod
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use conveyor_model::{Error, Kind, Result, nested};
 
-use super::form;
+use super::json_types;
 use super::schema::{ROW_JSON, ROW_SCHEMA};
 
 /// Appends each row as a JSON object with all its fields; returns the bytes appended.
@@ -25,7 +25,7 @@ pub(crate) fn append_rows(rows: &RecordBatch, out: &mut StringBuilder) -> Result
     };
     let options = EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(Exact));
     let whole: ArrayRef = Arc::new(StructArray::from(rows.clone()));
-    let array = form::written(&whole).map_err(no_form)?;
+    let array = json_types::written(&whole).map_err(no_form)?;
     let field: FieldRef = Arc::new(Field::new("row", array.data_type().clone(), false));
     let mut encoder = make_encoder(&field, &array, &options).map_err(no_form)?;
     let (mut line, mut total) = (Vec::with_capacity(256), 0);
@@ -149,7 +149,7 @@ pub fn retype(letters: &RecordBatch) -> Result<Option<RecordBatch>> {
         .map_err(|e| damaged("the schema of a dead letter cannot be read").because(e))?;
     let schema: SchemaRef = Arc::new(schema);
     let unreadable = |e: ArrowError| damaged("a dead letter's row does not fit its schema").because(e);
-    let written: Vec<Field> = schema.fields().iter().map(form::field).collect();
+    let written: Vec<Field> = schema.fields().iter().map(json_types::field).collect();
     let mut decoder = arrow::json::ReaderBuilder::new(Arc::new(Schema::new(written)))
         .with_batch_size(letters.num_rows())
         .build_decoder()
@@ -173,7 +173,7 @@ pub fn retype(letters: &RecordBatch) -> Result<Option<RecordBatch>> {
         return Err(damaged("a dead letter holds no row"));
     }
     let columns = typed.iter().flat_map(|typed| typed.columns()).zip(schema.fields());
-    let columns = columns.map(|(column, field)| form::read(column, field.data_type()));
+    let columns = columns.map(|(column, field)| json_types::read(column, field.data_type()));
     let columns = columns.collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     RecordBatch::try_new_with_options(schema, columns, &options).map(Some).map_err(unreadable)
@@ -281,7 +281,7 @@ mod tests {
             let rows = RecordBatch::try_from_iter_with_nullable([(name, column, true)]).expect("a column");
             let (text, back) = there_and_back(&rows);
             // Unions also hold values of which nobody sees anything.
-            let seen = |rows: &RecordBatch| form::written(rows.column(0)).expect("a form");
+            let seen = |rows: &RecordBatch| json_types::written(rows.column(0)).expect("a form");
             assert_eq!(&seen(&back), &seen(&rows), "{text}");
             assert_eq!(back.schema(), rows.schema());
         }

@@ -3,13 +3,13 @@
 //! Published files are Hive-partitioned: `pipeline=<namespace>.<name>/operator=<id>/date=<yyyy-mm-dd>/part-….parquet`. The
 //! columns are in [`schema`]; none has the name of a partition key.
 
+mod compact;
 mod era;
 mod file;
-mod form;
 mod group;
-mod join;
+mod id;
 mod json;
-mod letter;
+mod json_types;
 mod numbers;
 mod purge;
 mod reader;
@@ -20,8 +20,8 @@ mod tally;
 mod writer;
 
 pub use era::Era;
+pub use id::{LetterId, LetterKey};
 pub use json::retype;
-pub use letter::{LetterId, LetterKey};
 pub use numbers::LetterNumbers;
 pub use reader::{Counted, DeadLetterFile, DeadLetterReader, Summary, Unread};
 pub use replayed::{Claimed, Replayed};

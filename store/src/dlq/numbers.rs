@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 
 use conveyor_model::{Error, Result};
 
-use super::letter::LetterKey;
+use super::id::LetterKey;
 
 /// Letters that are kept in memory, in about 17 MiB.
 const IN_MEMORY: usize = 450_000;

@@ -6,8 +6,8 @@ use arrow::array::RecordBatch;
 use conveyor_model::{Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
+use super::compact::{self, OriginalFile, folder_of};
 use super::file::{self, Encoder};
-use super::join::{self, JoinEntry, folder_of};
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use super::schema::schema;
 use crate::objects::{self, Created};
@@ -57,7 +57,7 @@ impl DeadLetterReader {
                 .parts_of(&file.key)
                 .await?
                 .into_iter()
-                .map(|JoinEntry(name, ..)| JoinEntry(name, 0, None));
+                .map(|OriginalFile(name, ..)| OriginalFile(name, 0, None));
             let mut encoder = Encoder::with_parts(schema(), &file.life, &parts.collect::<Vec<_>>())?;
             keep.iter().try_for_each(|batch| encoder.write(batch))?;
             objects::create_same(objects, &intent.staged, encoder.finish()?).await?;
@@ -67,14 +67,14 @@ impl DeadLetterReader {
         let key = paths::purge_intent(&random);
         objects::create_same(objects, &key, json.into()).await?;
         // A join that has begun sees the purge and is given up, or has taken the file already.
-        self.finish_joins().await?;
+        self.finish_compactions().await?;
         let gone = objects.size(&file.key).await?.is_none();
-        if gone && (keep.is_some() || join::is_joined(objects, &file.key).await?) {
+        if gone && (keep.is_some() || compact::is_compacted(objects, &file.key).await?) {
             objects.delete(&intent.staged).await?;
             objects.delete(&key).await?;
             return Err(self.gone(file));
         }
-        self.carry_out(&key, &intent).await
+        self.apply_purge(&key, &intent).await
     }
 
     /// Files that purges under way take away.
@@ -99,14 +99,14 @@ impl DeadLetterReader {
                     .help("delete it and purge again")
             });
             if let Some(intent) = self.or_else(intent, None)? {
-                self.carry_out(&key, &intent).await?;
+                self.apply_purge(&key, &intent).await?;
             }
         }
         Ok(())
     }
 
     /// Every step may be repeated.
-    async fn carry_out(&self, key: &str, intent: &Intent) -> Result<()> {
+    async fn apply_purge(&self, key: &str, intent: &Intent) -> Result<()> {
         let objects = self.objects.as_ref();
         if objects.size(&intent.staged).await?.is_some()
             && objects.rename(&intent.staged, &intent.publish).await? == Created::Exists
@@ -114,20 +114,20 @@ impl DeadLetterReader {
             objects.delete(&intent.staged).await?;
         }
         self.remove(&intent.remove).await?;
-        self.note_change().await?;
+        self.mark_change().await?;
         objects.delete(key).await
     }
 
     async fn remove(&self, key: &str) -> Result<()> {
         let folder = folder_of(key);
         let held =
-            self.parts_of(key).await?.into_iter().map(|JoinEntry(name, ..)| format!("{folder}/{name}\n"));
+            self.parts_of(key).await?.into_iter().map(|OriginalFile(name, ..)| format!("{folder}/{name}\n"));
         self.objects.create(&paths::purged(key), held.collect::<String>().into()).await?;
         self.objects.delete(key).await
     }
 
     /// The files that a published one was made of.
-    async fn parts_of(&self, key: &str) -> Result<Vec<JoinEntry>> {
+    async fn parts_of(&self, key: &str) -> Result<Vec<OriginalFile>> {
         match self.objects.get(key).await.map(|bytes| bytes.filter(|_| paths::parts_of(key).is_some()))? {
             // A damaged file may be purged as well.
             Some(bytes) => Ok(file::parts(key, &bytes).unwrap_or_default()),

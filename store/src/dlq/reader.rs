@@ -152,7 +152,7 @@ impl DeadLetterReader {
         let mut tries = 0;
         loop {
             self.finish_purges().await?;
-            self.finish_joins().await?;
+            self.finish_compactions().await?;
             let before = self.changes().await?;
             let listed = self.objects.list(prefix).await?.into_iter();
             tries += 1;
@@ -160,7 +160,7 @@ impl DeadLetterReader {
             let whole = before.iter().all(|key| !key.ends_with(".json")) && self.changes().await? == before;
             if whole || tries == TRIES {
                 let files = listed.filter_map(|(key, bytes)| DeadLetterFile::of(key, bytes));
-                return self.without_joined(files.collect()).await;
+                return self.without_compacted(files.collect()).await;
             }
         }
     }
@@ -180,7 +180,7 @@ impl DeadLetterReader {
     ) -> Result<Vec<RecordBatch>> {
         let place = format!("{}/{}", self.objects.location(), of.key);
         let Some(bytes) = self.objects.get(&of.key).await? else {
-            if let Some(letters) = self.in_joined(of).await? {
+            if let Some(letters) = self.read_compacted(of).await? {
                 return letters.iter().map(|batch| file::project(batch, only)).collect();
             }
             return Err(self.gone(of));

@@ -7,7 +7,7 @@ use conveyor_model::{PipelineId, Result};
 
 use super::era::Era;
 use super::file;
-use super::letter::{self, LetterKey};
+use super::id::{self, LetterKey};
 use super::numbers::LetterNumbers;
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use crate::paths;
@@ -143,8 +143,8 @@ impl DeadLetterReader {
         letters: impl IntoIterator<Item = Result<RecordBatch>>,
     ) -> Result<()> {
         let key = paths::replay_record(folder, replay, era.since);
-        let mut encoder = file::Encoder::new(letter::schema(), &era.life)?;
-        letters.into_iter().try_for_each(|batch| encoder.write(&letter::told_apart(&batch?)?))?;
+        let mut encoder = file::Encoder::new(id::schema(), &era.life)?;
+        letters.into_iter().try_for_each(|batch| encoder.write(&id::identity_columns(&batch?)?))?;
         self.objects.create(&key, encoder.finish()?).await.map(drop)
     }
 
@@ -163,7 +163,7 @@ impl DeadLetterReader {
         // One that is gone since it was listed has been withdrawn.
         let Some(bytes) = self.objects.get(key).await? else { return Ok(()) };
         let name = format!("{}/{key}", self.objects.location());
-        for batch in file::batches(&name, bytes, letter::schema(), None)? {
+        for batch in file::batches(&name, bytes, id::schema(), None)? {
             LetterKey::of(&batch?)?.into_iter().try_for_each(&mut take)?;
         }
         Ok(())

@@ -10,7 +10,7 @@ use conveyor_model::{Clock, Epoch, Error, Incarnation, Kind, Life, PipelineId, R
 use conveyor_objects::{Place, StoreOptions};
 use futures::{StreamExt, TryStreamExt};
 
-use super::join::{self, Published};
+use super::compact::{self, Published};
 use super::reader::DeadLetterReader;
 use super::writer::Writer;
 use crate::objects::{self, Created, Objects};
@@ -113,7 +113,7 @@ impl DeadLetterQueue for DeadLetterStore {
         let given = self.life.as_ref().map(|id| Life { id: id.clone(), ..Life::default() });
         let life = given.as_ref().unwrap_or(life);
         // What was staged for a join is needed until that has ended.
-        self.reader().finish_joins().await?;
+        self.reader().finish_compactions().await?;
         fail::fail_point!("store-before-dlq-sweep");
         for (key, _) in self.objects.list(&paths::dlq_staging(pipeline)).await? {
             // What another log has staged under the name is on its way to that one's targets.
@@ -128,7 +128,7 @@ impl DeadLetterQueue for DeadLetterStore {
     async fn join(&self, pipeline: &PipelineId, since: Epoch, newest: Epoch, of: &[StagedRef]) -> Result<()> {
         let names = of.iter().map(|file| file.publish.as_str());
         for folder in self.published.add(pipeline, names) {
-            self.reader().join(&folder, since, newest).await?;
+            self.reader().compact(&folder, since, newest).await?;
         }
         Ok(())
     }
@@ -140,7 +140,7 @@ async fn publish(objects: &dyn Objects, epoch: Epoch, file: &StagedRef) -> Resul
         // Purged after an earlier publish: a person wanted it gone.
         if published
             || objects.size(&paths::purged(&file.publish)).await?.is_some()
-            || join::is_joined(objects, &file.publish).await?
+            || compact::is_compacted(objects, &file.publish).await?
         {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::{PipelineId, Result};
 
 use super::era::Era;
-use super::letter::LetterKey;
+use super::id::LetterKey;
 use super::numbers::LetterNumbers;
 use super::reader::{Counted, DeadLetterFile, DeadLetterReader, Summary};
 use super::replayed::Replayed;
@@ -41,7 +41,7 @@ pub struct Standing {
 
 /// How one letter stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stand {
+enum Status {
     Open,
     Replayed,
     /// The same row has left another letter since.
@@ -51,15 +51,15 @@ enum Stand {
 }
 
 impl Standing {
-    fn of(&self, file: &DeadLetterFile) -> impl Fn(&LetterKey, i64) -> Result<Stand> {
+    fn of(&self, file: &DeadLetterFile) -> impl Fn(&LetterKey, i64) -> Result<Status> {
         let era = self.replayed.iter().find(|(era, replayed)| replayed.is_about(file, &self.pipeline, era));
         move |id, tried| {
             Ok(match era {
                 // Letters of before a reset are of other rows.
-                None => Stand::Past,
-                Some(_) if i64::from(self.again.get(id)?) > tried => Stand::Older,
-                Some((_, replayed)) if replayed.is_open(id, tried)? => Stand::Open,
-                Some(_) => Stand::Replayed,
+                None => Status::Past,
+                Some(_) if i64::from(self.again.get(id)?) > tried => Status::Older,
+                Some((_, replayed)) if replayed.is_open(id, tried)? => Status::Open,
+                Some(_) => Status::Replayed,
             })
         }
     }
@@ -73,7 +73,7 @@ impl Standing {
         let ids = LetterKey::of(letters)?;
         ids.iter()
             .zip(tried.values())
-            .map(|(id, tried)| Ok(Some(stand(id, *tried)? == Stand::Open)))
+            .map(|(id, tried)| Ok(Some(stand(id, *tried)? == Status::Open)))
             .collect()
     }
 }
@@ -138,7 +138,7 @@ fn count(
     let (stand, tried) = (standing.of(file), batch[ATTEMPTS].as_primitive::<Int64Type>());
     for (row, id) in LetterKey::of(batch)?.into_iter().enumerate() {
         let (stand, at) = (stand(&id, tried.value(row))?, times.value(row));
-        if stand == Stand::Older {
+        if stand == Status::Older {
             continue;
         }
         let one = Summary {
@@ -151,7 +151,7 @@ fn count(
             first_us: at,
             last_us: at,
         };
-        let (open, done) = (u64::from(stand == Stand::Open), u64::from(stand == Stand::Replayed));
+        let (open, done) = (u64::from(stand == Status::Open), u64::from(stand == Status::Replayed));
         match found.get_mut(&one.counted()) {
             Some(tally) => {
                 tally.summary.add(&one);

@@ -20,9 +20,9 @@ use crate::objects::{self, Objects};
 use crate::{blocking, paths};
 
 /// Rows in memory at which they are staged.
-pub(crate) const MOST_ROWS: usize = 50_000;
+pub(crate) const MAX_ROWS: usize = 50_000;
 /// Bytes in memory at which they are staged.
-pub(crate) const MOST_BYTES: usize = 4 << 20;
+pub(crate) const MAX_BYTES: usize = 4 << 20;
 
 /// Numbers the files of this process; a task of one incarnation lives in one process.
 static FILES: AtomicU64 = AtomicU64::new(1);
@@ -186,7 +186,7 @@ impl DeadLetters for Writer {
         group.push(operator, &rows, event_time_us.as_deref(), now, self.attempts.as_ref())?;
         self.in_doubt = false;
         let (held, bytes) = self.groups.values().fold((0, 0), |(r, b), g| (r + g.rows(), b + g.bytes()));
-        if held >= MOST_ROWS || bytes >= MOST_BYTES {
+        if held >= MAX_ROWS || bytes >= MAX_BYTES {
             self.flush(None).await?;
         }
         Ok(())

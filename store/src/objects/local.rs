@@ -72,7 +72,7 @@ impl Objects for Local {
     async fn create(&self, key: &str, bytes: Bytes) -> Result<Created> {
         self.blocking("write an object", key, move |path| {
             fail::fail_point!("store-before-put");
-            let created = again_if_folder_went(|| files::create(path, &bytes));
+            let created = retry_if_folder_removed(|| files::create(path, &bytes));
             fail::fail_point!("store-after-put");
             created
         })
@@ -97,7 +97,7 @@ impl Objects for Local {
         let to = self.path(to);
         self.blocking("publish an object", from, move |from| {
             fail::fail_point!("store-before-move");
-            let renamed = again_if_folder_went(|| files::rename_new(from, &to));
+            let renamed = retry_if_folder_removed(|| files::rename_new(from, &to));
             fail::fail_point!("store-after-move");
             renamed
         })
@@ -156,7 +156,7 @@ fn remove_empty_folders(root: &Path, path: &Path) {
 
 /// Another thread or process may remove a folder as empty just before the first object is put into it. Under busy writers that happens
 /// many times in a row, because a new folder is empty while it is made durable. The limit only ends what is missing for another reason.
-fn again_if_folder_went<T>(work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+fn retry_if_folder_removed<T>(work: impl Fn() -> io::Result<T>) -> io::Result<T> {
     const TRIES: usize = 1_000;
     let mut done = work();
     for _ in 1..TRIES {

@@ -15,7 +15,7 @@ use conveyor_model::{Batch, Kind, Life, Origin, RowRef};
 use futures::TryStreamExt;
 use proptest::prelude::*;
 
-use super::faults::Mortal;
+use super::faults::Crashing;
 use super::*;
 use crate::dlq::{DeadLetterFile, DeadLetterReader, DeadLetterStore, Era, LetterId, retype, schema};
 
@@ -188,7 +188,7 @@ async fn memory_is_bounded_and_early_files_belong_to_the_next_epoch() {
 #[tokio::test]
 async fn rows_that_could_not_be_staged_are_staged_later() {
     let inner = memory();
-    let mortal = Mortal::new(inner.clone(), 0, false);
+    let mortal = Crashing::new(inner.clone(), 0, false);
     let store = DeadLetterStore::with_objects(mortal.clone(), clock());
     let mut writer = store.writer(context());
     writer.write("flights", "flights", raw(0..3), None).await.expect("taken");
@@ -210,7 +210,7 @@ async fn publishing_survives_a_death_at_any_operation() {
         writer.write("flights", "flights", raw(0..4), None).await.expect("taken");
         writer.write("lookup", "lookup", typed(), None).await.expect("taken");
         let staged = writer.stage(Epoch(1)).await.expect("staged");
-        let dying = DeadLetterStore::with_objects(Mortal::new(inner, at, after), clock());
+        let dying = DeadLetterStore::with_objects(Crashing::new(inner, at, after), clock());
         let first = dying.publish(Epoch(1), &staged).await;
         assert!(first.is_ok() || at < 8);
         store.publish(Epoch(1), &staged).await.expect("completed");
@@ -229,7 +229,7 @@ async fn purging_survives_a_death_at_any_operation() {
         let reader = store.reader();
         let file = reader.files(None).await.expect("listed").remove(0);
         let rows = reader.read(&file).await.expect("read").remove(0);
-        let dying = DeadLetterStore::with_objects(Mortal::new(inner, at, after), clock()).reader();
+        let dying = DeadLetterStore::with_objects(Crashing::new(inner, at, after), clock()).reader();
         let purged = dying.purge_except(&file, &[rows.slice(0, 1)]).await;
         let left = letters(&reader).await;
         let distinct: BTreeSet<_> = left.iter().collect();

@@ -17,13 +17,13 @@ use super::*;
 use crate::objects::Created;
 
 /// Dies at a chosen operation: it fails before its effect or after it, and all later ones fail.
-pub(super) struct Mortal {
+pub(super) struct Crashing {
     inner: Arc<dyn Objects>,
     left: AtomicI64,
     after: bool,
 }
 
-impl Mortal {
+impl Crashing {
     pub(super) fn new(inner: Arc<dyn Objects>, dies_at: i64, after: bool) -> Arc<Self> {
         Arc::new(Self { inner, left: AtomicI64::new(dies_at), after })
     }
@@ -43,7 +43,7 @@ impl Mortal {
 }
 
 #[async_trait]
-impl Objects for Mortal {
+impl Objects for Crashing {
     async fn create(&self, key: &str, bytes: Bytes) -> Result<Created> {
         self.act(self.inner.create(key, bytes)).await
     }
@@ -75,16 +75,16 @@ impl Objects for Mortal {
 
 /// Takes every write and then answers with a time-out.
 #[derive(Debug)]
-struct LostAnswers(InMemory);
+struct LostResponses(InMemory);
 
-impl std::fmt::Display for LostAnswers {
+impl std::fmt::Display for LostResponses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("lost answers")
     }
 }
 
 #[async_trait]
-impl ObjectStore for LostAnswers {
+impl ObjectStore for LostResponses {
     async fn put_opts(
         &self,
         at: &Path,
@@ -129,7 +129,7 @@ impl ObjectStore for LostAnswers {
 
 #[tokio::test]
 async fn a_lost_answer_is_found_out_by_reading_back() {
-    let objects: Arc<dyn Objects> = Arc::new(Remote::new(Arc::new(LostAnswers(InMemory::new()))));
+    let objects: Arc<dyn Objects> = Arc::new(Remote::new(Arc::new(LostResponses(InMemory::new()))));
     let store = Store::new(objects);
     let reference = store.write(&manifest(1, None, &[])).await.expect("it is there");
     assert_eq!(store.write(&manifest(1, None, &[])).await.expect("and stays"), reference);
@@ -139,7 +139,7 @@ async fn a_lost_answer_is_found_out_by_reading_back() {
 
 #[tokio::test]
 async fn a_store_that_does_not_answer_is_unavailable() {
-    let store = Store::new(Mortal::new(memory(), 0, false));
+    let store = Store::new(Crashing::new(memory(), 0, false));
     assert_eq!(store.write(&manifest(1, None, &[])).await.expect_err("dead").kind(), Kind::Unavailable);
 }
 

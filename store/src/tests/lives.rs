@@ -4,7 +4,7 @@ use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadRows, 
 use conveyor_model::life::Holder;
 use conveyor_model::{Life, RowRef};
 
-use super::faults::Mortal;
+use super::faults::Crashing;
 use super::*;
 use crate::dlq::{DeadLetterStore, Era, LetterId};
 
@@ -54,7 +54,7 @@ async fn taking_the_objects_survives_a_death_at_any_operation() {
     for (at, after) in (0..10).flat_map(|at| [(at, false), (at, true)]) {
         let inner = memory();
         let first = start(OURS, 1, "a");
-        let dying = Store::new(Mortal::new(inner.clone(), at, after)).hold(&pipeline(), &first).await;
+        let dying = Store::new(Crashing::new(inner.clone(), at, after)).hold(&pipeline(), &first).await;
         assert!(dying.is_ok() || at < 8);
         let store = Store::new(inner);
         // Another life comes second if ours got as far as to say whose they are.

@@ -1,11 +1,11 @@
 //! Tests of the crate on a real directory, in memory, and on stores that fail.
 
 mod clean;
+mod compact;
 mod dlq;
 mod failpoints;
 mod faults;
 mod integrity;
-mod join;
 mod lives;
 
 use std::collections::BTreeMap;

@@ -14,7 +14,7 @@ use crate::testing::Faults;
 const ALL: [u64; 3] = [1, 2, 3];
 
 /// What happens between two bursts of commands.
-async fn mischief(cluster: &mut Cluster, rng: &mut ChaCha8Rng) {
+async fn inject_fault(cluster: &mut Cluster, rng: &mut ChaCha8Rng) {
     let victim = *ALL.choose(rng).expect("a node");
     match rng.random_range(0..5) {
         0 => {
@@ -57,7 +57,7 @@ async fn life(seed: u64) {
     let mut cluster = Cluster::start(3, seed, quick).await;
     let mut versions = [0u64; 3];
     for _ in 0..4 {
-        mischief(&mut cluster, &mut rng).await;
+        inject_fault(&mut cluster, &mut rng).await;
         let nodes: Vec<Arc<ReplicatedLog>> = cluster.nodes.values().cloned().collect();
         // Plans are told apart by their versions, so each client goes on where it was.
         let clients = versions

@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 use super::file::{self, Encoder};
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use super::schema::{ROW_SCHEMA, schema};
-use super::writer::{MOST_BYTES, MOST_ROWS};
+use super::writer::{MAX_BYTES, MAX_ROWS};
 use crate::objects::{self, Created, Objects};
 use crate::paths;
 
 /// Files that become one.
 pub(crate) const AT_ONCE: usize = 32;
 /// A file that was made of so many is joined no more.
-const MOST_PARTS: usize = 1024;
+const MAX_PARTS: usize = 1024;
 
 /// Stands for the task in the name of a staged file.
 const TASK: TaskId = TaskId { node: NodeId(0), subtask: 0 };
@@ -73,7 +73,7 @@ struct Intent {
 
 /// A file that was joined with others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JoinEntry(
+pub(crate) struct OriginalFile(
     /// Its name in the same folder.
     pub(crate) String,
     /// Its first row.
@@ -84,19 +84,22 @@ pub(crate) struct JoinEntry(
 
 /// Rows that become one file: all have one schema, as those of every file do.
 #[derive(Default)]
-struct Joined {
+struct Compaction {
     batches: Vec<RecordBatch>,
-    parts: Vec<JoinEntry>,
+    parts: Vec<OriginalFile>,
     files: Vec<DeadLetterFile>,
     rows: u64,
 }
 
-impl Joined {
+impl Compaction {
     fn add(&mut self, file: &DeadLetterFile, letters: file::Letters) {
         let rows = letters.batches.iter().map(|b| b.num_rows() as u64).sum();
-        self.parts.push(JoinEntry(name_of(&file.key).to_owned(), self.rows, Some(rows)));
+        self.parts.push(OriginalFile(name_of(&file.key).to_owned(), self.rows, Some(rows)));
         self.parts.extend(
-            letters.parts.into_iter().map(|JoinEntry(name, at, rows)| JoinEntry(name, self.rows + at, rows)),
+            letters
+                .parts
+                .into_iter()
+                .map(|OriginalFile(name, at, rows)| OriginalFile(name, self.rows + at, rows)),
         );
         self.batches.extend(letters.batches);
         self.files.push(file.clone());
@@ -110,13 +113,13 @@ impl DeadLetterReader {
     ///
     /// # Errors
     /// If the store does not answer; nothing is lost, and the next call goes on.
-    pub(crate) async fn join(&self, below: &str, since: Epoch, newest: Epoch) -> Result<()> {
+    pub(crate) async fn compact(&self, below: &str, since: Epoch, newest: Epoch) -> Result<()> {
         let files = self.files_below(below).await?;
         let today = files.iter().map(|f| f.date.clone()).max();
         let mut groups: BTreeMap<_, Vec<DeadLetterFile>> = BTreeMap::new();
         for file in files {
             let parts = paths::parts_of(&file.key).unwrap_or(1);
-            if file.epoch < newest && parts < MOST_PARTS && file.bytes < MOST_BYTES as u64 / 4 {
+            if file.epoch < newest && parts < MAX_PARTS && file.bytes < MAX_BYTES as u64 / 4 {
                 // Files of a size are joined with each other, so that no letter is written more than a few times. What is left of a day
                 // is joined when the day is over.
                 let size = Some(file.date.as_str()) == today.as_deref() && parts >= AT_ONCE;
@@ -127,14 +130,14 @@ impl DeadLetterReader {
         for files in groups.into_values() {
             let over = files.first().is_some_and(|f| Some(&f.date) < today.as_ref());
             for some in files.chunks(AT_ONCE).filter(|some| some.len() == AT_ONCE || over && some.len() > 1) {
-                self.join_some(some).await?;
+                self.compact_files(some).await?;
             }
         }
         Ok(())
     }
 
-    async fn join_some(&self, files: &[DeadLetterFile]) -> Result<()> {
-        let mut of_schema: BTreeMap<Option<String>, Vec<Joined>> = BTreeMap::new();
+    async fn compact_files(&self, files: &[DeadLetterFile]) -> Result<()> {
+        let mut of_schema: BTreeMap<Option<String>, Vec<Compaction>> = BTreeMap::new();
         for file in files {
             let Some(bytes) = self.objects.get(&file.key).await? else { return Ok(()) };
             let place = format!("{}/{}", self.objects.location(), file.key);
@@ -146,52 +149,52 @@ impl DeadLetterReader {
             });
             let all = of_schema.entry(schema).or_default();
             let rows: usize = letters.batches.iter().map(RecordBatch::num_rows).sum();
-            match all.last_mut().filter(|last| last.rows as usize + rows <= MOST_ROWS) {
+            match all.last_mut().filter(|last| last.rows as usize + rows <= MAX_ROWS) {
                 Some(last) => last.add(file, letters),
                 None => {
-                    let mut first = Joined::default();
+                    let mut first = Compaction::default();
                     first.add(file, letters);
                     all.push(first);
                 }
             }
         }
-        for joined in of_schema.into_values().flatten().filter(|joined| joined.files.len() > 1) {
-            self.replace(joined).await?;
+        for compacted in of_schema.into_values().flatten().filter(|compacted| compacted.files.len() > 1) {
+            self.replace(compacted).await?;
         }
         Ok(())
     }
 
     /// Puts one file in the place of several.
-    async fn replace(&self, joined: Joined) -> Result<()> {
-        let Some(newest) = joined.files.iter().max_by_key(|f| (f.epoch, f.incarnation)) else {
+    async fn replace(&self, compacted: Compaction) -> Result<()> {
+        let Some(newest) = compacted.files.iter().max_by_key(|f| (f.epoch, f.incarnation)) else {
             return Ok(());
         };
         let random = uuid::Uuid::new_v4().simple().to_string();
-        let parts = joined.files.iter().map(|f| paths::parts_of(&f.key).unwrap_or(1)).sum();
+        let parts = compacted.files.iter().map(|f| paths::parts_of(&f.key).unwrap_or(1)).sum();
         let intent = Intent {
-            remove: joined.files.iter().map(|f| f.key.clone()).collect(),
+            remove: compacted.files.iter().map(|f| f.key.clone()).collect(),
             staged: paths::dlq_staged(&newest.pipeline, newest.incarnation, TASK, (0, &random), &newest.life),
-            publish: paths::dlq_joined(&newest.key, parts, &random),
+            publish: paths::dlq_compacted(&newest.key, parts, &random),
         };
-        let mut encoder = Encoder::with_parts(schema(), &newest.life, &joined.parts)?;
-        joined.batches.iter().try_for_each(|batch| encoder.write(batch))?;
+        let mut encoder = Encoder::with_parts(schema(), &newest.life, &compacted.parts)?;
+        compacted.batches.iter().try_for_each(|batch| encoder.write(batch))?;
         let objects = self.objects.as_ref();
         objects::create_same(objects, &intent.staged, encoder.finish()?).await?;
         fail::fail_point!("store-before-dlq-join");
-        let key = paths::join_intent(folder_of(&newest.key));
+        let key = paths::compaction_intent(folder_of(&newest.key));
         let json = conveyor_model::nested::to_json("join of dead letters", &intent)?;
         // One at a time in a folder: what another process has begun is completed, and this one has looked too early.
         if objects.create(&key, json.into()).await? == Created::Exists {
             objects.delete(&intent.staged).await?;
-            return self.finish_joins().await;
+            return self.finish_compactions().await;
         }
         fail::fail_point!("store-after-dlq-join");
-        self.carry_out_join(&key, &intent).await
+        self.apply_compaction(&key, &intent).await
     }
 
     /// Completes joins that have begun. Returns whether there were any.
-    pub(crate) async fn finish_joins(&self) -> Result<()> {
-        for (key, _) in self.objects.list(&paths::joining()).await? {
+    pub(crate) async fn finish_compactions(&self) -> Result<()> {
+        for (key, _) in self.objects.list(&paths::compacting()).await? {
             if !key.ends_with(".json") {
                 continue;
             }
@@ -207,20 +210,20 @@ impl DeadLetterReader {
                 .help("delete it: the letters are in the files that were to be joined")
             });
             if let Some(intent) = self.or_else(intent, None)? {
-                self.carry_out_join(&key, &intent).await?;
+                self.apply_compaction(&key, &intent).await?;
             }
         }
         Ok(())
     }
 
     /// Every step may be repeated, and by several processes at once.
-    async fn carry_out_join(&self, key: &str, intent: &Intent) -> Result<()> {
+    async fn apply_compaction(&self, key: &str, intent: &Intent) -> Result<()> {
         let objects = self.objects.as_ref();
         if objects.size(&intent.publish).await?.is_none() {
-            if !self.may_join(intent).await? && objects.size(&intent.publish).await?.is_none() {
+            if !self.can_compact(intent).await? && objects.size(&intent.publish).await?.is_none() {
                 // What it was made of has changed meanwhile, and nothing was done yet.
                 objects.delete(&intent.staged).await?;
-                return self.end_join(key, intent).await;
+                return self.delete_intent(key, intent).await;
             }
             if let Err(error) = objects.rename(&intent.staged, &intent.publish).await
                 && objects.size(&intent.publish).await?.is_none()
@@ -232,12 +235,12 @@ impl DeadLetterReader {
         for old in &intent.remove {
             objects.delete(old).await?;
         }
-        self.note_change().await?;
-        self.end_join(key, intent).await
+        self.mark_change().await?;
+        self.delete_intent(key, intent).await
     }
 
     /// Deletes the record of a join. Another process may have ended it before, and the next one of the folder begun under the same name.
-    async fn end_join(&self, key: &str, intent: &Intent) -> Result<()> {
+    async fn delete_intent(&self, key: &str, intent: &Intent) -> Result<()> {
         let there = self.objects.get(key).await?;
         let there = there.and_then(|bytes| serde_json::from_slice::<Intent>(&bytes).ok());
         if there.as_ref() == Some(intent) { self.objects.delete(key).await } else { Ok(()) }
@@ -245,24 +248,27 @@ impl DeadLetterReader {
 
     /// Leaves out, and deletes, files whose letters are in another one of their folder. A process that was late may have ended the record of the
     /// next join in the place of its own, or published once more what was joined again since; whatever it has left is found here.
-    pub(super) async fn without_joined(&self, mut files: Vec<DeadLetterFile>) -> Result<Vec<DeadLetterFile>> {
+    pub(super) async fn without_compacted(
+        &self,
+        mut files: Vec<DeadLetterFile>,
+    ) -> Result<Vec<DeadLetterFile>> {
         let mut folders: HashMap<&str, Vec<&DeadLetterFile>> = HashMap::new();
         files.iter().for_each(|file| folders.entry(folder_of(&file.key)).or_default().push(file));
         let mut there_twice = HashSet::new();
-        for joined in files.iter().filter(|file| paths::parts_of(&file.key).is_some()) {
+        for compacted in files.iter().filter(|file| paths::parts_of(&file.key).is_some()) {
             // Behind a join there are mostly files of later epochs alone, and nothing has to be read.
             let may_be_in = |file: &&&DeadLetterFile| {
-                file.life == joined.life
-                    && file.epoch <= joined.epoch
-                    && paths::parts_of(&file.key) < paths::parts_of(&joined.key)
+                file.life == compacted.life
+                    && file.epoch <= compacted.epoch
+                    && paths::parts_of(&file.key) < paths::parts_of(&compacted.key)
             };
-            let others: Vec<_> = folders[folder_of(&joined.key)].iter().filter(may_be_in).collect();
+            let others: Vec<_> = folders[folder_of(&compacted.key)].iter().filter(may_be_in).collect();
             if others.is_empty() {
                 continue;
             }
-            let Some(bytes) = self.objects.get(&joined.key).await? else { continue };
-            let parts = self.or_else(file::parts(&joined.key, &bytes), Vec::new())?;
-            let names: HashSet<&str> = parts.iter().map(|JoinEntry(name, ..)| name.as_str()).collect();
+            let Some(bytes) = self.objects.get(&compacted.key).await? else { continue };
+            let parts = self.or_else(file::parts(&compacted.key, &bytes), Vec::new())?;
+            let names: HashSet<&str> = parts.iter().map(|OriginalFile(name, ..)| name.as_str()).collect();
             let twice = others.into_iter().filter(|file| names.contains(name_of(&file.key)));
             there_twice.extend(twice.map(|file| file.key.clone()));
         }
@@ -274,7 +280,7 @@ impl DeadLetterReader {
     }
 
     /// Whether all files are still there that a join was made of, and the one that it makes.
-    async fn may_join(&self, intent: &Intent) -> Result<bool> {
+    async fn can_compact(&self, intent: &Intent) -> Result<bool> {
         let purged = self.being_purged().await?;
         for key in intent.remove.iter().chain([&intent.staged]) {
             if purged.contains(key) || self.objects.size(key).await?.is_none() {
@@ -285,9 +291,9 @@ impl DeadLetterReader {
     }
 
     /// Leaves a new mark of a change among the files: who has listed them meanwhile lists them again.
-    pub(crate) async fn note_change(&self) -> Result<()> {
-        let before = self.objects.list(&paths::joining()).await?;
-        let mark = format!("{}{}.changed", paths::joining(), uuid::Uuid::new_v4().simple());
+    pub(crate) async fn mark_change(&self) -> Result<()> {
+        let before = self.objects.list(&paths::compacting()).await?;
+        let mark = format!("{}{}.changed", paths::compacting(), uuid::Uuid::new_v4().simple());
         self.objects.create(&mark, Bytes::new()).await?;
         for (key, _) in before.into_iter().filter(|(key, _)| key.ends_with(".changed")) {
             self.objects.delete(&key).await?;
@@ -297,12 +303,12 @@ impl DeadLetterReader {
 
     /// Joins under way, and the mark of the last change.
     pub(crate) async fn changes(&self) -> Result<Vec<String>> {
-        let all = self.objects.list(&paths::joining()).await?.into_iter().map(|(key, _)| key);
+        let all = self.objects.list(&paths::compacting()).await?.into_iter().map(|(key, _)| key);
         Ok(all.collect())
     }
 
     /// The letters of a file that was joined with others after it was listed.
-    pub(crate) async fn in_joined(&self, of: &DeadLetterFile) -> Result<Option<Vec<RecordBatch>>> {
+    pub(crate) async fn read_compacted(&self, of: &DeadLetterFile) -> Result<Option<Vec<RecordBatch>>> {
         for (key, bytes) in self.objects.list(&format!("{}/", folder_of(&of.key))).await? {
             if paths::parts_of(&key).is_none() {
                 continue;
@@ -311,8 +317,8 @@ impl DeadLetterReader {
             let Some(bytes) = self.objects.get(&file.key).await? else { continue };
             let place = format!("{}/{}", self.objects.location(), file.key);
             let letters = file::decode_whole(&place, bytes, &file)?;
-            let found = letters.parts.iter().find(|JoinEntry(name, ..)| name == name_of(&of.key));
-            if let Some(JoinEntry(_, first, Some(rows))) = found {
+            let found = letters.parts.iter().find(|OriginalFile(name, ..)| name == name_of(&of.key));
+            if let Some(OriginalFile(_, first, Some(rows))) = found {
                 return Ok(Some(slice(&letters.batches, *first, *rows)));
             }
         }
@@ -321,11 +327,11 @@ impl DeadLetterReader {
 }
 
 /// Whether a published file of this name was joined with others, or purged with them.
-pub(crate) async fn is_joined(objects: &dyn Objects, published: &str) -> Result<bool> {
+pub(crate) async fn is_compacted(objects: &dyn Objects, published: &str) -> Result<bool> {
     for (key, _) in objects.list(&format!("{}/", folder_of(published))).await? {
         if paths::parts_of(&key).is_some()
             && let Some(bytes) = objects.get(&key).await?
-            && file::parts(&key, &bytes)?.iter().any(|JoinEntry(name, ..)| name == name_of(published))
+            && file::parts(&key, &bytes)?.iter().any(|OriginalFile(name, ..)| name == name_of(published))
         {
             return Ok(true);
         }

@@ -17,15 +17,15 @@ use super::types::{Batch, Peer, Types};
 use super::{Settings, level, term};
 
 /// The right to change who takes part: one at a time on a node.
-pub(crate) type Turn = Mutex<()>;
+pub(crate) type MembershipLock = Mutex<()>;
 
 /// The newest level that those know who read what the log's pipelines leave, without being its members.
 pub(crate) type Readers = AtomicU32;
 
 /// The task that does it. It ends when this is dropped.
-pub(crate) struct Steward(AbortHandle);
+pub(crate) struct Maintenance(AbortHandle);
 
-impl Drop for Steward {
+impl Drop for Maintenance {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -33,36 +33,36 @@ impl Drop for Steward {
 
 /// Something to do.
 #[derive(Debug, PartialEq, Eq)]
-enum Duty {
+enum Action {
     /// Those who vote before and after a change both vote, and whoever wanted to end that is gone.
     Finish,
     /// All members know this level.
     Raise(u32),
 }
 
-struct Eyes {
+struct Maintainer {
     raft: openraft::Raft<Types>,
     link: Arc<Link>,
     machine: Machine,
-    changing: Arc<Turn>,
+    changing: Arc<MembershipLock>,
     progress: Arc<Progress>,
     readers: Arc<Readers>,
     level: u32,
     heartbeat: Duration,
-    patience: Duration,
+    leader_timeout: Duration,
 }
 
-impl Steward {
+impl Maintenance {
     pub(crate) fn start(
         raft: &openraft::Raft<Types>,
         link: &Arc<Link>,
         machine: &Machine,
-        changing: &Arc<Turn>,
+        changing: &Arc<MembershipLock>,
         progress: &Arc<Progress>,
         readers: &Arc<Readers>,
         settings: &Settings,
     ) -> Self {
-        let eyes = Eyes {
+        let eyes = Maintainer {
             raft: raft.clone(),
             link: link.clone(),
             machine: machine.clone(),
@@ -71,13 +71,13 @@ impl Steward {
             readers: readers.clone(),
             level: settings.level,
             heartbeat: settings.heartbeat,
-            patience: settings.patience(),
+            leader_timeout: settings.leader_timeout(),
         };
         Self(tokio::spawn(eyes.watch()).abort_handle())
     }
 }
 
-impl Eyes {
+impl Maintainer {
     async fn watch(self) {
         let mut metrics = self.raft.metrics();
         let mut stands = false;
@@ -102,7 +102,7 @@ impl Eyes {
         }
     }
 
-    fn duty(&self, seen: &RaftMetrics<u64, Peer>) -> Option<Duty> {
+    fn duty(&self, seen: &RaftMetrics<u64, Peer>) -> Option<Action> {
         let me = self.link.identity.node;
         let stored = &seen.membership_config;
         // Before the members are agreed, nothing about them can be changed.
@@ -110,27 +110,28 @@ impl Eyes {
             return None;
         }
         if stored.membership().get_joint_config().len() > 1 {
-            return Some(Duty::Finish);
+            return Some(Action::Finish);
         }
         let knows = |(id, _): (&u64, &Peer)| {
-            let answers = || self.link.answers.reach(*id, seen.current_term, self.patience) == Reach::Answers;
+            let answers =
+                || self.link.answers.reach(*id, seen.current_term, self.leader_timeout) == Reach::Answers;
             if *id == me { Some(self.level) } else { self.link.answers.level(*id).filter(|_| answers()) }
         };
         let now = self.machine.applied().read().level();
         let readers = Some(self.readers.load(Ordering::Relaxed));
-        level::next(now, stored.membership().nodes().map(knows).chain([readers])).map(Duty::Raise)
+        level::next(now, stored.membership().nodes().map(knows).chain([readers])).map(Action::Raise)
     }
 
-    async fn perform(&self, duty: &Duty) {
+    async fn perform(&self, duty: &Action) {
         let failed = match duty {
-            Duty::Finish => {
+            Action::Finish => {
                 // Whoever holds the turn ends the change himself.
                 let Ok(_turn) = self.changing.try_lock() else { return };
                 let nobody_new = ChangeMembers::AddVoterIds(BTreeSet::new());
                 let done = self.raft.change_membership(nobody_new, false).await;
                 done.err().map(|cause| cause.to_string())
             }
-            Duty::Raise(level) => {
+            Action::Raise(level) => {
                 let raised = self.raft.client_write(Batch { commands: Vec::new(), level: *level }).await;
                 raised.err().map(|cause| cause.to_string())
             }

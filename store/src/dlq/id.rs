@@ -136,7 +136,7 @@ pub(super) fn schema() -> SchemaRef {
 }
 
 /// The columns of letters that a record of a replay holds.
-pub(super) fn told_apart(letters: &RecordBatch) -> Result<RecordBatch> {
+pub(super) fn identity_columns(letters: &RecordBatch) -> Result<RecordBatch> {
     Columns::of(letters)?;
     let schema = schema();
     let columns = schema.fields().iter().map(|field| letters[field.name().as_str()].clone()).collect();

@@ -9,7 +9,7 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::{Incarnation, Life, RowRef};
 use futures::TryStreamExt;
 
-use super::faults::Mortal;
+use super::faults::Crashing;
 use super::*;
 use crate::dlq::{DeadLetterReader, DeadLetterStore, schema};
 
@@ -150,7 +150,7 @@ async fn a_join_that_dies_anywhere_loses_and_doubles_nothing() {
         for at in 0.. {
             let objects = memory();
             let staged = publish(&DeadLetterStore::with_objects(objects.clone(), clock()), 1..=34).await;
-            let mortal = Mortal::new(objects.clone(), at, after);
+            let mortal = Crashing::new(objects.clone(), at, after);
             let dying = DeadLetterStore::with_objects(mortal, clock());
             let done = dying.join(&pipeline(), Epoch(0), Epoch(34), &staged[33]).await;
             let store = DeadLetterStore::with_objects(objects.clone(), clock());

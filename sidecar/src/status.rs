@@ -13,12 +13,12 @@ type Counters = watch::Receiver<Option<Arc<Metrics>>>;
 
 /// Written by the agent and its members, read by whoever asks.
 #[derive(Debug, Default)]
-pub(crate) struct Board {
+pub(crate) struct ProcessStatus {
     attached: AtomicBool,
     members: Mutex<BTreeMap<PipelineId, (Incarnation, Counters)>>,
 }
 
-impl Board {
+impl ProcessStatus {
     /// Notes whether a router leads this process now.
     pub(crate) fn attach(&self, attached: bool) {
         self.attached.store(attached, Ordering::Release);

@@ -17,7 +17,7 @@ use url::Url;
 
 use crate::environment::{Cloud, Environment};
 use crate::settings::{StoreOptions, certificates, keys};
-use crate::wire::Wire;
+use crate::transport::Connector;
 use crate::{identity, profile};
 
 /// A Google account that asks for no token.
@@ -89,7 +89,8 @@ impl<'a> Client<'a> {
             Kind::Http => {
                 let http = self.network("", Some(self.url.as_str()))?;
                 let builder = HttpBuilder::new().with_url(self.url.as_str()).with_client_options(http);
-                let built = builder.with_retry(self.retry()).with_http_connector(self.wire(None)).build();
+                let built =
+                    builder.with_retry(self.retry()).with_http_connector(self.transport(None)).build();
                 Ok(Arc::new(built.map_err(|e| self.refused(e))?))
             }
         }
@@ -142,7 +143,7 @@ impl<'a> Client<'a> {
         let endpoint = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
         let endpoint = endpoint.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
         let network = self.network("AWS_", endpoint.as_deref())?;
-        let builder = builder.with_http_connector(self.wire(Some(Cloud::Aws)));
+        let builder = builder.with_http_connector(self.transport(Some(Cloud::Aws)));
         let built = builder.with_client_options(network).with_retry(self.retry()).build();
         Ok(Arc::new(built.map_err(|e| self.refused(e))?))
     }
@@ -196,7 +197,7 @@ impl<'a> Client<'a> {
         }
         let endpoint = builder.get_config_value(&GoogleConfigKey::BaseUrl);
         let network = self.network("GOOGLE_", endpoint.as_deref())?;
-        let builder = builder.with_http_connector(self.wire(Some(Cloud::Google)));
+        let builder = builder.with_http_connector(self.transport(Some(Cloud::Google)));
         let built = builder.with_client_options(network).with_retry(self.retry()).build();
         Ok(Arc::new(built.map_err(|e| self.refused(e))?))
     }
@@ -230,7 +231,7 @@ impl<'a> Client<'a> {
         }
         let endpoint = builder.get_config_value(&AzureConfigKey::Endpoint);
         let network = self.network("AZURE_", endpoint.as_deref())?;
-        let builder = builder.with_http_connector(self.wire(Some(Cloud::Azure)));
+        let builder = builder.with_http_connector(self.transport(Some(Cloud::Azure)));
         let built = builder.with_client_options(network).with_retry(self.retry()).build();
         Ok(Arc::new(built.map_err(|e| self.refused(e))?))
     }
@@ -249,11 +250,11 @@ impl<'a> Client<'a> {
         }
     }
 
-    fn wire(&self, cloud: Option<Cloud>) -> Wire {
+    fn transport(&self, cloud: Option<Cloud>) -> Connector {
         let may_be_asked =
             |cloud| identity::may_be_asked(self.options.machine_identity, self.environment, cloud);
         let identity = cloud.is_some_and(may_be_asked);
-        Wire { inner: self.connector.clone(), identity, patience: self.options.retry_timeout }
+        Connector { inner: self.connector.clone(), identity, retry_timeout: self.options.retry_timeout }
     }
 
     /// How the network is used: what the environment says (`AWS_PROXY_URL`, `AZURE_TIMEOUT`), then the settings.

@@ -9,18 +9,18 @@ use object_store::{Extensions, GetOptions, ObjectStoreExt};
 use crate::errors::store_error;
 use crate::location::Store;
 use crate::objects::PIECE;
+use crate::transport::CopyStatus;
 use crate::upload::Upload;
-use crate::wire::CopyStatus;
 
 /// Largest object that a store is asked to copy. S3 copies 5 GB at most.
 const WHOLE: u64 = 1 << 30;
 /// Time between two looks at a copy that is being made.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Bytes a second that a store copies at least.
-const SLOWEST: u64 = 1 << 20;
+const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// How a copy has ended that the store makes by itself.
-enum Arrived {
+enum CopyOutcome {
     Whole,
     /// The store has given it up.
     Never,
@@ -32,12 +32,12 @@ enum Arrived {
 /// When the store does not do it.
 pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Result<bool> {
     if size <= WHOLE {
-        let arrived = match store.objects.copy(from, to).await {
-            Ok(()) => arrived(store, to, size).await?,
+        let await_copy = match store.objects.copy(from, to).await {
+            Ok(()) => await_copy(store, to, size).await?,
             Err(object_store::Error::NotFound { .. }) => return Ok(false),
             // An earlier copy to this name is still being made.
             Err(object_store::Error::AlreadyExists { .. }) if store.copies_later() => {
-                arrived(store, to, size).await?
+                await_copy(store, to, size).await?
             }
             Err(e) => {
                 let error = store_error(e, &store.url(from));
@@ -46,10 +46,10 @@ pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Re
                     return Err(error);
                 }
                 tracing::debug!(%error, "the store does not copy the object; it is copied piece by piece");
-                Arrived::Never
+                CopyOutcome::Never
             }
         };
-        if matches!(arrived, Arrived::Whole) {
+        if matches!(await_copy, CopyOutcome::Whole) {
             return Ok(true);
         }
     }
@@ -63,9 +63,9 @@ pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Re
 
 /// Waits until a copy is there as a whole. Azure may answer before it is made, and needs the original until then; of other stores an
 /// object that is not whole after a few seconds never will be.
-async fn arrived(store: &Store, to: &Path, size: u64) -> Result<Arrived> {
-    let seconds = if store.copies_later() { 60 + size / SLOWEST } else { 5 };
-    let looks = seconds * 1000 / LOOK.as_millis() as u64;
+async fn await_copy(store: &Store, to: &Path, size: u64) -> Result<CopyOutcome> {
+    let seconds = if store.copies_later() { 60 + size / MIN_BYTES_PER_SECOND } else { 5 };
+    let looks = seconds * 1000 / POLL_INTERVAL.as_millis() as u64;
     for _ in 0..looks {
         let status = CopyStatus::default();
         let mut extensions = Extensions::new();
@@ -74,17 +74,17 @@ async fn arrived(store: &Store, to: &Path, size: u64) -> Result<Arrived> {
         match store.objects.get_opts(to, look).await {
             Ok(found) => match status.get().as_deref() {
                 Some("pending") => {}
-                Some("failed" | "aborted") => return Ok(Arrived::Never),
-                _ if found.meta.size == size => return Ok(Arrived::Whole),
+                Some("failed" | "aborted") => return Ok(CopyOutcome::Never),
+                _ if found.meta.size == size => return Ok(CopyOutcome::Whole),
                 _ => {}
             },
             Err(object_store::Error::NotFound { .. }) => {}
             Err(e) => return Err(store_error(e, &store.url(to))),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     if !store.copies_later() {
-        return Ok(Arrived::Never);
+        return Ok(CopyOutcome::Never);
     }
     let message = "the store has begun to copy an object and does not end";
     Err(Error::new(Kind::Unavailable, "copy-unfinished", message)

@@ -14,11 +14,11 @@ use crate::environment::{Cloud, Environment};
 /// Hosts of the metadata services of AWS (also by IPv6), Google and Azure.
 const HOSTS: [&str; 3] = ["169.254.169.254", "fd00:ec2::254", "metadata.google.internal"];
 /// Time for one answer.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Times that it is asked.
 const TRIES: u32 = 3;
 /// Time between two of them.
-const REST: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// There are no credentials, and the machine's identity may not be asked for.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ struct NotAsked;
 struct Silent;
 
 /// Whether it is asked, by settings, variables and the machine, in this order.
-pub(crate) fn may_be_asked(setting: Option<bool>, environment: &Environment, cloud: Cloud) -> bool {
+pub(crate) fn may_query(setting: Option<bool>, environment: &Environment, cloud: Cloud) -> bool {
     let (never, addresses): (_, &[_]) = match cloud {
         Cloud::Aws => {
             ("AWS_EC2_METADATA_DISABLED", &["AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT"])
@@ -47,7 +47,7 @@ pub(crate) fn may_be_asked(setting: Option<bool>, environment: &Environment, clo
 }
 
 /// Whether a request goes to a metadata service.
-pub(crate) fn is_asked(request: &HttpRequest) -> bool {
+pub(crate) fn is_metadata_request(request: &HttpRequest) -> bool {
     let host = request.uri().host().unwrap_or_default();
     HOSTS.contains(&host.trim_start_matches('[').trim_end_matches(']'))
 }
@@ -65,9 +65,9 @@ pub(crate) async fn ask(client: &HttpClient, request: HttpRequest) -> Result<Htt
         "no credentials are set: the cloud is asked who this machine is"
     );
     for _ in 0..TRIES {
-        match timeout(ANSWER, client.execute(request.clone())).await {
+        match timeout(RESPONSE_TIMEOUT, client.execute(request.clone())).await {
             Ok(Ok(answer)) if !answer.status().is_server_error() => return Ok(answer),
-            _ => sleep(REST).await,
+            _ => sleep(RETRY_DELAY).await,
         }
     }
     Err(HttpError::new(HttpErrorKind::Unknown, Silent))
@@ -109,7 +109,7 @@ mod tests {
         std::fs::write(machine.path().join("sys_vendor"), "Amazon EC2\n").unwrap();
         let (here, elsewhere) = (Some(machine.path()), None);
         let asked = |setting, variables: &[(&str, &str)], machine| {
-            may_be_asked(setting, &Environment::of(variables, machine), Cloud::Aws)
+            may_query(setting, &Environment::of(variables, machine), Cloud::Aws)
         };
         assert!(!asked(None, &[], elsewhere));
         assert!(asked(None, &[], here));

@@ -22,8 +22,8 @@ mod settings;
 pub mod simulation;
 #[cfg(test)]
 mod tests;
+mod transport;
 mod upload;
-mod wire;
 mod writer;
 
 pub use environment::Environment;

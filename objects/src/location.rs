@@ -37,7 +37,7 @@ impl Store {
     /// A store behind URLs that begin so.
     pub fn new(objects: Arc<dyn ObjectStore>, base: &str) -> Self {
         let lists = !base.starts_with("http");
-        Self { objects, base: base.into(), local: false, lists, sending: upload::room() }
+        Self { objects, base: base.into(), local: false, lists, sending: upload::permits() }
     }
 
     /// Whether it may answer that an object is copied before it is.

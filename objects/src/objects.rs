@@ -24,7 +24,7 @@ const WHOLE: usize = 64 << 20;
 /// Times that a create is tried again when the server says that others write the same name.
 const TRIES: u32 = 5;
 /// Time between two of them.
-const REST: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Store {
     /// What the store says of an object, if there is one.
@@ -116,7 +116,7 @@ impl Store {
                 Ok(Some(_)) if taken => return Ok(Some(Created::Exists)),
                 Ok(Some(there)) if there == *bytes => return Ok(None),
                 Ok(Some(_)) => return Ok(Some(Created::Exists)),
-                Ok(None) if taken && tries < TRIES => tokio::time::sleep(REST * tries).await,
+                Ok(None) if taken && tries < TRIES => tokio::time::sleep(RETRY_DELAY * tries).await,
                 Ok(None) if taken => {
                     let message = "the store has refused to create an object, time and again: others write the same name";
                     return Err(Error::new(Kind::Unavailable, "store-conflict", message)

@@ -7,7 +7,7 @@ use conveyor_model::{Error, Result};
 use crate::environment::Environment;
 
 /// Largest file that is read.
-const MOST: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Keys of a profile, and its region.
 #[derive(Default, PartialEq, Eq)]
@@ -39,7 +39,8 @@ pub(crate) fn of(environment: &Environment) -> Result<Option<Profile>> {
         (file("AWS_SHARED_CREDENTIALS_FILE", "credentials"), name.to_owned()),
     ];
     for (path, section) in files {
-        let Some(path) = path.filter(|path| path.metadata().is_ok_and(|file| file.len() <= MOST)) else {
+        let Some(path) = path.filter(|path| path.metadata().is_ok_and(|file| file.len() <= MAX_FILE_BYTES))
+        else {
             continue;
         };
         let text = std::fs::read_to_string(&path).unwrap_or_default();

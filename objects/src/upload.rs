@@ -15,14 +15,14 @@ use crate::location::Store;
 /// Bytes of a part of an upload; what is smaller is sent whole, in one request.
 const PART: u64 = 8 << 20;
 /// Parts that an upload may have: S3 takes 10,000, and an object may become somewhat larger than expected.
-const MOST_PARTS: u64 = 8_000;
+const MAX_PARTS: u64 = 8_000;
 /// Bytes that uploads to one store have on their way: however slow it is and however many files are open, no more wait in memory.
 const IN_FLIGHT: usize = 32 << 20;
 /// Bytes for which a request takes one permit.
 const UNIT: usize = 1 << 10;
 
 /// Room for what is on its way to a store.
-pub(crate) fn room() -> Arc<Semaphore> {
+pub(crate) fn permits() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(IN_FLIGHT / UNIT))
 }
 
@@ -54,7 +54,7 @@ impl Begun {
 impl Upload {
     /// Starts an upload of about `size` bytes.
     pub(crate) fn new(store: &Store, path: Path, size: u64) -> Self {
-        let part = usize::try_from(PART.max(size / MOST_PARTS)).unwrap_or(usize::MAX);
+        let part = usize::try_from(PART.max(size / MAX_PARTS)).unwrap_or(usize::MAX);
         Self { store: store.clone(), path, part, held: PutPayloadMut::new(), begun: None }
     }
 
@@ -77,12 +77,12 @@ impl Upload {
     async fn next(&mut self) -> (PutPayload, OwnedSemaphorePermit) {
         let payload = std::mem::take(&mut self.held).freeze();
         let units = payload.content_length().min(IN_FLIGHT).div_ceil(UNIT);
-        let room = self.store.sending.clone().acquire_many_owned(units as u32).await;
-        (payload, room.expect("it is never closed"))
+        let permits = self.store.sending.clone().acquire_many_owned(units as u32).await;
+        (payload, permits.expect("it is never closed"))
     }
 
     async fn send(&mut self) -> Answer<()> {
-        let (payload, room) = self.next().await;
+        let (payload, permits) = self.next().await;
         let begun = match &mut self.begun {
             Some(begun) => begun,
             None => {
@@ -96,7 +96,7 @@ impl Upload {
         let request = begun.upload.put_part(payload);
         begun.parts.spawn(async move {
             let answer = request.await;
-            drop(room);
+            drop(permits);
             answer
         });
         Ok(())

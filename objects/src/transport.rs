@@ -24,13 +24,13 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use crate::identity;
 
 /// Time until an answer begins, for a request without a body.
-const ANSWER: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time until a server has copied an object by itself.
 const COPY: Duration = Duration::from_secs(600);
 /// Bytes a second that a request sends at least.
-const SLOWEST: u64 = 128 << 10;
+const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
 /// Longest silence within an answer.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Headers of requests that let the server copy.
 const COPIES: [&str; 3] = ["x-amz-copy-source", "x-ms-copy-source", "x-goog-copy-source"];
 
@@ -47,27 +47,31 @@ impl CopyStatus {
 
 /// Makes the connections of all clients of object stores.
 #[derive(Debug)]
-pub(crate) struct Wire {
+pub(crate) struct Connector {
     /// What makes a connection.
     pub(crate) inner: Arc<dyn HttpConnector>,
     /// Whether the cloud may be asked who this machine is.
     pub(crate) identity: bool,
     /// How long a request is repeated.
-    pub(crate) patience: Duration,
+    pub(crate) retry_timeout: Duration,
 }
 
-impl HttpConnector for Wire {
+impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let inner = self.inner.connect(options)?;
-        Ok(HttpClient::new(Line { inner, identity: self.identity, patience: self.patience }))
+        Ok(HttpClient::new(TimeoutService {
+            inner,
+            identity: self.identity,
+            retry_timeout: self.retry_timeout,
+        }))
     }
 }
 
 #[derive(Debug)]
-struct Line {
+struct TimeoutService {
     inner: HttpClient,
     identity: bool,
-    patience: Duration,
+    retry_timeout: Duration,
 }
 
 /// How long the answer to a request may be waited for.
@@ -75,7 +79,7 @@ fn limit(request: &HttpRequest) -> Duration {
     if COPIES.iter().any(|name| request.headers().contains_key(*name)) {
         return COPY;
     }
-    ANSWER + Duration::from_secs(request.body().content_length() as u64 / SLOWEST)
+    RESPONSE_TIMEOUT + Duration::from_secs(request.body().content_length() as u64 / MIN_BYTES_PER_SECOND)
 }
 
 fn late(what: &'static str) -> HttpError {
@@ -83,9 +87,9 @@ fn late(what: &'static str) -> HttpError {
 }
 
 #[async_trait]
-impl HttpService for Line {
+impl HttpService for TimeoutService {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if identity::is_asked(&request) {
+        if identity::is_metadata_request(&request) {
             return match self.identity {
                 true => identity::ask(&self.inner, request).await,
                 false => Err(identity::refused()),
@@ -99,11 +103,11 @@ impl HttpService for Line {
             let said = answer.headers().get("x-ms-copy-status").and_then(|said| said.to_str().ok());
             *status.0.lock() = said.map(str::to_owned);
         }
-        if let Some(rest) = asks_for_rest(&answer) {
+        if let Some(rest) = retry_after(&answer) {
             // The client tries again by itself, but not as late as the server wants.
-            sleep(rest.min(self.patience)).await;
+            sleep(rest.min(self.retry_timeout)).await;
         }
-        let answer = answer.map(|body| HttpResponseBody::new(Flow::new(body)));
+        let answer = answer.map(|body| HttpResponseBody::new(IdleTimeoutBody::new(body)));
         if reads {
             return Ok(answer);
         }
@@ -115,7 +119,7 @@ impl HttpService for Line {
 }
 
 /// How long a server that is busy wants to be left alone, if it says so in seconds.
-fn asks_for_rest(answer: &HttpResponse) -> Option<Duration> {
+fn retry_after(answer: &HttpResponse) -> Option<Duration> {
     if !matches!(answer.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
         return None;
     }
@@ -124,20 +128,20 @@ fn asks_for_rest(answer: &HttpResponse) -> Option<Duration> {
 }
 
 /// The body of an answer that fails when nothing comes for too long.
-struct Flow {
+struct IdleTimeoutBody {
     body: HttpResponseBody,
     silence: Pin<Box<Sleep>>,
     /// Something came since the clock was set.
     flows: bool,
 }
 
-impl Flow {
+impl IdleTimeoutBody {
     fn new(body: HttpResponseBody) -> Self {
-        Self { body, silence: Box::pin(sleep(SILENCE)), flows: true }
+        Self { body, silence: Box::pin(sleep(IDLE_TIMEOUT)), flows: true }
     }
 }
 
-impl Body for Flow {
+impl Body for IdleTimeoutBody {
     type Data = Bytes;
     type Error = HttpError;
 
@@ -154,7 +158,7 @@ impl Body for Flow {
             if !std::mem::take(&mut this.flows) {
                 return Poll::Ready(Some(Err(late("the server's answer has stopped in the middle"))));
             }
-            this.silence.as_mut().reset(Instant::now() + SILENCE);
+            this.silence.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
         }
         Poll::Pending
     }
@@ -236,8 +240,8 @@ mod tests {
             *request.method_mut() = http::Method::PUT;
             request
         };
-        assert_eq!(limit(&request(0)), ANSWER);
-        assert_eq!(limit(&request(8 << 20)), ANSWER + Duration::from_secs(64));
+        assert_eq!(limit(&request(0)), RESPONSE_TIMEOUT);
+        assert_eq!(limit(&request(8 << 20)), RESPONSE_TIMEOUT + Duration::from_secs(64));
         let mut copies = request(0);
         copies.headers_mut().insert(COPIES[0], "/b/x".parse().unwrap());
         assert_eq!(limit(&copies), COPY);

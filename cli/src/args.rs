@@ -49,7 +49,7 @@ pub struct Args {
 /// Options of all commands.
 #[derive(Debug, Clone, ClapArgs)]
 pub struct Global {
-    /// More messages on standard error (-v: info of all parts, -vv: debug). `CONVEYOR_LOG` takes a filter.
+    /// More messages on standard error (-v: info of all parts, -vv: debug). `CONVEYOR_LOG`, or else `RUST_LOG`, takes a filter.
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
     /// Only errors on standard error.
@@ -116,6 +116,14 @@ impl DataDir {
 /// The verbs.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Writes a folder with a small example pipeline and its data.
+    New {
+        /// Name of the folder and of the pipeline.
+        name: String,
+        /// Output format.
+        #[arg(short, long, value_enum, default_value_t = Format::Text)]
+        output: Format,
+    },
     /// Runs pipelines in this process until they end, or until Ctrl-C drains them.
     #[command(override_usage = "conveyorctl run -f <FILE|DIR|->... [OPTIONS]")]
     Run(RunArgs),

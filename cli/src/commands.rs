@@ -13,6 +13,7 @@ mod doctor;
 mod get;
 mod graph;
 mod logs;
+mod new;
 mod plan;
 mod remote;
 mod replay;
@@ -41,6 +42,7 @@ use crate::{crash, exit, output};
 pub async fn execute(args: Args, registry: &Registry) -> u8 {
     let global = &args.global;
     let done = match args.command {
+        Command::New { name, output } => new::run(global, &name, output).map_err(Failure::from),
         Command::Run(args) => run::run(global, &args, registry).await,
         Command::Validate(args) => validate::run(global, &args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, registry).await,

@@ -13,7 +13,7 @@ use tracing_subscriber::{EnvFilter, Layer as _};
 use crate::args::Global;
 use keep::Keep;
 
-/// Sets up log lines once for the process. `CONVEYOR_LOG` wins over the flags.
+/// Sets up log lines once for the process. `CONVEYOR_LOG`, or else `RUST_LOG`, wins over the flags.
 pub fn init(global: &Global) {
     // The client of Kafka calls each closed connection an error; its connector says what matters.
     let default = match (global.quiet, global.verbose) {
@@ -22,7 +22,9 @@ pub fn init(global: &Global) {
         (false, 1) => "info,krafka=off",
         (false, _) => "debug",
     };
-    let filter = EnvFilter::try_from_env("CONVEYOR_LOG").unwrap_or_else(|_| EnvFilter::new(default));
+    let fallback = || std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty());
+    let filter = std::env::var("CONVEYOR_LOG").ok().or_else(fallback);
+    let filter = filter.and_then(|f| EnvFilter::try_new(f).ok()).unwrap_or_else(|| EnvFilter::new(default));
     let lines = tracing_subscriber::fmt::layer()
         .with_target(global.verbose > 0)
         .with_writer(crate::progress::stderr_writer)

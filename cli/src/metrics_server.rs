@@ -6,17 +6,13 @@ use std::sync::Arc;
 
 use conveyor_engine::{Metrics, Snapshot};
 use conveyor_model::{Error, PipelineId, Result};
+use conveyor_net::{Callers, Exposure, Listener, serve_http};
+use conveyor_sidecar::prometheus;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
-use hyper::service::service_fn;
+use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpListener;
-
-use conveyor_sidecar::prometheus;
-
-/// Connections served at once; more wait in the listener's queue.
-const MAX_CONNECTIONS: usize = 32;
+use tokio_util::sync::CancellationToken;
 
 type Pipelines = Arc<Vec<(PipelineId, Arc<Metrics>)>>;
 
@@ -29,6 +25,13 @@ pub async fn start(
     insecure: bool,
     pipelines: Vec<(PipelineId, Arc<Metrics>)>,
 ) -> Result<()> {
+    let bound = serve(address, insecure, Arc::new(pipelines)).await?;
+    tracing::info!("metrics at http://{bound}/metrics");
+    Ok(())
+}
+
+/// Returns the address that was bound.
+async fn serve(address: SocketAddr, insecure: bool, pipelines: Pipelines) -> Result<SocketAddr> {
     if !address.ip().is_loopback() && !insecure {
         return Err(Error::bad_input(
             "metrics-not-loopback",
@@ -36,40 +39,16 @@ pub async fn start(
         )
         .help("use 127.0.0.1, or say --insecure"));
     }
-    let listener = TcpListener::bind(address).await.map_err(|e| {
+    let exposure = Exposure { what: "--metrics", address, callers: Callers::Rest, tokens: false, insecure };
+    let listener = Listener::bind(&exposure, None).await.map_err(|e| {
         Error::bad_input("metrics-bind", format!("the metrics address {address} cannot be bound"))
-            .because(e)
+            .because(e.cause_text().unwrap_or_default())
             .help("choose another port")
     })?;
-    let bound = listener.local_addr().unwrap_or(address);
-    tracing::info!("metrics at http://{bound}/metrics");
-    tokio::spawn(accept(listener, Arc::new(pipelines)));
-    Ok(())
-}
-
-async fn accept(listener: TcpListener, pipelines: Pipelines) {
-    let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
-    loop {
-        let Ok(slot) = slots.clone().acquire_owned().await else { return };
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::warn!("a metrics connection failed: {error}");
-                continue;
-            }
-        };
-        let pipelines = pipelines.clone();
-        tokio::spawn(async move {
-            let service = service_fn(|request| answer(request, pipelines.clone()));
-            let served = hyper::server::conn::http1::Builder::new()
-                .keep_alive(false)
-                .serve_connection(TokioIo::new(stream), service);
-            if let Err(error) = served.await {
-                tracing::debug!("a metrics connection ended early: {error}");
-            }
-            drop(slot);
-        });
-    }
+    let bound = listener.local_address()?;
+    let service = tower::service_fn(move |request| answer(request, pipelines.clone()));
+    tokio::spawn(serve_http(listener, service, CancellationToken::new()));
+    Ok(bound)
 }
 
 async fn answer(
@@ -91,6 +70,32 @@ async fn answer(
     };
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
-    response.headers_mut().insert(hyper::header::CONTENT_TYPE, hyper::header::HeaderValue::from_static(kind));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_net::limits::HEADER_TIMEOUT;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn idle_connections_do_not_block_health_checks() {
+        let address = serve("127.0.0.1:0".parse().unwrap(), false, Arc::default()).await.unwrap();
+        let mut idle = Vec::new();
+        for _ in 0..64 {
+            idle.push(TcpStream::connect(address).await.unwrap());
+        }
+        let mut probe = TcpStream::connect(address).await.unwrap();
+        probe.write_all(b"GET /healthz HTTP/1.1\r\nhost: here\r\n\r\n").await.unwrap();
+        let mut answer = String::new();
+        // Before any of the idle connections has timed out.
+        tokio::time::timeout(HEADER_TIMEOUT / 2, probe.read_to_string(&mut answer)).await.unwrap().unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("ok\n"), "{answer}");
+        assert_eq!(serve(address, false, Arc::default()).await.unwrap_err().code(), "metrics-bind");
+    }
 }

@@ -39,6 +39,7 @@ pub use explain::{explain, summarize};
 pub use form::{Newer, newer};
 pub use json_schema::json_schema;
 pub use kept::{keep, keep_order};
+pub use manifest::check::is_name;
 pub use objects::{Discoveries, Document, ObjectId, Objects, Parsed, parse};
 pub use parts::ManifestText;
 pub use picture::{GraphFormat, graph};

@@ -93,5 +93,6 @@ fn build() -> Result<BTreeMap<&'static str, PathBuf>> {
 pub fn command() -> Result<Command> {
     let mut command = Command::new(conveyorctl()?);
     command.current_dir(root()).stdin(Stdio::null()).env("NO_COLOR", "1").env_remove("CONVEYOR_CRASH_AT");
+    command.env_remove("RUST_LOG");
     Ok(command)
 }

@@ -178,3 +178,43 @@ fn a_sidecar_that_reaches_no_router_says_so_and_ends_when_it_is_told() {
     }
     assert!(told.success() && ended.is_some_and(|status| status.success()), "{}", said());
 }
+
+/// Runs `conveyorctl` in a folder, and expects success.
+fn ctl_in(folder: &Path, line: &[&str], variables: &[(&str, &str)]) -> Outcome {
+    let mut command = binary::command().expect("conveyorctl builds");
+    command.current_dir(folder).args(line).env("CONVEYOR_CONTEXTS", folder.join("none.json"));
+    command.env_remove("CONVEYOR_LOG").envs(variables.iter().copied());
+    let done = bounded::run(&mut command, PATIENCE).expect("conveyorctl ends by itself");
+    assert_eq!(done.code, Some(0), "{line:?}: {}", done.stderr);
+    done
+}
+
+#[test]
+fn a_new_pipeline_runs_from_any_directory() {
+    let case = Case::new();
+    let parent = case.path("it's [new]");
+    std::fs::create_dir(&parent).expect("a folder");
+    for (name, from, path) in [("a", "", "a"), ("b", "b", "."), ("123", "..", "it's [new]/123")] {
+        let created = ctl_in(&parent, &["new", name], &[]);
+        assert!(created.stderr.contains(&format!("`conveyorctl run {name}`")), "{}", created.stderr);
+        let ran = ctl_in(&parent.join(from), &["run", path], &[]);
+        assert!(ran.stderr.contains("dead letters 2"), "{}", ran.stderr);
+        assert!(parent.join(name).join("out").is_dir());
+    }
+    let printed = ctl_in(&parent, &["new", "c", "-o", "ndjson"], &[]).stdout;
+    let expected = r#"{"name":"c","files":["c/pipeline.yaml","c/orders.csv"],"next":"conveyorctl run c"}"#;
+    assert_eq!(printed.trim(), expected);
+}
+
+#[test]
+fn rust_log_is_the_filter_unless_conveyor_log_is_set() {
+    let logs = |variables: &[(&str, &str)]| {
+        let case = Case::new();
+        case.good();
+        let line = ["run", "-q", "pipeline.yaml", "--metrics", "127.0.0.1:0"];
+        ctl_in(case.folder.path(), &line, variables).stderr.contains("metrics at")
+    };
+    assert!(!logs(&[]));
+    assert!(logs(&[("RUST_LOG", "info")]));
+    assert!(!logs(&[("RUST_LOG", "info"), ("CONVEYOR_LOG", "error")]));
+}

@@ -12,7 +12,7 @@ pub const WIDTH: usize = 80;
 
 /// The verbs as `--help` lists them.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("On this machine", &["run", "validate", "plan", "doctor", "graph", "get", "schema"]),
+    ("On this machine", &["new", "run", "validate", "plan", "doctor", "graph", "get", "schema"]),
     (
         "In a cluster",
         &[
@@ -33,7 +33,8 @@ const HEADINGS: [(&str, &[&str]); 4] = [
 ];
 
 /// What other tools call a verb.
-const SYNONYMS: [(&str, &[&str]); 16] = [
+const SYNONYMS: [(&str, &[&str]); 17] = [
+    ("new", &["init", "example", "scaffold"]),
     ("get", &["status", "list", "ls", "ps", "state"]),
     ("describe", &["show", "info", "inspect"]),
     ("run", &["start", "exec", "execute", "launch"]),
@@ -49,7 +50,7 @@ const SYNONYMS: [(&str, &[&str]); 16] = [
     ("top", &["stats", "metrics", "monitor"]),
     ("dlq", &["replay", "errors", "dead-letters", "deadletters", "purge"]),
     ("context", &["config", "login", "use"]),
-    ("certs", &["cert", "init", "tls"]),
+    ("certs", &["cert", "tls"]),
 ];
 
 /// The command line with its help in order.

@@ -446,8 +446,8 @@ fn described(node: &Node) -> String {
     node.scalar().map_or_else(|| node.kind().to_owned(), |s| format!("`{}`", shown(s)))
 }
 
-/// RFC 1123 label.
-pub(crate) fn is_name(text: &str) -> bool {
+/// Whether `text` can name a namespace, a pipeline or another object: an RFC 1123 label.
+pub fn is_name(text: &str) -> bool {
     let edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
     (1..=63).contains(&text.len())
         && edge(text.chars().next())

@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use conveyor_model::PipelineId;
 use conveyor_net::Principal;
 use conveyor_net::limits::MAX_REST_BODY;
+use conveyor_planner::is_name;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use utoipa::IntoParams;
@@ -85,15 +86,6 @@ impl<S: Send + Sync> FromRequestParts<S> for RouterPath {
             )),
         }
     }
-}
-
-fn is_name(text: &str) -> bool {
-    let fits = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let bytes = text.as_bytes();
-    matches!(bytes.len(), 1..=63)
-        && fits(bytes[0])
-        && fits(bytes[bytes.len() - 1])
-        && bytes.iter().all(|b| fits(*b) || *b == b'-')
 }
 
 /// The query, with nothing in it that is not known.

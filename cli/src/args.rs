@@ -288,13 +288,13 @@ pub enum Listed {
     /// Pipelines.
     Pipelines,
     /// What pipelines are made of.
-    Parts(conveyor_router::rest::objects::Kind),
+    Parts(conveyor_api::views::ObjectKind),
 }
 
 impl GetArgs {
     /// What is to be listed, by the words that other tools have for it too.
     pub fn kind(&self) -> Option<Listed> {
-        use conveyor_router::rest::objects::Kind;
+        use conveyor_api::views::ObjectKind as Kind;
         Some(match self.what.first()?.as_str() {
             "pipelines" | "pipeline" => Listed::Pipelines,
             "sources" | "source" => Listed::Parts(Kind::Source),

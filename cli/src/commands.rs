@@ -22,17 +22,18 @@ mod run;
 mod saved;
 mod sidecar;
 mod tap;
+#[cfg(test)]
+mod testing;
 mod top;
 mod validate;
 mod wait;
 
 use std::path::Path;
 
+use conveyor_api::client::Action;
 use conveyor_model::connector::Registry;
-use conveyor_model::{Error, PipelineId, Result};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use conveyor_model::{Error, Result};
 
-use self::wait::Until;
 use crate::args::{Args, ClusterArgs, Command, Global};
 use crate::cluster::{Client, context as contexts};
 use crate::manifests::Failure;
@@ -55,9 +56,9 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
         Command::Apply(args) => apply::run(global, &args, registry).await,
         Command::Describe(args) => describe::run(&args).await,
         Command::Delete(args) => remote::delete(global, &args, registry).await,
-        Command::Pause(args) => remote::act(global, &args, "pause", Until::Paused).await,
-        Command::Resume(args) => remote::act(global, &args, "resume", Until::Done).await,
-        Command::Drain(args) => remote::act(global, &args, "drain", Until::Paused).await,
+        Command::Pause(args) => remote::act(global, &args, Action::Pause).await,
+        Command::Resume(args) => remote::act(global, &args, Action::Resume).await,
+        Command::Drain(args) => remote::act(global, &args, Action::Drain).await,
         Command::History(args) => remote::history(&args).await,
         Command::Rollback(args) => remote::rollback(global, &args).await,
         Command::Logs(args) => logs::run(&args).await,
@@ -94,15 +95,6 @@ const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name; else 
 /// The same error; where a router asks for consent, with the flags that give it.
 fn with_flags(error: Error) -> Error {
     if error.code() == "state-would-be-lost" { error.help(LOSS_FLAGS) } else { error }
-}
-
-/// What cannot stand in a part of a path as it is.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-
-/// Path of a pipeline in the REST API.
-fn pipeline_path(id: &PipelineId) -> String {
-    let part = |name: &str| utf8_percent_encode(name, ESCAPED).to_string();
-    format!("/v1/pipelines/{}/{}", part(&id.namespace), part(&id.name))
 }
 
 /// Shows what went wrong and returns the exit code.

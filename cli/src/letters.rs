@@ -231,11 +231,7 @@ async fn of_cluster(
     let only = wanted.is_some();
     let ids = match wanted {
         Some(id) => vec![id],
-        None => {
-            let text = |p: &serde_json::Value, name: &str| p[name].as_str().unwrap_or_default().to_owned();
-            let all = client.list("/v1/pipelines").await?;
-            all.iter().map(|p| PipelineId::new(text(p, "namespace"), text(p, "name"))).collect()
-        }
+        None => client.pipelines().await?.iter().map(|pipeline| pipeline.id()).collect(),
     };
     let mut places = Vec::new();
     for id in ids {
@@ -300,8 +296,7 @@ impl Lies {
     /// # Errors
     /// `unknown-pipeline`, or if no router answers.
     pub async fn of(client: &Client, id: &PipelineId) -> Result<Self> {
-        let path = format!("/v1/pipelines/{}/{}/plan", id.namespace, id.name);
-        serde_json::from_value(client.get(&path).await?).map_err(|e| {
+        serde_json::from_value(client.plan(id).await?.json).map_err(|e| {
             Error::runtime("answer-strange", "the cluster does not say where its objects lie").because(e)
         })
     }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use conveyor_api::client::{ManifestOrigin, Rejection};
+use conveyor_api::views::Finding;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
 use conveyor_model::{Error, Kind, PipelineId, Positions, Result};
 use conveyor_planner::{Diagnostic, Document, ManifestText, Severity};
 use conveyor_router::manifests::Selection;
-use conveyor_router::rest::views::Finding;
 use serde::Deserialize as _;
 
 pub use conveyor_router::manifests::{Failure, Loaded};
@@ -112,11 +113,29 @@ impl Bundle {
     }
 
     /// The warnings in a router's answer, less what whoever started this program knows.
-    pub fn warnings(&self, answer: &serde_json::Value) -> Vec<Diagnostic> {
-        let found = Vec::<Finding>::deserialize(&answer["warnings"]).unwrap_or_default();
+    pub fn relevant_warnings(&self, found: &[Finding]) -> Vec<Diagnostic> {
         let here = std::env::current_dir().unwrap_or_default();
-        let new = |one: &Finding| !conveyor_router::folders::is_known_in(&here, &one.code, &one.message);
-        found.into_iter().filter(new).map(|one| self.diagnostic(one)).collect()
+        let new = |one: &&Finding| !conveyor_router::folders::is_known_in(&here, &one.code, &one.message);
+        found.iter().filter(new).map(|one| self.diagnostic(one.clone())).collect()
+    }
+
+    /// The same for an untyped response.
+    #[deprecated(note = "use `relevant_warnings`")]
+    pub fn warnings(&self, answer: &serde_json::Value) -> Vec<Diagnostic> {
+        self.relevant_warnings(&Vec::deserialize(&answer["warnings"]).unwrap_or_default())
+    }
+}
+
+impl ManifestOrigin for Bundle {
+    type Error = Failure;
+
+    fn locate(&self, Rejection { error, findings }: Rejection) -> Failure {
+        let found: Vec<_> = findings.into_iter().map(|one| self.diagnostic(one)).collect();
+        match error.kind() {
+            _ if found.is_empty() => Failure::Error(error),
+            Kind::Unavailable => Failure::Unreachable(found),
+            _ => Failure::Diagnostics(found),
+        }
     }
 }
 

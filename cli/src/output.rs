@@ -121,6 +121,11 @@ impl<const N: usize> Listing<N> {
     }
 }
 
+/// A table cell: the value, or `-` if there is none.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
 /// A span of time in its largest unit that fits: `0.4 s`, `12 s`, `3 min`, `5 h`, `2 d`.
 pub fn span(seconds: f64) -> String {
     match seconds {

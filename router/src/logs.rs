@@ -5,54 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use conveyor_net::journal::{LINE_BYTES, LINES};
 use conveyor_proto::v1;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
-/// A line of the log of a process.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct LogLine {
-    /// When, microseconds since 1970.
-    pub at_us: i64,
-    /// Who says it: `router 1` or a sidecar's name.
-    pub process: String,
-    /// `error`, `warn` or `info`.
-    pub level: String,
-    /// `namespace/name` of the pipeline that it is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pipeline: Option<String>,
-    /// Name of the node in the plan that it is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub step: Option<String>,
-    /// What it says.
-    pub text: String,
-}
-
-/// Which lines are wanted.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct LineFilter {
-    /// Those about this pipeline, `namespace/name`.
-    pub pipeline: Option<String>,
-    /// Those about this node of it.
-    pub step: Option<String>,
-    /// Those of this process.
-    pub process: Option<String>,
-    /// Those later than this, microseconds since 1970.
-    pub after_us: Option<i64>,
-    /// At most so many, the newest.
-    pub limit: usize,
-}
-
-impl LineFilter {
-    /// Whether a line is wanted.
-    pub(crate) fn picks(&self, line: &LogLine) -> bool {
-        let same = |wanted: &Option<String>, is: Option<&String>| wanted.is_none() || wanted.as_ref() == is;
-        same(&self.pipeline, line.pipeline.as_ref())
-            && same(&self.step, line.step.as_ref())
-            && same(&self.process, Some(&line.process))
-            && self.after_us.is_none_or(|after| line.at_us > after)
-    }
-}
+pub use conveyor_api::status::{LineFilter, LogLine};
 
 /// What sidecars have said to this router while it led.
 #[derive(Debug, Default)]

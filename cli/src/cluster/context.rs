@@ -9,19 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::args::{ClusterArgs, DataDir};
 
-/// How a cluster is reached.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Target {
-    /// `http://host:port` or `https://host:port` of routers; any of them answers for all.
-    pub endpoints: Vec<String>,
-    /// Certificate of the authority that the routers' certificates come from, PEM.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ca: Option<PathBuf>,
-    /// File with a bearer token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub token_file: Option<PathBuf>,
-}
+pub use conveyor_api::Target;
 
 /// The contexts of a person.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,11 @@
 //! `apply`: makes or changes the pipelines of a cluster as manifests say.
 
+use conveyor_api::client::{ChangeOptions, ManifestOrigin as _, Typed};
+use conveyor_api::open::{AppliedPipeline, Open};
+use conveyor_api::views::ApplyBody;
 use conveyor_model::connector::Registry;
+use conveyor_model::log::Phase;
 use conveyor_model::{Error, PipelineId};
-use hyper::Method;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::saved::{Candidate, Saved};
@@ -33,13 +35,13 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
     let (mut documents, mut applied, mut first) = (Vec::new(), Vec::new(), None);
     let mut warnings = wanted.warnings;
     for pipeline in &wanted.pipelines {
-        match one(&client, args, pipeline).await {
+        match apply(&client, args, pipeline).await {
             Ok(done) => {
                 if args.output == Format::Text && !global.quiet {
-                    talk(sentence(&pipeline.id, &done, args));
+                    talk(outcome(&pipeline.id, &done, args));
                 }
-                warnings.extend(pipeline.manifest.warnings(&done));
-                documents.push(done);
+                warnings.extend(pipeline.manifest.relevant_warnings(&done.warnings));
+                documents.push(done.json);
                 applied.push(pipeline.id.clone());
             }
             Err(failure) if first.is_none() => first = Some(failure),
@@ -67,46 +69,44 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
     first.map_or(Ok(()), Err)
 }
 
-async fn one(client: &Client, args: &ApplyArgs, wanted: &Candidate) -> Result<Value, Failure> {
+async fn apply(
+    client: &Client,
+    args: &ApplyArgs,
+    wanted: &Candidate,
+) -> Result<Typed<AppliedPipeline>, Failure> {
     let Candidate { id, manifest, seen } = wanted;
-    let mut body =
-        json!({"manifest": manifest.text, "acceptStateLoss": args.accept_state_loss, "reset": args.reset});
-    if let Some(seen) = seen {
-        body["planSha256"] = json!(seen.sha256);
-    }
-    let expect = seen.as_ref().map(|seen| seen.version).or(args.if_version);
-    let query = if args.validate_only { "?validate_only=true" } else { "" };
-    let path = format!("{}{query}", super::pipeline_path(id));
-    let done = client.send_manifest(Method::PUT, &path, &body, expect, manifest).await;
-    done.map(|reply| reply.body).map_err(|failure| match failure {
+    let body = ApplyBody {
+        manifest: manifest.text.clone(),
+        accept_state_loss: args.accept_state_loss,
+        reset: args.reset,
+        plan_sha256: seen.as_ref().map(|seen| seen.plan_sha256.clone()),
+    };
+    let if_version = seen.as_ref().map(|seen| seen.from_version).or(args.if_version);
+    let done = client.apply(id, &body, ChangeOptions { validate_only: args.validate_only, if_version }).await;
+    done.map_err(|rejection| match manifest.locate(rejection) {
         Failure::Error(error) => super::with_flags(error).in_pipeline(id).into(),
         found => found,
     })
 }
 
-fn sentence(id: &PipelineId, done: &Value, args: &ApplyArgs) -> String {
+fn outcome(id: &PipelineId, done: &AppliedPipeline, args: &ApplyArgs) -> String {
     let dry = args.validate_only;
-    let count = |name: &str| done["changes"][name].as_u64().unwrap_or_default();
     let would = if dry { " (nothing was changed)" } else { "" };
-    let version = done["version"].as_u64().unwrap_or_default();
-    let from = done["fromVersion"].as_u64().unwrap_or_default();
-    let stands = match done["phase"].as_str() {
-        Some("paused" | "draining") => format!("; it stays paused until `conveyorctl resume {id}`"),
-        Some("finished") if version == from => {
+    let (version, from) = (done.version, done.from_version);
+    let note = match done.phase {
+        Some(Open::Known(Phase::Paused | Phase::Draining)) => {
+            format!("; it stays paused until `conveyorctl resume {id}`")
+        }
+        Some(Open::Known(Phase::Finished)) if version == from => {
             format!("; it has finished, and `conveyorctl resume {id}` reads what is new since")
         }
         _ => String::new(),
     };
     if version == from && !dry {
         if args.reset {
-            return format!("{id}: version {version} begins again{stands}");
+            return format!("{id}: version {version} begins again{note}");
         }
-        return format!("{id}: unchanged, version {version}{stands}");
+        return format!("{id}: unchanged, version {version}{note}");
     }
-    format!(
-        "{id}: version {version}{would}: {} to add, {} to change, {} to destroy{stands}",
-        count("toAdd"),
-        count("toChange"),
-        count("toDestroy")
-    )
+    format!("{id}: version {version}{would}: {}{note}", super::plan::counts(done))
 }

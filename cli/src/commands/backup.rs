@@ -1,15 +1,16 @@
 //! `backup create|list|restore`: the control state of a cluster in a directory or an object store.
 
-use conveyor_model::{Error, Result, Watermark};
+use conveyor_api::client::Typed;
+use conveyor_api::status::Restored;
+use conveyor_model::{Error, PipelineId, Result, Watermark};
 use conveyor_router::control::backup::Backup;
 use conveyor_store::Backups;
-use hyper::Method;
-use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use crate::args::{BackupCommand, ClusterArgs, Format, Global, NAMESPACE, pipeline_id};
 use crate::manifests::Failure;
-use crate::output::{self, talk};
+use crate::output::{self, or_dash, talk};
 
 /// Creates, lists or restores.
 pub(super) async fn run(global: &Global, command: &BackupCommand) -> Result<(), Failure> {
@@ -19,18 +20,17 @@ pub(super) async fn run(global: &Global, command: &BackupCommand) -> Result<(), 
         }
         BackupCommand::List { place, output } => list(&place.location, *output).await,
         BackupCommand::Restore { name, place, cluster, except, only, validate_only, output } => {
-            let path = restore_path(except, only, *validate_only)?;
-            let done = restore(global, &place.location, name, cluster, &path).await?;
-            let names = |list: &str| -> Vec<String> { Vec::deserialize(&done[list]).unwrap_or_default() };
-            let (restored, left_out) = (names("pipelines").len(), names("leftOut"));
+            let (except, only) = (pipeline_ids(except)?, pipeline_ids(only)?);
+            let done =
+                restore(global, &place.location, name, cluster, (&only, &except), *validate_only).await?;
             if *output != Format::Text {
-                output::documents(vec![done], *output)?;
+                output::documents(vec![done.json], *output)?;
             } else if !global.quiet {
                 let what =
                     if *validate_only { "can be restored, and nothing was changed" } else { "restored" };
-                talk(format_args!("{what}: {restored} pipelines of {name}"));
+                talk(format_args!("{what}: {} pipelines of {name}", done.pipelines.len()));
                 if !except.is_empty() {
-                    let left_out = left_out.join(", ");
+                    let left_out = done.left_out.join(", ");
                     talk(format_args!(
                         "left out: {left_out}; `--only` restores them later, or `apply` begins them again"
                     ));
@@ -41,21 +41,15 @@ pub(super) async fn run(global: &Global, command: &BackupCommand) -> Result<(), 
     }
 }
 
-/// The request for some pipelines of a backup.
-fn restore_path(except: &[String], only: &[String], validate_only: bool) -> Result<String> {
-    let mut path = format!("/v1/cluster/restore?validate_only={validate_only}");
-    for (what, names) in [("except", except), ("only", only)] {
-        let ids: Vec<String> = names.iter().map(|name| pipeline_id(name, NAMESPACE).to_string()).collect();
-        let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '/';
-        if let Some(wrong) = ids.iter().find(|id| !id.chars().all(plain)) {
-            let why = format!("`{}` is not the name of a pipeline", wrong.escape_debug());
-            return Err(Error::bad_input("name-invalid", why).help("write `name` or `namespace/name`"));
-        }
-        if !ids.is_empty() {
-            path.push_str(&format!("&{what}={}", ids.join(",")));
-        }
+/// Parses the values of `--only` or `--except`.
+fn pipeline_ids(names: &[String]) -> Result<Vec<PipelineId>> {
+    let ids: Vec<_> = names.iter().map(|name| pipeline_id(name, NAMESPACE)).collect();
+    let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '/';
+    if let Some(wrong) = ids.iter().map(ToString::to_string).find(|id| !id.chars().all(plain)) {
+        let why = format!("`{}` is not the name of a pipeline", wrong.escape_debug());
+        return Err(Error::bad_input("name-invalid", why).help("write `name` or `namespace/name`"));
     }
-    Ok(path)
+    Ok(ids)
 }
 
 async fn create(
@@ -65,20 +59,14 @@ async fn create(
     name: Option<&str>,
     format: Format,
 ) -> Result<(), Failure> {
-    let client = super::client(cluster)?;
-    let document = match client.get("/v1/cluster/backup?format=2").await {
-        // A router of the first release knows one form.
-        Err(error) if error.code() == "query-invalid" => client.get("/v1/cluster/backup").await?,
-        document => document?,
-    };
-    let backup = Backup::read(document)?;
+    let backup = Backup::read(super::client(cluster)?.backup().await?)?;
     let name = name.map_or_else(|| name_of(&backup), str::to_owned);
     let bytes = serde_json::to_vec(&backup)
         .map_err(|e| Error::runtime("not-json", "a backup cannot be written as JSON").because(e))?;
     let size = bytes.len();
     Backups::create(location)?.write(&name, bytes.into()).await?;
     if format != Format::Text {
-        output::documents(vec![row(&name, size as u64, Ok(&backup))], format)?;
+        output::documents(vec![json!(Row::new(name, size as u64, Ok(&backup)))], format)?;
     } else if !global.quiet {
         talk(format_args!("{name}: {} pipelines, {size} bytes", planned(&backup)));
     }
@@ -95,15 +83,24 @@ fn planned(backup: &Backup) -> usize {
     backup.pipelines.iter().filter(|p| p.state.plan.is_some()).count()
 }
 
-fn row(name: &str, bytes: u64, backup: Result<&Backup, &Error>) -> Value {
-    json!({
-        "name": name,
-        "bytes": bytes,
-        "cluster": backup.ok().map(|b| &b.cluster),
-        "takenAtUs": backup.ok().map(|b| b.taken_at_us),
-        "pipelines": backup.ok().map(planned),
-        "problem": backup.err().map(Error::code),
-    })
+/// A backup in a list. Of a damaged one, only name, size and problem are known.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    name: String,
+    bytes: u64,
+    cluster: Option<String>,
+    taken_at_us: Option<i64>,
+    pipelines: Option<usize>,
+    problem: Option<&'static str>,
+}
+
+impl Row {
+    fn new(name: String, bytes: u64, backup: Result<&Backup, &Error>) -> Self {
+        let (cluster, taken_at_us) = backup.ok().map(|b| (b.cluster.clone(), b.taken_at_us)).unzip();
+        let (pipelines, problem) = (backup.ok().map(planned), backup.err().map(Error::code));
+        Self { name, bytes, cluster, taken_at_us, pipelines, problem }
+    }
 }
 
 async fn list(location: &str, format: Format) -> Result<(), Failure> {
@@ -114,21 +111,22 @@ async fn list(location: &str, format: Format) -> Result<(), Failure> {
             Ok(found) => Backup::parse(&found),
             Err(error) => Err(error),
         };
-        rows.push(row(&name, bytes, read.as_ref()));
+        rows.push(Row::new(name, bytes, read.as_ref()));
     }
     if format != Format::Text {
-        output::documents(rows, format)?;
+        output::documents(rows.iter().map(|row| json!(row)).collect(), format)?;
         return Ok(());
     }
-    let text = |value: &Value| match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    };
-    let rows = rows.iter().map(|r| {
-        let taken = r["takenAtUs"].as_i64().map_or("-".to_owned(), |us| Watermark(us).to_string());
-        let state = r["problem"].as_str().unwrap_or("whole").to_owned();
-        [text(&r["name"]), text(&r["cluster"]), taken, text(&r["pipelines"]), text(&r["bytes"]), state]
+    let rows = rows.into_iter().map(|r| {
+        let (taken, state) = (r.taken_at_us.map(Watermark), r.problem.unwrap_or("whole"));
+        [
+            r.name,
+            or_dash(r.cluster),
+            or_dash(taken),
+            or_dash(r.pipelines),
+            r.bytes.to_string(),
+            state.to_owned(),
+        ]
     });
     output::table(&["NAME", "CLUSTER", "TAKEN", "PIPELINES", "BYTES", "STATE"], rows)?;
     Ok(())
@@ -140,22 +138,23 @@ async fn restore(
     location: &str,
     name: &str,
     cluster: &ClusterArgs,
-    path: &str,
-) -> Result<Value, Failure> {
+    (only, except): (&[PipelineId], &[PipelineId]),
+    validate_only: bool,
+) -> Result<Typed<Restored>, Failure> {
     let client = super::client(cluster)?;
     let bytes = Backups::open(location)?.read(name).await?;
     let backup = Backup::parse(&bytes).map_err(|e| e.in_split(name))?;
     let document = serde_json::to_value(&backup)
         .map_err(|e| Error::runtime("not-json", "a backup cannot be written as JSON").because(e))?;
     loop {
-        match client.send(Method::POST, path, Some(&document), None).await {
+        match client.restore(&document, only, except, validate_only).await {
             // It takes longer than a request may. The same again waits on.
             Err(error) if error.code() == "restore-goes-on" => {
                 if !global.quiet {
                     talk(format_args!("{}", error.message()));
                 }
             }
-            done => return Ok(done?.body),
+            done => return Ok(done?),
         }
     }
 }

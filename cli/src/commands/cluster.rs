@@ -1,42 +1,31 @@
 //! `cluster status|add|remove`: routers, sidecars, who leads, and who takes part.
 
-use hyper::Method;
-use serde_json::{Value, json};
+use conveyor_api::client::Typed;
+use conveyor_api::status::{ClusterStatus, RouterStatus, SidecarStatus};
+use conveyor_api::views::RouterBody;
+use serde_json::json;
 
-use crate::args::{ClusterArgs, ClusterCommand, Format, Global, MembershipArgs};
+use crate::args::{ClusterArgs, ClusterCommand, Format, Global};
 use crate::manifests::Failure;
-use crate::output::{self, talk};
+use crate::output::{self, or_dash, talk};
 
 /// Shows the cluster, or changes who takes part.
 pub(super) async fn run(global: &Global, command: &ClusterCommand) -> Result<(), Failure> {
-    match command {
-        ClusterCommand::Status { cluster, output } => status(cluster, *output).await,
-        ClusterCommand::Add(args) => {
-            let body = json!({"id": args.id, "address": args.address});
-            change(global, &args.change, Method::POST, String::new(), Some(body)).await
+    let (done, args) = match command {
+        ClusterCommand::Status { cluster, output } => return status(cluster, *output).await,
+        ClusterCommand::Add(add) => {
+            let (body, args) = (RouterBody { id: add.id, address: add.address.clone() }, &add.change);
+            (super::client(&args.cluster)?.add_router(&body, args.validate_only).await?, args)
         }
-        ClusterCommand::Remove(args) => {
-            change(global, &args.change, Method::DELETE, format!("/{}", args.id), None).await
+        ClusterCommand::Remove(remove) => {
+            let args = &remove.change;
+            (super::client(&args.cluster)?.remove_router(remove.id, args.validate_only).await?, args)
         }
-    }
-}
-
-/// Changes who takes part, and shows it.
-async fn change(
-    global: &Global,
-    args: &MembershipArgs,
-    method: Method,
-    which: String,
-    body: Option<Value>,
-) -> Result<(), Failure> {
-    let dry = if args.validate_only { "?validate_only=true" } else { "" };
-    let path = format!("/v1/cluster/routers{which}{dry}");
-    let done = super::client(&args.cluster)?.send(method, &path, body.as_ref(), None).await?.body;
+    };
     if args.output != Format::Text {
-        output::documents(vec![done], args.output)?;
+        output::documents(vec![done.json], args.output)?;
     } else if !global.quiet {
-        let id = |router: &Value| format!("{} ({})", router["id"], router["role"].as_str().unwrap_or("-"));
-        let all: Vec<_> = done["routers"].as_array().into_iter().flatten().map(id).collect();
+        let all: Vec<_> = done.routers.iter().map(|r| format!("{} ({})", r.id, r.role)).collect();
         let dry = if args.validate_only { "possible, and nothing was changed; " } else { "" };
         talk(format_args!("{dry}routers: {}", all.join(", ")));
     }
@@ -44,28 +33,26 @@ async fn change(
 }
 
 /// Whether a router leads, answers, or has not for how long.
-fn state(router: &Value, leader: Option<u64>) -> String {
-    match (router["answers"].as_bool(), router["silentSeconds"].as_f64()) {
-        _ if router["id"].as_u64() == leader => "leads".to_owned(),
+fn state(router: &RouterStatus, leader: Option<u64>) -> String {
+    match (router.answers, router.silent_seconds) {
+        _ if Some(router.id) == leader => "leads".to_owned(),
         (Some(true), _) => "answers".to_owned(),
-        (Some(false), Some(since)) => format!("silent for {}", output::span(since)),
+        (Some(false), Some(since)) => format!("silent for {}", output::span(since as f64)),
         _ => "-".to_owned(),
     }
 }
 
 /// What is not as it is most of the time: an upgrade or a change of members under way, a leader that gets nothing agreed.
-fn remarks(cluster: &Value, sidecars: &[Value]) -> Vec<String> {
+fn remarks(cluster: &Typed<ClusterStatus>, sidecars: &[Typed<SidecarStatus>]) -> Vec<String> {
     let mut all = Vec::new();
-    let routers = cluster["routers"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let now = cluster["logVersion"].as_u64().unwrap_or(1);
-    let newest = routers.iter().filter_map(|r| r["logVersion"].as_u64()).max().unwrap_or(now);
-    let behind = |what: &str, all: &[Value]| {
-        let behind = all.iter().filter(|one| one["logVersion"].as_u64().is_none_or(|known| known < newest));
-        let ids: Vec<String> = behind.map(|one| one["id"].to_string().replace('"', "")).collect();
-        (!ids.is_empty()).then(|| format!("{what} {}", ids.join(", ")))
-    };
-    let behind: Vec<String> =
-        [behind("router", routers), behind("sidecar", sidecars)].into_iter().flatten().collect();
+    let now = cluster.log_version;
+    let newest = cluster.routers.iter().filter_map(|r| r.log_version).max().unwrap_or(now);
+    let old_routers =
+        cluster.routers.iter().filter(|r| r.log_version < Some(newest)).map(|r| r.id.to_string());
+    let old_sidecars = sidecars.iter().filter(|s| s.log_version < Some(newest)).map(|s| s.id.clone());
+    let list = |what: &str, ids: Vec<String>| (!ids.is_empty()).then(|| format!("{what} {}", ids.join(", ")));
+    let behind = [list("router", old_routers.collect()), list("sidecar", old_sidecars.collect())];
+    let behind: Vec<String> = behind.into_iter().flatten().collect();
     if newest > now && !behind.is_empty() {
         all.push(format!(
             "an upgrade is under way: the log has version {now}, and version {newest} once {} can read that, too",
@@ -73,59 +60,50 @@ fn remarks(cluster: &Value, sidecars: &[Value]) -> Vec<String> {
         ));
     }
     // Routers of the first release do not name a version.
-    let leaving = sidecars.iter().filter(|s| s["draining"] == true && s["logVersion"].is_null());
-    let leaving: Vec<&str> = leaving.filter_map(|s| s["id"].as_str()).collect();
-    if cluster["logVersion"].is_null() && !leaving.is_empty() {
+    let leaving = sidecars.iter().filter(|s| s.draining && s.log_version.is_none());
+    let leaving: Vec<&str> = leaving.map(|s| s.id.as_str()).collect();
+    if cluster.is_of_first_release() && !leaving.is_empty() {
         all.push(format!(
             "sidecar {} is draining: while a router of 0.1.0 leads, that may take a minute and end with `drain-timeout`; its pipelines have moved, \
              and nothing is lost",
             leaving.join(", ")
         ));
     }
-    if let Some(next) = cluster["nextVoters"].as_array() {
+    if let Some(next) = &cluster.next_voters {
         let next: Vec<String> = next.iter().map(ToString::to_string).collect();
         all.push(format!(
             "a change of members is under way: until it is made, a majority of the routers {} is needed as well",
             next.join(", ")
         ));
     }
-    if let Some(since) = cluster["standstillSeconds"].as_f64() {
-        all.push(format!("the leader has got nothing agreed for {}", output::span(since)));
+    if let Some(since) = cluster.standstill_seconds {
+        all.push(format!("the leader has got nothing agreed for {}", output::span(since as f64)));
     }
     all
 }
 
 async fn status(cluster: &ClusterArgs, format: Format) -> Result<(), Failure> {
     let client = super::client(cluster)?;
-    let routers = client.get("/v1/cluster").await?;
-    let sidecars = client.list("/v1/sidecars").await?;
+    let (cluster, sidecars) = (client.cluster().await?, client.sidecars().await?);
     if format != Format::Text {
-        output::documents(vec![json!({"cluster": routers, "sidecars": sidecars})], format)?;
-        return Ok(());
+        let sidecars: Vec<_> = sidecars.iter().map(|s| &s.json).collect();
+        return Ok(output::documents(vec![json!({"cluster": cluster.json, "sidecars": sidecars})], format)?);
     }
-    let word = |v: &Value| v.as_str().unwrap_or("-").to_owned();
-    let leader = routers["leader"].as_u64();
-    output::line(&format!(
-        "cluster {}, term {}, leader {}",
-        word(&routers["cluster"]),
-        routers["term"],
-        leader.map_or("none".to_owned(), |id| format!("router {id}"))
-    ))?;
-    remarks(&routers, &sidecars).iter().try_for_each(|remark| output::line(remark))?;
-    let rows = routers["routers"].as_array().cloned().unwrap_or_default().into_iter().map(|router| {
-        let lag = router["lagEntries"].as_u64().map_or("-".to_owned(), |n| format!("{n} entries"));
-        let state = state(&router, leader);
-        [router["id"].to_string(), word(&router["address"]), word(&router["role"]), state, lag]
+    let leader = cluster.leader.map_or("none".to_owned(), |id| format!("router {id}"));
+    output::line(&format!("cluster {}, term {}, leader {leader}", cluster.cluster, cluster.term))?;
+    remarks(&cluster, &sidecars).iter().try_for_each(|remark| output::line(remark))?;
+    let rows = cluster.routers.iter().map(|r| {
+        let lag = or_dash(r.lag_entries.map(|n| format!("{n} entries")));
+        [r.id.to_string(), r.address.clone(), r.role.clone(), state(r, cluster.leader), lag]
     });
     output::table(&["ROUTER", "ADDRESS", "ROLE", "STATE", "LAG"], rows)?;
-    let rows = sidecars.iter().map(|s| {
-        let state = match (s["attached"] == true, s["draining"] == true) {
+    let rows = sidecars.into_iter().map(|Typed { value: s, .. }| {
+        let state = match (s.attached, s.draining) {
             (_, true) => "draining",
             (true, _) => "attached",
             (false, _) => "silent",
         };
-        let mib = s["residentBytes"].as_u64().unwrap_or_default() >> 20;
-        [word(&s["id"]), word(&s["endpoint"]), state.to_owned(), s["tasks"].to_string(), format!("{mib} MiB")]
+        [s.id, s.endpoint, state.to_owned(), s.tasks.to_string(), format!("{} MiB", s.resident_bytes >> 20)]
     });
     output::table(&["SIDECAR", "ENDPOINT", "STATE", "TASKS", "MEMORY"], rows)?;
     Ok(())
@@ -133,7 +111,21 @@ async fn status(cluster: &ClusterArgs, format: Format) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use serde_json::{Value, json};
+
+    use crate::commands::testing::{typed, with};
+
+    /// The remarks about responses that have these fields.
+    fn remarks(cluster: &Value, sidecars: &[Value]) -> Vec<String> {
+        let mut cluster = with(json!({"cluster": "c", "node": 1, "term": 1}), cluster.clone());
+        for router in cluster["routers"].as_array_mut().unwrap() {
+            *router = with(json!({"address": "a:1", "role": "voter"}), router.take());
+        }
+        let sidecar = json!({"boot": "", "endpoint": "", "version": "", "labels": {}, "sources": [], "sinks": [], "lookups": [], "cores": 1,
+            "memoryBytes": 0, "residentBytes": 0, "attached": true, "draining": false, "leaseMs": 0, "tasks": 0, "pipelines": [], "services": []});
+        let sidecars: Vec<_> = sidecars.iter().map(|s| typed(with(sidecar.clone(), s.clone()))).collect();
+        super::remarks(&typed(cluster), &sidecars)
+    }
 
     #[test]
     fn a_cluster_says_what_is_under_way() {

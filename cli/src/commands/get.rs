@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conveyor_api::client::Typed;
+use conveyor_api::open::PipelineSummary;
+use conveyor_api::views::{ObjectKind, PlanObject};
 use conveyor_model::log::PipelineState;
 use conveyor_model::{Epoch, Error, PipelineId, Result, Watermark};
-use conveyor_router::rest::objects::{self, Kind};
-use conveyor_router::rest::views::PlanObject;
+use conveyor_router::rest::objects;
 use serde_json::{Value, json};
 
 use crate::args::{Format, GetArgs, Listed};
 use crate::cluster::{Client, context};
 use crate::manifests::Failure;
 use crate::node::Node;
-use crate::output::{self, Listing, talk};
+use crate::output::{self, Listing, or_dash, talk};
 
 const HEADER: [&str; 6] = ["PIPELINE", "PHASE", "PLAN", "EPOCH", "WATERMARK", "REASON"];
 
@@ -57,20 +59,9 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
 }
 
 /// Lists what pipelines are made of.
-async fn parts(args: &GetArgs, kind: Kind, client: Option<&Client>) -> Result<(), Failure> {
+async fn parts(args: &GetArgs, kind: ObjectKind, client: Option<&Client>) -> Result<(), Failure> {
     let all: Vec<PlanObject> = match client {
-        Some(client) => {
-            let path = match kind {
-                Kind::Source => "/v1/sources",
-                Kind::Step => "/v1/transforms",
-                Kind::Lookup => "/v1/lookups",
-                Kind::Sink => "/v1/sinks",
-            };
-            let documents = client.list(path).await?.into_iter().map(serde_json::from_value);
-            documents.collect::<Result<_, _>>().map_err(|e| {
-                Error::runtime("answer-malformed", "a router's list cannot be read").because(e)
-            })?
-        }
+        Some(client) => client.objects(kind).await?.into_iter().map(|object| object.value).collect(),
         None => {
             let plans = Node::plans(&args.data).await?.unwrap_or_default();
             let readable = plans.iter().filter_map(|(_, _, plan)| {
@@ -114,7 +105,7 @@ fn show(listing: &mut Listing<6>, all: &[Shown], format: Format) -> Result<(), F
 
 async fn look(args: &GetArgs, client: Option<&Client>) -> Result<Vec<Shown>> {
     if let Some(client) = client {
-        return Ok(client.list("/v1/pipelines").await?.into_iter().map(Shown::of_cluster).collect());
+        return Ok(client.pipelines().await?.into_iter().map(Shown::of_cluster).collect());
     }
     let Some(node) = Node::view(&args.data).await? else {
         talk(format_args!("nothing has run on the data directory {}", args.data.data_dir.display()));
@@ -143,14 +134,11 @@ impl Shown {
         Self { id, cells, document }
     }
 
-    fn of_cluster(document: Value) -> Self {
-        let word = |name: &str| document[name].as_str().unwrap_or_default();
-        let id = PipelineId::new(word("namespace"), word("name"));
-        let epoch = document["epoch"].as_u64().map(Epoch);
-        let watermark = document["watermarkUs"].as_i64().map(Watermark);
-        let version = document["version"].to_string();
-        let cells = cells(&id, word("phase").to_owned(), version, epoch, watermark, word("reason"));
-        Self { id, cells, document }
+    fn of_cluster(Typed { value: p, json }: Typed<PipelineSummary>) -> Self {
+        let (id, epoch, watermark) = (p.id(), p.epoch.map(Epoch), p.watermark_us.map(Watermark));
+        let reason = p.reason.unwrap_or_default();
+        let cells = cells(&id, p.phase.to_string(), p.version.to_string(), epoch, watermark, &reason);
+        Self { id, cells, document: json }
     }
 
     fn deleted(id: &PipelineId) -> Self {
@@ -171,9 +159,7 @@ fn cells(
     watermark: Option<Watermark>,
     reason: &str,
 ) -> [String; 6] {
-    let epoch = epoch.map_or("-".into(), |e| e.to_string());
-    let watermark = watermark.map_or("-".into(), |w| w.to_string());
-    [id.to_string(), phase, version, epoch, watermark, advice_first(reason)]
+    [id.to_string(), phase, version, or_dash(epoch), or_dash(watermark), advice_first(reason)]
 }
 
 /// Those of all pipelines that the arguments mean. Where a namespace has none, that is said.
@@ -224,9 +210,9 @@ mod tests {
     #[test]
     fn watching_shows_what_is_new_changed_or_gone() {
         let one = |name: &str, phase: &str| {
-            let one = Shown::of_cluster(
-                json!({"namespace": "default", "name": name, "phase": phase, "version": 1}),
-            );
+            let one = Shown::of_cluster(crate::commands::testing::typed(
+                json!({"namespace": "default", "name": name, "phase": phase, "version": 1, "incarnation": 1, "sidecars": []}),
+            ));
             (one.id.clone(), one)
         };
         let before =

@@ -49,9 +49,9 @@ async fn of_cluster(args: &GraphArgs, name: &str) -> Result<Plan, Failure> {
             .help("leave them out, or give the manifest with -f")
             .into());
     }
-    let path = super::pipeline_path(&pipeline_id(name, args.files.namespace.as_deref().unwrap_or(NAMESPACE)));
-    let mut document = super::client(&args.cluster)?.get(&format!("{path}/plan")).await?;
-    serde_json::from_value(document["plan"].take()).map_err(|e| {
+    let id = pipeline_id(name, args.files.namespace.as_deref().unwrap_or(NAMESPACE));
+    let document = super::client(&args.cluster)?.plan(&id).await?.value;
+    serde_json::from_value(document.plan).map_err(|e| {
         let error = Error::runtime("plan-unreadable", "the cluster's plan cannot be understood").because(e);
         error.help("is the cluster newer than this program?").into()
     })

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use conveyor_api::client::ManifestOrigin as _;
+use conveyor_api::open::{AppliedPipeline, ObjectChange, Open};
+use conveyor_api::views::{ChangeAction, Changes, PlanBody};
 use conveyor_model::Error;
 use conveyor_model::connector::Registry;
-use hyper::Method;
 use serde_json::{Value, json};
 
 use super::saved::Saved;
@@ -56,61 +58,53 @@ async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result
     let checked = manifests::checked(&args.files, registry)?;
     // What several pipelines name is sent once.
     let manifest = Bundle::of(&checked.pipelines.into_values().flatten().collect::<BTreeSet<_>>());
-    let body = json!({"manifest": manifest.text});
-    let answer = client.send_manifest(Method::POST, "/v1/plan", &body, None, &manifest).await?;
-    let planned = answer.body["pipelines"].as_array().cloned().unwrap_or_default();
+    let body = PlanBody { manifest: manifest.text.clone() };
+    let planned = client.dry_run(&body).await.map_err(|rejection| manifest.locate(rejection))?;
     if let Some(path) = &args.out {
         Saved::write(path, &manifest.text, &planned)?;
     }
     let (mut changes, mut warnings) = (false, checked.unused);
     for one in &planned {
-        warnings.extend(manifest.warnings(one));
-        let objects = one["changes"]["objects"].as_array().cloned().unwrap_or_default();
-        changes |= !objects.is_empty();
+        warnings.extend(manifest.relevant_warnings(&one.warnings));
+        changes |= !one.changes.objects.is_empty();
         if args.output.documents().is_none() {
-            let summary = one["summary"].as_str().filter(|_| args.output == PlanFormat::Text);
-            let words = summary.or_else(|| one["explanation"].as_str()).unwrap_or_default();
-            output::line(words.trim_end())?;
+            let summarized = args.output == PlanFormat::Text && !one.summary.is_empty();
+            output::line(if summarized { &one.summary } else { &one.explanation }.trim_end())?;
             output::line("")?;
-            for object in &objects {
-                output::line(&change(object))?;
+            one.changes.objects.iter().try_for_each(|object| output::line(&change(object)))?;
+            for state in &one.changes.state {
+                let why =
+                    if state.reason.is_empty() { String::new() } else { format!(" ({})", state.reason) };
+                output::line(&format!("  state: {}: {}{why}", state.what, state.verdict))?;
             }
-            for state in one["changes"]["state"].as_array().into_iter().flatten() {
-                let word = |name: &str| state[name].as_str().unwrap_or_default();
-                let why = Some(word("reason")).filter(|why| !why.is_empty());
-                let why = why.map_or(String::new(), |why| format!(" ({why})"));
-                output::line(&format!("  state: {}: {}{why}", word("what"), word("verdict")))?;
-            }
-            let count = |name: &str| one["changes"][name].as_u64().unwrap_or_default();
-            output::line(&format!(
-                "{} to add, {} to change, {} to destroy",
-                count("toAdd"),
-                count("toChange"),
-                count("toDestroy")
-            ))?;
+            output::line(&counts(one))?;
         }
     }
     if let Some(format) = args.output.documents() {
-        output::documents(planned.clone(), format)?;
+        output::documents(planned.into_iter().map(|one| one.json).collect(), format)?;
     }
     manifests::show_warnings(&warnings);
     Ok(changes)
 }
 
+/// `1 to add, 0 to change, 0 to destroy`.
+pub(super) fn counts(planned: &AppliedPipeline) -> String {
+    let Changes { to_add, to_change, to_destroy, .. } = planned.changes;
+    format!("{to_add} to add, {to_change} to change, {to_destroy} to destroy")
+}
+
 /// One changed object, `~ sink late`, and each of its fields before and after.
-fn change(object: &Value) -> String {
-    let word = |name: &str| object[name].as_str().unwrap_or_default();
-    let sign = match word("action") {
-        "add" => "+",
-        "change" => "~",
-        "destroy" => "-",
-        _ => "-/+",
+fn change(object: &ObjectChange) -> String {
+    let sign = match object.action {
+        Open::Known(ChangeAction::Add) => "+",
+        Open::Known(ChangeAction::Change) => "~",
+        Open::Known(ChangeAction::Destroy) => "-",
+        Open::Known(ChangeAction::Replace) | Open::Unknown(_) => "-/+",
     };
-    let mut text = format!("{sign} {} {}", word("kind"), word("name"));
-    for field in object["fields"].as_array().into_iter().flatten() {
-        let show = |value: &Value| if value.is_null() { "(none)".to_owned() } else { value.to_string() };
-        let path = field["path"].as_str().unwrap_or_default();
-        text.push_str(&format!("\n    {path}: {} -> {}", show(&field["before"]), show(&field["after"])));
+    let mut text = format!("{sign} {} {}", object.kind, object.name);
+    for field in &object.fields {
+        let show = |value: &Option<Value>| value.as_ref().map_or("(none)".to_owned(), Value::to_string);
+        text.push_str(&format!("\n    {}: {} -> {}", field.path, show(&field.before), show(&field.after)));
     }
     text
 }
@@ -173,6 +167,9 @@ mod tests {
         let fields =
             json!([{"path": "config.path", "before": "a", "after": "b"}, {"path": "retry", "after": 3}]);
         let object = json!({"action": "change", "kind": "sink", "name": "late", "fields": fields});
-        assert_eq!(change(&object), "~ sink late\n    config.path: \"a\" -> \"b\"\n    retry: (none) -> 3");
+        assert_eq!(
+            change(&crate::commands::testing::typed(object).value),
+            "~ sink late\n    config.path: \"a\" -> \"b\"\n    retry: (none) -> 3"
+        );
     }
 }

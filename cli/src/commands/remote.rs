@@ -2,33 +2,32 @@
 
 use std::path::PathBuf;
 
-use conveyor_model::PipelineId;
+use conveyor_api::client::{Action, ChangeOptions, Typed};
+use conveyor_api::open::PipelineSummary;
+use conveyor_api::views::RollbackBody;
+use conveyor_model::Watermark;
 use conveyor_model::connector::Registry;
-use hyper::Method;
-use serde_json::{Value, json};
 
 use super::wait::Until;
 use crate::args::{
     ActArgs, DeleteArgs, Files, Format, Global, NAMESPACE, OnePipelineArgs, PhaseArgs, RollbackArgs,
     is_manifest, pipeline_id,
 };
-use crate::cluster::Client;
 use crate::manifests::{self, Failure};
 use crate::output::{self, talk};
 
 /// `pause`, `resume` or `drain`.
-pub(super) async fn act(global: &Global, args: &PhaseArgs, verb: &str, until: Until) -> Result<(), Failure> {
+pub(super) async fn act(global: &Global, args: &PhaseArgs, action: Action) -> Result<(), Failure> {
     let PhaseArgs { act: args, wait } = args;
     let client = super::client(&args.cluster)?;
     let id = args.pipeline.id();
-    let path = super::pipeline_path(&id);
-    let acted = format!("{path}/{verb}{}", dry(args.validate_only));
-    let mut done = client.send(Method::POST, &acted, None, args.if_version).await?.body;
+    let mut done = client.act(&id, action, options(args)).await?;
     if let Some(within) = wait {
+        let until = if action == Action::Resume { Until::Done } else { Until::Paused };
         super::wait::wait(&client, &id, until, *within).await?;
-        done = client.get(&path).await?;
+        done = client.pipeline(&id).await?;
     }
-    said(global, args, verb, &done)
+    show(global, args, action.name(), done)
 }
 
 /// `delete`. One that fails does not keep the others back, and the first failure is the outcome.
@@ -45,9 +44,10 @@ pub(super) async fn delete(global: &Global, args: &DeleteArgs, registry: &Regist
         }
     };
     let client = super::client(&args.cluster)?;
+    let options = ChangeOptions { validate_only: args.validate_only, if_version: args.if_version };
     let mut first = None;
     for id in meant {
-        match delete_one(&client, &id, args).await {
+        match client.delete(&id, args.force, options).await.map_err(Failure::from) {
             Ok(()) if global.quiet => {}
             Ok(()) if args.validate_only => {
                 talk(format_args!("{id}: delete is possible, and nothing was changed"));
@@ -63,39 +63,29 @@ pub(super) async fn delete(global: &Global, args: &DeleteArgs, registry: &Regist
     first.map_or(Ok(()), Err)
 }
 
-async fn delete_one(client: &Client, id: &PipelineId, args: &DeleteArgs) -> Result<(), Failure> {
-    let query = format!("validate_only={}&force={}", args.validate_only, args.force);
-    let path = format!("{}?{query}", super::pipeline_path(id));
-    client.send(Method::DELETE, &path, None, args.if_version).await?;
-    Ok(())
-}
-
 /// `rollback`.
 pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> Result<(), Failure> {
     let client = super::client(&args.act.cluster)?;
-    let path =
-        format!("{}/rollback{}", super::pipeline_path(&args.act.pipeline.id()), dry(args.act.validate_only));
-    let body = json!({"version": args.to, "acceptStateLoss": args.accept_state_loss, "reset": args.reset});
-    let done = client.send(Method::POST, &path, Some(&body), args.act.if_version).await;
-    let done = done.map_err(super::with_flags)?.body;
-    said(global, &args.act, "rollback", &done)
+    let body =
+        RollbackBody { version: args.to, accept_state_loss: args.accept_state_loss, reset: args.reset };
+    let done = client.rollback(&args.act.pipeline.id(), &body, options(&args.act)).await;
+    show(global, &args.act, "rollback", done.map_err(super::with_flags)?)
 }
 
-fn dry(validate_only: bool) -> &'static str {
-    if validate_only { "?validate_only=true" } else { "" }
+fn options(args: &ActArgs) -> ChangeOptions {
+    ChangeOptions { validate_only: args.validate_only, if_version: args.if_version }
 }
 
-fn said(global: &Global, args: &ActArgs, verb: &str, done: &Value) -> Result<(), Failure> {
+fn show(global: &Global, args: &ActArgs, verb: &str, done: Typed<PipelineSummary>) -> Result<(), Failure> {
     if args.output != Format::Text {
-        output::documents(vec![done.clone()], args.output)?;
+        output::documents(vec![done.json], args.output)?;
     } else if !global.quiet {
-        let word = |name: &str| done[name].as_str().unwrap_or("-").to_owned();
         let dry = if args.validate_only {
             format!("{verb} is possible, and nothing was changed: ")
         } else {
             String::new()
         };
-        talk(format_args!("{}: {dry}{} (version {})", args.pipeline.id(), word("phase"), done["version"]));
+        talk(format_args!("{}: {dry}{} (version {})", args.pipeline.id(), done.phase, done.version));
     }
     Ok(())
 }
@@ -103,21 +93,20 @@ fn said(global: &Global, args: &ActArgs, verb: &str, done: &Value) -> Result<(),
 /// `history`: versions and changes of a pipeline.
 pub(super) async fn history(args: &OnePipelineArgs) -> Result<(), Failure> {
     let client = super::client(&args.cluster)?;
-    let history = client.get(&format!("{}/history", super::pipeline_path(&args.pipeline.id()))).await?;
+    let history = client.history(&args.pipeline.id()).await?;
     if args.output != Format::Text {
-        output::documents(vec![history], args.output)?;
+        output::documents(vec![history.json], args.output)?;
         return Ok(());
     }
-    let rows = history["changes"].as_array().cloned().unwrap_or_default().into_iter().map(|change| {
-        let word = |name: &str| change[name].as_str().unwrap_or("-").to_owned();
-        let at = conveyor_model::Watermark(change["atUs"].as_i64().unwrap_or_default());
+    let rows = history.value.changes.into_iter().map(|c| {
+        let [version, incarnation] = [c.version, c.incarnation].map(|n| n.to_string());
         [
-            at.to_string(),
-            word("what"),
-            change["version"].to_string(),
-            change["incarnation"].to_string(),
-            word("phase"),
-            word("reason"),
+            Watermark(c.at_us).to_string(),
+            c.what.to_string(),
+            version,
+            incarnation,
+            c.phase.to_string(),
+            c.reason,
         ]
     });
     output::table(&["TIME", "WHAT", "VERSION", "INCARNATION", "PHASE", "REASON"], rows)?;

@@ -141,8 +141,7 @@ async fn beside_a_cluster(
 ) -> Result<()> {
     let lies = Lies::of(client, &plan.pipeline).await?;
     check_folder(&lies, plan, registry)?;
-    let cluster = client.get("/v1/cluster").await?;
-    let name = cluster["cluster"].as_str().unwrap_or_default();
+    let name = client.cluster().await?.value.cluster;
     let folder: String = name.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
     let own = lies.own();
     let data = DataDir {

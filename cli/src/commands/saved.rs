@@ -2,9 +2,12 @@
 
 use std::path::Path;
 
+use conveyor_api::client::Typed;
+use conveyor_api::open::AppliedPipeline;
 use conveyor_model::connector::Registry;
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_planner::{Diagnostic, Document};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::manifests::{self, Bundle, Checked, Failure};
@@ -31,11 +34,22 @@ pub(super) struct Candidate {
 }
 
 /// What a plan has shown of a pipeline.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Baseline {
+    namespace: String,
+    name: String,
     /// The version that it had then, 0 for none.
-    pub(super) version: u64,
+    pub(super) from_version: u64,
     /// SHA-256 of the plan.
-    pub(super) sha256: String,
+    pub(super) plan_sha256: String,
+}
+
+/// A file of the current [`FORMAT`].
+#[derive(Deserialize)]
+struct PlanFile {
+    manifest: String,
+    pipelines: Vec<Baseline>,
 }
 
 impl Saved {
@@ -73,29 +87,14 @@ impl Saved {
             }
             None => return Err(no_plan().into()),
         }
-        let text = |v: &Value| v.as_str().map(str::to_owned);
-        let document = Document {
-            name: path.display().to_string(),
-            text: text(&value["manifest"]).ok_or_else(no_plan)?,
-        };
+        let file = PlanFile::deserialize(value).map_err(|_| no_plan())?;
+        let document = Document { name: path.display().to_string(), text: file.manifest };
         let mut checked = manifests::check(&[document], registry)?;
         let mut pipelines = Vec::new();
-        for one in value["pipelines"].as_array().ok_or_else(no_plan)? {
-            let (Some(namespace), Some(name), Some(version), Some(sha256)) = (
-                text(&one["namespace"]),
-                text(&one["name"]),
-                one["fromVersion"].as_u64(),
-                text(&one["planSha256"]),
-            ) else {
-                return Err(no_plan().into());
-            };
-            let id = PipelineId { namespace, name };
+        for seen in file.pipelines {
+            let id = PipelineId::new(&seen.namespace, &seen.name);
             let parts = checked.pipelines.remove(&id).ok_or_else(no_plan)?;
-            pipelines.push(Candidate {
-                id,
-                manifest: Bundle::of(&parts),
-                seen: Some(Baseline { version, sha256 }),
-            });
+            pipelines.push(Candidate { id, manifest: Bundle::of(&parts), seen: Some(seen) });
         }
         Ok(Self { pipelines, warnings: Vec::new() })
     }
@@ -104,10 +103,12 @@ impl Saved {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub(super) fn write(path: &Path, manifest: &str, planned: &[Value]) -> Result<()> {
-        const KEPT: [&str; 4] = ["namespace", "name", "fromVersion", "planSha256"];
-        let kept = |p: &Value| KEPT.iter().map(|key| ((*key).to_owned(), p[key].clone())).collect();
-        let pipelines: Vec<Value> = planned.iter().map(|p| Value::Object(kept(p))).collect();
+    pub(super) fn write(path: &Path, manifest: &str, planned: &[Typed<AppliedPipeline>]) -> Result<()> {
+        let baseline = |planned: &Typed<AppliedPipeline>| {
+            let AppliedPipeline { namespace, name, from_version, plan_sha256, .. } = planned.value.clone();
+            Baseline { namespace, name, from_version, plan_sha256 }
+        };
+        let pipelines: Vec<_> = planned.iter().map(baseline).collect();
         let file = json!({"format": FORMAT, "manifest": manifest, "pipelines": pipelines});
         std::fs::write(path, format!("{file:#}\n")).map_err(|e| {
             Error::bad_input("plan-file", "the plan cannot be written").in_split(path.display()).because(e)

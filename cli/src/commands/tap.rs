@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use conveyor_api::open::{Open, PipelineStatus};
 use conveyor_flight::{Client as Flight, Passing, View};
+use conveyor_model::log::Phase;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_net::{Expect, Role, Traffic};
 use futures::future::select_all;
-use serde_json::Value;
 
 use crate::args::{Format, Global, TapArgs};
 use crate::cluster::{Client, context as contexts};
@@ -83,17 +84,20 @@ enum Stands {
 }
 
 /// Whether there will be rows. That there will be none is an error, unless some were to be seen before the end.
-fn stands(id: &PipelineId, status: &Value, watched: bool) -> Result<Stands> {
-    let phase = status["phase"].as_str().unwrap_or_default();
-    let reason = status["reason"].as_str().map_or(String::new(), |reason| format!(": {reason}"));
-    let placed = status["tasks"].as_array().is_some_and(|tasks| !tasks.is_empty());
+fn stands(id: &PipelineId, status: &PipelineStatus, watched: bool) -> Result<Stands> {
+    let phase = &status.summary.phase;
+    let reason = status.summary.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
     let stopped = || Error::bad_input("not-running", format!("{id} is {phase}{reason}")).in_pipeline(id);
     match phase {
-        "failed" => Err(stopped().help("fix what the reason says, then `apply` or `resume` it")),
-        "finished" | "paused" if watched => Ok(Stands::Over(format!("{id} is {phase}"))),
-        "finished" => Err(stopped().help("only rows that pass now can be watched")),
-        "paused" => Err(stopped().help("`conveyorctl resume` lets it run again")),
-        _ if placed => Ok(Stands::Runs),
+        Open::Known(Phase::Failed) => {
+            Err(stopped().help("fix what the reason says, then `apply` or `resume` it"))
+        }
+        Open::Known(Phase::Finished | Phase::Paused) if watched => {
+            Ok(Stands::Over(format!("{id} is {phase}")))
+        }
+        Open::Known(Phase::Finished) => Err(stopped().help("only rows that pass now can be watched")),
+        Open::Known(Phase::Paused) => Err(stopped().help("`conveyorctl resume` lets it run again")),
+        _ if !status.tasks.is_empty() => Ok(Stands::Runs),
         _ => Ok(Stands::Waits(format!("{id} is {phase} and runs on no sidecar now{reason}"))),
     }
 }
@@ -117,7 +121,7 @@ impl Tap {
             if self.view.limit == Some(0) {
                 return Ok(());
             }
-            let status = self.client.get(&format!("{}/status", super::pipeline_path(&self.id))).await?;
+            let status = self.client.status(&self.id).await?;
             match stands(&self.id, &status, watched)? {
                 Stands::Over(what) => {
                     self.say(&what);
@@ -169,9 +173,8 @@ impl Tap {
     /// Where the edge starts, as the first sidecar that answers says.
     async fn places(&self) -> Result<Vec<String>> {
         let mut last = None;
-        for sidecar in self.client.list("/v1/sidecars").await? {
-            let Some(endpoint) = sidecar["endpoint"].as_str() else { continue };
-            let found = match self.connect(endpoint).await {
+        for sidecar in self.client.sidecars().await? {
+            let found = match self.connect(&sidecar.endpoint).await {
                 Ok(flight) => flight.find(&self.id, &self.view.edge).await,
                 Err(error) => Err(error),
             };
@@ -188,9 +191,8 @@ impl Tap {
 
     /// Why there is no such edge: the plan has others, or nobody runs it now.
     async fn unknown(&self) -> Result<Error> {
-        let document = self.client.get(&format!("{}/plan", super::pipeline_path(&self.id))).await?;
-        let edges = document["plan"]["edges"].as_array().into_iter().flatten();
-        let names: Vec<&str> = edges.filter_map(|e| e["name"].as_str()).collect();
+        let document = self.client.plan(&self.id).await?;
+        let names = document.edge_names();
         if names.contains(&self.view.edge.as_str()) {
             return Ok(Error::new(Kind::Unavailable, "edge-moves", "the edge is nowhere now"));
         }
@@ -241,13 +243,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::commands::testing::status;
 
     #[test]
     fn whoever_watches_is_told_that_nothing_comes() {
         let id = PipelineId::new("default", "p");
         let look = |phase: &str, tasks: u32, watched: bool| {
-            let tasks: Vec<u32> = (0..tasks).collect();
-            stands(&id, &json!({"phase": phase, "reason": "so it is", "tasks": tasks}), watched)
+            let tasks: Vec<_> =
+                (0..tasks).map(|n| json!({"node": n, "name": "", "subtask": 0, "sidecar": ""})).collect();
+            stands(&id, &status(json!({"phase": phase, "reason": "so it is", "tasks": tasks})), watched)
         };
         assert_eq!(look("running", 2, false).expect("runs"), Stands::Runs);
         let Stands::Waits(why) = look("pending", 0, false).expect("waits") else { panic!("nobody runs it") };

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use conveyor_api::open::{Open, PipelineStatus};
+use conveyor_api::status::EdgeStatus;
+use conveyor_model::log::Phase;
+use serde::Serialize;
+use serde_json::json;
 
 use super::describe::last_commit;
 use crate::args::{Format, TopArgs};
@@ -22,9 +26,9 @@ pub(super) async fn run(args: &TopArgs) -> Result<(), Failure> {
             Format::Text => show(&flows)?,
             // Readers of more than one document need to know where each ends.
             Format::Json if args.count > 1 => {
-                output::line(&Value::Array(flows.iter().map(Flow::document).collect()).to_string())?;
+                output::line(&json!(flows).to_string())?;
             }
-            format => output::documents(flows.iter().map(Flow::document).collect(), format)?,
+            format => output::documents(flows.iter().map(|flow| json!(flow)).collect(), format)?,
         }
         before = now;
     }
@@ -32,21 +36,27 @@ pub(super) async fn run(args: &TopArgs) -> Result<(), Failure> {
 }
 
 /// What one pipeline did between two looks.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Flow {
     pipeline: String,
     phase: String,
     /// Seconds by which the committed event time is behind now, where there is event time.
-    watermark_lag: Option<f64>,
+    watermark_lag_seconds: Option<f64>,
     /// Seconds since the last commit, where there was one.
-    commit_age: Option<f64>,
+    commit_age_seconds: Option<f64>,
     /// The same in words.
+    #[serde(skip)]
     last_commit: String,
     /// The slowest first.
     edges: Vec<Edge>,
 }
 
 /// What one edge did between two looks.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Edge {
+    #[serde(rename = "edge")]
     name: String,
     rows_per_second: f64,
     bytes_per_second: f64,
@@ -55,34 +65,13 @@ struct Edge {
     starved_share: f64,
 }
 
-impl Flow {
-    fn document(&self) -> Value {
-        let edge = |e: &Edge| {
-            json!({
-                "edge": e.name,
-                "rowsPerSecond": e.rows_per_second,
-                "bytesPerSecond": e.bytes_per_second,
-                "creditsAvailable": e.credits_available,
-                "starvedShare": e.starved_share,
-            })
-        };
-        json!({
-            "pipeline": self.pipeline,
-            "phase": self.phase,
-            "watermarkLagSeconds": self.watermark_lag,
-            "commitAgeSeconds": self.commit_age,
-            "edges": self.edges.iter().map(edge).collect::<Vec<_>>(),
-        })
-    }
-}
-
 fn show(flows: &[Flow]) -> Result<(), Failure> {
     let span = |seconds: Option<f64>| seconds.map_or("-".to_owned(), output::span);
     output::table(
         &["PIPELINE", "PHASE", "WATERMARK LAG", "LAST COMMIT"],
-        flows
-            .iter()
-            .map(|f| [f.pipeline.clone(), f.phase.clone(), span(f.watermark_lag), f.last_commit.clone()]),
+        flows.iter().map(|f| {
+            [f.pipeline.clone(), f.phase.clone(), span(f.watermark_lag_seconds), f.last_commit.clone()]
+        }),
     )?;
     let mut edges: Vec<(&Flow, &Edge)> =
         flows.iter().flat_map(|f| f.edges.iter().map(move |e| (f, e))).collect();
@@ -107,95 +96,76 @@ fn show(flows: &[Flow]) -> Result<(), Failure> {
 }
 
 /// The status of every pipeline that runs.
-async fn look(client: &Client) -> Result<Vec<Value>, Failure> {
+async fn look(client: &Client) -> Result<Vec<PipelineStatus>, Failure> {
     let mut all = Vec::new();
-    for pipeline in client.list("/v1/pipelines").await? {
-        let (Some(namespace), Some(name)) = (pipeline["namespace"].as_str(), pipeline["name"].as_str())
-        else {
-            continue;
-        };
-        if matches!(pipeline["phase"].as_str(), Some("running" | "degraded" | "draining")) {
-            all.push(client.get(&format!("/v1/pipelines/{namespace}/{name}/status")).await?);
+    for pipeline in client.pipelines().await? {
+        if matches!(pipeline.phase, Open::Known(Phase::Running | Phase::Degraded | Phase::Draining)) {
+            all.push(client.status(&pipeline.id()).await?.value);
         }
     }
     Ok(all)
 }
 
-fn flows(before: &[Value], now: &[Value], every: Duration) -> Vec<Flow> {
-    let flow = |status: &Value| {
-        let same = |other: &&Value| {
-            ["namespace", "name", "incarnation"].iter().all(|key| other[*key] == status[*key])
-        };
-        let word = |name: &str| status[name].as_str().unwrap_or_default().to_owned();
-        let old = before.iter().find(same).map_or(&Value::Null, |s| &s["edges"]);
+fn flows(before: &[PipelineStatus], now: &[PipelineStatus], every: Duration) -> Vec<Flow> {
+    let run = |status: &PipelineStatus| (status.summary.id(), status.summary.incarnation);
+    let flow = |status: &PipelineStatus| {
+        let PipelineStatus { summary, live, .. } = status;
+        let old = before.iter().find(|old| run(old) == run(status));
         Flow {
-            pipeline: format!("{}/{}", word("namespace"), word("name")),
-            phase: word("phase"),
-            watermark_lag: status["watermarkLagSeconds"].as_f64(),
-            commit_age: status["epochs"]["ageSeconds"].as_f64().filter(|_| !status["epoch"].is_null()),
-            last_commit: last_commit(status).unwrap_or_else(|| "-".to_owned()),
-            edges: edges(old, &status["edges"], every),
+            pipeline: summary.id().to_string(),
+            phase: summary.phase.to_string(),
+            watermark_lag_seconds: summary.watermark_lag_seconds,
+            commit_age_seconds: summary.epoch.and(live.epochs.as_ref()).map(|epochs| epochs.age_seconds),
+            last_commit: output::or_dash(last_commit(status)),
+            edges: edges(old.map_or(&[], |old| &old.live.edges), &live.edges, every),
         }
     };
     now.iter().map(flow).collect()
 }
 
-fn edges(before: &Value, now: &Value, every: Duration) -> Vec<Edge> {
-    let items = |all: &Value| all.as_array().cloned().unwrap_or_default();
-    let old = items(before);
-    let edge = |edge: &Value| {
-        let was = old.iter().find(|e| e["name"] == edge["name"]);
-        let grown = |name: &str| {
-            let was = was.and_then(|e| e[name].as_f64()).unwrap_or_default();
-            (edge[name].as_f64().unwrap_or_default() - was).max(0.0) / every.as_secs_f64()
-        };
-        // Counters come with heartbeats, so what has grown may be of a little more than the time between two looks.
-        let senders = edge["senders"].as_u64().unwrap_or_default().max(1);
+fn edges(before: &[EdgeStatus], now: &[EdgeStatus], every: Duration) -> Vec<Edge> {
+    let edge = |edge: &EdgeStatus| {
+        let was = before.iter().find(|e| e.name == edge.name);
+        let rate =
+            |of: fn(&EdgeStatus) -> f64| (of(edge) - was.map_or(0.0, of)).max(0.0) / every.as_secs_f64();
         Edge {
-            name: edge["name"].as_str().unwrap_or_default().to_owned(),
-            rows_per_second: grown("rows"),
-            bytes_per_second: grown("bytes"),
-            credits_available: edge["creditsAvailable"].as_u64().unwrap_or_default(),
-            starved_share: (grown("starvedSeconds") / senders as f64).min(1.0),
+            name: edge.name.clone(),
+            rows_per_second: rate(|e| e.rows as f64),
+            bytes_per_second: rate(|e| e.bytes as f64),
+            credits_available: edge.credits_available,
+            // Counters come with heartbeats, so what has grown may be of a little more than the time between two looks.
+            starved_share: (rate(|e| e.starved_seconds) / f64::from(edge.senders.max(1))).min(1.0),
         }
     };
-    let mut edges: Vec<Edge> = items(now).iter().map(edge).collect();
+    let mut edges: Vec<Edge> = now.iter().map(edge).collect();
     edges.sort_by(|a, b| b.starved_share.total_cmp(&a.starved_share));
     edges
-}
-
-/// A line about an edge: its counters since the start.
-pub(super) fn edge(edge: &Value) -> [String; 5] {
-    [
-        edge["name"].as_str().unwrap_or_default().to_owned(),
-        edge["rows"].to_string(),
-        edge["bytes"].to_string(),
-        edge["creditsAvailable"].to_string(),
-        format!("{:.1} s", edge["starvedSeconds"].as_f64().unwrap_or_default()),
-    ]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::testing::{self, epochs};
 
     #[test]
     fn the_slow_edge_comes_first_and_a_new_start_counts_from_zero() {
         let status = |incarnation: u64, a: f64, b: f64| {
-            json!({"namespace": "d", "name": "p", "incarnation": incarnation, "phase": "running",
-                "watermarkLagSeconds": 7.5, "epoch": 3, "epochs": {"ageSeconds": 0.5}, "edges": [
-                {"name": "a", "rows": 10, "bytes": 100, "creditsAvailable": 5, "starvedSeconds": a},
-                {"name": "b", "rows": 20, "bytes": 200, "creditsAvailable": 0, "starvedSeconds": b},
-            ]})
+            testing::status(
+                json!({"namespace": "d", "name": "p", "incarnation": incarnation, "phase": "running",
+                    "watermarkLagSeconds": 7.5, "epoch": 3, "epochs": epochs(0.5, 1), "edges": [
+                    {"name": "a", "rows": 10, "bytes": 100, "batches": 1, "windowBytes": 5, "creditsAvailable": 5, "starvedSeconds": a},
+                    {"name": "b", "rows": 20, "bytes": 200, "batches": 1, "windowBytes": 5, "creditsAvailable": 0, "starvedSeconds": b},
+                ]}),
+            )
         };
         let seen = flows(&[status(1, 0.0, 1.0)], &[status(1, 0.2, 2.8)], Duration::from_secs(2));
-        assert_eq!((seen[0].watermark_lag, seen[0].commit_age), (Some(7.5), Some(0.5)));
+        assert_eq!((seen[0].watermark_lag_seconds, seen[0].commit_age_seconds), (Some(7.5), Some(0.5)));
         let slow = &seen[0].edges[0];
         assert_eq!((slow.name.as_str(), slow.rows_per_second), ("b", 0.0));
         assert!((slow.starved_share - 0.9).abs() < 1e-9);
         // Two tasks that wait all the time wait all the time, not twice that.
         let mut two = status(1, 0.0, 4.4);
-        two["edges"][1]["senders"] = json!(2);
+        two.live.edges[1].senders = 2;
         assert_eq!(
             flows(&[status(1, 0.0, 0.0)], &[two], Duration::from_secs(2))[0].edges[0].starved_share,
             1.0

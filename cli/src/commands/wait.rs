@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use conveyor_api::open::{History, Open, PipelineStatus, PipelineSummary};
+use conveyor_model::log::{Phase, What};
 use conveyor_model::{Error, PipelineId};
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Client;
@@ -34,41 +35,39 @@ pub(super) async fn wait(
     within: Duration,
 ) -> Result<(), Failure> {
     let end = Instant::now() + within;
-    let path = super::pipeline_path(id);
-    let is_job = client.get(&format!("{path}/plan")).await?["plan"]["mode"] == "job";
+    let is_job = client.plan(id).await?.is_job();
     // The epoch that was committed when the newest version was first seen to run.
     let mut first: Option<(u64, u64)> = None;
     let mut idle_since = None;
     let mut ran = false;
     loop {
-        let now = client.get(&format!("{path}/status")).await?;
-        let phase = now["phase"].as_str().unwrap_or_default();
-        let reason = now["reason"].as_str().unwrap_or("no reason is known");
+        let now = client.status(id).await?;
+        let PipelineSummary { phase, reason, incarnation, .. } = &now.summary;
+        let epoch = now.summary.epoch.unwrap_or_default();
         // What was paused before stays so, whatever is applied.
-        if phase == "failed" || (phase == "paused" && until == Until::Done && ran) {
+        if *phase == Phase::Failed || (*phase == Phase::Paused && until == Until::Done && ran) {
+            let reason = reason.as_deref().unwrap_or("no reason is known");
             let why = format!("the pipeline has stopped and is {phase}: {reason}");
             return Err(Error::runtime("pipeline-stopped", why).in_pipeline(id).into());
         }
-        if matches!(phase, "finished" | "paused") {
+        if matches!(phase, Open::Known(Phase::Finished | Phase::Paused)) {
             return Ok(());
         }
-        if matches!(phase, "running" | "degraded") && until == Until::Done && !is_job {
-            if first.is_none() && runs_newest(&client.get(&format!("{path}/history")).await?, &now) {
-                first = Some((number(&now["incarnation"]), number(&now["epoch"])));
+        if matches!(phase, Open::Known(Phase::Running | Phase::Degraded)) && until == Until::Done && !is_job {
+            if first.is_none() && runs_newest(&client.history(id).await?.value, &now.summary) {
+                first = Some((*incarnation, epoch));
             }
             let is_idle = first.is_some_and(|(incarnation, _)| is_idle(incarnation, &now));
             idle_since = is_idle.then(|| idle_since.unwrap_or_else(Instant::now));
             let is_settled =
                 |since: Instant| since.elapsed() >= IDLE_FOR || Instant::now() + LOOK_EVERY > end;
-            if first.is_some_and(|(_, epoch)| number(&now["epoch"]) > epoch)
-                || idle_since.is_some_and(is_settled)
-            {
+            if first.is_some_and(|(_, before)| epoch > before) || idle_since.is_some_and(is_settled) {
                 return Ok(());
             }
         }
         ran = true;
         if Instant::now() + LOOK_EVERY > end {
-            let reason = now["reason"].as_str().map_or(String::new(), |reason| format!(": {reason}"));
+            let reason = reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
             let so_far =
                 if is_job && until == Until::Done { "the job has not finished" } else { "it is not done" };
             let why = format!(
@@ -85,21 +84,15 @@ pub(super) async fn wait(
 }
 
 /// Whether the incarnation that runs was started with the newest version: until then the one before it is being left.
-fn runs_newest(history: &Value, now: &Value) -> bool {
-    let started = |change: &&Value| change["what"] == "start";
-    let last = history["changes"].as_array().and_then(|changes| changes.iter().rev().find(started));
+fn runs_newest(history: &History, now: &PipelineSummary) -> bool {
+    let last = history.changes.iter().rfind(|change| change.what == What::Start);
     // What is not remembered any more was long ago.
-    last.is_none_or(|last| last["incarnation"] == now["incarnation"] && last["version"] == now["version"])
+    last.is_none_or(|last| last.incarnation == now.incarnation && last.version == now.version)
 }
 
 /// Whether this incarnation has read all that there is.
-fn is_idle(incarnation: u64, now: &Value) -> bool {
-    let nodes = now["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
-    number(&now["incarnation"]) == incarnation && nodes.iter().any(|node| node["idle"] == true)
-}
-
-fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_default()
+fn is_idle(incarnation: u64, now: &PipelineStatus) -> bool {
+    now.summary.incarnation == incarnation && now.live.nodes.iter().any(|node| node.idle)
 }
 
 #[cfg(test)]
@@ -107,24 +100,24 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::commands::testing::{status, typed};
 
     #[test]
     fn what_still_runs_of_the_version_before_is_not_waited_for() {
-        let start = |incarnation: u64, version: u64| json!({"what": "start", "incarnation": incarnation, "version": version});
-        let plan = json!({"what": "plan", "incarnation": 1, "version": 2});
-        let now = |incarnation: u64| json!({"incarnation": incarnation, "version": 2});
-        assert!(!runs_newest(&json!({"changes": [start(1, 1), plan]}), &now(1)));
-        assert!(
-            !runs_newest(&json!({"changes": [start(1, 1), plan, start(2, 2)]}), &now(1)),
-            "read before it started"
-        );
-        assert!(runs_newest(&json!({"changes": [start(1, 1), plan, start(2, 2)]}), &now(2)));
-        assert!(runs_newest(&json!({"changes": []}), &now(2)));
+        let change = |what: &str, incarnation: u64, version: u64| json!({"what": what, "incarnation": incarnation, "version": version, "atUs": 0, "phase": "running", "reason": ""});
+        let changes = [change("start", 1, 1), change("plan", 1, 2), change("start", 2, 2)];
+        let history = |first: usize| typed(json!({"changes": changes[..first], "versions": []})).value;
+        let now = |incarnation: u64| status(json!({"incarnation": incarnation, "version": 2})).summary;
+        assert!(!runs_newest(&history(2), &now(1)));
+        assert!(!runs_newest(&history(3), &now(1)), "read before it started");
+        assert!(runs_newest(&history(3), &now(2)));
+        assert!(runs_newest(&history(0), &now(2)));
     }
 
     #[test]
     fn a_pipeline_is_idle_once_it_has_nothing_to_read() {
-        let now = |idle: bool| json!({"incarnation": 2, "nodes": [{"idle": idle}, {"idle": false}]});
+        let node = |idle: bool| json!({"name": "", "counters": {}, "rejected": {}, "idle": idle});
+        let now = |idle: bool| status(json!({"incarnation": 2, "nodes": [node(idle), node(false)]}));
         assert!(!is_idle(2, &now(false)));
         assert!(is_idle(2, &now(true)));
         assert!(!is_idle(1, &now(true)), "another start: nobody knows what it found");

@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use super::show::cluster_status;
 use super::types::ClusterStatus;
 use crate::controller::view;
 use crate::hub::{Hub, Leading};
@@ -224,7 +225,7 @@ impl Asker {
             Question::Pipelines => json(&look(leading, view::Question::Pipelines).await?),
             Question::Pipeline(id) => json(&look(leading, view::Question::Pipeline(id.clone())).await?),
             Question::Sidecars => json(&look(leading, view::Question::Sidecars).await?),
-            Question::Cluster => json(&ClusterStatus::of(log)),
+            Question::Cluster => json(&cluster_status(log)),
             Question::Logs(wanted) => json(&self.hub.lines(wanted)),
             Question::Restore => json(&self.hub.restores.status()),
             Question::AddRouter { id, address, expect } => {
@@ -249,7 +250,7 @@ impl Asker {
     async fn turn(&self, expect: Option<u64>) -> Result<SemaphorePermit<'_>> {
         let turn = self.turns.acquire().await.map_err(|_| not_leader())?;
         match expect {
-            Some(expect) if expect != ClusterStatus::of(self.hub.log()).tag() => {
+            Some(expect) if expect != cluster_status(self.hub.log()).tag() => {
                 Err(Error::new(Kind::Fenced, "stale-cluster", "other routers take part now"))
             }
             _ => Ok(turn),

@@ -12,6 +12,8 @@ use utoipa::ToSchema;
 
 use super::Control;
 
+pub use conveyor_api::status::Restored;
+
 /// The newest form: all that the log knows of a pipeline, whatever that is.
 pub(crate) const NEWEST: u64 = 2;
 
@@ -73,18 +75,6 @@ pub struct SavedPipeline {
     /// What the log knows of it.
     #[schema(value_type = Object)]
     pub state: PipelineState,
-}
-
-/// What came of a restore.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Restored {
-    /// Pipelines with a plan, as `namespace/name`.
-    pub pipelines: Vec<String>,
-    /// Those that were not wanted. Their numbers are kept, so that none is given again.
-    pub left_out: Vec<String>,
-    /// Name of the backup in the histories: the start of its SHA-256.
-    pub backup: String,
 }
 
 impl SavedPipeline {

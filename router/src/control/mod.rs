@@ -12,7 +12,6 @@ mod phases;
 mod plans;
 pub mod restore;
 mod show;
-pub mod types;
 
 use std::sync::Arc;
 
@@ -22,6 +21,8 @@ use conveyor_model::plan::Plan;
 use conveyor_model::{Clock, Error, Kind, PipelineId, Result};
 use conveyor_raft::ReplicatedLog;
 use conveyor_store::Store;
+
+pub use conveyor_api::status as types;
 
 use self::ask::Asker;
 pub use self::plans::{Accept, Apply, ApplyResult, PlanProposal};

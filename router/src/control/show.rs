@@ -188,7 +188,7 @@ impl Control {
 
     /// The routers, as this one sees them. Needs nobody else.
     pub fn own_status(&self) -> ClusterStatus {
-        ClusterStatus::of(self.log())
+        cluster_status(self.log())
     }
 
     /// Everything that is counted here: of the cluster only where this router leads it, so that nothing is counted twice.
@@ -327,60 +327,46 @@ fn placed(view: &PipelineView) -> Vec<PlacedTask> {
     placement.into_iter().map(one).collect()
 }
 
-impl ClusterStatus {
-    /// A number that differs where other routers take part, or in another role (FNV-1a, cut to what fits in an ETag).
-    pub fn tag(&self) -> u64 {
-        let text: String =
-            self.routers.iter().map(|r| format!("{} {} {}\n", r.id, r.address, r.role)).collect();
-        let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-        });
-        hash % 10_000_000_000_000_000
-    }
-
-    /// As a node of the log sees it.
-    pub(crate) fn of(log: &ReplicatedLog) -> Self {
-        let status = log.status();
-        let leadership = log.leadership();
-        // A leader that no majority answers leads nobody.
-        let followed = |leader: &u64| *leader != status.node || leadership.leads;
-        Self {
-            cluster: log.identity().cluster.clone(),
-            node: status.node,
-            term: status.term,
-            leader: status.leader.filter(followed),
-            last_entry: status.last,
-            applied_entry: status.applied,
-            snapshot_entry: status.snapshot,
-            log_version: status.level,
-            next_voters: status.next_voters,
-            standstill_seconds: status.standstill.map(|since| since.as_secs()),
-            routers: status.members.into_iter().map(|node| RouterStatus::of(node, status.last)).collect(),
-        }
+/// As a node of the log sees it.
+pub(crate) fn cluster_status(log: &ReplicatedLog) -> ClusterStatus {
+    let status = log.status();
+    let leadership = log.leadership();
+    // A leader that no majority answers leads nobody.
+    let followed = |leader: &u64| *leader != status.node || leadership.leads;
+    ClusterStatus {
+        cluster: log.identity().cluster.clone(),
+        node: status.node,
+        term: status.term,
+        leader: status.leader.filter(followed),
+        last_entry: status.last,
+        applied_entry: status.applied,
+        snapshot_entry: status.snapshot,
+        log_version: status.level,
+        next_voters: status.next_voters,
+        standstill_seconds: status.standstill.map(|since| since.as_secs()),
+        routers: status.members.into_iter().map(|node| router_status(node, status.last)).collect(),
     }
 }
 
-impl RouterStatus {
-    fn of(node: NodeStatus, last: Option<u64>) -> Self {
-        Self {
-            id: node.member.id,
-            address: node.member.address,
-            role: match node.role {
-                Role::Voter => VOTER.to_owned(),
-                Role::Learner => "learner".to_owned(),
-            },
-            matched_entry: node.matched,
-            lag_entries: node.matched.map(|matched| last.unwrap_or(0).saturating_sub(matched)),
-            answers: match node.reach {
-                Reach::Unknown => None,
-                Reach::Answers => Some(true),
-                Reach::Silent(_) => Some(false),
-            },
-            silent_seconds: match node.reach {
-                Reach::Silent(since) => Some(since.as_secs()),
-                Reach::Unknown | Reach::Answers => None,
-            },
-            log_version: node.level,
-        }
+fn router_status(node: NodeStatus, last: Option<u64>) -> RouterStatus {
+    RouterStatus {
+        id: node.member.id,
+        address: node.member.address,
+        role: match node.role {
+            Role::Voter => VOTER.to_owned(),
+            Role::Learner => "learner".to_owned(),
+        },
+        matched_entry: node.matched,
+        lag_entries: node.matched.map(|matched| last.unwrap_or(0).saturating_sub(matched)),
+        answers: match node.reach {
+            Reach::Unknown => None,
+            Reach::Answers => Some(true),
+            Reach::Silent(_) => Some(false),
+        },
+        silent_seconds: match node.reach {
+            Reach::Silent(since) => Some(since.as_secs()),
+            Reach::Unknown | Reach::Answers => None,
+        },
+        log_version: node.level,
     }
 }

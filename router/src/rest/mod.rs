@@ -18,7 +18,6 @@ mod pipelines;
 mod probes;
 mod problem;
 mod routers;
-pub mod views;
 
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::header::{CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
@@ -34,7 +33,7 @@ use utoipa_swagger_ui::SwaggerUi;
 
 use crate::control::Control;
 
-pub use page::Page;
+pub use conveyor_api::views::{self, Page};
 pub use problem::{PROBLEM_JSON, Problem};
 
 #[derive(OpenApi)]

@@ -12,21 +12,10 @@ use super::problem::Problem;
 use super::views::PlanObject;
 use crate::control::Control;
 
+pub use conveyor_api::views::ObjectKind as Kind;
+
 /// Plans that are read from the store at a time.
 const AT_ONCE: usize = 16;
-
-/// Kinds of objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// What rows are read from.
-    Source,
-    /// What happens to them.
-    Step,
-    /// Tables that steps ask.
-    Lookup,
-    /// What they are written to.
-    Sink,
-}
 
 /// A page of the objects of a kind.
 pub(super) async fn objects(

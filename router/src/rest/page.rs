@@ -1,8 +1,9 @@
 //! Lists in pages. A page's token is the key of its last item, so a list that changes meanwhile skips and repeats nothing.
 
 use axum::Json;
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
+pub(super) use conveyor_api::views::Page;
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::extract::digits;
 use super::problem::Problem;
@@ -24,17 +25,6 @@ pub(super) struct PageQuery {
     /// `nextPageToken` of the page before. Opaque.
     #[param(pattern = "^([0-9a-f]{2}){1,512}$", max_length = 1024, required = false, nullable = false)]
     page_token: Option<String>,
-}
-
-/// One page of a list.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Page<T> {
-    /// The items.
-    pub items: Vec<T>,
-    /// For the next page; absent on the last one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next_page_token: Option<String>,
 }
 
 impl PageQuery {

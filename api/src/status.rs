@@ -1,18 +1,19 @@
-//! What the façade takes and gives, in the form that REST and gRPC send.
+//! The state of pipelines, sidecars and routers, as REST serves it and as routers exchange it.
 
 use std::collections::BTreeMap;
 
-use conveyor_model::RowCounters;
 use conveyor_model::log::{Phase, What};
+use conveyor_model::{PipelineId, RowCounters};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::rest;
+use crate::views;
 
 /// A pipeline in a list.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct PipelineSummary {
+#[schema(bound = "")]
+pub struct PipelineSummary<P = Phase> {
     /// Namespace.
     pub namespace: String,
     /// Name.
@@ -20,8 +21,8 @@ pub struct PipelineSummary {
     /// Plan version.
     pub version: u64,
     /// Where it stands.
-    #[schema(value_type = rest::views::Phase)]
-    pub phase: Phase,
+    #[schema(value_type = views::Phase)]
+    pub phase: P,
     /// Why, where there is something to say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -40,13 +41,22 @@ pub struct PipelineSummary {
     pub sidecars: Vec<String>,
 }
 
+impl<P> PipelineSummary<P> {
+    /// Its namespace and name.
+    pub fn id(&self) -> PipelineId {
+        PipelineId::new(&self.namespace, &self.name)
+    }
+}
+
 /// All that is known of a pipeline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct PipelineStatus {
+#[schema(bound = "")]
+pub struct PipelineStatus<P = Phase> {
     /// As in lists.
     #[serde(flatten)]
-    pub summary: PipelineSummary,
+    #[schema(value_type = PipelineSummary)]
+    pub summary: PipelineSummary<P>,
     /// SHA-256 of the plan in hex.
     pub plan_sha256: String,
     /// The epoch between its begin and its commit.
@@ -129,7 +139,7 @@ pub struct NodeStatus {
     /// Name in the plan.
     pub name: String,
     /// Rows and bytes.
-    #[schema(value_type = rest::views::RowCounters)]
+    #[schema(value_type = views::RowCounters)]
     pub counters: RowCounters,
     /// Least watermark of its subtasks, microseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -297,13 +307,25 @@ pub struct ClusterStatus {
     pub routers: Vec<RouterStatus>,
 }
 
+impl ClusterStatus {
+    /// A number that differs where other routers take part, or in another role (FNV-1a, cut to what fits in an ETag).
+    pub fn tag(&self) -> u64 {
+        let text: String =
+            self.routers.iter().map(|r| format!("{} {} {}\n", r.id, r.address, r.role)).collect();
+        let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
+        });
+        hash % 10_000_000_000_000_000
+    }
+}
+
 /// What routers of the first release write, who do not say so.
 fn first_log_version() -> u32 {
     1
 }
 
 /// The role of a router that votes.
-pub(crate) const VOTER: &str = "voter";
+pub const VOTER: &str = "voter";
 
 /// A router.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -335,19 +357,20 @@ pub struct RouterStatus {
 /// Something that has happened to a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct HistoryEntry {
+#[schema(bound = "")]
+pub struct HistoryEntry<W = What, P = Phase> {
     /// When, microseconds since 1970.
     pub at_us: i64,
     /// What.
-    #[schema(value_type = rest::views::What)]
-    pub what: What,
+    #[schema(value_type = views::What)]
+    pub what: W,
     /// Plan version after it.
     pub version: u64,
     /// Incarnation after it.
     pub incarnation: u64,
     /// Phase after it.
-    #[schema(value_type = rest::views::Phase)]
-    pub phase: Phase,
+    #[schema(value_type = views::Phase)]
+    pub phase: P,
     /// Why.
     pub reason: String,
 }
@@ -367,9 +390,69 @@ pub struct VersionEntry {
 /// What the log remembers of a pipeline, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct History {
+#[schema(bound = "")]
+pub struct History<W = What, P = Phase> {
     /// Changes.
-    pub changes: Vec<HistoryEntry>,
+    #[schema(value_type = Vec<HistoryEntry>)]
+    pub changes: Vec<HistoryEntry<W, P>>,
     /// Versions to which it can be rolled back.
     pub versions: Vec<VersionEntry>,
+}
+
+/// A line of the log of a process.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LogLine {
+    /// When, microseconds since 1970.
+    pub at_us: i64,
+    /// Who says it: `router 1` or a sidecar's name.
+    pub process: String,
+    /// `error`, `warn` or `info`.
+    pub level: String,
+    /// `namespace/name` of the pipeline that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pipeline: Option<String>,
+    /// Name of the node in the plan that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<String>,
+    /// What it says.
+    pub text: String,
+}
+
+/// Which lines are wanted.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct LineFilter {
+    /// Those about this pipeline, `namespace/name`.
+    pub pipeline: Option<String>,
+    /// Those about this node of it.
+    pub step: Option<String>,
+    /// Those of this process.
+    pub process: Option<String>,
+    /// Those later than this, microseconds since 1970.
+    pub after_us: Option<i64>,
+    /// At most so many, the newest.
+    pub limit: usize,
+}
+
+impl LineFilter {
+    /// Whether a line is wanted.
+    pub fn picks(&self, line: &LogLine) -> bool {
+        let same = |wanted: &Option<String>, is: Option<&String>| wanted.is_none() || wanted.as_ref() == is;
+        same(&self.pipeline, line.pipeline.as_ref())
+            && same(&self.step, line.step.as_ref())
+            && same(&self.process, Some(&line.process))
+            && self.after_us.is_none_or(|after| line.at_us > after)
+    }
+}
+
+/// What came of a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Restored {
+    /// Pipelines with a plan, as `namespace/name`.
+    pub pipelines: Vec<String>,
+    /// Those that were not wanted. Their numbers are kept, so that none is given again.
+    pub left_out: Vec<String>,
+    /// Name of the backup in the histories: the start of its SHA-256.
+    pub backup: String,
 }

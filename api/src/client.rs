@@ -1,29 +1,31 @@
 //! The REST API of a cluster: any router that answers, problems as errors.
 
+mod routes;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::{Error, Kind, Result, nested};
 use conveyor_net::{Dialer, Expect, Protocol, Role, Tls};
-use conveyor_router::rest::views::Finding;
 use futures::future::join_all;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, ETAG, HOST, IF_MATCH};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use serde::Deserialize as _;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use super::context::Target;
-use crate::manifests::{Bundle, Failure};
+pub use self::routes::{Action, ChangeOptions, Typed};
+use crate::views::Finding;
 
 /// Time for an answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(40);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// Time for a router to answer a question while there are others to ask: one that stands still or is cut off gives no answer.
-const NEXT_AFTER: Duration = Duration::from_secs(5);
+const FAILOVER_AFTER: Duration = Duration::from_secs(5);
 /// Longest answer, in bytes.
 const MAX_ANSWER: usize = 64 << 20;
 /// Pages of a list that are read at most.
@@ -34,13 +36,27 @@ const NOT_HTTP: &str = "answer-not-http";
 /// How an alert of TLS begins.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
+/// How a cluster is reached.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Target {
+    /// `http://host:port` or `https://host:port` of routers; any of them answers for all.
+    pub endpoints: Vec<String>,
+    /// Certificate of the authority that the routers' certificates come from, PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<PathBuf>,
+    /// File with a bearer token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_file: Option<PathBuf>,
+}
+
 /// A client of one cluster.
 pub struct Client {
     dialer: Dialer,
     /// `host:port` of routers.
     endpoints: Vec<String>,
     token: Option<String>,
-    next_after: Duration,
+    failover_after: Duration,
 }
 
 /// What a router answered.
@@ -58,7 +74,7 @@ impl Client {
     /// # Errors
     /// `BadInput` for an endpoint that is no URL, for a file that cannot be read, and where `http://` and `https://` are mixed.
     pub fn new(target: &Target) -> Result<Self> {
-        Self::speaking(target, ["http", "https"])
+        Self::with_schemes(target, ["http", "https"])
     }
 
     /// A client of one process that serves Arrow Flight at `grpc://host:port` or `grpc+tls://host:port`, and no REST.
@@ -66,17 +82,21 @@ impl Client {
     /// # Errors
     /// As [`Client::new`].
     pub fn of_process(target: &Target) -> Result<Self> {
-        Self::speaking(target, ["grpc", "grpc+tls"])
+        Self::with_schemes(target, ["grpc", "grpc+tls"])
     }
 
     /// A client of endpoints with the first scheme, or with the second and TLS.
-    fn speaking(target: &Target, schemes: [&str; 2]) -> Result<Self> {
+    fn with_schemes(target: &Target, schemes: [&str; 2]) -> Result<Self> {
         let mut endpoints = Vec::new();
         let mut secure = None;
         for endpoint in &target.endpoints {
             let (scheme, address) =
-                endpoint.trim_end_matches('/').split_once("://").ok_or_else(|| no_url(endpoint))?;
-            let tls = schemes.iter().position(|known| *known == scheme).ok_or_else(|| no_url(endpoint))? == 1;
+                endpoint.trim_end_matches('/').split_once("://").ok_or_else(|| invalid_endpoint(endpoint))?;
+            let tls = schemes
+                .iter()
+                .position(|known| *known == scheme)
+                .ok_or_else(|| invalid_endpoint(endpoint))?
+                == 1;
             if address.contains('@') {
                 let why = "an endpoint has a name or a password in it, which is not shown here";
                 return Err(Error::bad_input("endpoint-credentials", why)
@@ -84,7 +104,7 @@ impl Client {
             }
             let address_is_one = conveyor_net::check_address(address).is_ok();
             if !address_is_one || secure.replace(tls).is_some_and(|before| before != tls) {
-                return Err(no_url(endpoint));
+                return Err(invalid_endpoint(endpoint));
             }
             endpoints.push(address.to_owned());
         }
@@ -109,7 +129,7 @@ impl Client {
             None => None,
         };
         let token = token.map(|text| text.trim().to_owned());
-        Ok(Self { dialer: Dialer::new(tls), endpoints, token, next_after: NEXT_AFTER })
+        Ok(Self { dialer: Dialer::new(tls), endpoints, token, failover_after: FAILOVER_AFTER })
     }
 
     /// `host:port` of what it is a client of.
@@ -171,32 +191,22 @@ impl Client {
         body: Option<&Value>,
         if_match: Option<u64>,
     ) -> Result<Reply> {
-        self.try_all(method, path, body, if_match).await.map_err(|refused| refused.error)
+        self.try_all(method, path, body, if_match).await.map_err(Error::from)
     }
 
     /// The same with manifests in the body.
     ///
     /// # Errors
     /// What is wrong with them, at its place; else as [`Client::send`].
-    pub async fn send_manifest(
+    pub async fn send_manifest<M: ManifestOrigin>(
         &self,
         method: Method,
         path: &str,
         body: &Value,
         if_match: Option<u64>,
-        manifest: &Bundle,
-    ) -> Result<Reply, Failure> {
-        self.try_all(method, path, Some(body), if_match).await.map_err(|Denial { error, findings }| {
-            if findings.is_empty() {
-                return Failure::Error(error);
-            }
-            let found = findings.into_iter().map(|one| manifest.diagnostic(one)).collect();
-            if error.kind() == Kind::Unavailable {
-                Failure::Unreachable(found)
-            } else {
-                Failure::Diagnostics(found)
-            }
-        })
+        manifest: &M,
+    ) -> Result<Reply, M::Error> {
+        self.try_all(method, path, Some(body), if_match).await.map_err(|rejection| manifest.locate(rejection))
     }
 
     async fn try_all(
@@ -205,12 +215,12 @@ impl Client {
         path: &str,
         body: Option<&Value>,
         if_match: Option<u64>,
-    ) -> Result<Reply, Denial> {
+    ) -> Result<Reply, Rejection> {
         let (mut last, mut refused) = (None, None);
-        let asks = method == Method::GET;
+        let is_read = method == Method::GET;
         for (nth, endpoint) in self.endpoints.iter().enumerate() {
             let others = nth + 1 < self.endpoints.len();
-            let within = if asks && others { self.next_after } else { ANSWER_WITHIN };
+            let within = if is_read && others { self.failover_after } else { REQUEST_TIMEOUT };
             let connection =
                 match self.dialer.dial(endpoint, &Expect::Role(Role::Router), Protocol::Http1).await {
                     Ok(connection) => connection,
@@ -220,29 +230,31 @@ impl Client {
                     }
                 };
             let request = self.request(endpoint, method.clone(), path, body, if_match)?;
-            match timeout(within, ask(connection, request)).await {
+            match timeout(within, exchange(connection, request)).await {
                 Ok(Ok((status, version, body))) if status.is_success() => return Ok(Reply { body, version }),
                 // This router has no leader to pass the request to; another one may.
                 Ok(Ok((StatusCode::SERVICE_UNAVAILABLE, _, body))) => {
                     refused = Some(problem(endpoint, StatusCode::SERVICE_UNAVAILABLE, &body))
                 }
                 Ok(Ok((status, _, body))) => return Err(problem(endpoint, status, &body)),
-                Ok(Err(error)) => match self.or_tls(endpoint, error).await {
-                    error if asks || error.kind() == Kind::BadInput => last = Some(error.in_split(endpoint)),
-                    error => return Err(unsure(error.in_split(endpoint)).into()),
+                Ok(Err(error)) => match self.explain_tls(endpoint, error).await {
+                    error if is_read || error.kind() == Kind::BadInput => {
+                        last = Some(error.in_split(endpoint))
+                    }
+                    error => return Err(outcome_unknown(error.in_split(endpoint)).into()),
                 },
-                Err(_) if asks => last = Some(silent(endpoint, within)),
-                Err(_) => return Err(unsure(silent(endpoint, within)).into()),
+                Err(_) if is_read => last = Some(timed_out(endpoint, within)),
+                Err(_) => return Err(outcome_unknown(timed_out(endpoint, within)).into()),
             }
         }
         if let Some(wrong) = last.take_if(|cause| cause.kind() == Kind::BadInput) {
             return Err(wrong.into());
         }
-        Err(self.why_not(refused, last).await)
+        Err(self.diagnose(refused, last).await)
     }
 
     /// The same error; where a plain request has met TLS, with what to do about it.
-    async fn or_tls(&self, endpoint: &str, error: Error) -> Error {
+    async fn explain_tls(&self, endpoint: &str, error: Error) -> Error {
         if self.dialer.is_tls() || error.code() != NOT_HTTP || !self.answers_in_tls(endpoint).await {
             return error;
         }
@@ -261,11 +273,11 @@ impl Client {
             connection.read_exact(&mut answer).await.ok()?;
             Some(answer == TLS_ALERT)
         };
-        timeout(self.next_after, asked).await.ok().flatten() == Some(true)
+        timeout(self.failover_after, asked).await.ok().flatten() == Some(true)
     }
 
     /// Why no router could do it: asks each how it stands.
-    async fn why_not(&self, refused: Option<Denial>, last: Option<Error>) -> Denial {
+    async fn diagnose(&self, refused: Option<Rejection>, last: Option<Error>) -> Rejection {
         let stand = join_all(self.endpoints.iter().map(|endpoint| self.is_ready(endpoint))).await;
         let of = |answers: bool| {
             let some = self.endpoints.iter().zip(&stand).filter(|(_, ready)| ready.is_some() == answers);
@@ -286,7 +298,7 @@ impl Client {
                 let why = format!("the cluster has not answered, although {here} can serve now");
                 Error::new(Kind::Unavailable, "cluster-unanswered", why).help("try again")
             };
-            return refused.or(last.map(Denial::from)).unwrap_or_else(|| passing().into());
+            return refused.or(last.map(Rejection::from)).unwrap_or_else(|| passing().into());
         }
         // It has heard so from the leader, which none of these routers is or knows.
         if let Some(removed) = refused.filter(|refused| refused.error.code() == "router-removed") {
@@ -307,9 +319,9 @@ impl Client {
             let connection =
                 self.dialer.dial(endpoint, &Expect::Role(Role::Router), Protocol::Http1).await.ok()?;
             let request = self.request(endpoint, Method::GET, "/readyz", None, None).ok()?;
-            ask(connection, request).await.ok()
+            exchange(connection, request).await.ok()
         };
-        let (status, ..) = timeout(self.next_after, asked).await.ok()??;
+        let (status, ..) = timeout(self.failover_after, asked).await.ok()??;
         Some(status.is_success())
     }
 
@@ -345,7 +357,7 @@ impl Client {
     }
 }
 
-async fn ask(
+async fn exchange(
     connection: conveyor_net::Connection,
     request: Request<Full<Bytes>>,
 ) -> Result<(StatusCode, Option<u64>, Value)> {
@@ -376,20 +388,37 @@ async fn ask(
 }
 
 /// Why a request was refused.
-struct Denial {
-    error: Error,
+#[derive(Debug)]
+pub struct Rejection {
+    /// The router's error, or why no router answered.
+    pub error: Error,
     /// What is wrong with the manifest that was sent.
-    findings: Vec<Finding>,
+    pub findings: Vec<Finding>,
 }
 
-impl From<Error> for Denial {
+/// Where the text of a manifest came from.
+pub trait ManifestOrigin {
+    /// The caller's error type.
+    type Error;
+
+    /// Maps the lines of a rejection's findings back to their origin.
+    fn locate(&self, rejection: Rejection) -> Self::Error;
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Self {
+        rejection.error
+    }
+}
+
+impl From<Error> for Rejection {
     fn from(error: Error) -> Self {
         Self { error, findings: Vec::new() }
     }
 }
 
 /// A problem document as an error.
-fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Denial {
+fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Rejection {
     let kind = match status {
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => {
             Kind::Unavailable
@@ -412,19 +441,19 @@ fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Denial {
         }
         None => error,
     };
-    Denial { error, findings: Vec::deserialize(&body["findings"]).unwrap_or_default() }
+    Rejection { error, findings: Vec::deserialize(&body["findings"]).unwrap_or_default() }
 }
 
-fn silent(endpoint: &str, within: Duration) -> Error {
+fn timed_out(endpoint: &str, within: Duration) -> Error {
     Error::new(Kind::Unavailable, "router-silent", format!("the router did not answer within {within:?}"))
         .in_split(endpoint)
 }
 
-fn unsure(error: Error) -> Error {
+fn outcome_unknown(error: Error) -> Error {
     error.help("the change may or may not have been made: check before you try again")
 }
 
-fn no_url(endpoint: &str) -> Error {
+fn invalid_endpoint(endpoint: &str) -> Error {
     Error::bad_input("endpoint", format!("`{endpoint}` is not an endpoint of a cluster"))
         .help("write https://host:port or http://host:port, all of one kind; ports go up to 65535")
 }

@@ -12,7 +12,7 @@ async fn of_a_silent_router_and_another() -> (Client, [TcpListener; 2]) {
     let url = |l: &TcpListener| format!("http://{}", l.local_addr().expect("bound"));
     let endpoints = listeners.iter().map(url).collect();
     let mut client = Client::new(&Target { endpoints, ca: None, token_file: None }).expect("a client");
-    client.next_after = Duration::from_millis(50);
+    client.failover_after = Duration::from_millis(50);
     (client, listeners)
 }
 
@@ -87,4 +87,40 @@ async fn without_a_majority_it_is_said_who_answers_and_who_does_not() {
     assert!(error.message().contains(&format!("that answer: {here};")), "{error}");
     assert!(error.message().contains(&format!("that do not: {gone}")), "{error}");
     answering.await.expect("asked twice");
+}
+
+/// A client of a router that answers one request with this document, and the line of that request.
+async fn answering(document: &Value) -> (Client, tokio::task::JoinHandle<String>) {
+    let (client, [router, _]) = of_a_silent_router_and_another().await;
+    let body = document.to_string();
+    let request = tokio::spawn(async move {
+        let (mut stream, _) = router.accept().await.expect("asked");
+        let mut request = [0; 1024];
+        let length = stream.read(&mut request).await.expect("a request");
+        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(answer.as_bytes()).await.expect("answered");
+        String::from_utf8_lossy(&request[..length]).lines().next().expect("a line").to_owned()
+    });
+    (Client { failover_after: FAILOVER_AFTER, ..client }, request)
+}
+
+#[tokio::test]
+async fn fields_and_enum_values_of_a_newer_router_are_kept() {
+    let sent = serde_json::json!({"namespace": "a", "name": "b c", "version": 1, "phase": "scaling", "incarnation": 1, "sidecars": [],
+        "planSha256": "", "epochsFailed": 0, "tasks": [], "backlog": 7});
+    let (client, request) = answering(&sent).await;
+    let status = client.status(&conveyor_model::PipelineId::new("a", "b c")).await.expect("a status");
+    assert_eq!(request.await.expect("asked"), "GET /v1/pipelines/a/b%20c/status HTTP/1.1");
+    assert_eq!(status.summary.phase.to_string(), "scaling");
+    assert_eq!(status.json, sent);
+}
+
+#[tokio::test]
+async fn fields_that_an_older_router_lacks_have_defaults() {
+    let sent = serde_json::json!({"cluster": "c", "node": 1, "term": 1, "routers": [{"id": 1, "address": "a:1", "role": "voter"}]});
+    let cluster = answering(&sent).await.0.cluster().await.expect("a cluster");
+    assert!(cluster.is_of_first_release() && cluster.log_version == 1);
+    assert_eq!(cluster.json, sent);
+    let error = answering(&sent).await.0.logs(&Default::default()).await.expect_err("no list");
+    assert_eq!(error.code(), "answer-malformed");
 }

@@ -1,4 +1,4 @@
-//! What REST shows and takes besides the types of [`crate::control`], and words of the model as schemas.
+//! Request bodies, plans and their changes, and the OpenAPI schemas of the model's types.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -27,6 +27,30 @@ pub enum Phase {
     Finished,
 }
 
+/// One page of a list.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Page<T> {
+    /// The items.
+    pub items: Vec<T>,
+    /// For the next page; absent on the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+}
+
+/// Kinds of objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ObjectKind {
+    /// What rows are read from.
+    Source,
+    /// What happens to them.
+    Step,
+    /// Tables that steps ask.
+    Lookup,
+    /// What they are written to.
+    Sink,
+}
+
 /// An object that pipelines are made of.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -43,9 +67,10 @@ pub struct PlanObject {
 }
 
 /// What changes from one plan to the next.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Changes {
+#[schema(bound = "")]
+pub struct Changes<A = ChangeAction, V = Verdict> {
     /// Objects to add, including the new halves of replacements.
     pub to_add: u64,
     /// Objects to change.
@@ -53,23 +78,33 @@ pub struct Changes {
     /// Objects to destroy, including the old halves of replacements.
     pub to_destroy: u64,
     /// Changed objects.
-    pub objects: Vec<ObjectChange>,
+    #[schema(value_type = Vec<ObjectChange>)]
+    pub objects: Vec<ObjectChange<A>>,
     /// What becomes of state.
-    pub state: Vec<StateChange>,
+    #[schema(value_type = Vec<StateChange>)]
+    pub state: Vec<StateChange<V>>,
     /// What would be lost, a sentence each; applied only with `acceptStateLoss`.
     pub state_loss: Vec<String>,
+}
+
+impl Default for Changes {
+    fn default() -> Self {
+        Self { to_add: 0, to_change: 0, to_destroy: 0, objects: vec![], state: vec![], state_loss: vec![] }
+    }
 }
 
 /// The change of one object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct ObjectChange {
+#[schema(bound = "")]
+pub struct ObjectChange<A = ChangeAction> {
     /// `pipeline`, `source`, `step`, `lookup` or `sink`.
     pub kind: String,
     /// Name; for a step its id.
     pub name: String,
     /// What happens to it.
-    pub action: ChangeAction,
+    #[schema(value_type = ChangeAction)]
+    pub action: A,
     /// Which fields, for `change` and `replace`.
     pub fields: Vec<FieldChange>,
 }
@@ -105,7 +140,8 @@ pub struct FieldChange {
 /// What becomes of one piece of state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct StateChange {
+#[schema(bound = "")]
+pub struct StateChange<V = Verdict> {
     /// Whose: a source, a step or a sink.
     pub kind: String,
     /// Its name.
@@ -113,7 +149,8 @@ pub struct StateChange {
     /// `positions of the source flights`.
     pub what: String,
     /// What becomes of it.
-    pub verdict: Verdict,
+    #[schema(value_type = Verdict)]
+    pub verdict: V,
     /// Why, and what would be lost.
     pub reason: String,
 }
@@ -216,7 +253,8 @@ pub struct RollbackBody {
 /// What applying a manifest did, or would do.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct AppliedPipeline {
+#[schema(bound = "")]
+pub struct AppliedPipeline<P = conveyor_model::log::Phase, A = ChangeAction, V = Verdict> {
     /// Namespace.
     pub namespace: String,
     /// Name.
@@ -228,11 +266,12 @@ pub struct AppliedPipeline {
     /// Where the pipeline stands; absent where there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Phase>)]
-    pub phase: Option<conveyor_model::log::Phase>,
+    pub phase: Option<P>,
     /// SHA-256 in hex of what the manifest makes of it now.
     pub plan_sha256: String,
     /// What changed.
-    pub changes: Changes,
+    #[schema(value_type = Changes)]
+    pub changes: Changes<A, V>,
     /// The typed plan, for people.
     pub explanation: String,
     /// The same, with what each step changes in place of whole schemas. Routers of the first release do not say it.
@@ -268,6 +307,20 @@ pub struct PlanDocument {
     /// The folder from which the router takes relative paths. Routers of the first release do not say it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
+}
+
+/// Parts of the plan that can be read even if a newer router wrote it.
+impl PlanDocument {
+    /// Whether the pipeline ends when its sources do.
+    pub fn is_job(&self) -> bool {
+        self.plan["mode"] == "job"
+    }
+
+    /// The names of its edges.
+    pub fn edge_names(&self) -> Vec<&str> {
+        let edges = self.plan["edges"].as_array().into_iter().flatten();
+        edges.filter_map(|edge| edge["name"].as_str()).collect()
+    }
 }
 
 /// An object in the store.

@@ -14,14 +14,13 @@ pub mod logging;
 pub mod machine;
 pub mod manifests;
 pub mod metrics_server;
-pub mod node;
 pub mod output;
 pub mod probes;
 pub mod process;
 pub mod progress;
-pub mod replay;
 pub mod settings;
 pub mod signals;
 pub mod summary;
 
+pub use conveyor_control::{node, replay};
 pub use entry::main;

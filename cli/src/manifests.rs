@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use conveyor_api::client::{ManifestOrigin, Rejection};
 use conveyor_api::views::Finding;
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::Plan;
-use conveyor_model::{Error, Kind, PipelineId, Positions, Result};
+use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_planner::{Diagnostic, Document, ManifestText, Severity};
 use conveyor_router::manifests::Selection;
 use serde::Deserialize as _;
 
+pub use conveyor_control::node::Known;
 pub use conveyor_router::manifests::{Failure, Loaded};
 
 use crate::args::{Files, NAMESPACE};
@@ -28,17 +28,6 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 /// All mistakes of all documents at once, or the first file that cannot be read.
 pub async fn load(files: &Files, registry: &Registry, look_outside: bool) -> Result<Loaded, Failure> {
     load_on(files, registry, look_outside, Known::default()).await
-}
-
-/// What is known of pipelines that go on.
-#[derive(Debug, Default)]
-pub struct Known {
-    /// Plans of before: inferred columns keep the types that they have there.
-    pub plans: BTreeMap<PipelineId, Plan>,
-    /// Plans of jobs that take new types: their columns keep their order.
-    pub ended: BTreeMap<PipelineId, Plan>,
-    /// Where their sources go on.
-    pub positions: BTreeMap<PipelineId, Positions>,
 }
 
 /// The same for pipelines that go on.

@@ -1,12 +1,13 @@
 //! Rows and documents on standard output.
 
-pub mod readable;
 mod stream;
 
 use std::io::{IsTerminal, Write};
 
 use arrow::array::RecordBatch;
 use conveyor_model::{Error, Result};
+
+pub use conveyor_control::letters::readable;
 
 pub use self::stream::Rows;
 use crate::args::Format;

@@ -120,6 +120,13 @@ pub struct Manifest {
     pub written_us: i64,
 }
 
+impl Manifest {
+    /// Where all sources resume after this epoch.
+    pub fn positions(&self) -> Positions {
+        self.tasks.iter().flat_map(|task| task.ack.positions.clone()).collect()
+    }
+}
+
 /// An ack together with its node's name, which outlives a change of the plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -32,8 +32,7 @@ pub struct Selection {
 
 /// Where all sources of a pipeline go on after an epoch.
 pub fn positions(manifest: &Manifest) -> Positions {
-    let tasks = manifest.tasks.iter().flat_map(|task| &task.ack.positions);
-    tasks.map(|(split, state)| (split.clone(), state.clone())).collect()
+    manifest.positions()
 }
 
 /// Compiled pipelines and what was said about them.

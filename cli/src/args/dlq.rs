@@ -1,46 +1,11 @@
 //! Arguments of `dlq`.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use clap::{Args as ClapArgs, Subcommand};
+pub use conveyor_control::letters::Lives;
 
 use super::{ClusterArgs, DataDir, Files, Format};
-
-/// Which lives of a pipeline are meant.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Lives {
-    /// All.
-    All,
-    /// Only dead letters that name no life.
-    Unnamed,
-    /// Those whose ids begin so.
-    Named(String),
-}
-
-impl FromStr for Lives {
-    type Err = Infallible;
-
-    fn from_str(text: &str) -> Result<Self, Infallible> {
-        Ok(match text {
-            "all" => Self::All,
-            "none" => Self::Unnamed,
-            id => Self::Named(id.to_owned()),
-        })
-    }
-}
-
-impl Lives {
-    /// Whether this life is meant; `life` is empty for what names none.
-    pub fn mean(&self, life: &str) -> bool {
-        match self {
-            Self::All => true,
-            Self::Unnamed => life.is_empty(),
-            Self::Named(id) => !life.is_empty() && life.starts_with(id),
-        }
-    }
-}
 
 /// `dlq …`.
 #[derive(Debug, Subcommand)]

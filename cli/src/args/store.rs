@@ -1,11 +1,14 @@
 //! `--store-settings`: how a process's object store is reached, in the words that manifests have for it.
 
+use std::path::Path;
+
+use conveyor_control::node::DataDirectory;
 use conveyor_model::Error;
 use conveyor_model::connector::{FieldKind, STORE_FIELDS};
 use conveyor_store::{Place, StoreOptions};
 use serde_json::{Map, Value, json};
 
-use super::parse_duration;
+use super::{DataDir, parse_duration};
 
 /// One setting, `KEY=VALUE`.
 #[derive(Debug, Clone)]
@@ -57,6 +60,22 @@ pub fn place(location: String, settings: &[StoreSetting]) -> Result<Place, Error
     }
     let said: Map<String, Value> = settings.iter().map(|s| (s.key.to_owned(), s.value.clone())).collect();
     Ok(Place { location, options: StoreOptions::of(&said.into())? })
+}
+
+impl DataDirectory for DataDir {
+    fn folder(&self) -> &Path {
+        &self.data_dir
+    }
+
+    fn store_place(&self) -> Result<Place, Error> {
+        let location =
+            self.store.clone().unwrap_or_else(|| self.data_dir.join("store").display().to_string());
+        place(location, &self.store_settings)
+    }
+
+    fn log_options(&self) -> conveyor_raft::Options {
+        crate::crash::log_options()
+    }
 }
 
 #[cfg(test)]

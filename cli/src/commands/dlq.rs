@@ -4,18 +4,20 @@ mod ls;
 
 use std::io::{BufRead, IsTerminal, Write};
 
-use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
+use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
+use conveyor_control::letters::{self, Condition, Purge};
 use conveyor_model::connector::Registry;
 use conveyor_model::{Error, Result, Watermark};
-use conveyor_store::dlq::{DeadLetterFile, schema};
+use conveyor_store::dlq::schema;
 use futures::StreamExt;
 
 use crate::args::{DlqArgs, DlqCommand, Format, Global};
 use crate::letters::lines::Lines;
-use crate::letters::{Condition, PassedOver, Place, filtered, places};
+use crate::letters::{PassedOver, places};
 use crate::manifests::Failure;
 use crate::output::{self, Rows, talk};
+use crate::replay::LetterChoice;
 use crate::replay::corrections::Corrections;
 
 /// Letters that are shown as text.
@@ -33,12 +35,8 @@ pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registr
         DlqCommand::Purge { dlq, filter, yes } => Ok(purge(&dlq, filter.as_deref(), yes).await?),
         DlqCommand::Replay { files, data, cluster, life, filter, from, dry_run } => {
             let corrections = from.as_deref().map(Corrections::read).transpose()?;
-            let wanted = super::replay::LetterChoice {
-                filter: filter.as_deref(),
-                life: life.as_ref(),
-                corrections,
-                dry_run,
-            };
+            let wanted =
+                LetterChoice { filter: filter.as_deref(), life: life.as_ref(), corrections, dry_run };
             super::replay::run(global, &files, (&data, &cluster), &wanted, registry).await
         }
     }
@@ -47,33 +45,14 @@ pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registr
 async fn show(args: &DlqArgs, filter: Option<&str>, all: bool, limit: Option<usize>) -> Result<()> {
     let condition = Condition::new(filter)?;
     let most = limit.unwrap_or(if args.output == Format::Text { SHOWN } else { usize::MAX });
-    let (mut left, mut shown, passed) = (most, Rows::new(args.output), PassedOver::default());
-    let (mut lines, mut more) = (Lines::default(), false);
-    'places: for place in places(args, &passed).await? {
-        let mut files = place.files().await?;
-        let standing = if all { None } else { Some(place.standing(&files).await?) };
-        files.sort_by(|a, b| (&b.date, b.epoch).cmp(&(&a.date, a.epoch)));
-        for file in files {
-            for mut batch in place.reader.read(&file).await? {
-                if let Some(standing) = &standing {
-                    batch = filtered(&batch, &standing.open(&file, &batch)?)?;
-                }
-                let picked = condition.pick(&batch)?;
-                more = picked.num_rows() > left;
-                let picked = picked.slice(0, picked.num_rows().min(left));
-                left -= picked.num_rows();
-                if args.output == Format::Text {
-                    (0..picked.num_rows())
-                        .try_for_each(|row| output::line(&letter(&picked, row, &mut lines)))?;
-                } else if picked.num_rows() > 0 {
-                    shown.write(&picked)?;
-                }
-                if more {
-                    break 'places;
-                }
-            }
+    let (mut shown, mut lines, passed) = (Rows::new(args.output), Lines::default(), PassedOver::default());
+    let print = |picked: RecordBatch| match args.output {
+        Format::Text => {
+            (0..picked.num_rows()).try_for_each(|row| output::line(&letter(&picked, row, &mut lines)))
         }
-    }
+        _ => shown.write(&picked),
+    };
+    let more = letters::select(&places(args, &passed).await?, &condition, all, most, print).await?;
     if args.output != Format::Text {
         shown.finish(RecordBatch::new_empty(schema::schema()))?;
     }
@@ -138,19 +117,8 @@ fn record_alone(mut raw: &[u8]) -> &[u8] {
 }
 
 async fn query(args: &DlqArgs, sql: &str) -> Result<()> {
-    let (mut streams, passed) = (Vec::new(), PassedOver::default());
-    for place in places(args, &passed).await? {
-        let files = place.files().await?;
-        streams.push(place.reader.stream(files));
-    }
-    let rows = futures::stream::iter(streams).flatten().boxed();
-    let tables = vec![("dead_letters".to_string(), schema::schema(), rows)];
-    let (found, mut batches) = conveyor_expr::query(sql, tables, QUERY_MEMORY).await.map_err(|e| {
-        let error = Error::bad_input(e.code, format!("the query: {}", e.message));
-        error.help(e.help.unwrap_or_else(|| {
-            "the table is called dead_letters; `DESCRIBE` is in docs/storage.md".to_string()
-        }))
-    })?;
+    let passed = PassedOver::default();
+    let (found, mut batches) = letters::query(places(args, &passed).await?, sql, QUERY_MEMORY).await?;
     let mut shown = Rows::new(args.output);
     while let Some(batch) = batches.next().await.transpose()? {
         shown.write(&batch)?;
@@ -163,47 +131,19 @@ async fn purge(args: &DlqArgs, filter: Option<&str>, yes: bool) -> Result<()> {
     let condition = Condition::new(filter)?;
     let passed = PassedOver::default();
     let places = places(args, &passed).await?;
-    let (mut found, mut work) = (0, Vec::new());
-    for place in &places {
-        for file in place.files().await? {
-            let (gone, _) = divide(place, &file, &condition).await?;
-            if gone > 0 {
-                found += gone;
-                work.push((place, file));
-            }
-        }
-    }
+    let purge = Purge::find(&places, &condition).await?;
+    let found = purge.rows;
     if found == 0 {
         talk("no dead letter to purge");
         return passed.end();
     }
-    if !yes && !confirmed(found, work.len())? {
+    if !yes && !confirmed(found, purge.files.len())? {
         talk("nothing was purged");
         return Ok(());
     }
-    for (place, file) in work {
-        // Read once more, so that only one file is in memory at a time.
-        let (_, keep) = divide(place, &file, &condition).await?;
-        place.reader.purge_except(&file, &keep).await?;
-    }
+    purge.run().await?;
     talk(format_args!("{found} dead letters purged"));
     passed.end()
-}
-
-/// How many rows of a file the condition picks, and the others.
-async fn divide(
-    place: &Place,
-    file: &DeadLetterFile,
-    condition: &Condition,
-) -> Result<(u64, Vec<RecordBatch>)> {
-    let (mut gone, mut keep) = (0, Vec::new());
-    for batch in place.reader.read(file).await? {
-        let mask = condition.mask(&batch);
-        gone += mask.true_count() as u64;
-        let stays: BooleanArray = mask.values().iter().map(|picked| Some(!picked)).collect();
-        keep.push(filtered(&batch, &stays)?);
-    }
-    Ok((gone, keep))
 }
 
 /// Asks on a terminal; elsewhere nobody can answer.

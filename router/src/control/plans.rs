@@ -141,7 +141,7 @@ impl Control {
             let state = conveyor_model::log::Log::read(self.log().as_ref(), &id).await.ok().flatten();
             let Some(committed) = state.and_then(|state| state.committed) else { continue };
             if let Ok(manifest) = self.0.store.read(&id, &committed.manifest).await {
-                all.insert(id, manifests::positions(&manifest));
+                all.insert(id, manifest.positions());
             }
         }
         all

@@ -11,7 +11,7 @@ use conveyor_store::dlq::schema::{ATTEMPTS, OPERATOR_ID, POSITION, RAW, ROW_INDE
 use conveyor_store::dlq::{LetterId, LetterKey, retype};
 use serde_json::Value;
 
-use crate::output::readable::edited;
+use crate::letters::readable::edited;
 
 /// What a file says of letters: only these are replayed, as they stand there.
 #[derive(Debug)]

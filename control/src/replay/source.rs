@@ -44,12 +44,13 @@ pub struct Config {
     /// Settings of the source that once failed to read these records; none for rows that were typed.
     pub source: Option<serde_json::Value>,
     /// Its connector.
-    #[serde(default = "at_first")]
+    #[serde(default = "first_release_connector")]
     pub connector: String,
 }
 
-fn at_first() -> String {
-    conveyor_connectors::REPLAYED_AT_FIRST.to_owned()
+/// The first release did not store the connector's name: it could replay only this one.
+fn first_release_connector() -> String {
+    "file".to_owned()
 }
 
 /// Lets the plan of a replay read its letters from another place.

@@ -1,22 +1,47 @@
 //! The embedded node: a single-voter log, an object store and the connectors, for commands that need no cluster.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use conveyor_connectors::EnvSecrets;
 use conveyor_engine::{EngineComponents, PreviousPlan, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{NodeOutput, Plan};
-use conveyor_model::{Clock as _, Error, Kind, PipelineId, Result, RowRef};
+use conveyor_model::{Clock as _, Error, Kind, PipelineId, Positions, Result, RowRef};
+use conveyor_objects::EnvSecrets;
 use conveyor_raft::{LogView, SingleVoterLog};
 use conveyor_store::dlq::{LetterId, LetterNumbers};
 use conveyor_store::{DeadLetterStore, Place, Store};
 
-use crate::args::DataDir;
-use crate::manifests::Known;
+/// The settings of a data directory.
+pub trait DataDirectory: Sync {
+    /// The folder of the log and of temporary files.
+    fn folder(&self) -> &Path;
+
+    /// The object store of plans, manifests and state.
+    ///
+    /// # Errors
+    /// If its settings are invalid.
+    fn store_place(&self) -> Result<Place>;
+
+    /// Settings of the log.
+    fn log_options(&self) -> conveyor_raft::Options {
+        conveyor_raft::Options::default()
+    }
+}
+
+/// What is known of pipelines that go on.
+#[derive(Debug, Default)]
+pub struct Known {
+    /// Plans of before: inferred columns keep the types that they have there.
+    pub plans: BTreeMap<PipelineId, Plan>,
+    /// Plans of jobs that take new types: their columns keep their order.
+    pub ended: BTreeMap<PipelineId, Plan>,
+    /// Where their sources go on.
+    pub positions: BTreeMap<PipelineId, Positions>,
+}
 
 /// A pipeline with its state and its current plan, or why that cannot be read.
 pub type StoredPipeline = (PipelineId, PipelineState, Result<Plan>);
@@ -27,7 +52,8 @@ pub struct Node {
     pub log: Arc<dyn Log>,
     /// Manifests, plans and state.
     pub store: Arc<Store>,
-    data: DataDir,
+    pub(crate) folder: PathBuf,
+    place: Place,
 }
 
 impl Node {
@@ -35,21 +61,22 @@ impl Node {
     ///
     /// # Errors
     /// If another process holds it, or it cannot be read or written.
-    pub async fn open(data: &DataDir) -> Result<Self> {
-        std::fs::create_dir_all(&data.data_dir).map_err(|e| {
+    pub async fn open(data: &impl DataDirectory) -> Result<Self> {
+        std::fs::create_dir_all(data.folder()).map_err(|e| {
             Error::bad_input("unwritable-data-dir", "the data directory cannot be created")
-                .in_split(data.data_dir.display())
+                .in_split(data.folder().display())
                 .because(e)
                 .help("give another one with --data-dir")
         })?;
-        let log = SingleVoterLog::open_with(&data.data_dir.join("log"), crate::crash::log_options())?;
-        let store = Store::open(Self::store_place(data)?)?;
-        Ok(Self { log: Arc::new(log), store: Arc::new(store), data: data.clone() })
+        let log = SingleVoterLog::open_with(&data.folder().join("log"), data.log_options())?;
+        let place = data.store_place()?;
+        let store = Store::open(place.clone())?;
+        Ok(Self { log: Arc::new(log), store: Arc::new(store), folder: data.folder().to_owned(), place })
     }
 
     /// Where the process may keep what memory has no room for. Nothing is left there.
     pub fn scratch(&self) -> PathBuf {
-        self.data.data_dir.join("scratch")
+        self.folder.join("scratch")
     }
 
     /// Looks at the data directory if there is one, as it is at this moment: also beside a process that uses it, and
@@ -57,36 +84,35 @@ impl Node {
     ///
     /// # Errors
     /// If it cannot be read.
-    pub async fn view(data: &DataDir) -> Result<Option<Self>> {
-        let folder = data.data_dir.join("log");
+    pub async fn view(data: &impl DataDirectory) -> Result<Option<Self>> {
+        let folder = data.folder().join("log");
         if !folder.is_dir() {
             return Ok(None);
         }
         let log = LogView::open(&folder)?;
-        let store = Store::open_existing(Self::store_place(data)?)?;
-        Ok(Some(Self { log: Arc::new(log), store: Arc::new(store), data: data.clone() }))
-    }
-
-    fn store_place(data: &DataDir) -> Result<Place> {
-        let location = data.store.clone();
-        let location = location.unwrap_or_else(|| data.data_dir.join("store").display().to_string());
-        crate::args::place(location, &data.store_settings)
+        let place = data.store_place()?;
+        let store = Store::open_existing(place.clone())?;
+        Ok(Some(Self { log: Arc::new(log), store: Arc::new(store), folder: data.folder().to_owned(), place }))
     }
 
     /// Where a plan's dead letters lie.
     ///
     /// # Errors
     /// `settings-invalid` for settings that are none of an object store.
-    pub fn dlq_place(data: &DataDir, plan: &Plan) -> Result<Place> {
-        conveyor_store::dlq::place(&Self::store_place(data)?, plan)
+    pub fn dlq_place(data: &impl DataDirectory, plan: &Plan) -> Result<Place> {
+        conveyor_store::dlq::place(&data.store_place()?, plan)
+    }
+
+    pub(crate) fn letters_place(&self, plan: &Plan) -> Result<Place> {
+        conveyor_store::dlq::place(&self.place, plan)
     }
 
     /// Where dead letters lie unless a plan says otherwise.
     ///
     /// # Errors
     /// As [`Node::dlq_place`].
-    pub fn usual_dlq_place(data: &DataDir) -> Result<Place> {
-        let store = Self::store_place(data)?;
+    pub fn usual_dlq_place(data: &impl DataDirectory) -> Result<Place> {
+        let store = data.store_place()?;
         Ok(Place { location: conveyor_store::dlq::usual_location(&store.location), ..store })
     }
 
@@ -95,7 +121,7 @@ impl Node {
     ///
     /// # Errors
     /// As for `view`.
-    pub async fn plans(data: &DataDir) -> Result<Option<Vec<StoredPipeline>>> {
+    pub async fn plans(data: &impl DataDirectory) -> Result<Option<Vec<StoredPipeline>>> {
         let Some(node) = Self::view(data).await? else { return Ok(None) };
         let mut plans = Vec::new();
         for (id, state) in node.log.list().await? {
@@ -108,14 +134,14 @@ impl Node {
     }
 
     /// What the next run goes on from. What is wrong with the directory is said when it is opened.
-    pub async fn continued(data: &DataDir, registry: &Registry) -> Known {
+    pub async fn continued(data: &impl DataDirectory, registry: &Registry) -> Known {
         let mut positions = BTreeMap::new();
         let plans = Self::plans(data).await.ok().flatten().unwrap_or_default();
         if let Ok(Some(node)) = Self::view(data).await {
             for (id, state, _) in &plans {
                 let Some(committed) = &state.committed else { continue };
                 if let Ok(manifest) = node.store.read(id, &committed.manifest).await {
-                    positions.insert(id.clone(), conveyor_router::manifests::positions(&manifest));
+                    positions.insert(id.clone(), manifest.positions());
                 }
             }
         }
@@ -137,7 +163,7 @@ impl Node {
     /// # Errors
     /// If the dead letters' place cannot be opened.
     pub fn components(&self, plan: &Plan, registry: Registry) -> Result<EngineComponents> {
-        let dlq = DeadLetterStore::new(Self::dlq_place(&self.data, plan)?, Arc::new(SystemClock::new()))?;
+        let dlq = DeadLetterStore::new(self.letters_place(plan)?, Arc::new(SystemClock::new()))?;
         Ok(self.components_with(dlq, registry))
     }
 
@@ -153,7 +179,7 @@ impl Node {
         tried: LetterNumbers,
         life: &str,
     ) -> Result<EngineComponents> {
-        let dlq = DeadLetterStore::new(Self::dlq_place(&self.data, plan)?, Arc::new(SystemClock::new()))?;
+        let dlq = DeadLetterStore::new(self.letters_place(plan)?, Arc::new(SystemClock::new()))?;
         let dlq = dlq.of_life(life).with_attempts(Arc::new(move |operator, row| {
             Ok(1 + tried.get(&letter_id(operator, row).key())?)
         }));
@@ -185,7 +211,7 @@ impl Node {
         let Some(plan) = self.store.plan_before(id, &committed.manifest, version).await? else {
             return Ok(None);
         };
-        let dlq = DeadLetterStore::new(Self::dlq_place(&self.data, &plan)?, Arc::new(SystemClock::new()))?;
+        let dlq = DeadLetterStore::new(self.letters_place(&plan)?, Arc::new(SystemClock::new()))?;
         Ok(Some(PreviousPlan { plan: Arc::new(plan), dlq: Arc::new(dlq) }))
     }
 

@@ -1,6 +1,9 @@
 //! Replay of dead letters: which rows, under which plan, from which source.
 
 pub mod corrections;
+mod job;
 pub mod letters_file;
 pub mod plan;
 pub mod source;
+
+pub use job::{Checkpoint, LetterChoice, Observer, Replay};

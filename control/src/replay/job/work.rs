@@ -20,13 +20,11 @@ use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{Era, LetterKey, schema};
 use tokio_util::sync::CancellationToken;
 
-use super::{FINISH, Newest, Replay};
-use crate::letters::{Lies, of_pipeline};
-use crate::output::talk;
+use super::{Checkpoint, FINISH, Replay};
+use crate::letters::{ClusterStorage, of_pipeline};
 use crate::replay::letters_file::{self, Writer};
 use crate::replay::plan::{Entry, derive};
-use crate::replay::source::{self, CONNECTOR};
-use crate::{exit, progress, summary};
+use crate::replay::source::{self, CONNECTOR, DeadLetterSource};
 
 impl Replay<'_> {
     /// A name that no other replay has, and the file for its letters.
@@ -51,7 +49,7 @@ impl Replay<'_> {
         let Err(error) = self.work(reader, id, era).await else { return Ok(()) };
         let (state, _) = self.node.current(id).await?;
         if state.committed.is_none()
-            && let Err(left) = self.take_back(reader, id).await
+            && let Err(left) = self.abort(reader, id).await
         {
             tracing::warn!("a replay that has failed keeps its letters until the next one: {left}");
         }
@@ -60,7 +58,7 @@ impl Replay<'_> {
 
     /// Ends the replays of this pipeline that an earlier process has begun. What keeps one from it is returned, once all were tried: it
     /// keeps its letters, and the others are free.
-    pub(super) async fn end_earlier(&self, reader: &DeadLetterReader) -> Result<Option<Error>> {
+    pub(super) async fn recover_interrupted(&self, reader: &DeadLetterReader) -> Result<Option<Error>> {
         let mut stuck = None;
         for (id, state) in self.node.log.list().await? {
             if state.plan.is_none() || id == self.plan.pipeline || !of_pipeline(&id, &self.plan.pipeline) {
@@ -68,15 +66,15 @@ impl Replay<'_> {
             }
             let ended = match &state.committed {
                 None => {
-                    talk(format_args!(
+                    self.observer.notice(format_args!(
                         "{id}: taken back, a replay that was interrupted before it had committed anything"
                     ));
-                    self.take_back(reader, &id).await
+                    self.abort(reader, &id).await
                 }
-                Some(committed) => self.cut_short(reader, &id, committed).await,
+                Some(committed) => self.finish_committed(reader, &id, committed).await,
             };
             if let Err(error) = ended.map_err(|e| e.in_pipeline(&id)) {
-                exit::report(&error);
+                self.observer.recovery_failed(&error);
                 stuck.get_or_insert(error);
             }
         }
@@ -84,7 +82,7 @@ impl Replay<'_> {
     }
 
     /// Ends a replay with the letters that it has committed.
-    async fn cut_short(
+    async fn finish_committed(
         &self,
         reader: &DeadLetterReader,
         id: &PipelineId,
@@ -94,12 +92,13 @@ impl Replay<'_> {
         let era = letters_file::era(&letters_file::open(&path)?);
         let now = self.own.iter().find(|own| own.life == era.life);
         if now.is_some_and(|now| now.since != era.since) {
-            talk(format_args!(
+            self.observer.notice(format_args!(
                 "{id}: dropped, a replay that was interrupted before the pipeline was reset: its rows were read again since"
             ));
-            return self.take_back(reader, id).await;
+            return self.abort(reader, id).await;
         }
-        talk(format_args!("{id}: ends a replay that was interrupted with what it has committed"));
+        self.observer
+            .notice(format_args!("{id}: ends a replay that was interrupted with what it has committed"));
         let manifest = self.node.store.read(id, &committed.manifest).await?;
         letters_file::keep(&path, source::delivered(&manifest))?;
         self.work(reader, id, &era).await
@@ -109,7 +108,7 @@ impl Replay<'_> {
     async fn work(&self, reader: &DeadLetterReader, id: &PipelineId, era: &Era) -> Result<()> {
         let (state, plan) = self.node.current(id).await?;
         let Some(mut plan) = plan else { return Ok(()) };
-        self.find_letters(&mut plan)?;
+        self.relocate_letters(&mut plan)?;
         // What has committed something has had its letters before.
         if state.committed.is_none() {
             self.claim(reader, id, era).await?;
@@ -118,12 +117,13 @@ impl Replay<'_> {
         for batch in self.letters(id)? {
             LetterKey::of(&batch?)?.into_iter().try_for_each(|id| tried.raise(id, |times| times + 1))?;
         }
-        let mut components =
-            self.node.components_of_replay(&plan, self.registry.clone(), tried, &era.life)?;
+        let mut registry = self.registry.clone();
+        registry.sources.insert(CONNECTOR, Arc::new(DeadLetterSource::new(self.registry.clone())));
+        let mut components = self.node.components_of_replay(&plan, registry, tried, &era.life)?;
         components.seed = self.seed(&plan).await?;
         let metrics = Arc::new(Metrics::new(&plan));
         let plan = Arc::new(plan);
-        let shown = progress::start(self.global, vec![(id.clone(), metrics.clone())]);
+        let ended = self.observer.started(id, metrics.clone());
         let shutdown = Shutdown { drain: CancellationToken::new(), stop: CancellationToken::new() };
         let end = conveyor_engine::run(
             plan.clone(),
@@ -135,7 +135,7 @@ impl Replay<'_> {
             shutdown,
         )
         .await;
-        shown.finish().await;
+        ended.await;
         let end = end?;
         if !end.finished {
             return Err(Error::runtime("replay-unfinished", "the replay has stopped before its end")
@@ -143,9 +143,7 @@ impl Replay<'_> {
         }
         reader.record_replayed(&self.plan.pipeline, &id.name, era, self.letters(id)?).await?;
         self.forget(id).await?;
-        if !self.global.quiet {
-            talk(summary::text(&plan, &end));
-        }
+        self.observer.finished(&plan, &end);
         Ok(())
     }
 
@@ -155,7 +153,7 @@ impl Replay<'_> {
     }
 
     /// The letters lie in the data directory, wherever that is by now.
-    fn find_letters(&self, plan: &mut Plan) -> Result<()> {
+    fn relocate_letters(&self, plan: &mut Plan) -> Result<()> {
         let file = self.file(&plan.pipeline).display().to_string();
         for node in &mut plan.nodes {
             if let NodeInput::Source(source) = &mut node.input
@@ -174,9 +172,9 @@ impl Replay<'_> {
         }
         let (of, mut missing) = (&self.plan.pipeline, None);
         loop {
-            let newest = match &self.committed {
-                Newest::Stays(manifest) => manifest.clone(),
-                Newest::Of(client) => Lies::of(client, of).await?.committed,
+            let newest = match &self.checkpoint {
+                Checkpoint::Fixed(manifest) => manifest.clone(),
+                Checkpoint::Latest(client) => ClusterStorage::of(client, of).await?.committed,
             };
             let Some(newest) = newest else { return Ok(None) };
             match self.node.store.read(of, &newest).await {
@@ -212,7 +210,7 @@ impl Replay<'_> {
     }
 
     /// A replay that has changed nothing, or nothing that counts any more, has never been.
-    async fn take_back(&self, reader: &DeadLetterReader, id: &PipelineId) -> Result<()> {
+    async fn abort(&self, reader: &DeadLetterReader, id: &PipelineId) -> Result<()> {
         reader.withdraw(&self.plan.pipeline, &id.name).await?;
         self.forget(id).await
     }
@@ -237,6 +235,6 @@ impl Replay<'_> {
     }
 
     fn file(&self, id: &PipelineId) -> PathBuf {
-        self.data.data_dir.join("replay").join(format!("{}.{}.arrow", id.namespace, id.name))
+        self.node.folder.join("replay").join(format!("{}.{}.arrow", id.namespace, id.name))
     }
 }

@@ -1,0 +1,33 @@
+//! SQL queries over dead letters.
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use conveyor_model::{Error, Result};
+use conveyor_store::dlq::schema;
+use futures::stream::{BoxStream, StreamExt};
+
+use super::Place;
+
+/// Runs a query over the table `dead_letters`, which holds the letters of all `places`, in at most `memory` bytes.
+///
+/// # Errors
+/// `BadInput` for a query that does not compile, or if a place cannot be listed.
+pub async fn query(
+    places: Vec<Place>,
+    sql: &str,
+    memory: usize,
+) -> Result<(SchemaRef, BoxStream<'static, Result<RecordBatch>>)> {
+    let mut streams = Vec::new();
+    for place in places {
+        let files = place.files().await?;
+        streams.push(place.reader.stream(files));
+    }
+    let rows = futures::stream::iter(streams).flatten().boxed();
+    let tables = vec![("dead_letters".to_string(), schema::schema(), rows)];
+    conveyor_expr::query(sql, tables, memory).await.map_err(|e| {
+        let error = Error::bad_input(e.code, format!("the query: {}", e.message));
+        error.help(e.help.unwrap_or_else(|| {
+            "the table is called dead_letters; `DESCRIBE` is in docs/storage.md".to_string()
+        }))
+    })
+}

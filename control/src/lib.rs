@@ -1,0 +1,9 @@
+//! Operations on a pipeline's stored data, for commands and servers alike: list, query, purge and replay dead letters.
+//!
+//! Nothing here prints or parses arguments. Results are returned, and a replay reports its progress to a [`replay::Observer`].
+
+#![warn(clippy::print_stderr, clippy::print_stdout)]
+
+pub mod letters;
+pub mod node;
+pub mod replay;

@@ -1,0 +1,324 @@
+//! Selects the dead letters of a replay and finds where they re-enter; `work` runs the job that replays them.
+
+mod work;
+
+use std::collections::btree_map::Entry as Place;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
+use arrow::datatypes::{Int64Type, SchemaRef};
+use conveyor_api::Client;
+use conveyor_engine::{Metrics, Summary};
+use conveyor_model::connector::Registry;
+use conveyor_model::manifest::ManifestRef;
+use conveyor_model::plan::Plan;
+use conveyor_model::{Error, PipelineId, Result};
+use conveyor_store::DeadLetterReader;
+use conveyor_store::dlq::{DeadLetterFile, Era, LetterKey, retype, schema};
+use futures::future::BoxFuture;
+
+use super::corrections::Corrections;
+use super::letters_file::Writer;
+use super::plan::Entry;
+use crate::letters::{Condition, Lives, all_eras, filtered, of_pipeline};
+use crate::node::Node;
+
+/// A replay of one pipeline's dead letters: each goes through the failed step again and into the same sinks, at most once.
+pub struct Replay<'a> {
+    /// Receives the progress.
+    pub observer: &'a dyn Observer,
+    /// Holds the replay's log and letters. Its store is the pipeline's.
+    pub node: &'a Node,
+    /// The plan that the rows re-enter.
+    pub plan: &'a Plan,
+    /// The connectors.
+    pub registry: &'a Registry,
+    /// Where stateful steps get their state from.
+    pub checkpoint: Checkpoint<'a>,
+    /// The dead letters that are the pipeline's own. What had failed before it began anew has failed again, or is in the output.
+    pub own: Vec<Era>,
+}
+
+/// A pipeline's newest committed epoch.
+pub enum Checkpoint<'a> {
+    /// Nothing runs meanwhile.
+    Fixed(Option<ManifestRef>),
+    /// The cluster goes on, and deletes the manifests of old epochs.
+    Latest(&'a Client),
+}
+
+/// Receives the progress of a replay.
+pub trait Observer: Sync {
+    /// A sentence for the user: which letters re-enter where, and which are skipped.
+    fn notice(&self, text: fmt::Arguments<'_>);
+
+    /// An interrupted replay could not be completed. The others continue, and the first such error is returned at the end.
+    fn recovery_failed(&self, error: &Error);
+
+    /// A job starts. The returned future is awaited once the job has ended, with or without success.
+    fn started(&self, id: &PipelineId, metrics: Arc<Metrics>) -> BoxFuture<'static, ()>;
+
+    /// A job has replayed its letters.
+    fn finished(&self, plan: &Plan, summary: &Summary);
+}
+
+/// What to do about a replay that was broken off.
+const FINISH: &str = "`dlq replay` finishes it on the machine and with the data directory where it was begun";
+
+/// Letters that re-enter together: same step, and all typed or all raw.
+type Groups = BTreeMap<(String, bool), Group>;
+
+/// Picked letters, which are in a file and not in memory.
+#[derive(Default)]
+struct Group {
+    rows: usize,
+    /// How many rows have which columns; none of those that never were typed.
+    columns: Vec<(SchemaRef, usize)>,
+    /// The replay that they are for, and its file; none in a dry run.
+    replay: Option<(PipelineId, Writer)>,
+}
+
+impl Group {
+    /// Notes picked letters, all of which have one schema.
+    fn add(&mut self, letters: &RecordBatch) -> Result<()> {
+        self.rows += letters.num_rows();
+        if let Some(row) = retype(&letters.slice(0, 1))? {
+            match self.columns.iter_mut().find(|(schema, _)| *schema == row.schema()) {
+                Some((_, rows)) => *rows += letters.num_rows(),
+                None => self.columns.push((row.schema(), letters.num_rows())),
+            }
+        }
+        match &mut self.replay {
+            Some((_, file)) => file.write(letters),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Which dead letters are to be replayed.
+pub struct LetterChoice<'a> {
+    /// A condition in SQL.
+    pub filter: Option<&'a str>,
+    /// Those of other lives than the pipeline's own.
+    pub life: Option<&'a Lives>,
+    /// Only these, as they were corrected.
+    pub corrections: Option<Corrections>,
+    /// Only says what would be done.
+    pub dry_run: bool,
+}
+
+impl LetterChoice<'_> {
+    /// Whether a letter is meant, as far as that hangs on which one it is.
+    fn names(&self, letter: &LetterKey) -> bool {
+        self.corrections.as_ref().is_none_or(|all| all.has(letter))
+    }
+
+    /// Letters as they are to be replayed.
+    fn corrected(&self, letters: RecordBatch) -> Result<RecordBatch> {
+        self.corrections.as_ref().map_or(Ok(letters.clone()), |all| all.apply(&letters))
+    }
+}
+
+impl Replay<'_> {
+    /// Completes interrupted replays, then replays the open letters that `condition` and `wanted` select.
+    ///
+    /// # Errors
+    /// If letters do not fit the plan, another replay has claimed them, or the job fails. The next call recovers from all of these.
+    pub async fn run(&self, condition: &Condition, wanted: &LetterChoice<'_>) -> Result<()> {
+        let reader = DeadLetterReader::open_existing(self.node.letters_place(self.plan)?)?;
+        // One that cannot be ended is told at last, and holds up no other.
+        let stuck = if wanted.dry_run { None } else { self.recover_interrupted(&reader).await? };
+        let mut found = 0;
+        for era in self.eras(&reader, wanted.life).await? {
+            for ((operator, raw), group) in self.select(&reader, &era, condition, wanted).await? {
+                let rows = group.rows;
+                found += rows;
+                let entry = Entry::find(self.plan, &operator, raw)?;
+                self.check_columns(&entry, &operator, &group)?;
+                let verb = if wanted.dry_run { "would re-enter" } else { "re-enter" };
+                self.observer
+                    .notice(format_args!("{}: {rows} dead letters {verb} at {operator}", self.plan.pipeline));
+                if let Some((id, file)) = group.replay {
+                    self.register(&entry, &id, file).await?;
+                    self.finish(&reader, &id, &era).await?;
+                }
+            }
+        }
+        if found == 0 {
+            self.observer.notice(format_args!("{}: no dead letter to replay", self.plan.pipeline));
+        }
+        if let Some(more) =
+            wanted.corrections.as_ref().map(|all| all.count().saturating_sub(found)).filter(|n| *n > 0)
+        {
+            self.observer.notice(format_args!(
+                "{}: {more} of the corrected letters are not open: they were replayed before, or belong to others",
+                self.plan.pipeline
+            ));
+        }
+        stuck.map_or(Ok(()), Err)
+    }
+
+    /// The eras whose letters are meant: the pipeline's own, unless others are asked for.
+    async fn eras(&self, reader: &DeadLetterReader, wanted: Option<&Lives>) -> Result<Vec<Era>> {
+        let of = &self.plan.pipeline;
+        let all = all_eras(reader, of, &self.own).await?;
+        let names = |eras: &[&Era]| {
+            let names = eras.iter().map(|era| if era.life.is_empty() { "none" } else { &era.life });
+            names.collect::<Vec<_>>().join(", ")
+        };
+        let Some(wanted) = wanted else {
+            let files = reader.files(Some(of)).await?;
+            let ours =
+                |f: &&DeadLetterFile| self.own.iter().any(|o| o.life == f.life && f.incarnation < o.before);
+            let others: BTreeSet<_> = files.iter().filter(|f| !ours(f)).map(|f| f.life.as_str()).collect();
+            let others: Vec<&Era> = all.iter().filter(|era| others.contains(era.life.as_str())).collect();
+            if !others.is_empty() {
+                self.observer.notice(format_args!(
+                    "{of}: dead letters that another log has written are left alone; `--life ID` takes them: {}",
+                    names(&others)
+                ));
+            }
+            return Ok(self.own.clone());
+        };
+        let meant: Vec<Era> = all.iter().filter(|era| wanted.mean(&era.life)).cloned().collect();
+        if meant.is_empty() && !all.is_empty() {
+            let there = names(&all.iter().collect::<Vec<_>>());
+            return Err(Error::bad_input("unknown-life", "no dead letter of the pipeline is of this life")
+                .help(format!("there are letters of: {there}")));
+        }
+        Ok(meant)
+    }
+
+    /// Dead letters of an era that the condition picks and that have failed since their last replay, by step.
+    async fn select(
+        &self,
+        reader: &DeadLetterReader,
+        era: &Era,
+        condition: &Condition,
+        wanted: &LetterChoice<'_>,
+    ) -> Result<Groups> {
+        let of = &self.plan.pipeline;
+        // In this order: a replay that ends meanwhile is in one of the two.
+        let claimed = reader.claimed(of, "", era).await?;
+        let replayed = reader.replayed(of, era).await?;
+        let limit = i64::from(self.plan.dlq.max_retries);
+        let (mut groups, mut taken, mut spent) = (Groups::new(), BTreeSet::new(), 0);
+        let mut files = reader.files(None).await?;
+        files.retain(|file| of_pipeline(&file.pipeline, of));
+        if files.iter().any(|f| f.pipeline == *of && f.life == era.life && f.epoch <= era.since) {
+            self.observer.notice(format_args!(
+                "{of}: dead letters from before the last reset are left alone, because their rows were read again since"
+            ));
+        }
+        files.retain(|file| replayed.is_about(file, of, era));
+        for file in files {
+            for batch in reader.read(&file).await? {
+                let attempts =
+                    batch.column_by_name(schema::ATTEMPTS).and_then(|c| c.as_primitive_opt::<Int64Type>());
+                let Some(attempts) = attempts else {
+                    return Err(Error::runtime("dead-letter-column", "dead letters without `attempts`")
+                        .in_split(&file.key));
+                };
+                let ids = LetterKey::of(&batch)?;
+                let mut open = |row: usize| -> Result<bool> {
+                    let tried = attempts.value(row);
+                    if !wanted.names(&ids[row]) || !replayed.is_open(&ids[row], tried)? {
+                        return Ok(false);
+                    }
+                    // Whoever has corrected a letter wants it to be tried again.
+                    if tried > limit && wanted.corrections.is_none() {
+                        spent += 1;
+                        return Ok(false);
+                    }
+                    let by = claimed.by(&ids[row])?;
+                    taken.extend(by);
+                    Ok(by.is_none())
+                };
+                let picks = condition.mask(&batch);
+                let mask =
+                    picks.values().iter().enumerate().map(|(row, picked)| Ok(Some(picked && open(row)?)));
+                let mask = mask.collect::<Result<BooleanArray>>()?;
+                let picked = filtered(&batch, &mask)?;
+                if picked.num_rows() > 0 {
+                    let raw = picked.column_by_name(schema::ROW_JSON).is_none_or(|c| c.is_null(0));
+                    let group = match groups.entry((file.operator.clone(), raw)) {
+                        Place::Occupied(known) => known.into_mut(),
+                        Place::Vacant(new) => {
+                            let replay = if wanted.dry_run { None } else { Some(self.begin(era)?) };
+                            new.insert(Group { replay, ..Group::default() })
+                        }
+                    };
+                    group.add(&wanted.corrected(picked)?)?;
+                }
+            }
+        }
+        self.report_skipped(spent, &taken);
+        Ok(groups)
+    }
+
+    /// Says which letters are not replayed: `spent` have failed too often, others are `taken` by these replays.
+    fn report_skipped(&self, spent: u64, taken: &BTreeSet<&str>) {
+        let (of, limit) = (&self.plan.pipeline, self.plan.dlq.max_retries);
+        if spent > 0 {
+            self.observer.notice(format_args!(
+                "{of}: {spent} dead letters are left alone, because they have failed more than `dlq.maxRetries` ({limit}) times: correct them and \
+                 replay them with `--from`, or raise it"
+            ));
+        }
+        for replay in taken {
+            self.observer.notice(format_args!(
+                "{of}: the dead letters of {replay} are left to it; if it was broken off, {FINISH}"
+            ));
+        }
+    }
+
+    /// Refuses letters that lack a column which their step's rows have today: columns that nothing needed were not read when
+    /// these rows failed, and null in their place would be wrong data.
+    fn check_columns(&self, entry: &Entry, operator: &str, letters: &Group) -> Result<()> {
+        let (mut lacking, mut few, all) = (BTreeSet::new(), 0, letters.rows);
+        for (schema, rows) in &letters.columns {
+            let names = entry.lacking(schema);
+            few += if names.is_empty() { 0 } else { *rows };
+            lacking.extend(names);
+        }
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        let names: Vec<_> = lacking.iter().map(|name| format!("`{name}`")).collect();
+        let mut help = "replay under a manifest that needs none of them from this step on, or read the source again. A row \
+                        that fails is kept with the columns that the pipeline had read and not dropped before that step: \
+                        `dlq: {wholeRows: true}` reads all of them from the next run on"
+            .to_owned();
+        if self.plan.dlq.whole_rows {
+            help.push_str(
+                "; it also asks for all of them here, so leave it out for this replay if nothing uses them",
+            );
+        }
+        let message = format!(
+            "the step `{operator}` takes the columns {} today, which {few} of its {all} dead letters do not hold",
+            names.join(", ")
+        );
+        Err(Error::bad_input("replay-columns", message).help(help))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::letters::{self, Purge};
+
+    /// Compiles only if a server can spawn these on a multi-threaded runtime.
+    #[test]
+    fn operations_are_send() {
+        fn is_send(_: impl Send) {}
+        let _ =
+            |replay: Replay<'_>, all: Condition, wanted: LetterChoice<'_>, places: Vec<letters::Place>| {
+                is_send(replay.run(&all, &wanted));
+                is_send(letters::count(&places));
+                is_send(letters::select(&places, &all, false, 1, |_| Ok(())));
+                is_send(async { Purge::find(&places, &all).await?.run().await });
+            };
+    }
+}

@@ -8,6 +8,7 @@
 //!   reads the aliases of [`open`], which also accept values that a newer router has added.
 
 pub mod client;
+pub mod metrics;
 pub mod open;
 pub mod status;
 pub mod views;

@@ -6,6 +6,7 @@ mod dlq;
 mod flags;
 pub mod help;
 mod plan;
+mod process;
 mod router;
 mod security;
 mod settings;
@@ -27,6 +28,7 @@ pub use self::cluster::{
 pub use self::dlq::{DlqArgs, DlqCommand, Lives};
 pub use self::flags::Flags;
 pub use self::plan::{DoctorArgs, GraphArgs, GraphFormat, PlanArgs, PlanFormat, ValidateArgs};
+pub use self::process::ProcessArgs;
 pub use self::router::RouterArgs;
 pub use self::security::TlsArgs;
 pub use self::settings::SettingsFile;
@@ -362,7 +364,7 @@ pub struct CertsArgs {
 }
 
 /// The namespace of a pipeline that is named without one.
-pub const NAMESPACE: &str = "default";
+pub const NAMESPACE: &str = conveyor_router::manifests::NAMESPACE;
 
 /// Form of what goes to standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -9,9 +9,8 @@ use clap::Args as ClapArgs;
 
 use super::cluster::parse_address;
 use super::parse_duration;
-use super::security::TlsArgs;
+use super::process::ProcessArgs;
 use super::settings::SettingsFile;
-use super::store::{StoreSetting, parse_store_setting};
 
 /// `router`.
 #[derive(Debug, Clone, ClapArgs)]
@@ -45,23 +44,9 @@ pub struct RouterArgs {
     /// Directory of this router's log.
     #[arg(long, env = "DATA_DIR", value_name = "DIR", default_value = ".conveyor-router")]
     pub data_dir: PathBuf,
-    /// Object store of plans, manifests and state, the same for all processes of the cluster: a directory or `s3://`,
-    /// `gs://`, `az://`.
-    #[arg(long, env = "CONVEYOR_STORE", value_name = "URL")]
-    pub store: String,
-    /// How the object store is reached, `KEY=VALUE`, separated by commas: the settings that manifests have for object stores. What is not
-    /// said comes from the environment.
-    #[arg(long, env = "CONVEYOR_STORE_SETTINGS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_store_setting)]
-    pub store_settings: Vec<StoreSetting>,
-    /// Certificates.
+    /// Store, certificates and tokens.
     #[command(flatten)]
-    pub tls: TlsArgs,
-    /// File with the hashes of the tokens that clients use.
-    #[arg(long, env = "TOKENS_FILE", value_name = "FILE")]
-    pub tokens: Option<PathBuf>,
-    /// Allows addresses that are not loopback, without TLS and tokens.
-    #[arg(long, env = "INSECURE")]
-    pub insecure: bool,
+    pub process: ProcessArgs,
     /// Time between two heartbeats of a sidecar.
     #[arg(long, env = "SIDECAR_HEARTBEAT", value_name = "DURATION", default_value = "500ms", value_parser = parse_duration)]
     pub heartbeat: Duration,

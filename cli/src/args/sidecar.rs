@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
@@ -12,9 +11,8 @@ use conveyor_flight::Compression;
 
 use super::cluster::parse_address;
 use super::parse_duration;
-use super::security::TlsArgs;
+use super::process::ProcessArgs;
 use super::settings::SettingsFile;
-use super::store::{StoreSetting, parse_store_setting};
 
 /// `sidecar`.
 #[derive(Debug, ClapArgs)]
@@ -40,23 +38,9 @@ pub struct SidecarArgs {
     /// `host:port` at which other sidecars and viewers reach the Arrow Flight service; what it listens at by default.
     #[arg(long, env = "ADVERTISE_ADDRESS", value_name = "ADDR")]
     pub advertise: Option<String>,
-    /// Object store of plans, manifests and state, the same for all processes of the cluster: a directory or `s3://`,
-    /// `gs://`, `az://`.
-    #[arg(long, env = "CONVEYOR_STORE", value_name = "URL")]
-    pub store: String,
-    /// How the object store is reached, `KEY=VALUE`, separated by commas: the settings that manifests have for object stores. What is not
-    /// said comes from the environment.
-    #[arg(long, env = "CONVEYOR_STORE_SETTINGS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_store_setting)]
-    pub store_settings: Vec<StoreSetting>,
-    /// Certificates.
+    /// Store, certificates and tokens.
     #[command(flatten)]
-    pub tls: TlsArgs,
-    /// File with the hashes of the tokens that clients use.
-    #[arg(long, env = "TOKENS_FILE", value_name = "FILE")]
-    pub tokens: Option<PathBuf>,
-    /// Allows addresses that are not loopback, without TLS and tokens.
-    #[arg(long, env = "INSECURE")]
-    pub insecure: bool,
+    pub process: ProcessArgs,
     /// Labels that placement looks at, `key=value`, separated by commas.
     #[arg(long = "label", env = "LABELS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_label)]
     pub labels: Vec<(String, String)>,

@@ -1,21 +1,17 @@
 //! What can be done to a pipeline besides editing it.
 
-use axum::Json;
 use axum::extract::State;
-use axum::http::header::ETAG;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use conveyor_model::PipelineId;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{Asked, Body, By, ChangeQuery, Expected, IfMatch, Named, PipelinePath, etag};
-use super::pipelines::{check_version, raced};
+use super::extract::{Asked, Body, By, ChangeQuery, Expected, IfMatch, Named, PipelinePath};
+use super::pipelines::{check_version, raced, summary};
 use super::problem::{Changing, ChangingWithBody, Problem};
 use super::views::RollbackBody;
 use crate::control::types::PipelineSummary;
 use crate::control::{Accept, Control};
-
-type Shared = State<Control>;
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new()
@@ -23,12 +19,6 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
         .routes(routes!(resume))
         .routes(routes!(drain))
         .routes(routes!(rollback))
-}
-
-/// The pipeline as it is after a change.
-async fn afterwards(control: &Control, id: &PipelineId) -> Result<Response, Problem> {
-    let pipeline = control.get(id).await?.summary;
-    Ok(([(ETAG, etag(pipeline.version))], Json(pipeline)).into_response())
 }
 
 async fn expected(control: &Control, id: &PipelineId, expect: Option<u64>) -> Result<(), Problem> {
@@ -45,7 +35,7 @@ async fn expected(control: &Control, id: &PipelineId, expect: Option<u64>) -> Re
     security(("bearer" = [])), responses((status = 200, description = "The pipeline afterwards", body = PipelineSummary,
         headers(("etag" = String, description = "Version of the plan"))), Changing))]
 async fn pause(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     By(by): By,
     Asked(query): Asked<ChangeQuery>,
@@ -57,7 +47,7 @@ async fn pause(
     } else {
         control.pause(&id, &by, expect).await.map_err(|e| raced(e, expect))?;
     }
-    afterwards(&control, &id).await
+    summary(&control, &id).await
 }
 
 /// Lets a pipeline run again that was paused, has failed or has finished.
@@ -67,7 +57,7 @@ async fn pause(
     security(("bearer" = [])), responses((status = 200, description = "The pipeline afterwards", body = PipelineSummary,
         headers(("etag" = String, description = "Version of the plan"))), Changing))]
 async fn resume(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     By(by): By,
     Asked(query): Asked<ChangeQuery>,
@@ -79,7 +69,7 @@ async fn resume(
     } else {
         control.resume(&id, &by, expect).await.map_err(|e| raced(e, expect))?;
     }
-    afterwards(&control, &id).await
+    summary(&control, &id).await
 }
 
 /// Pauses a pipeline that is to stop for a while, as before an upgrade.
@@ -89,7 +79,7 @@ async fn resume(
     security(("bearer" = [])), responses((status = 200, description = "The pipeline afterwards", body = PipelineSummary,
         headers(("etag" = String, description = "Version of the plan"))), Changing))]
 async fn drain(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     By(by): By,
     Asked(query): Asked<ChangeQuery>,
@@ -101,7 +91,7 @@ async fn drain(
     } else {
         control.drain(&id, &by, expect).await.map_err(|e| raced(e, expect))?;
     }
-    afterwards(&control, &id).await
+    summary(&control, &id).await
 }
 
 /// Makes an older plan of a pipeline the newest one.
@@ -112,7 +102,7 @@ async fn drain(
     responses((status = 200, description = "The pipeline afterwards", body = PipelineSummary,
         headers(("etag" = String, description = "Version of the plan"))), ChangingWithBody))]
 async fn rollback(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     Asked(query): Asked<ChangeQuery>,
     Expected(expect): Expected,
@@ -122,5 +112,5 @@ async fn rollback(
     let accept = Accept { state_loss: body.accept_state_loss, reset: body.reset };
     let done = control.rollback(&id, body.version, expect, accept, query.validate_only).await;
     done.map_err(|e| raced(e, expect))?;
-    afterwards(&control, &id).await
+    summary(&control, &id).await
 }

@@ -22,8 +22,6 @@ use crate::control::backup::{Backup, NEWEST, Restored};
 use crate::control::restore::Choice;
 use crate::control::restore::under_way::{RestorePhase, RestoreStatus};
 
-type Shared = State<Control>;
-
 /// How long a request waits for the end of a restore: less than any request may take, so that it is answered.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
@@ -54,7 +52,10 @@ fn first() -> u64 {
 #[utoipa::path(get, path = "/v1/cluster/backup", tag = "cluster", operation_id = "takeBackup", params(BackupQuery),
     security(("bearer" = [])),
     responses((status = 200, description = "The control state with its checksum", body = Backup), Reading))]
-async fn backup(State(control): Shared, Asked(query): Asked<BackupQuery>) -> Result<Json<Backup>, Problem> {
+async fn backup(
+    State(control): State<Control>,
+    Asked(query): Asked<BackupQuery>,
+) -> Result<Json<Backup>, Problem> {
     if !(1..=NEWEST).contains(&query.format) {
         let sentence = format!("there is no format {} of backups", query.format);
         return Err(
@@ -101,7 +102,10 @@ struct NewestRestore {
 /// Tells how far the newest restore is.
 #[utoipa::path(get, path = "/v1/cluster/restore", tag = "cluster", operation_id = "getRestore", security(("bearer" = [])),
     responses((status = 200, description = "The restore that goes on, or the last one", body = NewestRestore), Reading))]
-async fn restore_status(State(control): Shared, _: Asked<Nothing>) -> Result<Json<NewestRestore>, Problem> {
+async fn restore_status(
+    State(control): State<Control>,
+    _: Asked<Nothing>,
+) -> Result<Json<NewestRestore>, Problem> {
     Ok(Json(NewestRestore { restore: control.restore_status().await }))
 }
 
@@ -114,7 +118,7 @@ async fn restore_status(State(control): Shared, _: Asked<Nothing>) -> Result<Jso
         (status = 504, description = "It goes on: ask again", body = Problem, content_type = "application/problem+json"),
         ChangingWithBody))]
 async fn restore(
-    State(control): Shared,
+    State(control): State<Control>,
     Asked(query): Asked<RestoreQuery>,
     Expected(expect): Expected,
     Body(document): Body<Value, MAX_BACKUP>,

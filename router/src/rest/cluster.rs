@@ -16,8 +16,6 @@ use crate::control::Control;
 use crate::control::types::SidecarStatus;
 use crate::manifests::Selection;
 
-type Shared = State<Control>;
-
 pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new()
         .routes(routes!(sources))
@@ -32,7 +30,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 #[utoipa::path(get, path = "/v1/sources", tag = "objects", operation_id = "listSources", params(PageQuery),
     security(("bearer" = [])), responses((status = 200, description = "Sources", body = Page<PlanObject>), Reading))]
 async fn sources(
-    State(control): Shared,
+    State(control): State<Control>,
     Asked(page): Asked<PageQuery>,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
     objects(&control, Kind::Source, &page).await
@@ -42,7 +40,7 @@ async fn sources(
 #[utoipa::path(get, path = "/v1/transforms", tag = "objects", operation_id = "listTransforms", params(PageQuery),
     security(("bearer" = [])), responses((status = 200, description = "Steps", body = Page<PlanObject>), Reading))]
 async fn transforms(
-    State(control): Shared,
+    State(control): State<Control>,
     Asked(page): Asked<PageQuery>,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
     objects(&control, Kind::Step, &page).await
@@ -52,7 +50,7 @@ async fn transforms(
 #[utoipa::path(get, path = "/v1/lookups", tag = "objects", operation_id = "listLookups", params(PageQuery),
     security(("bearer" = [])), responses((status = 200, description = "Lookups", body = Page<PlanObject>), Reading))]
 async fn lookups(
-    State(control): Shared,
+    State(control): State<Control>,
     Asked(page): Asked<PageQuery>,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
     objects(&control, Kind::Lookup, &page).await
@@ -62,7 +60,7 @@ async fn lookups(
 #[utoipa::path(get, path = "/v1/sinks", tag = "objects", operation_id = "listSinks", params(PageQuery),
     security(("bearer" = [])), responses((status = 200, description = "Sinks", body = Page<PlanObject>), Reading))]
 async fn sinks(
-    State(control): Shared,
+    State(control): State<Control>,
     Asked(page): Asked<PageQuery>,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
     objects(&control, Kind::Sink, &page).await
@@ -72,7 +70,7 @@ async fn sinks(
 #[utoipa::path(get, path = "/v1/sidecars", tag = "cluster", operation_id = "listSidecars", params(PageQuery),
     security(("bearer" = [])), responses((status = 200, description = "Sidecars", body = Page<SidecarStatus>), Reading))]
 async fn sidecars(
-    State(control): Shared,
+    State(control): State<Control>,
     Asked(page): Asked<PageQuery>,
 ) -> Result<Json<Page<SidecarStatus>>, Problem> {
     page.of(control.sidecars().await?, |sidecar| sidecar.id.clone())
@@ -83,7 +81,7 @@ async fn sidecars(
     request_body(content = PlanBody, content_type = "application/json"), security(("bearer" = [])),
     responses((status = 200, description = "What would change", body = DryRun), Planning))]
 async fn plan(
-    State(control): Shared,
+    State(control): State<Control>,
     _: Asked<Nothing>,
     Body(body): Body<PlanBody>,
 ) -> Result<Json<DryRun>, Problem> {

@@ -20,8 +20,6 @@ const MAX_PIPELINE: usize = 127;
 /// Longest name of a node or a process, in characters.
 const MAX_NAME: usize = 255;
 
-type Shared = State<Control>;
-
 pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new().routes(routes!(logs))
 }
@@ -80,7 +78,10 @@ struct LogLines {
 /// Nothing is kept beyond that; the whole is in the logs of the processes.
 #[utoipa::path(get, path = "/v1/logs", tag = "cluster", operation_id = "listLogLines", params(LogQuery),
     security(("bearer" = [])), responses((status = 200, description = "Lines, oldest first", body = LogLines), ReadingOne))]
-async fn logs(State(control): Shared, Asked(query): Asked<LogQuery>) -> Result<Json<LogLines>, Problem> {
+async fn logs(
+    State(control): State<Control>,
+    Asked(query): Asked<LogQuery>,
+) -> Result<Json<LogLines>, Problem> {
     if let Some(wrong) = query.wrong() {
         return Err(Problem::bad_request("query-invalid", wrong));
     }

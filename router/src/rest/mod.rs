@@ -11,7 +11,7 @@ mod convert;
 mod extract;
 mod leftover;
 mod logs;
-mod measures;
+mod metrics;
 pub mod objects;
 mod page;
 mod pipelines;

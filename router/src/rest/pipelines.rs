@@ -21,8 +21,6 @@ use crate::control::types::{History, PipelineStatus, PipelineSummary};
 use crate::control::{Accept, Apply, Control, stale};
 use crate::manifests::Selection;
 
-type Shared = State<Control>;
-
 pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new()
         .routes(routes!(list))
@@ -38,7 +36,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
     security(("bearer" = [])),
     responses((status = 200, description = "Pipelines by namespace and name", body = Page<PipelineSummary>), Reading))]
 async fn list(
-    State(control): Shared,
+    State(control): State<Control>,
     Asked(page): Asked<PageQuery>,
 ) -> Result<Json<Page<PipelineSummary>>, Problem> {
     page.of(control.list().await?, |p| format!("{}/{}", p.namespace, p.name))
@@ -49,8 +47,17 @@ async fn list(
     params(PipelinePath), security(("bearer" = [])),
     responses((status = 200, description = "The pipeline", body = PipelineSummary,
         headers(("etag" = String, description = "Version of the plan, for `If-Match`"))), ReadingOne))]
-async fn get(State(control): Shared, Named(id): Named, _: Asked<Nothing>) -> Result<Response, Problem> {
-    let pipeline = control.get(&id).await?.summary;
+async fn get(
+    State(control): State<Control>,
+    Named(id): Named,
+    _: Asked<Nothing>,
+) -> Result<Response, Problem> {
+    summary(&control, &id).await
+}
+
+/// A pipeline with the version of its plan as ETag.
+pub(super) async fn summary(control: &Control, id: &PipelineId) -> Result<Response, Problem> {
+    let pipeline = control.get(id).await?.summary;
     Ok(([(ETAG, etag(pipeline.version))], Json(pipeline)).into_response())
 }
 
@@ -66,7 +73,7 @@ async fn get(State(control): Shared, Named(id): Named, _: Asked<Nothing>) -> Res
             headers(("etag" = String, description = "Version of the plan now"))),
         ChangingWithBody))]
 async fn put(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     Asked(query): Asked<ChangeQuery>,
     Expected(expect): Expected,
@@ -109,7 +116,7 @@ async fn put(
         IfMatch),
     security(("bearer" = [])), responses((status = 204, description = "It is gone, or would be"), Changing))]
 async fn delete(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     Asked(query): Asked<DeleteQuery>,
     Expected(expect): Expected,
@@ -129,7 +136,7 @@ async fn delete(
     operation_id = "getPipelineStatus", params(PipelinePath), security(("bearer" = [])),
     responses((status = 200, description = "Its status", body = PipelineStatus), ReadingOne))]
 async fn status(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     _: Asked<Nothing>,
 ) -> Result<Json<PipelineStatus>, Problem> {
@@ -141,7 +148,11 @@ async fn status(
     operation_id = "getPipelinePlan", params(PipelinePath), security(("bearer" = [])),
     responses((status = 200, description = "Its plan", body = PlanDocument,
         headers(("etag" = String, description = "Version of the plan, for `If-Match`"))), ReadingOne))]
-async fn plan(State(control): Shared, Named(id): Named, _: Asked<Nothing>) -> Result<Response, Problem> {
+async fn plan(
+    State(control): State<Control>,
+    Named(id): Named,
+    _: Asked<Nothing>,
+) -> Result<Response, Problem> {
     let version = control.get(&id).await?.summary.version;
     let plan = control.plan_of(&id, Some(version)).await?;
     let (store, dead_letters) = control.places(&plan);
@@ -161,7 +172,7 @@ async fn plan(State(control): Shared, Named(id): Named, _: Asked<Nothing>) -> Re
     operation_id = "getPipelineHistory", params(PipelinePath), security(("bearer" = [])),
     responses((status = 200, description = "Its history, oldest first", body = History), ReadingOne))]
 async fn history(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     _: Asked<Nothing>,
 ) -> Result<Json<History>, Problem> {
@@ -173,7 +184,7 @@ async fn history(
     operation_id = "getPipelineDeadLetters", params(PipelinePath, PageQuery), security(("bearer" = [])),
     responses((status = 200, description = "Its dead letters", body = Page<DeadLetterCount>), ReadingOne))]
 async fn dead_letters(
-    State(control): Shared,
+    State(control): State<Control>,
     Named(id): Named,
     Asked(page): Asked<PageQuery>,
 ) -> Result<Json<Page<DeadLetterCount>>, Problem> {

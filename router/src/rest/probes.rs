@@ -9,18 +9,12 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::extract::{Asked, Nothing};
-use super::measures;
 use super::problem::{Problem, Reading};
 use crate::control::Control;
 use crate::control::types::ClusterStatus;
 
-/// What a scraper is told that it gets.
-const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
 /// Entries that a router may be behind its own log and still be asked.
 const MAX_LAG: u64 = 1000;
-
-type Shared = State<Control>;
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new().routes(routes!(healthz)).routes(routes!(readyz)).routes(routes!(metrics))
@@ -38,7 +32,7 @@ async fn healthz() -> &'static str {
 #[utoipa::path(get, path = "/readyz", tag = "probes", operation_id = "readyz", security(()),
     responses((status = 200, description = "It can serve", body = String, content_type = "text/plain; charset=utf-8"),
         (status = 503, description = "Not now", body = Problem, content_type = "application/problem+json")))]
-async fn readyz(State(control): Shared) -> Response {
+async fn readyz(State(control): State<Control>) -> Response {
     match ready(&control.own_status()) {
         Ok(()) => "ready\n".into_response(),
         Err(why) => Problem::new(StatusCode::SERVICE_UNAVAILABLE, "not-ready", why).into_response(),
@@ -49,10 +43,10 @@ async fn readyz(State(control): Shared) -> Response {
 #[utoipa::path(get, path = "/metrics", tag = "probes", operation_id = "metrics", security(("bearer" = [])),
     responses((status = 200, description = "OpenMetrics text", body = String,
         content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8"), Reading))]
-async fn metrics(State(control): Shared, _: Asked<Nothing>) -> Result<Response, Problem> {
-    let text = measures::render(control.measures().await?)
+async fn metrics(State(control): State<Control>, _: Asked<Nothing>) -> Result<Response, Problem> {
+    let text = super::metrics::render(control.measures().await?)
         .map_err(|e| Error::runtime("metrics-text", "the metrics cannot be written").because(e))?;
-    Ok(([(CONTENT_TYPE, OPENMETRICS)], text).into_response())
+    Ok(([(CONTENT_TYPE, conveyor_api::metrics::CONTENT_TYPE)], text).into_response())
 }
 
 /// Whether a router can serve; the sentence says why not.

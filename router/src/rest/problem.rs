@@ -182,52 +182,28 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Failures of every route that asks the router for something.
-pub(super) struct Reading;
-
-/// Those, and that there is no such pipeline.
-pub(super) struct ReadingOne;
-
-/// Failures of a change without a body.
-pub(super) struct Changing;
-
-/// Failures of a change with a body.
-pub(super) struct ChangingWithBody;
-
-/// Failures of a dry run.
-pub(super) struct Planning;
-
 const READING: &[u16] = &[400, 401, 403, 500, 503];
 const BODY: &[u16] = &[413, 415, 422];
 
-impl IntoResponses for Reading {
-    fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        problems(&[READING])
-    }
+/// Declares types that stand for sets of error responses in the OpenAPI document.
+macro_rules! error_responses {
+    ($($name:ident = $statuses:expr;)*) => {$(
+        pub(super) struct $name;
+
+        impl IntoResponses for $name {
+            fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
+                problems(&$statuses)
+            }
+        }
+    )*};
 }
 
-impl IntoResponses for ReadingOne {
-    fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        problems(&[READING, &[404]])
-    }
-}
-
-impl IntoResponses for Changing {
-    fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        problems(&[READING, &[404, 409, 412, 422]])
-    }
-}
-
-impl IntoResponses for ChangingWithBody {
-    fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        problems(&[READING, &[404, 409, 412], BODY])
-    }
-}
-
-impl IntoResponses for Planning {
-    fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        problems(&[READING, BODY])
-    }
+error_responses! {
+    Reading = [READING];
+    ReadingOne = [READING, &[404]];
+    Changing = [READING, &[404, 409, 412, 422]];
+    ChangingWithBody = [READING, &[404, 409, 412], BODY];
+    Planning = [READING, BODY];
 }
 
 fn problems(statuses: &[&[u16]]) -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {

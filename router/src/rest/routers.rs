@@ -18,8 +18,6 @@ use super::views::RouterBody;
 use crate::control::Control;
 use crate::control::types::{ClusterStatus, RouterStatus, VOTER};
 
-type Shared = State<Control>;
-
 /// Looks at who answers the leader, and the pause between two: a new one does not know yet.
 const LOOKS: usize = 30;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -32,7 +30,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", operation_id = "getCluster", security(("bearer" = [])),
     responses((status = 200, description = "The routers", body = ClusterStatus,
         headers(("etag" = String, description = "Names who takes part, for `If-Match`"))), Reading))]
-async fn cluster(State(control): Shared, _: Asked<Nothing>) -> Result<Response, Problem> {
+async fn cluster(State(control): State<Control>, _: Asked<Nothing>) -> Result<Response, Problem> {
     shown(&control).await
 }
 
@@ -43,7 +41,7 @@ async fn cluster(State(control): Shared, _: Asked<Nothing>) -> Result<Response, 
     responses((status = 200, description = "The routers afterwards", body = ClusterStatus,
         headers(("etag" = String, description = "Names who takes part"))), ChangingWithBody))]
 async fn add(
-    State(control): Shared,
+    State(control): State<Control>,
     Asked(query): Asked<ChangeQuery>,
     Expected(expect): Expected,
     Body(body): Body<RouterBody>,
@@ -63,7 +61,7 @@ async fn add(
     responses((status = 200, description = "The routers afterwards", body = ClusterStatus,
         headers(("etag" = String, description = "Names who takes part"))), Changing))]
 async fn remove(
-    State(control): Shared,
+    State(control): State<Control>,
     RouterPath { id }: RouterPath,
     Asked(query): Asked<ChangeQuery>,
     Expected(expect): Expected,

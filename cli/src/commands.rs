@@ -15,11 +15,11 @@ mod graph;
 mod logs;
 mod new;
 mod plan;
+mod plan_file;
 mod remote;
 mod replay;
 mod router;
 mod run;
-mod saved;
 mod sidecar;
 mod tap;
 #[cfg(test)]

@@ -69,7 +69,7 @@ pub fn arm_from_environment() {
         std::process::exit(i32::from(crate::exit::BAD_INPUT));
     }
     if let Some(file) = stop {
-        stop_where_told(Path::new(&file));
+        arm_stop_file(Path::new(&file));
     }
     let Ok(spec) = crash else { return };
     let (name, count) = spec.rsplit_once(':').unwrap_or((spec.as_str(), "1"));
@@ -100,17 +100,17 @@ fn arm(name: &str, callback: impl Fn() + Send + Sync + 'static) {
 
 /// What a stop file said last, and how often that point was passed since.
 #[derive(Default)]
-struct Told {
+struct StopState {
     line: String,
     passed: u64,
 }
 
-fn stop_where_told(file: &Path) {
-    let told = Arc::new(Mutex::new(Told::default()));
+fn arm_stop_file(file: &Path) {
+    let state = Arc::new(Mutex::new(StopState::default()));
     for name in names() {
-        let (told, file): (Arc<Mutex<Told>>, PathBuf) = (told.clone(), file.to_owned());
+        let (state, file): (Arc<Mutex<StopState>>, PathBuf) = (state.clone(), file.to_owned());
         arm(name, move || {
-            if is_told(&told, &file, name) {
+            if should_stop(&state, &file, name) {
                 stop_self(name);
             }
         });
@@ -118,24 +118,24 @@ fn stop_where_told(file: &Path) {
 }
 
 /// Whether this is the pass at which the file wants the process to stop.
-fn is_told(told: &Mutex<Told>, file: &Path, name: &str) -> bool {
+fn should_stop(state: &Mutex<StopState>, file: &Path, name: &str) -> bool {
     // A file that is not there, or not whole yet, tells nothing.
     let line = std::fs::read_to_string(file).unwrap_or_default();
-    let mut told = told.lock();
-    if told.line != line {
-        *told = Told { line, passed: 0 };
+    let mut state = state.lock();
+    if state.line != line {
+        *state = StopState { line, passed: 0 };
     }
-    let Some((point, count)) = told.line.trim().split_once(':') else { return false };
+    let Some((point, count)) = state.line.trim().split_once(':') else { return false };
     if point != name {
         return false;
     }
     let count = count.split(':').next().and_then(|n| n.parse().ok());
-    told.passed += 1;
-    Some(told.passed) == count && takes(file, &told.line)
+    state.passed += 1;
+    Some(state.passed) == count && claim(file, &state.line)
 }
 
 /// Whether this process takes the file before any other does.
-fn takes(file: &Path, line: &str) -> bool {
+fn claim(file: &Path, line: &str) -> bool {
     let taken = file.with_extension(std::process::id().to_string());
     // It may have been replaced since it was read: then it speaks of another moment, and is put back.
     let ours = std::fs::rename(file, &taken).is_ok();
@@ -163,10 +163,10 @@ mod tests {
     fn a_stop_file_counts_from_its_last_change() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("stop");
-        let told = Mutex::default();
-        assert!(!is_told(&told, &file, "a"));
+        let state = Mutex::default();
+        assert!(!should_stop(&state, &file, "a"));
         std::fs::write(&file, "a:2:first").unwrap();
-        let passes = |name| (0..3).map(|_| is_told(&told, &file, name)).collect::<Vec<_>>();
+        let passes = |name| (0..3).map(|_| should_stop(&state, &file, name)).collect::<Vec<_>>();
         assert_eq!(passes("b"), [false; 3]);
         assert_eq!(passes("a"), [false, true, false]);
         std::fs::write(&file, "a:2:second").unwrap();
@@ -179,7 +179,7 @@ mod tests {
         let file = folder.path().join("stop");
         std::fs::write(&file, "a:2").unwrap();
         let (one, other) = (Mutex::default(), Mutex::default());
-        let stops = [&one, &other, &other, &one, &other].map(|told| is_told(told, &file, "a"));
+        let stops = [&one, &other, &other, &one, &other].map(|state| should_stop(state, &file, "a"));
         assert_eq!(stops, [false, false, true, false, false]);
     }
 }

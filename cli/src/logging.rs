@@ -1,6 +1,6 @@
 //! Log lines on standard error, and the last of them in memory.
 
-mod keep;
+mod journal_layer;
 
 use std::io::IsTerminal;
 use std::sync::{Arc, OnceLock};
@@ -11,7 +11,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 
 use crate::args::Global;
-use keep::Keep;
+use journal_layer::JournalLayer;
 
 /// Sets up log lines once for the process. `CONVEYOR_LOG`, or else `RUST_LOG`, wins over the flags.
 pub fn init(global: &Global) {
@@ -30,7 +30,7 @@ pub fn init(global: &Global) {
         .with_writer(crate::progress::stderr_writer)
         .with_ansi(use_color(global));
     let lines = if global.log_json { lines.json().boxed() } else { lines.boxed() };
-    tracing_subscriber::registry().with(filter).with(lines).with(Keep(journal())).init();
+    tracing_subscriber::registry().with(filter).with(lines).with(JournalLayer(journal())).init();
 }
 
 /// What this process says, as other processes may ask for it.

@@ -83,7 +83,7 @@ async fn live(mut views: Vec<View>, end: CancellationToken) {
     let mut shown: Vec<ProgressBar> = Vec::new();
     let mut ticks = tokio::time::interval(REDRAW);
     while end.run_until_cancelled(ticks.tick()).await.is_some() {
-        let lines: Vec<String> = views.iter_mut().flat_map(View::look).collect();
+        let lines: Vec<String> = views.iter_mut().flat_map(View::sample).collect();
         while shown.len() < lines.len() {
             shown.push(bars.add(ProgressBar::new_spinner().with_style(style())));
         }
@@ -100,7 +100,7 @@ async fn lines(mut views: Vec<View>, end: CancellationToken) {
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + LOG, LOG);
     while end.run_until_cancelled(ticks.tick()).await.is_some() {
         for view in &mut views {
-            let lines = view.look();
+            let lines = view.sample();
             tracing::info!("{}", lines.iter().map(|l| l.trim()).collect::<Vec<_>>().join(" | "));
         }
     }
@@ -119,7 +119,7 @@ impl View {
     }
 
     /// One line a source and sink, and one for the pipeline.
-    fn look(&mut self) -> Vec<String> {
+    fn sample(&mut self) -> Vec<String> {
         let now = SystemTick::now();
         let snapshot = self.metrics.snapshot();
         let (seconds, before) = match &self.last {
@@ -161,7 +161,7 @@ impl SystemTick {
 }
 
 /// The beginning of a long name.
-fn cut(name: &str) -> String {
+fn truncate(name: &str) -> String {
     match name.char_indices().nth(NAME) {
         Some(_) => name.chars().take(NAME - 1).chain(['…']).collect(),
         None => name.to_owned(),
@@ -175,7 +175,7 @@ fn node_line(node: &NodeSnapshot, before: Option<&NodeSnapshot>, seconds: f64) -
     let mut line = format!(
         "  {:<6} {:<NAME$} {:>8}rows/s {:>8}rows",
         node.kind,
-        cut(&node.name),
+        truncate(&node.name),
         human(rate),
         human(rows(node) as f64)
     );

@@ -55,7 +55,7 @@ pub fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, u8> {
 
 fn resolve(line: &[OsString]) -> Result<Args, EarlyExit> {
     let mut command = help::command();
-    if let Some((verb, path)) = named(line) {
+    if let Some((verb, path)) = settings_file(line) {
         command = with_file(command, verb, &path).map_err(EarlyExit::Settings)?;
     }
     let matches = match command.clone().try_get_matches_from(line) {
@@ -81,7 +81,7 @@ fn without_kind(line: &[OsString]) -> Option<Vec<OsString>> {
 }
 
 /// The verb and the settings file that it is to read, as far as the rest of the line can be understood.
-fn named(line: &[OsString]) -> Option<(&'static str, PathBuf)> {
+fn settings_file(line: &[OsString]) -> Option<(&'static str, PathBuf)> {
     let matches = Args::command().ignore_errors(true).try_get_matches_from(line).ok()?;
     let (verb, of) = matches.subcommand()?;
     let verb = VERBS.into_iter().find(|known| *known == verb)?;
@@ -95,7 +95,7 @@ fn with_file(mut command: Command, verb: &str, path: &Path) -> Result<Command, F
     let document = Document { name: path.display().to_string(), text };
     let known: Vec<String> = options.iter().map(key).collect();
     let option = |name: &str| options.iter().find(|o| key(o) == name);
-    let check = |s: &Setting| option(&s.name).map_or(Ok(()), |option| fits(option, s));
+    let check = |s: &Setting| option(&s.name).map_or(Ok(()), |option| check_value(option, s));
     let all = conveyor_planner::settings(&document, &known, &check).map_err(Failure::Diagnostics)?;
     for setting in all {
         let Some(option) = option(&setting.name) else { continue };
@@ -153,7 +153,7 @@ fn key(option: &Arg) -> String {
 }
 
 /// Whether an option takes these values.
-fn fits(option: &Arg, setting: &Setting) -> Result<(), String> {
+fn check_value(option: &Arg, setting: &Setting) -> Result<(), String> {
     let name = &setting.name;
     if matches!(option.get_action(), ArgAction::SetTrue) {
         let truth = matches!(setting.values.as_slice(), [value] if value == "true" || value == "false");

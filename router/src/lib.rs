@@ -8,13 +8,15 @@ mod background;
 mod config;
 pub mod control;
 mod controller;
-mod crew;
+mod deployment;
 pub mod folders;
 mod hub;
 mod input;
-mod lead;
+mod leadership;
 pub mod logs;
 pub mod manifests;
+pub mod migration;
+mod network;
 mod node;
 mod reconcile;
 pub mod rest;
@@ -22,12 +24,10 @@ mod restarts;
 mod run;
 mod runner;
 mod sidecars;
-pub mod succession;
 pub mod targets;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod transport;
-mod wire;
 
 #[cfg(test)]
 mod tests;
@@ -35,5 +35,7 @@ mod tests;
 pub use config::{Config, RouterComponents, Settings};
 pub use control::Control;
 pub use conveyor_epoch::Settings as EpochSettings;
+#[doc(hidden)]
+pub use migration as succession;
 pub use run::{Router, run};
 pub use sidecars::service::LEADER;

@@ -10,10 +10,10 @@ pub use conveyor_api::status::{LineFilter, LogLine};
 
 /// What sidecars have said to this router while it led.
 #[derive(Debug, Default)]
-pub(crate) struct Logs(Mutex<Kept>);
+pub(crate) struct Logs(Mutex<Buffer>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Buffer {
     lines: VecDeque<LogLine>,
     /// By sidecar: its boot and the number of its last line.
     seen: BTreeMap<String, (String, u64)>,
@@ -21,7 +21,7 @@ struct Kept {
 
 impl Logs {
     /// Takes note of what a sidecar has said. What was heard before is not taken twice, what is too long is cut.
-    pub(crate) fn heard(&self, sidecar: &str, boot: &str, lines: Vec<v1::LogLine>) {
+    pub(crate) fn append(&self, sidecar: &str, boot: &str, lines: Vec<v1::LogLine>) {
         if lines.is_empty() {
             return;
         }
@@ -68,9 +68,9 @@ mod tests {
     #[test]
     fn what_is_said_again_is_heard_once_and_a_new_process_begins_anew() {
         let logs = Logs::default();
-        logs.heard("a", "x", vec![line(1), line(2)]);
-        logs.heard("a", "x", vec![line(1), line(2), line(3)]);
-        logs.heard("a", "y", vec![line(1)]);
+        logs.append("a", "x", vec![line(1), line(2)]);
+        logs.append("a", "x", vec![line(1), line(2), line(3)]);
+        logs.append("a", "y", vec![line(1)]);
         let texts: Vec<String> = logs.find(&LineFilter::default()).into_iter().map(|l| l.text).collect();
         assert_eq!(texts, ["line 1", "line 2", "line 3", "line 1"]);
         let after = LineFilter { after_us: Some(2), process: Some("a".into()), ..LineFilter::default() };

@@ -9,8 +9,8 @@ use conveyor_raft::{Identity, NodeAddress, ReplicatedLog};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::network::Net;
 use crate::transport::GrpcTransport;
-use crate::wire::Net;
 
 /// Pause between two tries to make the cluster while its routers are still starting.
 const TRY_AGAIN: Duration = Duration::from_millis(200);

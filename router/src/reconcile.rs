@@ -14,7 +14,7 @@ pub(crate) struct Runner<'a> {
     /// The incarnation, once the log has given it.
     pub(crate) incarnation: Option<Incarnation>,
     /// Who takes part.
-    pub(crate) crew: &'a [Assignee],
+    pub(crate) members: &'a [Assignee],
     /// It was told to drain.
     pub(crate) draining: bool,
 }
@@ -103,7 +103,7 @@ fn with_runner(s: &Situation<'_>, runner: &Runner<'_>) -> Decision {
     if runner.incarnation == Some(s.state.incarnation) && s.state.phase == Phase::Pending {
         return Decision::Stop("it was reset".into());
     }
-    for member in runner.crew {
+    for member in runner.members {
         match s.fleet.get(&member.sidecar) {
             Some(alive) if alive.hello.boot != member.boot => {
                 return Decision::GiveUp(format!("sidecar {} has started again", member.sidecar));

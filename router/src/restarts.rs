@@ -12,7 +12,7 @@ const OVERTAKEN: [&str; 3] = ["fenced", "start-refused", "stale-plan"];
 
 /// Pauses between starts.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Pauses {
+pub(crate) struct RestartBackoff {
     /// After the first failure.
     pub(crate) base: Duration,
     /// Longest.
@@ -45,7 +45,13 @@ pub(crate) enum Verdict {
 
 impl Restarts {
     /// An incarnation has ended with an error.
-    pub(crate) fn failed(&mut self, now_us: u64, progressed: bool, error: &Error, pauses: Pauses) -> Verdict {
+    pub(crate) fn failed(
+        &mut self,
+        now_us: u64,
+        progressed: bool,
+        error: &Error,
+        pauses: RestartBackoff,
+    ) -> Verdict {
         if error.kind() == Kind::Fenced && OVERTAKEN.contains(&error.code()) {
             return Verdict::Look;
         }
@@ -60,7 +66,7 @@ impl Restarts {
     }
 
     /// A process under it has gone. The first time that is its affair; again and again it may be the pipeline's.
-    pub(crate) fn lost(&mut self, now_us: u64, progressed: bool, why: String, pauses: Pauses) {
+    pub(crate) fn lost(&mut self, now_us: u64, progressed: bool, why: String, pauses: RestartBackoff) {
         let first = progressed || self.failures == 0;
         self.count(now_us, progressed, why, pauses);
         if first {
@@ -69,11 +75,11 @@ impl Restarts {
     }
 
     /// It commits: all is well.
-    pub(crate) fn well(&mut self) {
+    pub(crate) fn succeeded(&mut self) {
         *self = Self::default();
     }
 
-    fn count(&mut self, now_us: u64, progressed: bool, why: String, pauses: Pauses) {
+    fn count(&mut self, now_us: u64, progressed: bool, why: String, pauses: RestartBackoff) {
         if progressed {
             self.failures = 0;
         }
@@ -88,7 +94,8 @@ impl Restarts {
 mod tests {
     use super::*;
 
-    const PAUSES: Pauses = Pauses { base: Duration::from_micros(10), max: Duration::from_micros(65) };
+    const PAUSES: RestartBackoff =
+        RestartBackoff { base: Duration::from_micros(10), max: Duration::from_micros(65) };
 
     fn error(kind: Kind, code: &'static str) -> Error {
         Error::new(kind, code, "it broke")
@@ -117,7 +124,7 @@ mod tests {
             assert_eq!(restarts.failed(0, true, &error(kind, code), PAUSES), Verdict::Failed);
             assert_eq!(restarts.failures, 1, "it is a failure all the same");
         }
-        restarts.well();
+        restarts.succeeded();
         assert_eq!(restarts.failed(0, true, &error(Kind::Fenced, "fenced"), PAUSES), Verdict::Look);
         assert_eq!(restarts.failures, 0);
         // Refused for another reason: at once again would be refused again.

@@ -18,14 +18,14 @@ use tokio_util::task::TaskTracker;
 
 use crate::background::Background;
 use crate::config::{Config, RouterComponents};
-use crate::control::ask::{Asker, ForwardService};
+use crate::control::forward::{ForwardService, LeaderClient};
 use crate::control::{Control, Parts};
 use crate::controller::LeaderContext;
 use crate::hub::Hub;
+use crate::network::Net;
 use crate::sidecars::service::ControlService;
 use crate::transport::RaftService;
-use crate::wire::Net;
-use crate::{lead, node};
+use crate::{leadership, node};
 
 /// Time that open connections have to end by themselves when the router stops.
 const LET_GO: Duration = Duration::from_millis(500);
@@ -83,10 +83,10 @@ impl Router {
         let store = Arc::new(Store::open(&config.store)?);
         let log = node::open(&config, net.clone(), &components.disk_name).await?;
         let hub = Arc::new(Hub::new(log.clone(), components.journal.clone()));
-        let asker = Arc::new(Asker::new(hub.clone(), net.clone()));
+        let leader_client = Arc::new(LeaderClient::new(hub.clone(), net.clone()));
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let control = Control::new(Parts {
-            asker: asker.clone(),
+            leader_client: leader_client.clone(),
             store: store.clone(),
             location: config.store.location.clone(),
             registry: components.registry,
@@ -99,7 +99,7 @@ impl Router {
             None => None,
         };
         let http = rest.as_ref().map(Listener::local_address).transpose()?;
-        let service = ControlService::new(asker.clone(), net.guard.clone(), store.clone());
+        let service = ControlService::new(leader_client.clone(), net.guard.clone(), store.clone());
         let world = LeaderContext {
             log: log.clone(),
             store,
@@ -107,14 +107,14 @@ impl Router {
             settings: config.settings.clone(),
             logs: hub.logs.clone(),
         };
-        tasks.spawn(serve(net.clone(), listener, service, asker, stop.clone()));
+        tasks.spawn(serve(net.clone(), listener, service, leader_client, stop.clone()));
         if let Some(listener) = rest {
             let routes = crate::rest::router(control.clone(), net.guard.clone());
             tasks.spawn(serve_http(listener, routes, stop.clone()));
         }
         tasks.spawn(net.watch(stop.clone()));
         tasks.spawn(node::bootstrap(log.clone(), config.peers.clone(), stop.clone()));
-        let (ended, follow) = (stop.clone(), lead::follow(world, hub.clone(), stop.clone()));
+        let (ended, follow) = (stop.clone(), leadership::follow(world, hub.clone(), stop.clone()));
         let failure = Arc::new(Mutex::new(None));
         let (failed, watched) = (failure.clone(), log.clone());
         tasks.spawn(async move {
@@ -193,17 +193,17 @@ async fn serve(
     net: Net,
     listener: Listener,
     control: ControlService,
-    asker: Arc<Asker>,
+    leader_client: Arc<LeaderClient>,
     stop: CancellationToken,
 ) {
-    let log = asker.hub().log().clone();
+    let log = leader_client.hub().log().clone();
     let raft = RaftServer::new(RaftService::new(log, net.guard.clone()))
         .max_decoding_message_size(MAX_CONTROL_MESSAGE)
         .max_encoding_message_size(MAX_CONTROL_MESSAGE);
     let control = ControlServer::new(control)
         .max_decoding_message_size(MAX_CONTROL_MESSAGE)
         .max_encoding_message_size(MAX_CONTROL_MESSAGE);
-    let forward = ForwardServer::new(ForwardService::new(asker, net.guard))
+    let forward = ForwardServer::new(ForwardService::new(leader_client, net.guard))
         .max_decoding_message_size(MAX_CONTROL_MESSAGE)
         .max_encoding_message_size(MAX_CONTROL_MESSAGE);
     let served = limits::server(Traffic::Control)

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::assignment::Assignment;
-use crate::crew::{CrewLinks, SharedCrew};
+use crate::deployment::{Deployment, SharedDeployment};
 use crate::sidecars::Outboxes;
 
 /// Tells runs of one pipeline apart.
@@ -23,7 +23,7 @@ pub(crate) type RunId = u64;
 /// What the control loop hears of the tasks that work for it.
 pub(crate) enum Event {
     /// The log has given the incarnation: members can be told.
-    Began { pipeline: PipelineId, run: RunId, crew: SharedCrew },
+    Began { pipeline: PipelineId, run: RunId, deployment: SharedDeployment },
     /// A plan has come from the store.
     Loaded { pipeline: PipelineId, reference: ManifestRef, plan: Result<Arc<Plan>> },
     /// The log has answered to a phase.
@@ -41,7 +41,7 @@ pub(crate) struct Ended {
 }
 
 /// Where a run begins.
-pub(crate) enum How {
+pub(crate) enum StartMode {
     /// A new incarnation of this assignment, and why, where the pipeline's history does not say it already.
     Start(String),
     /// The incarnation that the log names; `true` if all members have said that they run.
@@ -51,7 +51,7 @@ pub(crate) enum How {
 /// All that a run needs.
 pub(crate) struct Job {
     pub(crate) run: RunId,
-    pub(crate) how: How,
+    pub(crate) how: StartMode,
     pub(crate) plan: Arc<Plan>,
     pub(crate) reference: ManifestRef,
     pub(crate) assignment: Assignment,
@@ -82,14 +82,16 @@ impl Job {
     async fn drive(&self, progressed: &mut bool) -> Result<()> {
         let version = self.assignment.version;
         let (start, running) = match &self.how {
-            How::Start(why) => {
+            StartMode::Start(why) => {
                 let text = self.assignment.to_text();
                 (Start::fence_because(&self.plan, version, &self.components, &text, why).await?, false)
             }
-            How::Adopt { running } => (Start::adopt(&self.plan, version, &self.components).await?, *running),
+            StartMode::Adopt { running } => {
+                (Start::adopt(&self.plan, version, &self.components).await?, *running)
+            }
         };
         let incarnation = start.incarnation;
-        let roll = CrewLinks::roll(&self.assignment, &self.plan, running);
+        let roll = Deployment::roll(&self.assignment, &self.plan, running);
         let (mut driver, handle) = Driver::new(
             self.plan.clone(),
             version,
@@ -101,7 +103,7 @@ impl Job {
         );
         let (mut progress, last, mut starts) =
             (handle.progress.clone(), handle.progress.clone(), handle.progress.clone());
-        let crew = Arc::new(CrewLinks::new(
+        let deployment = Arc::new(Deployment::new(
             self.plan.clone(),
             self.reference.clone(),
             self.assignment.clone(),
@@ -109,13 +111,17 @@ impl Job {
             self.level,
             handle,
         ));
-        let began = Event::Began { pipeline: self.plan.pipeline.clone(), run: self.run, crew: crew.clone() };
+        let began = Event::Began {
+            pipeline: self.plan.pipeline.clone(),
+            run: self.run,
+            deployment: deployment.clone(),
+        };
         self.events.send(began).await.map_err(|_| Error::runtime("term-over", "the term is over"))?;
         let first = progress.borrow().committed;
         let tell = async {
             while progress.changed().await.is_ok() {
                 let newest = progress.borrow_and_update().clone();
-                crew.update_all(&newest, &self.boxes);
+                deployment.update_all(&newest, &self.boxes);
             }
             // The driver's end of the channel lives as long as the driver.
             std::future::pending::<()>().await;
@@ -127,7 +133,7 @@ impl Job {
         };
         let late = async {
             if timeout(self.recovered_within, starts.wait_for(|p| p.start)).await.is_err() {
-                return late(self.recovered_within);
+                return start_timeout(self.recovered_within);
             }
             std::future::pending().await
         };
@@ -142,7 +148,7 @@ impl Job {
     }
 
     /// The words with which it was asked to drain.
-    async fn asked(&self) -> String {
+    async fn drain_reason(&self) -> String {
         let state = self.components.log.read(&self.plan.pipeline).await;
         let reason = state.ok().flatten().filter(|s| s.phase == Phase::Draining).map(|s| s.reason);
         reason.filter(|r| !r.is_empty()).unwrap_or_else(|| "drained".to_owned())
@@ -161,7 +167,7 @@ impl Job {
                 Some(error) => driver.set_failed_at_end(&error).await,
                 None => driver.set_phase(Phase::Finished, FINISHED).await,
             },
-            _ => driver.set_phase(Phase::Paused, &self.asked().await).await,
+            _ => driver.set_phase(Phase::Paused, &self.drain_reason().await).await,
         }
     }
 }
@@ -185,7 +191,7 @@ fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Opt
 }
 
 /// The error for a start that comes to no end: a member stands still, and says neither that it has recovered nor that it cannot.
-fn late(within: Duration) -> Error {
+fn start_timeout(within: Duration) -> Error {
     Error::new(
         Kind::Unavailable,
         "start-late",

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use crate::wire::Net;
+use crate::network::Net;
 
 /// What shares a connection. A snapshot's piece of a mebibyte must not stand in front of a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -176,13 +176,13 @@ pub fn fitted(text: &str) -> String {
         if number > 0 {
             all.push('\n');
         }
-        if length(line) <= WIDTH { all.push_str(line) } else { all.push_str(&broken(line)) }
+        if visible_width(line) <= WIDTH { all.push_str(line) } else { all.push_str(&wrap(line)) }
     }
     all
 }
 
 /// Characters that are seen.
-fn length(text: &str) -> usize {
+fn visible_width(text: &str) -> usize {
     let mut seen = 0;
     let mut escaped = false;
     for c in text.chars() {
@@ -209,14 +209,14 @@ fn words(text: &str) -> Vec<&str> {
     all
 }
 
-fn broken(line: &str) -> String {
+fn wrap(line: &str) -> String {
     let begin = line.len() - line.trim_start().len();
     // The last column begins behind two spaces.
     let column = line[begin..].find("  ").map(|at| {
         let gap = &line[begin + at..];
         begin + at + gap.len() - gap.trim_start().len()
     });
-    let indent = column.map_or(begin, |at| length(&line[..at]));
+    let indent = column.map_or(begin, |at| visible_width(&line[..at]));
     let (indent, mut text) = match column {
         // Too little room is left behind a long option.
         Some(at) if indent > WIDTH / 2 => (10, format!("{}\n{}", line[..at].trim_end(), " ".repeat(10))),
@@ -225,7 +225,7 @@ fn broken(line: &str) -> String {
     };
     let mut used = indent;
     for word in words(&line[column.unwrap_or(begin)..]) {
-        let wide = length(word);
+        let wide = visible_width(word);
         if used > indent && used + 1 + wide > WIDTH {
             text.push('\n');
             text.push_str(&" ".repeat(indent));

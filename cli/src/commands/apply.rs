@@ -8,7 +8,7 @@ use conveyor_model::log::Phase;
 use conveyor_model::{Error, PipelineId};
 use tokio::time::Instant;
 
-use super::saved::{Candidate, Saved};
+use super::plan_file::{ApplySet, Candidate};
 use super::wait::Until;
 use crate::args::{ApplyArgs, Format, Global};
 use crate::cluster::Client;
@@ -18,7 +18,7 @@ use crate::output::{self, talk};
 /// Applies all pipelines; one that fails does not keep the others back, and the first failure is the outcome.
 pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) -> Result<(), Failure> {
     let wanted = match args.named.as_slice() {
-        [path] if args.files.files.is_empty() && Saved::is_in(path) => {
+        [path] if args.files.files.is_empty() && ApplySet::is_in(path) => {
             if args.files.pipeline.is_some() || args.files.namespace.is_some() {
                 let why = "a plan is applied whole, so `--pipeline` and `--namespace` do not go with it";
                 return Err(Error::bad_input("apply-flags", why)
@@ -26,10 +26,10 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
                     .help("plan that pipeline alone")
                     .into());
             }
-            Saved::read(path, registry)?
+            ApplySet::read(path, registry)?
         }
         // Mistakes that need no look at the sources are found here, before any network.
-        named => Saved::of(manifests::checked(&args.files.files(named.to_vec()), registry)?),
+        named => ApplySet::of(manifests::checked(&args.files.files(named.to_vec()), registry)?),
     };
     let client = super::client(&args.cluster)?;
     let (mut documents, mut applied, mut first) = (Vec::new(), Vec::new(), None);

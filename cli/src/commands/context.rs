@@ -34,7 +34,7 @@ pub(super) fn run(global: &Global, command: &ContextCommand) -> Result<(), Failu
             // What cannot be a client is no context either.
             Client::new(&target)?;
             if !global.quiet {
-                talk(told(name, &target, cluster));
+                talk(describe(name, &target, cluster));
             }
             all.contexts.insert(name.clone(), target);
             all.current.get_or_insert_with(|| name.clone());
@@ -51,7 +51,7 @@ pub(super) fn run(global: &Global, command: &ContextCommand) -> Result<(), Failu
 }
 
 /// What a context keeps, and what of it comes from the environment, where nobody has written it on this command line.
-fn told(name: &str, target: &Target, given: &ClusterArgs) -> String {
+fn describe(name: &str, target: &Target, given: &ClusterArgs) -> String {
     let whence = |flag: &str, variable: &str| {
         if given.flags.has(flag) { String::new() } else { format!(" (from {variable})") }
     };

@@ -21,7 +21,7 @@ use crate::replay::LetterChoice;
 use crate::replay::corrections::Corrections;
 
 /// Letters that are shown as text.
-const SHOWN: usize = 20;
+const DEFAULT_LIMIT: usize = 20;
 
 /// Memory that a query may take, in bytes.
 const QUERY_MEMORY: usize = 256 << 20;
@@ -44,11 +44,11 @@ pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registr
 
 async fn show(args: &DlqArgs, filter: Option<&str>, all: bool, limit: Option<usize>) -> Result<()> {
     let condition = Condition::new(filter)?;
-    let most = limit.unwrap_or(if args.output == Format::Text { SHOWN } else { usize::MAX });
+    let most = limit.unwrap_or(if args.output == Format::Text { DEFAULT_LIMIT } else { usize::MAX });
     let (mut shown, mut lines, passed) = (Rows::new(args.output), Lines::default(), PassedOver::default());
     let print = |picked: RecordBatch| match args.output {
         Format::Text => {
-            (0..picked.num_rows()).try_for_each(|row| output::line(&letter(&picked, row, &mut lines)))
+            (0..picked.num_rows()).try_for_each(|row| output::line(&format_letter(&picked, row, &mut lines)))
         }
         _ => shown.write(&picked),
     };
@@ -65,7 +65,7 @@ async fn show(args: &DlqArgs, filter: Option<&str>, all: bool, limit: Option<usi
 }
 
 /// One dead letter as a few lines.
-fn letter(letters: &RecordBatch, row: usize, lines: &mut Lines) -> String {
+fn format_letter(letters: &RecordBatch, row: usize, lines: &mut Lines) -> String {
     let text = |name: &str| {
         let column = letters.column_by_name(name).and_then(|c| c.as_string_view_opt());
         column.filter(|c| c.is_valid(row)).map(|c| c.value(row).to_string()).unwrap_or_default()
@@ -79,7 +79,7 @@ fn letter(letters: &RecordBatch, row: usize, lines: &mut Lines) -> String {
         .and_then(|c| c.as_primitive_opt::<TimestampMicrosecondType>());
     let at = at.map_or(String::new(), |c| Watermark(c.value(row)).to_string());
     let raw = letters.column_by_name(schema::RAW).and_then(|c| c.as_binary_opt::<i32>());
-    let raw = raw.filter(|c| c.is_valid(row)).map(|c| record_alone(c.value(row)));
+    let raw = raw.filter(|c| c.is_valid(row)).map(|c| strip_header_lines(c.value(row)));
     let (split, position) = (text(schema::SPLIT), number(schema::POSITION));
     let line = position.parse().ok().and_then(|at| lines.of(&split, at, raw));
     let place = match line {
@@ -107,7 +107,7 @@ fn letter(letters: &RecordBatch, row: usize, lines: &mut Lines) -> String {
 }
 
 /// A record without the lines before it that say how its file is written; each of them begins with a byte order mark.
-fn record_alone(mut raw: &[u8]) -> &[u8] {
+fn strip_header_lines(mut raw: &[u8]) -> &[u8] {
     while raw.starts_with("\u{feff}".as_bytes())
         && let Some(end) = raw.iter().position(|byte| *byte == b'\n')
     {

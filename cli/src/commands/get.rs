@@ -20,11 +20,11 @@ use crate::output::{self, Listing, or_dash, talk};
 const HEADER: [&str; 6] = ["PIPELINE", "PHASE", "PLAN", "EPOCH", "WATERMARK", "REASON"];
 
 /// Time between two looks of `--watch`.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One pipeline, as it is shown.
 #[derive(Debug, Clone)]
-struct Shown {
+struct Row {
     id: PipelineId,
     cells: [String; 6],
     document: Value,
@@ -37,7 +37,7 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
     if let Some(Listed::Parts(kind)) = args.kind() {
         return parts(args, kind, client.as_ref()).await;
     }
-    let all = wanted(args, look(args, client.as_ref()).await?)?;
+    let all = select(args, fetch(args, client.as_ref()).await?)?;
     let mut listing = Listing::new(HEADER);
     if !args.watch {
         return show(&mut listing, &all, args.output);
@@ -45,11 +45,11 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
     // Documents that come one by one make no array.
     let format = if args.output == Format::Text { Format::Text } else { Format::Ndjson };
     show(&mut listing, &all, format)?;
-    let mut before: BTreeMap<PipelineId, Shown> = all.into_iter().map(|one| (one.id.clone(), one)).collect();
+    let mut before: BTreeMap<PipelineId, Row> = all.into_iter().map(|one| (one.id.clone(), one)).collect();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let now = look(args, client.as_ref()).await?.into_iter().filter(|one| args.means(&one.id));
-        let now: BTreeMap<PipelineId, Shown> = now.map(|one| (one.id.clone(), one)).collect();
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let now = fetch(args, client.as_ref()).await?.into_iter().filter(|one| args.means(&one.id));
+        let now: BTreeMap<PipelineId, Row> = now.map(|one| (one.id.clone(), one)).collect();
         let changes = changes(&before, &now);
         if !changes.is_empty() {
             show(&mut listing, &changes, format)?;
@@ -85,16 +85,16 @@ async fn parts(args: &GetArgs, kind: ObjectKind, client: Option<&Client>) -> Res
 }
 
 /// What is new, stands otherwise than before, or is gone. Epochs and watermarks go on all the time and are no change.
-fn changes(before: &BTreeMap<PipelineId, Shown>, now: &BTreeMap<PipelineId, Shown>) -> Vec<Shown> {
+fn changes(before: &BTreeMap<PipelineId, Row>, now: &BTreeMap<PipelineId, Row>) -> Vec<Row> {
     let stands =
         |[_, phase, version, _, _, reason]: &[String; 6]| [phase, version, reason].map(String::clone);
-    let same = |one: &&Shown| before.get(&one.id).is_some_and(|b| stands(&b.cells) == stands(&one.cells));
+    let same = |one: &&Row| before.get(&one.id).is_some_and(|b| stands(&b.cells) == stands(&one.cells));
     let changed = now.values().filter(|one| !same(one)).cloned();
-    let gone = before.keys().filter(|id| !now.contains_key(id)).map(Shown::deleted);
+    let gone = before.keys().filter(|id| !now.contains_key(id)).map(Row::deleted);
     changed.chain(gone).collect()
 }
 
-fn show(listing: &mut Listing<6>, all: &[Shown], format: Format) -> Result<(), Failure> {
+fn show(listing: &mut Listing<6>, all: &[Row], format: Format) -> Result<(), Failure> {
     if format == Format::Text {
         listing.show(all.iter().map(|one| one.cells.clone()))?;
     } else {
@@ -103,9 +103,9 @@ fn show(listing: &mut Listing<6>, all: &[Shown], format: Format) -> Result<(), F
     Ok(())
 }
 
-async fn look(args: &GetArgs, client: Option<&Client>) -> Result<Vec<Shown>> {
+async fn fetch(args: &GetArgs, client: Option<&Client>) -> Result<Vec<Row>> {
     if let Some(client) = client {
-        return Ok(client.pipelines().await?.into_iter().map(Shown::of_cluster).collect());
+        return Ok(client.pipelines().await?.into_iter().map(Row::of_cluster).collect());
     }
     let Some(node) = Node::view(&args.data).await? else {
         talk(format_args!("nothing has run on the data directory {}", args.data.data_dir.display()));
@@ -113,10 +113,10 @@ async fn look(args: &GetArgs, client: Option<&Client>) -> Result<Vec<Shown>> {
     };
     // What was deleted keeps its counters in the log, but is no pipeline any more.
     let all = node.log.list().await?.into_iter().filter(|(_, state)| state.plan.is_some());
-    Ok(all.map(|(id, state)| Shown::of_folder(id, &state)).collect())
+    Ok(all.map(|(id, state)| Row::of_folder(id, &state)).collect())
 }
 
-impl Shown {
+impl Row {
     fn of_folder(id: PipelineId, state: &PipelineState) -> Self {
         let committed = state.committed.as_ref().map(|c| c.epoch);
         let phase = format!("{:?}", state.visible_phase()).to_lowercase();
@@ -163,7 +163,7 @@ fn cells(
 }
 
 /// Those of all pipelines that the arguments mean. Where a namespace has none, that is said.
-fn wanted(args: &GetArgs, all: Vec<Shown>) -> Result<Vec<Shown>> {
+fn select(args: &GetArgs, all: Vec<Row>) -> Result<Vec<Row>> {
     let (meant, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| args.means(&one.id));
     if !meant.is_empty() {
         return Ok(meant);
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn watching_shows_what_is_new_changed_or_gone() {
         let one = |name: &str, phase: &str| {
-            let one = Shown::of_cluster(crate::commands::testing::typed(
+            let one = Row::of_cluster(crate::commands::testing::typed(
                 json!({"namespace": "default", "name": name, "phase": phase, "version": 1, "incarnation": 1, "sidecars": []}),
             ));
             (one.id.clone(), one)

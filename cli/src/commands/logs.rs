@@ -12,7 +12,7 @@ use crate::manifests::Failure;
 use crate::output;
 
 /// Pause between two looks of `--follow`.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time by which a line may come late from its process, in microseconds.
 const LATE_US: i64 = 10_000_000;
@@ -42,7 +42,7 @@ pub(super) async fn run(args: &LogsArgs) -> Result<(), Failure> {
         // What is older than the look back does not come again.
         shown = all.into_iter().map(|line| line.value).collect();
         filter.after_us = Some(newest - LATE_US);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -9,7 +9,7 @@ use conveyor_model::Error;
 use conveyor_model::connector::Registry;
 use serde_json::{Value, json};
 
-use super::saved::Saved;
+use super::plan_file::ApplySet;
 use crate::args::{Global, PlanArgs, PlanFormat};
 use crate::cluster::{Client, context};
 use crate::machine::{self, Machine};
@@ -61,7 +61,7 @@ async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result
     let body = PlanBody { manifest: manifest.text.clone() };
     let planned = client.dry_run(&body).await.map_err(|rejection| manifest.locate(rejection))?;
     if let Some(path) = &args.out {
-        Saved::write(path, &manifest.text, &planned)?;
+        ApplySet::write(path, &manifest.text, &planned)?;
     }
     let (mut changes, mut warnings) = (false, checked.unused);
     for one in &planned {
@@ -127,7 +127,7 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
         let diff = match &node {
             Some(node) => {
                 let (state, old) = node.known(plan, false).await?;
-                conveyor_router::succession::diff(&node.store, registry, &state, old.as_ref(), plan).await?
+                conveyor_router::migration::diff(&node.store, registry, &state, old.as_ref(), plan).await?
             }
             None => conveyor_planner::diff(None, plan, registry),
         };

@@ -1,8 +1,8 @@
 //! `run`: pipelines in this process, on a single-voter log.
 
 mod accept;
-mod older;
 mod restored;
+mod stale_targets;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

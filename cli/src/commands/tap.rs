@@ -15,9 +15,9 @@ use crate::manifests::Failure;
 use crate::output::{self, talk};
 
 /// Pause before the edge is looked for again after its tasks have moved.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often an edge of a `run` is looked for that has just been started.
-const LOOKS: u32 = 20;
+const MAX_ATTEMPTS: u32 = 20;
 
 /// Shows rows until there are enough of them, or the pipeline ends.
 pub(super) async fn run(global: &Global, args: &TapArgs) -> Result<(), Failure> {
@@ -74,7 +74,7 @@ struct Tap {
 
 /// How a pipeline stands to somebody who watches it.
 #[derive(Debug, PartialEq)]
-enum Stands {
+enum TapState {
     /// It runs, or is on its way from one sidecar to another.
     Runs,
     /// Nobody runs it yet; the sentence says why.
@@ -84,7 +84,7 @@ enum Stands {
 }
 
 /// Whether there will be rows. That there will be none is an error, unless some were to be seen before the end.
-fn stands(id: &PipelineId, status: &PipelineStatus, watched: bool) -> Result<Stands> {
+fn tap_state(id: &PipelineId, status: &PipelineStatus, watched: bool) -> Result<TapState> {
     let phase = &status.summary.phase;
     let reason = status.summary.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
     let stopped = || Error::bad_input("not-running", format!("{id} is {phase}{reason}")).in_pipeline(id);
@@ -93,12 +93,12 @@ fn stands(id: &PipelineId, status: &PipelineStatus, watched: bool) -> Result<Sta
             Err(stopped().help("fix what the reason says, then `apply` or `resume` it"))
         }
         Open::Known(Phase::Finished | Phase::Paused) if watched => {
-            Ok(Stands::Over(format!("{id} is {phase}")))
+            Ok(TapState::Over(format!("{id} is {phase}")))
         }
         Open::Known(Phase::Finished) => Err(stopped().help("only rows that pass now can be watched")),
         Open::Known(Phase::Paused) => Err(stopped().help("`conveyorctl resume` lets it run again")),
-        _ if !status.tasks.is_empty() => Ok(Stands::Runs),
-        _ => Ok(Stands::Waits(format!("{id} is {phase} and runs on no sidecar now{reason}"))),
+        _ if !status.tasks.is_empty() => Ok(TapState::Runs),
+        _ => Ok(TapState::Waits(format!("{id} is {phase} and runs on no sidecar now{reason}"))),
     }
 }
 
@@ -122,23 +122,23 @@ impl Tap {
                 return Ok(());
             }
             let status = self.client.status(&self.id).await?;
-            match stands(&self.id, &status, watched)? {
-                Stands::Over(what) => {
-                    self.say(&what);
+            match tap_state(&self.id, &status, watched)? {
+                TapState::Over(what) => {
+                    self.notice(&what);
                     return Ok(());
                 }
-                Stands::Waits(why) if why != told => {
-                    self.say(&format!("{why}; its rows are shown once it runs"));
+                TapState::Waits(why) if why != told => {
+                    self.notice(&format!("{why}; its rows are shown once it runs"));
                     told = why;
                 }
-                Stands::Waits(_) | Stands::Runs => {}
+                TapState::Waits(_) | TapState::Runs => {}
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Talk, which is none of the rows.
-    fn say(&self, what: &str) {
+    fn notice(&self, what: &str) {
         if !self.quiet {
             talk(what);
         }
@@ -154,24 +154,24 @@ impl Tap {
         loop {
             match flight.watch(&self.view).await {
                 Ok(rows) => return self.show(vec![rows], args).await,
-                Err(error) if error.code() == "edge-unknown" && looks < LOOKS => looks += 1,
+                Err(error) if error.code() == "edge-unknown" && looks < MAX_ATTEMPTS => looks += 1,
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// A stream from each process where the edge starts.
     async fn open(&self) -> Result<Vec<Passing>> {
         let mut streams = Vec::new();
-        for uri in self.places().await? {
+        for uri in self.locations().await? {
             streams.push(self.connect(&uri).await?.watch(&self.view).await?);
         }
         Ok(streams)
     }
 
     /// Where the edge starts, as the first sidecar that answers says.
-    async fn places(&self) -> Result<Vec<String>> {
+    async fn locations(&self) -> Result<Vec<String>> {
         let mut last = None;
         for sidecar in self.client.sidecars().await? {
             let found = match self.connect(&sidecar.endpoint).await {
@@ -251,12 +251,14 @@ mod tests {
         let look = |phase: &str, tasks: u32, watched: bool| {
             let tasks: Vec<_> =
                 (0..tasks).map(|n| json!({"node": n, "name": "", "subtask": 0, "sidecar": ""})).collect();
-            stands(&id, &status(json!({"phase": phase, "reason": "so it is", "tasks": tasks})), watched)
+            tap_state(&id, &status(json!({"phase": phase, "reason": "so it is", "tasks": tasks})), watched)
         };
-        assert_eq!(look("running", 2, false).expect("runs"), Stands::Runs);
-        let Stands::Waits(why) = look("pending", 0, false).expect("waits") else { panic!("nobody runs it") };
+        assert_eq!(look("running", 2, false).expect("runs"), TapState::Runs);
+        let TapState::Waits(why) = look("pending", 0, false).expect("waits") else {
+            panic!("nobody runs it")
+        };
         assert_eq!(why, "default/p is pending and runs on no sidecar now: so it is");
-        assert!(matches!(look("finished", 0, true), Ok(Stands::Over(_))), "its end was seen");
+        assert!(matches!(look("finished", 0, true), Ok(TapState::Over(_))), "its end was seen");
         for (phase, watched) in [("finished", false), ("paused", false), ("failed", false), ("failed", true)]
         {
             assert_eq!(look(phase, 0, watched).expect_err(phase).code(), "not-running");

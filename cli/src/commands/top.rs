@@ -17,10 +17,10 @@ use crate::output;
 /// Looks twice, `args.every` apart, and shows the difference; again and again on request.
 pub(super) async fn run(args: &TopArgs) -> Result<(), Failure> {
     let client = super::client(&args.cluster)?;
-    let mut before = look(&client).await?;
+    let mut before = fetch(&client).await?;
     for _ in 0..args.count {
         tokio::time::sleep(args.every).await;
-        let now = look(&client).await?;
+        let now = fetch(&client).await?;
         let flows = flows(&before, &now, args.every);
         match args.output {
             Format::Text => show(&flows)?,
@@ -96,7 +96,7 @@ fn show(flows: &[Flow]) -> Result<(), Failure> {
 }
 
 /// The status of every pipeline that runs.
-async fn look(client: &Client) -> Result<Vec<PipelineStatus>, Failure> {
+async fn fetch(client: &Client) -> Result<Vec<PipelineStatus>, Failure> {
     let mut all = Vec::new();
     for pipeline in client.pipelines().await? {
         if matches!(pipeline.phase, Open::Known(Phase::Running | Phase::Degraded | Phase::Draining)) {

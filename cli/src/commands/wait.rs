@@ -11,7 +11,7 @@ use crate::cluster::Client;
 use crate::manifests::Failure;
 use crate::output;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a pipeline without rows has to stay well. A source may rest before a sink on another sidecar has said that it cannot be opened.
 const IDLE_FOR: Duration = Duration::from_secs(3);
 
@@ -60,13 +60,13 @@ pub(super) async fn wait(
             let is_idle = first.is_some_and(|(incarnation, _)| is_idle(incarnation, &now));
             idle_since = is_idle.then(|| idle_since.unwrap_or_else(Instant::now));
             let is_settled =
-                |since: Instant| since.elapsed() >= IDLE_FOR || Instant::now() + LOOK_EVERY > end;
+                |since: Instant| since.elapsed() >= IDLE_FOR || Instant::now() + POLL_INTERVAL > end;
             if first.is_some_and(|(_, before)| epoch > before) || idle_since.is_some_and(is_settled) {
                 return Ok(());
             }
         }
         ran = true;
-        if Instant::now() + LOOK_EVERY > end {
+        if Instant::now() + POLL_INTERVAL > end {
             let reason = reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
             let so_far =
                 if is_job && until == Until::Done { "the job has not finished" } else { "it is not done" };
@@ -79,7 +79,7 @@ pub(super) async fn wait(
                 .help("the change was taken and goes on; `conveyorctl describe` shows how far it is")
                 .into());
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -51,7 +51,7 @@ pub fn spare(machine: &Machine) {
 }
 
 /// One limit, and the line of `proc/self/status` that counts towards it.
-struct Watched {
+struct WatchedLimit {
     counts: &'static str,
     bound: Bound,
     left: u64,
@@ -59,10 +59,10 @@ struct Watched {
 
 /// Looks at the memory of this process from now on, if it is limited.
 pub fn watch(machine: &Machine) {
-    let limit = |counts, bound: Option<Bound>, left| bound.map(|bound| Watched { counts, bound, left });
+    let limit = |counts, bound: Option<Bound>, left| bound.map(|bound| WatchedLimit { counts, bound, left });
     let group = machine.group_memory();
     let little = group.as_ref().map_or(0, |bound| bound.bytes / 64);
-    let watched: Vec<Watched> = [
+    let watched: Vec<WatchedLimit> = [
         limit("VmSize:", machine.limit("address space", "ulimit -v"), PIECE),
         limit("VmData:", machine.limit("data size", "ulimit -d"), LITTLE),
         limit("RssAnon:", group, little),
@@ -77,12 +77,12 @@ pub fn watch(machine: &Machine) {
     drop(std::thread::Builder::new().name("memory".to_owned()).stack_size(256 << 10).spawn(move || {
         loop {
             let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-            for Watched { counts, bound, left } in &watched {
+            for WatchedLimit { counts, bound, left } in &watched {
                 let line = status.lines().find_map(|l| l.strip_prefix(counts));
                 let used =
                     line.and_then(|l| l.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) * 1024;
                 if used + left > bound.bytes {
-                    let error = too_little(used, bound);
+                    let error = out_of_memory(used, bound);
                     std::process::exit(i32::from(exit::report(&error)));
                 }
             }
@@ -91,7 +91,7 @@ pub fn watch(machine: &Machine) {
     }));
 }
 
-fn too_little(used: u64, bound: &Bound) -> Error {
+fn out_of_memory(used: u64, bound: &Bound) -> Error {
     let why = format!(
         "there is too little memory: {} MiB are in use, and {} allows {} MiB",
         used >> 20,

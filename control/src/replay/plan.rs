@@ -46,7 +46,7 @@ impl Entry {
                     let source = raw.then(|| source.as_ref().clone());
                     return Ok(Self { node: node.id, skip: 0, schema, source, branch: None });
                 }
-                _ if node.name == operator => return Ok(Self::behind(node)),
+                _ if node.name == operator => return Ok(Self::after(node)),
                 _ => {}
             }
         }
@@ -61,7 +61,7 @@ impl Entry {
 
 impl Entry {
     /// Behind all steps of a node.
-    fn behind(node: &Node) -> Self {
+    fn after(node: &Node) -> Self {
         let (node, skip, schema) = (node.id, node.steps.len(), node.schema.clone());
         Self { node, skip, schema, source: None, branch: None }
     }
@@ -71,7 +71,7 @@ impl Entry {
     fn branch(plan: &Plan, operator: &str) -> Option<Self> {
         let exact = plan.edges.iter().position(|edge| edge.branch() == operator || edge.name == operator);
         let index = exact.or_else(|| similar(plan, operator))?;
-        let entry = Self::behind(plan.node(plan.edges[index].from));
+        let entry = Self::after(plan.node(plan.edges[index].from));
         Some(match operator.ends_with(BRANCH) {
             true => Self { branch: Some((index, operator.to_owned())), ..entry },
             false => entry,

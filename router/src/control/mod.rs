@@ -2,16 +2,16 @@
 //!
 //! Every router answers everything: what is agreed goes through the log, what only the leader knows is asked of it.
 
-mod again;
-pub(crate) mod ask;
 pub mod backup;
+mod counters;
+pub(crate) mod forward;
 mod ledgers;
-mod mixed;
-mod numbers;
+mod mixed_versions;
 mod phases;
 mod plans;
+mod queries;
+mod reapply;
 pub mod restore;
-mod show;
 
 use std::sync::Arc;
 
@@ -24,9 +24,9 @@ use conveyor_store::Store;
 
 pub use conveyor_api::status as types;
 
-use self::ask::Asker;
+use self::forward::LeaderClient;
 pub use self::plans::{Accept, Apply, ApplyResult, PlanProposal};
-pub(crate) use self::show::Measures;
+pub(crate) use self::queries::MetricsSnapshot;
 use crate::background::Background;
 
 /// The façade of a router. Clones are the same one.
@@ -34,7 +34,7 @@ use crate::background::Background;
 pub struct Control(Arc<Parts>);
 
 pub(crate) struct Parts {
-    pub(crate) asker: Arc<Asker>,
+    pub(crate) leader_client: Arc<LeaderClient>,
     pub(crate) store: Arc<Store>,
     /// Where the store is.
     pub(crate) location: String,
@@ -51,12 +51,12 @@ impl Control {
     }
 
     fn log(&self) -> &Arc<ReplicatedLog> {
-        self.0.asker.hub().log()
+        self.0.leader_client.hub().log()
     }
 
     /// The state of a pipeline that has a plan, as agreed now.
     async fn state(&self, id: &PipelineId) -> Result<PipelineState> {
-        self.0.asker.takes_part().await?;
+        self.0.leader_client.check_membership().await?;
         let state = self.log().read(id).await?.filter(|s| s.plan.is_some());
         state.ok_or_else(|| unknown(id))
     }

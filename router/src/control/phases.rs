@@ -21,7 +21,7 @@ impl Control {
     /// `unknown-pipeline`; `stale-plan` if another version than `expect` is current then; `not-running` if it has failed or
     /// finished; those of the log.
     pub async fn pause(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
-        self.wind_down(id, &format!("paused by {by}"), expect).await
+        self.request_stop(id, &format!("paused by {by}"), expect).await
     }
 
     /// The same, said of a pipeline that is to stop for a while, as before an upgrade.
@@ -29,12 +29,12 @@ impl Control {
     /// # Errors
     /// As [`Control::pause`].
     pub async fn drain(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
-        self.wind_down(id, &format!("drained by {by}"), expect).await
+        self.request_stop(id, &format!("drained by {by}"), expect).await
     }
 
-    async fn wind_down(&self, id: &PipelineId, reason: &str, expect: Option<u64>) -> Result<()> {
+    async fn request_stop(&self, id: &PipelineId, reason: &str, expect: Option<u64>) -> Result<()> {
         self.change_phase(id, expect, |state| {
-            Ok(winds_down(id, state)?.then(|| (Phase::Draining, reason.to_owned())))
+            Ok(can_stop(id, state)?.then(|| (Phase::Draining, reason.to_owned())))
         })
         .await
     }
@@ -44,7 +44,7 @@ impl Control {
     /// # Errors
     /// As theirs.
     pub async fn check_pause(&self, id: &PipelineId) -> Result<()> {
-        winds_down(id, &self.state(id).await?).map(drop)
+        can_stop(id, &self.state(id).await?).map(drop)
     }
 
     /// Whether [`Control::resume`] would be refused now.
@@ -52,7 +52,7 @@ impl Control {
     /// # Errors
     /// As its own.
     pub async fn check_resume(&self, id: &PipelineId) -> Result<()> {
-        resumes(id, &self.state(id).await?).map(drop)
+        can_resume(id, &self.state(id).await?).map(drop)
     }
 
     /// Lets a pipeline run again that was paused, has failed or has finished.
@@ -62,7 +62,7 @@ impl Control {
     /// pause; those of the log.
     pub async fn resume(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
         self.change_phase(id, expect, |state| {
-            Ok(resumes(id, state)?.then(|| (Phase::Pending, format!("resumed by {by}"))))
+            Ok(can_resume(id, state)?.then(|| (Phase::Pending, format!("resumed by {by}"))))
         })
         .await
     }
@@ -101,7 +101,7 @@ impl Control {
             if stands || clock.monotonic_us() >= until_us {
                 return Err(not_published(id, state));
             }
-            match self.wind_down(id, "drained to be deleted", expect).await {
+            match self.request_stop(id, "drained to be deleted", expect).await {
                 // It has ended in between: look again.
                 Err(error) if error.code() == "not-running" => {}
                 done => done?,
@@ -165,7 +165,7 @@ fn not_published(id: &PipelineId, state: PipelineState) -> Error {
 }
 
 /// Whether there is something to stop.
-fn winds_down(id: &PipelineId, state: &PipelineState) -> Result<bool> {
+fn can_stop(id: &PipelineId, state: &PipelineState) -> Result<bool> {
     match state.phase {
         // Its sources have ended; what is left of it ends by itself.
         Phase::Finished if !state.is_settled() => Ok(false),
@@ -180,7 +180,7 @@ fn winds_down(id: &PipelineId, state: &PipelineState) -> Result<bool> {
 }
 
 /// Whether there is something to start.
-fn resumes(id: &PipelineId, state: &PipelineState) -> Result<bool> {
+fn can_resume(id: &PipelineId, state: &PipelineState) -> Result<bool> {
     match state.visible_phase() {
         Phase::Paused | Phase::Failed | Phase::Finished => Ok(true),
         Phase::Pending | Phase::Running | Phase::Degraded => Ok(false),

@@ -17,8 +17,8 @@ use super::phases::TRIES;
 use super::{Control, refused, stale, unknown};
 use crate::folders;
 use crate::manifests::{self, Failure, Selection};
+use crate::migration;
 use crate::reconcile::is_untried;
-use crate::succession;
 
 /// Longest time that a plan waits for the ledgers of a new pipeline's targets.
 const LEDGERS_WITHIN: Duration = Duration::from_secs(5);
@@ -115,18 +115,18 @@ impl Control {
             let id = compiled.plan.pipeline.clone();
             let (mut planned, state) = self.compare(compiled, &loaded.warnings, accept).await?;
             if let Some(epoch) = state.forgotten.filter(|_| planned.version == 0) {
-                planned.warnings.extend(deleted_before(&loaded.objects, &id, epoch));
+                planned.warnings.extend(reused_name_warning(&loaded.objects, &id, epoch));
             }
-            planned.warnings.extend(terminals(&loaded.objects, &planned.plan, &self.0.registry));
+            planned.warnings.extend(stdio_warnings(&loaded.objects, &planned.plan, &self.0.registry));
             planned.warnings.extend(folders::warning(&loaded.objects, &planned.plan, &self.0.registry));
             if planned.version == 0 {
                 // A target that does not answer now is asked again before it is written to.
                 let ahead = timeout(LEDGERS_WITHIN, self.ahead(&planned.plan, &state)).await;
                 if let Ok(Ok(Some(ahead))) = ahead {
-                    planned.warnings.extend(written_before(&loaded.objects, &id, &ahead));
+                    planned.warnings.extend(foreign_ledger_warning(&loaded.objects, &id, &ahead));
                 }
             } else {
-                let again = self.again(&loaded.objects, &planned, &state, accept).await;
+                let again = self.reapply_warnings(&loaded.objects, &planned, &state, accept).await;
                 planned.warnings.extend(again);
             }
             all.push(planned);
@@ -158,10 +158,10 @@ impl Control {
         let summary = conveyor_planner::summarize(&compiled);
         let (state, old) = self.known(&compiled.plan, accept).await?;
         let diff =
-            succession::diff(&self.0.store, &self.0.registry, &state, old.as_ref(), &compiled.plan).await?;
+            migration::diff(&self.0.store, &self.0.registry, &state, old.as_ref(), &compiled.plan).await?;
         let version = if state.plan.is_some() { state.version } else { 0 };
         let planned = PlanProposal {
-            sha256: succession::fingerprint(&compiled.plan)?,
+            sha256: migration::fingerprint(&compiled.plan)?,
             phase: state.plan.is_some().then_some(state.phase),
             plan: compiled.plan,
             version,
@@ -185,7 +185,7 @@ impl Control {
             let expect = apply.expect.get(&id).copied().unwrap_or(planned.version);
             let outcome = match apply.seen.get(&id).filter(|seen| **seen != planned.sha256) {
                 _ if apply.must_exist && planned.version == 0 => Err(unknown(&id)),
-                Some(_) => Err(otherwise(&id)),
+                Some(_) => Err(plan_mismatch(&id)),
                 None => self.put(planned.plan.clone(), expect, apply.accept, apply.validate_only).await,
             };
             if outcome.is_ok() && !apply.validate_only {
@@ -225,8 +225,8 @@ impl Control {
             return Err(stale(expect, current).in_pipeline(&id));
         }
         let plan =
-            succession::succeed(&self.0.store, &self.0.registry, &state, old.as_ref(), plan, accept).await?;
-        self.check_form(&plan).await?;
+            migration::migrate(&self.0.store, &self.0.registry, &state, old.as_ref(), plan, accept).await?;
+        self.check_settings_supported(&plan).await?;
         if accept.reset && state.committed.is_some() {
             // A target that does not answer in time is waited for by the start.
             let refused = timeout(LEDGERS_WITHIN, self.targets().take_reset(&plan, &state)).await;
@@ -244,7 +244,7 @@ impl Control {
             pipeline: id.clone(),
             plan: reference,
             expect_version: if state.plan.is_some() { expect } else { state.version },
-            expect_epoch: self.made_for(&id, &state, accept).await?,
+            expect_epoch: self.plan_for_state(&id, &state, accept).await?,
             reset: accept.reset && !same,
             at_us: self.0.clock.wall_us(),
         };
@@ -266,7 +266,7 @@ impl Control {
 
     /// The committed epoch that decides what a new plan takes over: none, or one of a version before the current one. Others that come
     /// later change nothing about it.
-    async fn made_for(
+    async fn plan_for_state(
         &self,
         id: &PipelineId,
         state: &PipelineState,
@@ -331,7 +331,7 @@ impl Control {
 }
 
 /// The error for a plan that comes out otherwise than the caller has seen it.
-fn otherwise(id: &PipelineId) -> Error {
+fn plan_mismatch(id: &PipelineId) -> Error {
     let why = "the plan no longer matches the saved one: a source or lookup has other columns, or the routers have other settings";
     Error::new(Kind::Fenced, "plan-differs", why)
         .in_pipeline(id)
@@ -339,7 +339,7 @@ fn otherwise(id: &PipelineId) -> Error {
 }
 
 /// The warning about a pipeline whose name another one had, which was deleted or left out of a restore. Its targets may have been emptied since; that nobody here knows.
-fn deleted_before(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Option<Diagnostic> {
+fn reused_name_warning(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Option<Diagnostic> {
     let message = format!(
         "there was a pipeline {id} before, until epoch {epoch}: this one reads its sources from the start, and writes all rows again \
          next to what that one has published"
@@ -349,7 +349,7 @@ fn deleted_before(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Option<Di
 }
 
 /// The warning about a target that somebody else has written to under this name: the pipeline will refuse to.
-fn written_before(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> Option<Diagnostic> {
+fn foreign_ledger_warning(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> Option<Diagnostic> {
     let place = ahead.place.as_ref().map_or(String::new(), |place| format!(" ({place})"));
     let message = format!(
         "the target of the sink {} has rows of another {id} already, by a `run` or another cluster, until epoch {}{place}: this one \
@@ -361,7 +361,7 @@ fn written_before(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> Option<D
 }
 
 /// Warnings about standard input and output, which are those of whichever sidecar has the task.
-fn terminals(objects: &Objects, plan: &Plan, registry: &Registry) -> Vec<Diagnostic> {
+fn stdio_warnings(objects: &Objects, plan: &Plan, registry: &Registry) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for node in &plan.nodes {
         if let NodeInput::Source(source) = &node.input

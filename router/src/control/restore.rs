@@ -1,9 +1,9 @@
 //! How a backup comes back: what the log will say to each pipeline is found out first, then whether each can go on, and only then are they
 //! entered.
 
+mod dry_run;
+pub(crate) mod intent;
 pub mod newest;
-pub(crate) mod order;
-mod rehearsal;
 mod targets;
 pub mod under_way;
 
@@ -13,8 +13,8 @@ use conveyor_model::log::Log as _;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use tokio::sync::watch;
 
-use self::order::Order;
-use self::rehearsal::Rehearsal;
+use self::dry_run::DryRun;
+use self::intent::RestoreIntent;
 use self::under_way::RestoreStatus;
 use super::Control;
 use super::backup::{Backup, Restored, SavedPipeline};
@@ -60,11 +60,11 @@ impl Control {
     /// `ledger-ahead` if a target has had a later epoch than the backup knows: restoring would write rows twice.
     pub async fn restore(&self, backup: Backup, choice: &Choice, validate_only: bool) -> Result<Restored> {
         let (status, _) = watch::channel(RestoreStatus::new(&backup, validate_only, self.0.clock.wall_us()));
-        self.restore_telling(backup, choice, validate_only, &status).await
+        self.restore_with_progress(backup, choice, validate_only, &status).await
     }
 
     /// The same; `status` hears how far it is.
-    async fn restore_telling(
+    async fn restore_with_progress(
         &self,
         backup: Backup,
         choice: &Choice,
@@ -79,18 +79,17 @@ impl Control {
         }
         choice.check(&backup)?;
         // With processes of an earlier release it takes less, which is what they know.
-        self.reaches(WHOLE).await;
+        self.wait_for_level(WHOLE).await;
         let (name, known) = (backup.name(), self.log().list().await?);
         let log = self.log().clone();
-        let Rehearsal { entries, restored } =
-            Rehearsal::new(known, backup, choice, |command| log.fit(command))?;
+        let DryRun { entries, restored } = DryRun::new(known, backup, choice, |command| log.fit(command))?;
         status.send_modify(|s| s.pipelines = entries.len() as u64);
         let entries = self.check_all(entries, || status.send_modify(|s| s.checked += 1)).await?;
         if !validate_only && !entries.is_empty() {
             status.send_modify(RestoreStatus::enter);
-            let order = Order::new(name, self.0.clock.wall_us(), entries);
+            let order = RestoreIntent::new(name, self.0.clock.wall_us(), entries);
             let kept = self.0.store.begin_restore(order.to_json()?).await?;
-            order.carry_out(self.log().as_ref(), || status.send_modify(|s| s.entered += 1)).await?;
+            order.execute(self.log().as_ref(), || status.send_modify(|s| s.entered += 1)).await?;
             if let Err(error) = self.0.store.end_restore(&kept).await {
                 // Whoever leads will find nothing left to do.
                 tracing::warn!(%error, "the note of a restore that has ended could not be deleted");

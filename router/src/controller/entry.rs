@@ -13,7 +13,7 @@ use conveyor_proto::v1;
 use tokio_util::sync::CancellationToken;
 
 use crate::assignment::{Assignee, Assignment};
-use crate::crew::SharedCrew;
+use crate::deployment::SharedDeployment;
 use crate::reconcile::wants_run;
 use crate::restarts::Restarts;
 use crate::runner::RunId;
@@ -34,7 +34,7 @@ pub(crate) struct Entry {
     pub(crate) run: Option<Run>,
     /// The incarnation that this leader has found, until it starts another.
     pub(crate) inherited: Option<Incarnation>,
-    pub(crate) early: Early,
+    pub(crate) early: EarlyReports,
     pub(crate) restarts: Restarts,
     /// Why it cannot run now.
     pub(crate) waiting: Option<String>,
@@ -56,7 +56,7 @@ impl Entry {
             loading: false,
             noting: false,
             run: None,
-            early: Early::default(),
+            early: EarlyReports::default(),
             restarts: Restarts::default(),
             waiting: None,
             ended: None,
@@ -73,13 +73,13 @@ impl Entry {
         }
         if state.version != self.state.version {
             // Another plan may do what the one before could not.
-            self.restarts.well();
+            self.restarts.succeeded();
             self.waiting = None;
         }
         let stopped = |phase| matches!(phase, Phase::Paused | Phase::Failed | Phase::Finished);
         if stopped(self.state.phase) && !stopped(state.phase) {
             // A person wants it to be tried again.
-            self.restarts.well();
+            self.restarts.succeeded();
         }
         self.state = state;
     }
@@ -105,18 +105,18 @@ impl Entry {
 
     /// Whether members of this incarnation may go on: it runs, is being started, or may be taken over.
     pub(crate) fn is_current(&self, incarnation: Incarnation) -> bool {
-        if self.crew_of(incarnation).is_some() {
+        if self.deployment_of(incarnation).is_some() {
             return true;
         }
-        let open =
-            self.run.as_ref().is_some_and(|run| run.crew.is_none()) || self.inherited == Some(incarnation);
+        let open = self.run.as_ref().is_some_and(|run| run.deployment.is_none())
+            || self.inherited == Some(incarnation);
         let newest = self.state.incarnation;
         wants_run(&self.state) && (incarnation > newest || incarnation == newest && open)
     }
 
     /// The crew of this incarnation, if it is the one that runs.
-    pub(crate) fn crew_of(&self, incarnation: Incarnation) -> Option<&SharedCrew> {
-        self.run.as_ref()?.crew.as_ref().filter(|c| c.incarnation == incarnation)
+    pub(crate) fn deployment_of(&self, incarnation: Incarnation) -> Option<&SharedDeployment> {
+        self.run.as_ref()?.deployment.as_ref().filter(|c| c.incarnation == incarnation)
     }
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct Run {
     pub(crate) version: u64,
     pub(crate) members: Vec<Assignee>,
     /// Once the log has given the incarnation.
-    pub(crate) crew: Option<SharedCrew>,
+    pub(crate) deployment: Option<SharedDeployment>,
     pub(crate) drain: CancellationToken,
     pub(crate) stop: CancellationToken,
     /// Which process under it was lost, if it was stopped for that.
@@ -140,7 +140,7 @@ pub(crate) struct Run {
 impl Run {
     /// Whether something else is agreed by now than what has run: another version of the plan, another start, or that it begins anew.
     pub(crate) fn is_outdated(&self, state: &PipelineState) -> bool {
-        let incarnation = self.crew.as_ref().map(|crew| crew.incarnation);
+        let incarnation = self.deployment.as_ref().map(|deployment| deployment.incarnation);
         self.version != state.version
             || incarnation.is_some_and(|own| own < state.incarnation)
             || incarnation == Some(state.incarnation) && state.phase == Phase::Pending
@@ -171,13 +171,13 @@ impl Load {
 
 /// What members of an incarnation have said before this router drives it.
 #[derive(Default)]
-pub(crate) struct Early {
+pub(crate) struct EarlyReports {
     incarnation: Incarnation,
     reports: Vec<Report>,
     running: BTreeSet<u32>,
 }
 
-impl Early {
+impl EarlyReports {
     /// Keeps a report; of an older incarnation nothing is kept, and nothing beyond the limit.
     pub(crate) fn push(&mut self, incarnation: Incarnation, report: Report) {
         if incarnation > self.incarnation {

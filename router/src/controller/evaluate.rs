@@ -15,7 +15,7 @@ use super::Controller;
 use super::entry::{Load, Run};
 use crate::assignment::{Assignee, Assignment};
 use crate::reconcile::{Decision, Runner, Situation, decide, wants_run};
-use crate::runner::{Event, How, Job};
+use crate::runner::{Event, Job, StartMode};
 
 /// Longest time that a plan may take to come from the store.
 const PLAN_WITHIN: Duration = Duration::from_secs(60);
@@ -54,8 +54,8 @@ impl Controller {
         }
         let runner = entry.run.as_ref().map(|run| Runner {
             version: run.version,
-            incarnation: run.crew.as_ref().map(|c| c.incarnation),
-            crew: &run.members,
+            incarnation: run.deployment.as_ref().map(|c| c.incarnation),
+            members: &run.members,
             draining: run.drain.is_cancelled(),
         });
         decide(&Situation {
@@ -67,7 +67,7 @@ impl Controller {
             inherited: entry.inherited == Some(entry.state.incarnation),
             not_before_us: entry.restarts.not_before_us,
             grace_us: self.gathering.given_up_us(),
-            gather_us: self.gathering.over_us(),
+            gather_us: self.gathering.deadline_us(),
             now_us: self.now_us(),
         })
     }
@@ -116,7 +116,7 @@ impl Controller {
         };
         let assignment = self.assignment(self.entries[id].state.version, &placement);
         let why = self.entries.get_mut(id).and_then(|e| e.reason_to_start());
-        self.launch(id, plan, assignment, How::Start(why.unwrap_or_default()));
+        self.launch(id, plan, assignment, StartMode::Start(why.unwrap_or_default()));
     }
 
     fn assignment(&self, version: u64, placement: &Placement) -> Assignment {
@@ -137,7 +137,7 @@ impl Controller {
         }
         entry.waiting = Some(why.clone());
         if entry.state.phase == Phase::Draining {
-            return self.give_up_drain(id, &why);
+            return self.abandon_drain(id, &why);
         }
         // One that has run keeps its phase: its tasks may go on, on sidecars that this leader has not heard yet. That it waits is told by
         // whoever leads.
@@ -147,7 +147,7 @@ impl Controller {
     }
 
     /// Ends a drain that cannot run.
-    pub(super) fn give_up_drain(&mut self, id: &PipelineId, why: &str) {
+    pub(super) fn abandon_drain(&mut self, id: &PipelineId, why: &str) {
         let paused =
             format!("paused while it could not run ({why}); its next start publishes what is committed");
         self.note(id, Phase::Paused, &paused);
@@ -158,10 +158,10 @@ impl Controller {
         let entry = &self.entries[id];
         let Some(assignment) = entry.assignment.clone() else { return };
         let running = entry.early.all_run(entry.state.incarnation, assignment.members.len());
-        self.launch(id, plan, assignment, How::Adopt { running });
+        self.launch(id, plan, assignment, StartMode::Adopt { running });
     }
 
-    fn launch(&mut self, id: &PipelineId, plan: Arc<Plan>, assignment: Assignment, how: How) {
+    fn launch(&mut self, id: &PipelineId, plan: Arc<Plan>, assignment: Assignment, how: StartMode) {
         let epoch = self.epoch_components();
         let load = Load::of(&plan, assignment.placement().into_iter());
         for (name, load) in &load {
@@ -177,7 +177,7 @@ impl Controller {
         if entry.state.phase == Phase::Draining {
             drain.cancel();
         }
-        let adopts = matches!(how, How::Adopt { .. });
+        let adopts = matches!(how, StartMode::Adopt { .. });
         tracing::info!(
             pipeline = %id,
             version = assignment.version,
@@ -190,7 +190,7 @@ impl Controller {
             id: number,
             version: assignment.version,
             members: assignment.members.clone(),
-            crew: None,
+            deployment: None,
             drain: drain.clone(),
             stop: stop.clone(),
             lost: None,

@@ -29,10 +29,10 @@ use crate::hub::Leading;
 use crate::input::Input;
 use crate::logs::Logs;
 use crate::reconcile::wants_run;
-use crate::restarts::Pauses;
+use crate::restarts::RestartBackoff;
 use crate::runner::{Event, RunId};
 use crate::sidecars::fleet::Lease;
-use crate::sidecars::{Fleet, Gathering, Outboxes, Readers};
+use crate::sidecars::{Fleet, Outboxes, SidecarLevels, StartupGrace};
 
 /// Heartbeats for which sidecars are waited for that nobody knows of yet.
 const GATHER_BEATS: u32 = 2;
@@ -70,8 +70,8 @@ pub(crate) struct Controller {
     /// What runs take of sidecars.
     loads: BTreeMap<String, Load>,
     next_run: RunId,
-    gathering: Gathering,
-    readers: Readers,
+    gathering: StartupGrace,
+    readers: SidecarLevels,
     /// When to look for restores that were broken off.
     restores_us: Option<u64>,
 }
@@ -94,7 +94,7 @@ impl Controller {
         let entries: BTreeMap<_, _> = all.into_iter().map(|(id, state)| (id, Entry::new(state))).collect();
         let now_us = world.clock.monotonic_us();
         let mut new = Self {
-            readers: Readers::new(
+            readers: SidecarLevels::new(
                 now_us,
                 us(world.settings.older_away),
                 us(world.settings.lease),
@@ -117,8 +117,8 @@ impl Controller {
             next_run: 1,
             restores_us: None,
         };
-        new.restores_us = Some(new.quiet_us());
-        new.tell_readers();
+        new.restores_us = Some(new.restore_deadline_us());
+        new.report_sidecar_level();
         Ok(new)
     }
 
@@ -147,7 +147,7 @@ impl Controller {
         for id in changed {
             let Some(state) = self.world.log.applied(&id) else { continue };
             if Self::is_restored(&state) {
-                self.restores_us = Some(self.quiet_us());
+                self.restores_us = Some(self.restore_deadline_us());
             }
             match self.entries.get_mut(&id) {
                 Some(entry) => entry.update(state),
@@ -158,14 +158,14 @@ impl Controller {
     }
 
     /// Tells the log which version all sidecars know.
-    fn tell_readers(&mut self) {
+    fn report_sidecar_level(&mut self) {
         let level = self.readers.level(self.now_us(), &self.fleet, !self.entries.is_empty());
         self.world.log.set_readers(level);
     }
 
     fn on_time(&mut self, planned_us: u64) {
         let now_us = self.now_us();
-        self.tell_readers();
+        self.report_sidecar_level();
         let slept = now_us.saturating_sub(planned_us);
         if slept > self.us(self.world.settings.lease) / 2 {
             // This process itself was stopped: what it has not heard says nothing about sidecars.
@@ -180,7 +180,7 @@ impl Controller {
             self.on_gone(&gone.hello.sidecar);
         }
         if self.restores_us.is_some_and(|at| at <= now_us) {
-            self.end_restores();
+            self.finish_abandoned_restores();
         }
         while let Some((at, id)) = self.wakes.first().cloned() {
             if at > now_us {
@@ -217,8 +217,8 @@ impl Controller {
         u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
     }
 
-    fn pauses(&self) -> Pauses {
-        Pauses { base: self.world.settings.backoff, max: self.world.settings.backoff_max }
+    fn pauses(&self) -> RestartBackoff {
+        RestartBackoff { base: self.world.settings.backoff, max: self.world.settings.backoff_max }
     }
 
     /// The parts of the world that an epoch's control loop touches.
@@ -232,12 +232,12 @@ impl Controller {
 }
 
 /// Begins to wait for the sidecars that run what is to run.
-fn gather(world: &LeaderContext, lease: Lease, entries: &BTreeMap<PipelineId, Entry>) -> Gathering {
+fn gather(world: &LeaderContext, lease: Lease, entries: &BTreeMap<PipelineId, Entry>) -> StartupGrace {
     let run = entries.values().filter(|entry| wants_run(&entry.state));
     let members = run.filter_map(|entry| entry.assignment.as_ref()).flat_map(|a| &a.members);
     let strangers = world.settings.heartbeat * GATHER_BEATS;
     let strangers_us = u64::try_from(strangers.as_micros()).unwrap_or(u64::MAX);
-    Gathering::new(
+    StartupGrace::new(
         world.clock.monotonic_us(),
         strangers_us,
         lease,

@@ -8,7 +8,7 @@ use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId, Result};
 
 use super::Controller;
-use crate::crew::SharedCrew;
+use crate::deployment::SharedDeployment;
 use crate::restarts::Verdict;
 use crate::runner::{Ended, Event, RunId};
 
@@ -16,7 +16,7 @@ impl Controller {
     pub(super) fn on_event(&mut self, event: Event) {
         match event {
             Event::Loaded { pipeline, reference, plan } => self.on_loaded(&pipeline, reference, plan),
-            Event::Began { pipeline, run, crew } => self.on_began(&pipeline, run, crew),
+            Event::Began { pipeline, run, deployment } => self.on_began(&pipeline, run, deployment),
             Event::Ended { pipeline, run, end } => self.on_ended(&pipeline, run, end),
             Event::Noted { pipeline } => {
                 if let Some(entry) = self.entries.get_mut(&pipeline) {
@@ -45,19 +45,19 @@ impl Controller {
         }
     }
 
-    fn on_began(&mut self, id: &PipelineId, run: RunId, crew: SharedCrew) {
+    fn on_began(&mut self, id: &PipelineId, run: RunId, deployment: SharedDeployment) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(current) = entry.run.as_mut().filter(|r| r.id == run) else { return };
         entry.inherited = None;
         entry.metrics.clear();
-        for report in entry.early.take(crew.incarnation) {
-            crew.handle.reports.send(report).ok();
+        for report in entry.early.take(deployment.incarnation) {
+            deployment.handle.reports.send(report).ok();
         }
-        for member in &crew.assignment.members {
-            self.fleet.deployed(&member.sidecar, (id.clone(), crew.incarnation));
+        for member in &deployment.assignment.members {
+            self.fleet.deployed(&member.sidecar, (id.clone(), deployment.incarnation));
         }
-        crew.deploy_to_all(&self.boxes);
-        current.crew = Some(crew);
+        deployment.deploy_to_all(&self.boxes);
+        current.deployment = Some(deployment);
         self.dirty.insert(id.clone());
     }
 
@@ -72,8 +72,8 @@ impl Controller {
             }
         }
         self.loads.retain(|_, load| load.tasks > 0);
-        if let Some(crew) = &over.crew {
-            crew.stop_all(&self.boxes);
+        if let Some(deployment) = &over.deployment {
+            deployment.stop_all(&self.boxes);
         }
         if let Some(state) = self.world.log.applied(id) {
             entry.update(state);
@@ -85,20 +85,20 @@ impl Controller {
             Some(end) if outdated => {
                 tracing::info!(pipeline = %id, ?end, "it has ended, and something else is to run")
             }
-            Some(Ok(())) => self.well(id),
-            Some(Err(error)) => self.failed(id, end.progressed, &in_a_cluster(error)),
-            None => self.left(id, end.progressed, over.lost),
+            Some(Ok(())) => self.succeeded(id),
+            Some(Err(error)) => self.failed(id, end.progressed, &with_cluster_help(error)),
+            None => self.interrupted(id, end.progressed, over.lost),
         }
     }
 
-    fn well(&mut self, id: &PipelineId) {
+    fn succeeded(&mut self, id: &PipelineId) {
         if let Some(entry) = self.entries.get_mut(id) {
-            entry.restarts.well();
+            entry.restarts.succeeded();
         }
     }
 
     /// It was left before its end. What has to run all the same begins anew; that something else was agreed is no failure.
-    fn left(&mut self, id: &PipelineId, progressed: bool, lost: Option<String>) {
+    fn interrupted(&mut self, id: &PipelineId, progressed: bool, lost: Option<String>) {
         let Some(why) = lost else { return };
         let (now_us, pauses) = (self.now_us(), self.pauses());
         let wanted = self.wanted(id);
@@ -120,7 +120,7 @@ impl Controller {
                 self.note(id, Phase::Degraded, &why);
             }
             Verdict::Degraded if entry.state.phase == Phase::Draining => {
-                self.give_up_drain(id, &error.to_string())
+                self.abandon_drain(id, &error.to_string())
             }
             Verdict::Degraded | Verdict::Again | Verdict::Look => {}
         }
@@ -128,7 +128,7 @@ impl Controller {
 }
 
 /// The same error with what to do in a cluster, where the engine speaks of the data directory of a single process.
-fn in_a_cluster(error: Error) -> Error {
+fn with_cluster_help(error: Error) -> Error {
     if error.code() != "ledger-ahead" {
         return error;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use conveyor_model::log::{PipelineState, What};
 
 use super::Controller;
-use crate::control::restore::order;
+use crate::control::restore::intent;
 
 /// Leases for which nothing has to be restored before a restore is taken for broken off.
 const QUIET_LEASES: u32 = 3;
@@ -14,7 +14,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 impl Controller {
     /// From when on a restore is broken off that says nothing from now on.
-    pub(super) fn quiet_us(&self) -> u64 {
+    pub(super) fn restore_deadline_us(&self) -> u64 {
         self.now_us() + self.us(self.world.settings.lease * QUIET_LEASES)
     }
 
@@ -24,11 +24,11 @@ impl Controller {
     }
 
     /// Looks for restores that have not ended, and ends them.
-    pub(super) fn end_restores(&mut self) {
+    pub(super) fn finish_abandoned_restores(&mut self) {
         self.restores_us = None;
         let (log, store) = (self.world.log.clone(), self.world.store.clone());
         self.spawn(async move {
-            while let Err(error) = order::end_open(log.as_ref(), &store).await {
+            while let Err(error) = intent::finish_pending(log.as_ref(), &store).await {
                 tracing::warn!(%error, "the store does not say whether a restore was broken off");
                 tokio::time::sleep(AGAIN_AFTER).await;
             }

@@ -12,13 +12,13 @@ use crate::input::Input;
 use crate::reconcile::wants_run;
 use crate::sidecars::Outbox;
 use crate::sidecars::fleet::{IncarnationId, SessionId, running};
-use crate::sidecars::readers::too_old;
+use crate::sidecars::levels::too_old;
 
 impl Controller {
     pub(super) fn on_input(&mut self, input: Input) {
         match input {
             Input::Attached { session, hello, outbox } => self.on_attached(session, *hello, outbox),
-            Input::Said { session, message } => self.on_said(session, *message),
+            Input::Said { session, message } => self.on_message(session, *message),
             Input::Detached { session } => {
                 let sidecar = self.fleet.of_session(session).map(str::to_owned);
                 self.fleet.detach(self.now_us(), session);
@@ -55,8 +55,8 @@ impl Controller {
         tracing::info!(sidecar, boot = hello.boot, endpoint = hello.endpoint, "a sidecar has attached");
         let runs: Vec<IncarnationId> = hello.running.iter().filter_map(running).collect();
         let replaced = self.fleet.attach(now_us, session, hello);
-        self.gathering.came(now_us, &sidecar);
-        self.tell_readers();
+        self.gathering.attached(now_us, &sidecar);
+        self.report_sidecar_level();
         let ms = |d: std::time::Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let settings = &self.world.settings;
         outbox.welcome(v1::Welcome { heartbeat_ms: ms(settings.heartbeat), lease_ms: ms(settings.lease) });
@@ -67,30 +67,32 @@ impl Controller {
         for what in &runs {
             self.check_member(&sidecar, what);
         }
-        self.deploy_again(&sidecar, &runs);
+        self.redeploy(&sidecar, &runs);
         // It may have what others wait for.
         let waiting = self.entries.iter().filter(|(_, e)| e.run.is_none() && wants_run(&e.state));
         self.dirty.extend(waiting.map(|(id, _)| id.clone()));
     }
 
     /// Says again what its members are to run. A member that has begun and is not there any more has ended unheard.
-    fn deploy_again(&mut self, sidecar: &str, runs: &[IncarnationId]) {
+    fn redeploy(&mut self, sidecar: &str, runs: &[IncarnationId]) {
         for (id, entry) in &self.entries {
             let Some(run) = &entry.run else { continue };
-            let Some(crew) = run.crew.as_ref().filter(|c| c.assignment.member_of(sidecar).is_some()) else {
+            let Some(deployment) =
+                run.deployment.as_ref().filter(|c| c.assignment.member_of(sidecar).is_some())
+            else {
                 continue;
             };
-            let there = runs.contains(&(id.clone(), crew.incarnation));
+            let there = runs.contains(&(id.clone(), deployment.incarnation));
             if run.heard.contains(sidecar) && !there {
-                crew.handle.reports.send(Report::Failed(gone(sidecar))).ok();
+                deployment.handle.reports.send(Report::Failed(gone(sidecar))).ok();
             } else {
-                crew.deploy_to(sidecar, &self.boxes);
-                self.fleet.deployed(sidecar, (id.clone(), crew.incarnation));
+                deployment.deploy_to(sidecar, &self.boxes);
+                self.fleet.deployed(sidecar, (id.clone(), deployment.incarnation));
             }
         }
     }
 
-    fn on_said(&mut self, session: SessionId, message: Message) {
+    fn on_message(&mut self, session: SessionId, message: Message) {
         let Some(sidecar) = self.fleet.of_session(session).map(str::to_owned) else { return };
         match message {
             Message::Heartbeat(beat) => self.on_heartbeat(session, &sidecar, beat),
@@ -117,7 +119,7 @@ impl Controller {
     }
 
     fn on_heartbeat(&mut self, session: SessionId, sidecar: &str, mut beat: v1::Heartbeat) {
-        self.tell_readers();
+        self.report_sidecar_level();
         if let Some(known) = self.fleet.get(sidecar) {
             // It has come while the version rose.
             if let (Some(why), Some(outbox)) =
@@ -125,7 +127,7 @@ impl Controller {
             {
                 return outbox.refuse(why);
             }
-            self.world.logs.heard(sidecar, &known.hello.boot, std::mem::take(&mut beat.lines));
+            self.world.logs.append(sidecar, &known.hello.boot, std::mem::take(&mut beat.lines));
         }
         self.fleet.heartbeat(self.now_us(), session, &beat);
         if let Some(outbox) = self.boxes.get(sidecar) {
@@ -144,8 +146,8 @@ impl Controller {
         // Said again until it is seen to be done: what was told once may have been lost with a stream.
         let runs = self.fleet.get(sidecar).into_iter().flat_map(|s| &s.running);
         for what in runs {
-            match self.entries.get(&what.0).and_then(|entry| entry.crew_of(what.1)) {
-                Some(crew) if crew.is_busy() => crew.update_one(sidecar, &self.boxes),
+            match self.entries.get(&what.0).and_then(|entry| entry.deployment_of(what.1)) {
+                Some(deployment) if deployment.is_busy() => deployment.update_one(sidecar, &self.boxes),
                 Some(_) => {}
                 None => self.check_member(sidecar, what),
             }
@@ -176,12 +178,12 @@ impl Controller {
             }
             return;
         };
-        match &run.crew {
-            Some(crew) if crew.incarnation == incarnation => {
-                if crew.assignment.member_of(sidecar).is_some() {
+        match &run.deployment {
+            Some(deployment) if deployment.incarnation == incarnation => {
+                if deployment.assignment.member_of(sidecar).is_some() {
                     run.heard.insert(sidecar.to_owned());
                     // Without a receiver the run is ending, and its event is on the way.
-                    crew.handle.reports.send(report).ok();
+                    deployment.handle.reports.send(report).ok();
                 }
             }
             Some(_) => {}
@@ -192,8 +194,8 @@ impl Controller {
     /// A member has ended: so has its incarnation, unless it was told to.
     fn on_stopped(&mut self, sidecar: &str, (id, incarnation): &IncarnationId) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        match entry.crew_of(*incarnation) {
-            Some(crew) => drop(crew.handle.reports.send(Report::Failed(gone(sidecar)))),
+        match entry.deployment_of(*incarnation) {
+            Some(deployment) => drop(deployment.handle.reports.send(Report::Failed(gone(sidecar)))),
             None if entry.inherited == Some(*incarnation) => {
                 entry.inherited = None;
                 self.dirty.insert(id.clone());

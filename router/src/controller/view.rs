@@ -16,7 +16,7 @@ use crate::control::types::{
     DurationBucket, EdgeStatus, EpochStatus, Live, NodeStatus, ServiceStatus, SetAsideFile, SidecarStatus,
     WaitStatus,
 };
-use crate::sidecars::{Sidecar, readers};
+use crate::sidecars::{Sidecar, levels};
 
 /// What is asked.
 pub(crate) enum Question {
@@ -69,11 +69,11 @@ impl Controller {
     }
 
     fn view(&self, entry: &Entry, counters: bool) -> PipelineView {
-        let crew = entry.run.as_ref().and_then(|r| r.crew.as_ref());
-        let (failures, last_failure) = failures(entry, crew.is_some_and(|c| c.has_committed()));
+        let deployment = entry.run.as_ref().and_then(|r| r.deployment.as_ref());
+        let (failures, last_failure) = failures(entry, deployment.is_some_and(|c| c.has_committed()));
         let mut live = Live { failures, last_failure, ..Live::default() };
         let mut names = Vec::new();
-        if let Some(crew) = crew.filter(|_| counters) {
+        if let Some(deployment) = deployment.filter(|_| counters) {
             let epochs = entry.epochs.snapshot(self.now_us());
             live.epochs = Some(EpochStatus {
                 commits: epochs.commits,
@@ -83,15 +83,15 @@ impl Controller {
                 duration_seconds: epochs.durations.seconds,
                 durations: durations(&epochs.durations),
             });
-            names = crew.runs.nodes.iter().map(|node| node.name.clone()).collect();
+            names = deployment.runs.nodes.iter().map(|node| node.name.clone()).collect();
             live.nodes = nodes(entry.metrics.values());
             live.nodes.sort_by_key(|node| names.iter().position(|name| *name == node.name));
             live.edges = edges(entry.metrics.values());
             for edge in &mut live.edges {
-                edge.senders = senders(&crew.runs, &edge.name);
+                edge.senders = senders(&deployment.runs, &edge.name);
             }
         }
-        let assignment = crew.map(|c| c.assignment.clone());
+        let assignment = deployment.map(|c| c.assignment.clone());
         PipelineView { assignment, waiting: entry.waiting.clone(), live, names }
     }
 }
@@ -179,7 +179,7 @@ fn status(sidecar: &Sidecar, tasks: u32, now_us: u64) -> SidecarStatus {
         boot: hello.boot.clone(),
         endpoint: hello.endpoint.clone(),
         version: hello.version.clone(),
-        log_version: Some(readers::level(hello)),
+        log_version: Some(levels::level(hello)),
         labels: hello.labels.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
         sources: hello.sources.clone(),
         sinks: hello.sinks.clone(),

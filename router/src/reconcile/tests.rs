@@ -20,7 +20,7 @@ const PHASES: [Phase; 7] = [
     Phase::Finished,
 ];
 
-/// What a sidecar of the crew has come to.
+/// What the sidecar of a member has come to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Runs,
@@ -117,7 +117,7 @@ impl World {
         let runner = self.runner.map(|(version, incarnation, draining)| Runner {
             version,
             incarnation: incarnation.map(Incarnation),
-            crew: &members,
+            members: &members,
             draining,
         });
         decide(&Situation {
@@ -139,7 +139,7 @@ impl World {
         self.planned && (open || self.phase == Phase::Finished && !self.settled)
     }
 
-    /// All of the crew are as they were when they were chosen.
+    /// All of the members are as they were when they were chosen.
     fn whole(&self) -> bool {
         self.fates.iter().all(|f| matches!(f, Fate::Runs | Fate::RunsNot))
     }
@@ -198,7 +198,7 @@ proptest! {
 }
 
 #[test]
-fn a_crew_on_its_way_is_waited_for_but_not_for_ever() {
+fn members_on_their_way_are_waited_for_but_not_for_ever() {
     let mut world = World {
         phase: Phase::Running,
         planned: true,

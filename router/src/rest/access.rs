@@ -15,7 +15,7 @@ fn is_public(path: &str) -> bool {
 }
 
 /// Looking needs a viewer, changes of pipelines an operator, changes of the cluster an admin.
-fn needed(method: &Method, path: &str) -> Access {
+fn required_access(method: &Method, path: &str) -> Access {
     match *method {
         // All of what is agreed, in one piece.
         _ if path == "/v1/cluster/backup" => Access::Admin,
@@ -31,7 +31,7 @@ pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next
     if is_public(path) {
         return next.run(request).await;
     }
-    let needed = needed(request.method(), path);
+    let needed = required_access(request.method(), path);
     let header = match request.headers().get(AUTHORIZATION).map(|value| value.to_str()) {
         None => None,
         Some(Ok(text)) => Some(text),
@@ -45,7 +45,7 @@ pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next
     };
     if needed > Access::Viewer {
         if !guard.has_tokens() && is_from_another_site(&request) {
-            return foreign().into_response();
+            return cross_origin().into_response();
         }
         tracing::info!(who = principal.name, method = %request.method(), path, "a change was asked for");
     }
@@ -65,6 +65,6 @@ fn is_from_another_site(request: &Request) -> bool {
     }
 }
 
-fn foreign() -> Problem {
+fn cross_origin() -> Problem {
     Problem::new(StatusCode::FORBIDDEN, "cross-origin", "a page of another site may not make changes")
 }

@@ -6,9 +6,11 @@ use conveyor_model::PipelineId;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{Asked, Body, By, ChangeQuery, Expected, IfMatch, Named, PipelinePath};
-use super::pipelines::{check_version, raced, summary};
-use super::problem::{Changing, ChangingWithBody, Problem};
+use super::extract::{
+    Caller, ChangeQuery, ExpectedVersion, IfMatch, JsonBody, PathId, PipelinePath, QueryParams,
+};
+use super::pipelines::{check_version, summary, version_conflict};
+use super::problem::{ChangeErrors, ChangeWithBodyErrors, Problem};
 use super::views::RollbackBody;
 use crate::control::types::PipelineSummary;
 use crate::control::{Accept, Control};
@@ -21,7 +23,11 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
         .routes(routes!(rollback))
 }
 
-async fn expected(control: &Control, id: &PipelineId, expect: Option<u64>) -> Result<(), Problem> {
+async fn check_expected_version(
+    control: &Control,
+    id: &PipelineId,
+    expect: Option<u64>,
+) -> Result<(), Problem> {
     match expect {
         Some(expect) => check_version(control, id, expect, false).await.map(drop),
         None => Ok(()),
@@ -33,19 +39,19 @@ async fn expected(control: &Control, id: &PipelineId, expect: Option<u64>) -> Re
     operation_id = "pausePipeline", params(PipelinePath, ChangeQuery,
         IfMatch),
     security(("bearer" = [])), responses((status = 200, description = "The pipeline afterwards", body = PipelineSummary,
-        headers(("etag" = String, description = "Version of the plan"))), Changing))]
+        headers(("etag" = String, description = "Version of the plan"))), ChangeErrors))]
 async fn pause(
     State(control): State<Control>,
-    Named(id): Named,
-    By(by): By,
-    Asked(query): Asked<ChangeQuery>,
-    Expected(expect): Expected,
+    PathId(id): PathId,
+    Caller(by): Caller,
+    QueryParams(query): QueryParams<ChangeQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
 ) -> Result<Response, Problem> {
     if query.validate_only {
-        expected(&control, &id, expect).await?;
+        check_expected_version(&control, &id, expect).await?;
         control.check_pause(&id).await?;
     } else {
-        control.pause(&id, &by, expect).await.map_err(|e| raced(e, expect))?;
+        control.pause(&id, &by, expect).await.map_err(|e| version_conflict(e, expect))?;
     }
     summary(&control, &id).await
 }
@@ -55,19 +61,19 @@ async fn pause(
     operation_id = "resumePipeline", params(PipelinePath, ChangeQuery,
         IfMatch),
     security(("bearer" = [])), responses((status = 200, description = "The pipeline afterwards", body = PipelineSummary,
-        headers(("etag" = String, description = "Version of the plan"))), Changing))]
+        headers(("etag" = String, description = "Version of the plan"))), ChangeErrors))]
 async fn resume(
     State(control): State<Control>,
-    Named(id): Named,
-    By(by): By,
-    Asked(query): Asked<ChangeQuery>,
-    Expected(expect): Expected,
+    PathId(id): PathId,
+    Caller(by): Caller,
+    QueryParams(query): QueryParams<ChangeQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
 ) -> Result<Response, Problem> {
     if query.validate_only {
-        expected(&control, &id, expect).await?;
+        check_expected_version(&control, &id, expect).await?;
         control.check_resume(&id).await?;
     } else {
-        control.resume(&id, &by, expect).await.map_err(|e| raced(e, expect))?;
+        control.resume(&id, &by, expect).await.map_err(|e| version_conflict(e, expect))?;
     }
     summary(&control, &id).await
 }
@@ -77,19 +83,19 @@ async fn resume(
     operation_id = "drainPipeline", params(PipelinePath, ChangeQuery,
         IfMatch),
     security(("bearer" = [])), responses((status = 200, description = "The pipeline afterwards", body = PipelineSummary,
-        headers(("etag" = String, description = "Version of the plan"))), Changing))]
+        headers(("etag" = String, description = "Version of the plan"))), ChangeErrors))]
 async fn drain(
     State(control): State<Control>,
-    Named(id): Named,
-    By(by): By,
-    Asked(query): Asked<ChangeQuery>,
-    Expected(expect): Expected,
+    PathId(id): PathId,
+    Caller(by): Caller,
+    QueryParams(query): QueryParams<ChangeQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
 ) -> Result<Response, Problem> {
     if query.validate_only {
-        expected(&control, &id, expect).await?;
+        check_expected_version(&control, &id, expect).await?;
         control.check_pause(&id).await?;
     } else {
-        control.drain(&id, &by, expect).await.map_err(|e| raced(e, expect))?;
+        control.drain(&id, &by, expect).await.map_err(|e| version_conflict(e, expect))?;
     }
     summary(&control, &id).await
 }
@@ -100,17 +106,17 @@ async fn drain(
         IfMatch),
     request_body(content = RollbackBody, content_type = "application/json"), security(("bearer" = [])),
     responses((status = 200, description = "The pipeline afterwards", body = PipelineSummary,
-        headers(("etag" = String, description = "Version of the plan"))), ChangingWithBody))]
+        headers(("etag" = String, description = "Version of the plan"))), ChangeWithBodyErrors))]
 async fn rollback(
     State(control): State<Control>,
-    Named(id): Named,
-    Asked(query): Asked<ChangeQuery>,
-    Expected(expect): Expected,
-    Body(body): Body<RollbackBody>,
+    PathId(id): PathId,
+    QueryParams(query): QueryParams<ChangeQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
+    JsonBody(body): JsonBody<RollbackBody>,
 ) -> Result<Response, Problem> {
-    expected(&control, &id, expect).await?;
+    check_expected_version(&control, &id, expect).await?;
     let accept = Accept { state_loss: body.accept_state_loss, reset: body.reset };
     let done = control.rollback(&id, body.version, expect, accept, query.validate_only).await;
-    done.map_err(|e| raced(e, expect))?;
+    done.map_err(|e| version_conflict(e, expect))?;
     summary(&control, &id).await
 }

@@ -14,9 +14,9 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{Asked, Body, Expected, IfMatch, Nothing};
-use super::problem::{ChangingWithBody, Problem, Reading};
-use super::routers::expected;
+use super::extract::{ExpectedVersion, IfMatch, JsonBody, NoQuery, QueryParams};
+use super::problem::{ChangeWithBodyErrors, Problem, ReadErrors};
+use super::routers::checked_cluster;
 use crate::control::Control;
 use crate::control::backup::{Backup, NEWEST, Restored};
 use crate::control::restore::Choice;
@@ -51,10 +51,10 @@ fn first() -> u64 {
 /// Gives the control state: what is agreed of plans, assignments, watermarks and commits. Needs an admin.
 #[utoipa::path(get, path = "/v1/cluster/backup", tag = "cluster", operation_id = "takeBackup", params(BackupQuery),
     security(("bearer" = [])),
-    responses((status = 200, description = "The control state with its checksum", body = Backup), Reading))]
+    responses((status = 200, description = "The control state with its checksum", body = Backup), ReadErrors))]
 async fn backup(
     State(control): State<Control>,
-    Asked(query): Asked<BackupQuery>,
+    QueryParams(query): QueryParams<BackupQuery>,
 ) -> Result<Json<Backup>, Problem> {
     if !(1..=NEWEST).contains(&query.format) {
         let sentence = format!("there is no format {} of backups", query.format);
@@ -101,10 +101,10 @@ struct NewestRestore {
 
 /// Tells how far the newest restore is.
 #[utoipa::path(get, path = "/v1/cluster/restore", tag = "cluster", operation_id = "getRestore", security(("bearer" = [])),
-    responses((status = 200, description = "The restore that goes on, or the last one", body = NewestRestore), Reading))]
+    responses((status = 200, description = "The restore that goes on, or the last one", body = NewestRestore), ReadErrors))]
 async fn restore_status(
     State(control): State<Control>,
-    _: Asked<Nothing>,
+    _: QueryParams<NoQuery>,
 ) -> Result<Json<NewestRestore>, Problem> {
     Ok(Json(NewestRestore { restore: control.restore_status().await }))
 }
@@ -116,26 +116,26 @@ async fn restore_status(
     security(("bearer" = [])),
     responses((status = 200, description = "What was restored", body = Restored),
         (status = 504, description = "It goes on: ask again", body = Problem, content_type = "application/problem+json"),
-        ChangingWithBody))]
+        ChangeWithBodyErrors))]
 async fn restore(
     State(control): State<Control>,
-    Asked(query): Asked<RestoreQuery>,
-    Expected(expect): Expected,
-    Body(document): Body<Value, MAX_BACKUP>,
+    QueryParams(query): QueryParams<RestoreQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
+    JsonBody(document): JsonBody<Value, MAX_BACKUP>,
 ) -> Result<Json<Restored>, Problem> {
     let backup = Backup::read(document)?;
-    expected(&control, expect).await?;
+    checked_cluster(&control, expect).await?;
     let choice = Choice { only: names(query.only.as_deref()), except: names(query.except.as_deref()) };
     let status = control.restore_within(ANSWER_WITHIN, backup, choice, query.validate_only).await?;
     match (status.restored, status.problem) {
         (Some(restored), _) => Ok(Json(restored)),
         (None, Some(problem)) => Err(problem),
-        (None, None) => Err(goes_on(status.phase, status.checked, status.entered, status.pipelines)),
+        (None, None) => Err(still_running(status.phase, status.checked, status.entered, status.pipelines)),
     }
 }
 
 /// The answer to who has waited for as long as a request may take.
-fn goes_on(phase: RestorePhase, checked: u64, entered: u64, all: u64) -> Problem {
+fn still_running(phase: RestorePhase, checked: u64, entered: u64, all: u64) -> Problem {
     let far = match phase {
         RestorePhase::Entering => format!("{entered} of {all} pipelines are entered"),
         _ => format!("{checked} of {all} pipelines are checked, and nothing is changed yet"),

@@ -7,10 +7,10 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::convert::applied;
-use super::extract::{Asked, Body, Nothing};
+use super::extract::{JsonBody, NoQuery, QueryParams};
 use super::objects::{Kind, objects};
 use super::page::{Page, PageQuery};
-use super::problem::{Planning, Problem, Reading};
+use super::problem::{PlanErrors, Problem, ReadErrors};
 use super::views::{DryRun, PlanBody, PlanObject};
 use crate::control::Control;
 use crate::control::types::SidecarStatus;
@@ -28,50 +28,50 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 
 /// Lists the sources that pipelines read.
 #[utoipa::path(get, path = "/v1/sources", tag = "objects", operation_id = "listSources", params(PageQuery),
-    security(("bearer" = [])), responses((status = 200, description = "Sources", body = Page<PlanObject>), Reading))]
+    security(("bearer" = [])), responses((status = 200, description = "Sources", body = Page<PlanObject>), ReadErrors))]
 async fn sources(
     State(control): State<Control>,
-    Asked(page): Asked<PageQuery>,
+    QueryParams(page): QueryParams<PageQuery>,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
     objects(&control, Kind::Source, &page).await
 }
 
 /// Lists the steps of pipelines.
 #[utoipa::path(get, path = "/v1/transforms", tag = "objects", operation_id = "listTransforms", params(PageQuery),
-    security(("bearer" = [])), responses((status = 200, description = "Steps", body = Page<PlanObject>), Reading))]
+    security(("bearer" = [])), responses((status = 200, description = "Steps", body = Page<PlanObject>), ReadErrors))]
 async fn transforms(
     State(control): State<Control>,
-    Asked(page): Asked<PageQuery>,
+    QueryParams(page): QueryParams<PageQuery>,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
     objects(&control, Kind::Step, &page).await
 }
 
 /// Lists the lookups that pipelines ask.
 #[utoipa::path(get, path = "/v1/lookups", tag = "objects", operation_id = "listLookups", params(PageQuery),
-    security(("bearer" = [])), responses((status = 200, description = "Lookups", body = Page<PlanObject>), Reading))]
+    security(("bearer" = [])), responses((status = 200, description = "Lookups", body = Page<PlanObject>), ReadErrors))]
 async fn lookups(
     State(control): State<Control>,
-    Asked(page): Asked<PageQuery>,
+    QueryParams(page): QueryParams<PageQuery>,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
     objects(&control, Kind::Lookup, &page).await
 }
 
 /// Lists the sinks that pipelines write.
 #[utoipa::path(get, path = "/v1/sinks", tag = "objects", operation_id = "listSinks", params(PageQuery),
-    security(("bearer" = [])), responses((status = 200, description = "Sinks", body = Page<PlanObject>), Reading))]
+    security(("bearer" = [])), responses((status = 200, description = "Sinks", body = Page<PlanObject>), ReadErrors))]
 async fn sinks(
     State(control): State<Control>,
-    Asked(page): Asked<PageQuery>,
+    QueryParams(page): QueryParams<PageQuery>,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
     objects(&control, Kind::Sink, &page).await
 }
 
 /// Lists the sidecars.
 #[utoipa::path(get, path = "/v1/sidecars", tag = "cluster", operation_id = "listSidecars", params(PageQuery),
-    security(("bearer" = [])), responses((status = 200, description = "Sidecars", body = Page<SidecarStatus>), Reading))]
+    security(("bearer" = [])), responses((status = 200, description = "Sidecars", body = Page<SidecarStatus>), ReadErrors))]
 async fn sidecars(
     State(control): State<Control>,
-    Asked(page): Asked<PageQuery>,
+    QueryParams(page): QueryParams<PageQuery>,
 ) -> Result<Json<Page<SidecarStatus>>, Problem> {
     page.of(control.sidecars().await?, |sidecar| sidecar.id.clone())
 }
@@ -79,11 +79,11 @@ async fn sidecars(
 /// Says what applying a manifest would do, and does nothing.
 #[utoipa::path(post, path = "/v1/plan", tag = "cluster", operation_id = "plan",
     request_body(content = PlanBody, content_type = "application/json"), security(("bearer" = [])),
-    responses((status = 200, description = "What would change", body = DryRun), Planning))]
+    responses((status = 200, description = "What would change", body = DryRun), PlanErrors))]
 async fn plan(
     State(control): State<Control>,
-    _: Asked<Nothing>,
-    Body(body): Body<PlanBody>,
+    _: QueryParams<NoQuery>,
+    JsonBody(body): JsonBody<PlanBody>,
 ) -> Result<Json<DryRun>, Problem> {
     let document = Document { name: "manifest".to_owned(), text: body.manifest };
     let selection = Selection { look_outside: true, ..Selection::default() };

@@ -40,9 +40,9 @@ pub(super) struct PipelinePath {
 }
 
 /// [`PipelinePath`], read and checked.
-pub(super) struct Named(pub(super) PipelineId);
+pub(super) struct PathId(pub(super) PipelineId);
 
-impl<S: Send + Sync> FromRequestParts<S> for Named {
+impl<S: Send + Sync> FromRequestParts<S> for PathId {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
@@ -89,9 +89,9 @@ impl<S: Send + Sync> FromRequestParts<S> for RouterPath {
 }
 
 /// The query, with nothing in it that is not known.
-pub(super) struct Asked<T>(pub(super) T);
+pub(super) struct QueryParams<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
@@ -105,7 +105,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
 /// No query at all.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Nothing {}
+pub(super) struct NoQuery {}
 
 /// The query of every change.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -134,9 +134,9 @@ pub(super) struct DeleteQuery {
 }
 
 /// A JSON body of at most `MOST` bytes; a route that takes more than usual has a layer that says so, too.
-pub(super) struct Body<T, const MOST: usize = MAX_REST_BODY>(pub(super) T);
+pub(super) struct JsonBody<T, const MOST: usize = MAX_REST_BODY>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync, const MOST: usize> FromRequest<S> for Body<T, MOST> {
+impl<T: DeserializeOwned, S: Send + Sync, const MOST: usize> FromRequest<S> for JsonBody<T, MOST> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
@@ -171,7 +171,7 @@ fn too_large(most: usize) -> Problem {
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", sentence)
 }
 
-/// How `If-Match` is described; [`Expected`] reads it.
+/// How `If-Match` is described; [`ExpectedVersion`] reads it.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "it is only described")]
@@ -187,13 +187,13 @@ pub(super) struct IfMatch {
 }
 
 /// The plan version in `If-Match`, if one is there. What may be at any version still has to exist: see [`MustExist`].
-pub(super) struct Expected(pub(super) Option<u64>);
+pub(super) struct ExpectedVersion(pub(super) Option<u64>);
 
-impl<S: Send + Sync> FromRequestParts<S> for Expected {
+impl<S: Send + Sync> FromRequestParts<S> for ExpectedVersion {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        expected(&parts.headers).map(Self)
+        expected_version(&parts.headers).map(Self)
     }
 }
 
@@ -212,7 +212,7 @@ fn is_any(headers: &HeaderMap) -> bool {
     headers.get(IF_MATCH).is_some_and(|value| value == "*") && headers.get_all(IF_MATCH).iter().count() == 1
 }
 
-fn expected(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
+fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     if let Some(absent) = headers.get(IF_NONE_MATCH) {
         // Nothing may be there: a version that no pipeline has.
         return if absent == "*" && !headers.contains_key(IF_MATCH) {
@@ -259,9 +259,9 @@ pub(super) fn digits<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, 
 }
 
 /// Who asks, as the guard found out.
-pub(super) struct By(pub(super) String);
+pub(super) struct Caller(pub(super) String);
 
-impl<S: Sync> FromRequestParts<S> for By {
+impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {

@@ -7,14 +7,14 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::Asked;
-use super::problem::{Problem, ReadingOne};
+use super::extract::QueryParams;
+use super::problem::{Problem, ReadOneErrors};
 use super::views::MAX_NUMBER;
 use crate::control::Control;
 use crate::logs::{LineFilter, LogLine};
 
 /// Lines of an answer where nobody says how many.
-const USUAL: u32 = 200;
+const DEFAULT_LIMIT: u32 = 200;
 /// Longest `namespace/name`, in characters.
 const MAX_PIPELINE: usize = 127;
 /// Longest name of a node or a process, in characters.
@@ -48,7 +48,7 @@ struct LogQuery {
 
 impl LogQuery {
     /// What is wrong with it.
-    fn wrong(&self) -> Option<String> {
+    fn validation_error(&self) -> Option<String> {
         let names = [
             ("pipeline", &self.pipeline, MAX_PIPELINE),
             ("step", &self.step, MAX_NAME),
@@ -77,15 +77,15 @@ struct LogLines {
 /// Shows what processes have said lately: the last lines of the routers that answer and of the sidecars that they have heard.
 /// Nothing is kept beyond that; the whole is in the logs of the processes.
 #[utoipa::path(get, path = "/v1/logs", tag = "cluster", operation_id = "listLogLines", params(LogQuery),
-    security(("bearer" = [])), responses((status = 200, description = "Lines, oldest first", body = LogLines), ReadingOne))]
+    security(("bearer" = [])), responses((status = 200, description = "Lines, oldest first", body = LogLines), ReadOneErrors))]
 async fn logs(
     State(control): State<Control>,
-    Asked(query): Asked<LogQuery>,
+    QueryParams(query): QueryParams<LogQuery>,
 ) -> Result<Json<LogLines>, Problem> {
-    if let Some(wrong) = query.wrong() {
+    if let Some(wrong) = query.validation_error() {
         return Err(Problem::bad_request("query-invalid", wrong));
     }
-    let limit = query.limit.unwrap_or(USUAL);
+    let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
     let wanted = LineFilter {
         pipeline: query.pipeline,
         step: query.step,

@@ -4,14 +4,14 @@ use std::fmt;
 
 use conveyor_api::metrics::{self, BYTES, Encoder, Pipeline, SECONDS, Sample, watermark_seconds};
 
-use crate::control::Measures;
+use crate::control::MetricsSnapshot;
 use crate::control::types::{Live, PipelineSummary, SidecarStatus};
 
 /// All metrics as text.
 ///
 /// # Errors
 /// Never in practice: writing to a string does not fail.
-pub(super) fn render(all: Measures) -> Result<String, fmt::Error> {
+pub(super) fn render(all: MetricsSnapshot) -> Result<String, fmt::Error> {
     metrics::render(&[], move |out| {
         raft(&all, out)?;
         sidecars(&all, out)?;
@@ -23,7 +23,7 @@ fn one(value: impl Into<f64>) -> Vec<Sample> {
     vec![(Vec::new(), value.into())]
 }
 
-fn raft(all: &Measures, out: &mut Encoder<'_>) -> fmt::Result {
+fn raft(all: &MetricsSnapshot, out: &mut Encoder<'_>) -> fmt::Result {
     let router = &all.router;
     let leads = router.leader == Some(router.node);
     let (last, applied) = (router.last_entry.unwrap_or(0), router.applied_entry.unwrap_or(0));
@@ -45,7 +45,7 @@ fn raft(all: &Measures, out: &mut Encoder<'_>) -> fmt::Result {
     out.gauge("raft_members", "Routers", None, members.to_vec())
 }
 
-fn sidecars(all: &Measures, out: &mut Encoder<'_>) -> fmt::Result {
+fn sidecars(all: &MetricsSnapshot, out: &mut Encoder<'_>) -> fmt::Result {
     let each = |value: &dyn Fn(&SidecarStatus) -> f64| -> Vec<Sample> {
         all.sidecars.iter().map(|s| (vec![("sidecar", s.id.clone())], value(s))).collect()
     };

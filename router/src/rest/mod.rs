@@ -9,7 +9,6 @@ mod backups;
 mod cluster;
 mod convert;
 mod extract;
-mod leftover;
 mod logs;
 mod metrics;
 pub mod objects;
@@ -18,6 +17,7 @@ mod pipelines;
 mod probes;
 mod problem;
 mod routers;
+mod unread_body;
 
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::header::{CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
@@ -67,7 +67,7 @@ impl Modify for Bearer {
     }
 }
 
-fn described() -> (axum::Router<Control>, utoipa::openapi::OpenApi) {
+fn routes_and_document() -> (axum::Router<Control>, utoipa::openapi::OpenApi) {
     OpenApiRouter::with_openapi(Document::openapi())
         .merge(pipelines::routes())
         .merge(actions::routes())
@@ -81,36 +81,36 @@ fn described() -> (axum::Router<Control>, utoipa::openapi::OpenApi) {
 
 /// The OpenAPI document.
 pub fn document() -> utoipa::openapi::OpenApi {
-    described().1
+    routes_and_document().1
 }
 
 /// All routes, for [`conveyor_net::serve_http`].
 pub fn router(control: Control, guard: Guard) -> axum::Router {
-    let (routes, document) = described();
+    let (routes, document) = routes_and_document();
     routes
         .with_state(control)
         .merge(SwaggerUi::new("/docs").url("/openapi.json", document))
-        .fallback(nothing_here)
-        .method_not_allowed_fallback(not_this_way)
+        .fallback(not_found)
+        .method_not_allowed_fallback(method_not_allowed)
         .layer(DefaultBodyLimit::max(MAX_REST_BODY))
         .layer(from_fn_with_state(guard, access::check))
-        .layer(from_fn(in_time))
-        .layer(from_fn(leftover::clear))
+        .layer(from_fn(timeout_and_headers))
+        .layer(from_fn(unread_body::drain))
 }
 
-async fn nothing_here(uri: Uri) -> Problem {
+async fn not_found(uri: Uri) -> Problem {
     let sentence = format!("there is nothing at {}", uri.path());
     Problem::new(StatusCode::NOT_FOUND, "route-unknown", sentence)
         .help("/docs shows all routes, and /openapi.json describes them")
 }
 
-async fn not_this_way(method: Method, uri: Uri) -> Problem {
+async fn method_not_allowed(method: Method, uri: Uri) -> Problem {
     let sentence = format!("{} does not take {method}", uri.path());
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", sentence)
 }
 
 /// Ends what takes too long, and marks every answer as nothing to guess about or keep.
-async fn in_time(request: Request, next: Next) -> Response {
+async fn timeout_and_headers(request: Request, next: Next) -> Response {
     let mut response = match tokio::time::timeout(REST_TIMEOUT, next.run(request)).await {
         Ok(response) => response,
         Err(_) => Problem::new(

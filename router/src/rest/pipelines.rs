@@ -12,10 +12,11 @@ use utoipa_axum::routes;
 
 use super::convert::applied;
 use super::extract::{
-    Asked, Body, ChangeQuery, DeleteQuery, Expected, IfMatch, MustExist, Named, Nothing, PipelinePath, etag,
+    ChangeQuery, DeleteQuery, ExpectedVersion, IfMatch, JsonBody, MustExist, NoQuery, PathId, PipelinePath,
+    QueryParams, etag,
 };
 use super::page::{Page, PageQuery};
-use super::problem::{Changing, ChangingWithBody, Problem, Reading, ReadingOne};
+use super::problem::{ChangeErrors, ChangeWithBodyErrors, Problem, ReadErrors, ReadOneErrors};
 use super::views::{AppliedPipeline, ApplyBody, DeadLetterCount, ObjectName, PlanDocument};
 use crate::control::types::{History, PipelineStatus, PipelineSummary};
 use crate::control::{Accept, Apply, Control, stale};
@@ -34,10 +35,10 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 /// Lists pipelines.
 #[utoipa::path(get, path = "/v1/pipelines", tag = "pipelines", operation_id = "listPipelines", params(PageQuery),
     security(("bearer" = [])),
-    responses((status = 200, description = "Pipelines by namespace and name", body = Page<PipelineSummary>), Reading))]
+    responses((status = 200, description = "Pipelines by namespace and name", body = Page<PipelineSummary>), ReadErrors))]
 async fn list(
     State(control): State<Control>,
-    Asked(page): Asked<PageQuery>,
+    QueryParams(page): QueryParams<PageQuery>,
 ) -> Result<Json<Page<PipelineSummary>>, Problem> {
     page.of(control.list().await?, |p| format!("{}/{}", p.namespace, p.name))
 }
@@ -46,11 +47,11 @@ async fn list(
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}", tag = "pipelines", operation_id = "getPipeline",
     params(PipelinePath), security(("bearer" = [])),
     responses((status = 200, description = "The pipeline", body = PipelineSummary,
-        headers(("etag" = String, description = "Version of the plan, for `If-Match`"))), ReadingOne))]
+        headers(("etag" = String, description = "Version of the plan, for `If-Match`"))), ReadOneErrors))]
 async fn get(
     State(control): State<Control>,
-    Named(id): Named,
-    _: Asked<Nothing>,
+    PathId(id): PathId,
+    _: QueryParams<NoQuery>,
 ) -> Result<Response, Problem> {
     summary(&control, &id).await
 }
@@ -71,17 +72,17 @@ pub(super) async fn summary(control: &Control, id: &PipelineId) -> Result<Respon
             headers(("etag" = String, description = "Version of the plan now"))),
         (status = 201, description = "It was made", body = AppliedPipeline,
             headers(("etag" = String, description = "Version of the plan now"))),
-        ChangingWithBody))]
+        ChangeWithBodyErrors))]
 async fn put(
     State(control): State<Control>,
-    Named(id): Named,
-    Asked(query): Asked<ChangeQuery>,
-    Expected(expect): Expected,
+    PathId(id): PathId,
+    QueryParams(query): QueryParams<ChangeQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
     MustExist(must_exist): MustExist,
-    Body(body): Body<ApplyBody>,
+    JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Response, Problem> {
     if must_exist {
-        control.get(&id).await.map_err(absent)?;
+        control.get(&id).await.map_err(missing)?;
     }
     if let Some(expect) = expect {
         check_version(&control, &id, expect, true).await?;
@@ -104,7 +105,8 @@ async fn put(
     let done = control.apply(apply).await?.pop().ok_or_else(|| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "nothing-applied", "the pipeline was not planned")
     })?;
-    let version = done.outcome.map_err(|e| if must_exist { absent(e) } else { raced(e, expect) })?;
+    let version =
+        done.outcome.map_err(|e| if must_exist { missing(e) } else { version_conflict(e, expect) })?;
     let created = done.planned.version == 0 && !query.validate_only;
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     Ok((status, [(ETAG, etag(version))], Json(applied(&done.planned, version))).into_response())
@@ -114,19 +116,19 @@ async fn put(
 #[utoipa::path(delete, path = "/v1/pipelines/{namespace}/{name}", tag = "pipelines", operation_id = "deletePipeline",
     params(PipelinePath, DeleteQuery,
         IfMatch),
-    security(("bearer" = [])), responses((status = 204, description = "It is gone, or would be"), Changing))]
+    security(("bearer" = [])), responses((status = 204, description = "It is gone, or would be"), ChangeErrors))]
 async fn delete(
     State(control): State<Control>,
-    Named(id): Named,
-    Asked(query): Asked<DeleteQuery>,
-    Expected(expect): Expected,
+    PathId(id): PathId,
+    QueryParams(query): QueryParams<DeleteQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
 ) -> Result<StatusCode, Problem> {
     let version = match expect {
         Some(expect) => check_version(&control, &id, expect, false).await?,
         None => control.get(&id).await?.summary.version,
     };
     if !query.validate_only {
-        control.delete(&id, Some(version), query.force).await.map_err(|e| raced(e, expect))?;
+        control.delete(&id, Some(version), query.force).await.map_err(|e| version_conflict(e, expect))?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -134,11 +136,11 @@ async fn delete(
 /// Shows how a pipeline does: tasks, rows, edges, epochs.
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/status", tag = "pipelines",
     operation_id = "getPipelineStatus", params(PipelinePath), security(("bearer" = [])),
-    responses((status = 200, description = "Its status", body = PipelineStatus), ReadingOne))]
+    responses((status = 200, description = "Its status", body = PipelineStatus), ReadOneErrors))]
 async fn status(
     State(control): State<Control>,
-    Named(id): Named,
-    _: Asked<Nothing>,
+    PathId(id): PathId,
+    _: QueryParams<NoQuery>,
 ) -> Result<Json<PipelineStatus>, Problem> {
     Ok(Json(control.status(&id).await?))
 }
@@ -147,11 +149,11 @@ async fn status(
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/plan", tag = "pipelines",
     operation_id = "getPipelinePlan", params(PipelinePath), security(("bearer" = [])),
     responses((status = 200, description = "Its plan", body = PlanDocument,
-        headers(("etag" = String, description = "Version of the plan, for `If-Match`"))), ReadingOne))]
+        headers(("etag" = String, description = "Version of the plan, for `If-Match`"))), ReadOneErrors))]
 async fn plan(
     State(control): State<Control>,
-    Named(id): Named,
-    _: Asked<Nothing>,
+    PathId(id): PathId,
+    _: QueryParams<NoQuery>,
 ) -> Result<Response, Problem> {
     let version = control.get(&id).await?.summary.version;
     let plan = control.plan_of(&id, Some(version)).await?;
@@ -170,11 +172,11 @@ async fn plan(
 /// Shows what the log remembers of a pipeline: its last changes, and the versions to which it can be rolled back.
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/history", tag = "pipelines",
     operation_id = "getPipelineHistory", params(PipelinePath), security(("bearer" = [])),
-    responses((status = 200, description = "Its history, oldest first", body = History), ReadingOne))]
+    responses((status = 200, description = "Its history, oldest first", body = History), ReadOneErrors))]
 async fn history(
     State(control): State<Control>,
-    Named(id): Named,
-    _: Asked<Nothing>,
+    PathId(id): PathId,
+    _: QueryParams<NoQuery>,
 ) -> Result<Json<History>, Problem> {
     Ok(Json(control.history(&id).await?))
 }
@@ -182,11 +184,11 @@ async fn history(
 /// Counts the dead letters of a pipeline by node and code: since its tasks were started last, or in all committed epochs if none run.
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/dead-letters", tag = "pipelines",
     operation_id = "getPipelineDeadLetters", params(PipelinePath, PageQuery), security(("bearer" = [])),
-    responses((status = 200, description = "Its dead letters", body = Page<DeadLetterCount>), ReadingOne))]
+    responses((status = 200, description = "Its dead letters", body = Page<DeadLetterCount>), ReadOneErrors))]
 async fn dead_letters(
     State(control): State<Control>,
-    Named(id): Named,
-    Asked(page): Asked<PageQuery>,
+    PathId(id): PathId,
+    QueryParams(page): QueryParams<PageQuery>,
 ) -> Result<Json<Page<DeadLetterCount>>, Problem> {
     let mut counts = Vec::new();
     for node in control.numbers(&id).await? {
@@ -210,18 +212,18 @@ pub(super) async fn check_version(
         Err(error) if absent && error.code() == "unknown-pipeline" => 0,
         Err(error) => return Err(error.into()),
     };
-    if current == expect { Ok(current) } else { Err(raced(stale(expect, current), Some(expect))) }
+    if current == expect { Ok(current) } else { Err(version_conflict(stale(expect, current), Some(expect))) }
 }
 
 /// A change of what has to be there, and is not.
-fn absent(error: Error) -> Problem {
+fn missing(error: Error) -> Problem {
     let unknown = error.code() == "unknown-pipeline";
     let problem = Problem::from(error);
     if unknown { problem.with_status(StatusCode::PRECONDITION_FAILED) } else { problem }
 }
 
 /// A version that went stale between the look and the change: 412 where the caller named one, a conflict otherwise.
-pub(super) fn raced(error: Error, expect: Option<u64>) -> Problem {
+pub(super) fn version_conflict(error: Error, expect: Option<u64>) -> Problem {
     let named = error.code() == "stale-plan" && expect.is_some();
     let problem = Problem::from(error);
     if named { problem.with_status(StatusCode::PRECONDITION_FAILED) } else { problem }

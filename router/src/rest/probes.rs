@@ -8,8 +8,8 @@ use conveyor_model::Error;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{Asked, Nothing};
-use super::problem::{Problem, Reading};
+use super::extract::{NoQuery, QueryParams};
+use super::problem::{Problem, ReadErrors};
 use crate::control::Control;
 use crate::control::types::ClusterStatus;
 
@@ -42,9 +42,9 @@ async fn readyz(State(control): State<Control>) -> Response {
 /// Everything that is counted, for Prometheus.
 #[utoipa::path(get, path = "/metrics", tag = "probes", operation_id = "metrics", security(("bearer" = [])),
     responses((status = 200, description = "OpenMetrics text", body = String,
-        content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8"), Reading))]
-async fn metrics(State(control): State<Control>, _: Asked<Nothing>) -> Result<Response, Problem> {
-    let text = super::metrics::render(control.measures().await?)
+        content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8"), ReadErrors))]
+async fn metrics(State(control): State<Control>, _: QueryParams<NoQuery>) -> Result<Response, Problem> {
+    let text = super::metrics::render(control.metrics_snapshot().await?)
         .map_err(|e| Error::runtime("metrics-text", "the metrics cannot be written").because(e))?;
     Ok(([(CONTENT_TYPE, conveyor_api::metrics::CONTENT_TYPE)], text).into_response())
 }

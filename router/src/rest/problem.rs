@@ -199,11 +199,11 @@ macro_rules! error_responses {
 }
 
 error_responses! {
-    Reading = [READING];
-    ReadingOne = [READING, &[404]];
-    Changing = [READING, &[404, 409, 412, 422]];
-    ChangingWithBody = [READING, &[404, 409, 412], BODY];
-    Planning = [READING, BODY];
+    ReadErrors = [READING];
+    ReadOneErrors = [READING, &[404]];
+    ChangeErrors = [READING, &[404, 409, 412, 422]];
+    ChangeWithBodyErrors = [READING, &[404, 409, 412], BODY];
+    PlanErrors = [READING, BODY];
 }
 
 fn problems(statuses: &[&[u16]]) -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {

@@ -12,15 +12,17 @@ use conveyor_raft::{Change, Standing, check_change};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{Asked, Body, ChangeQuery, Expected, IfMatch, Nothing, RouterPath, etag};
-use super::problem::{Changing, ChangingWithBody, Problem, Reading};
+use super::extract::{
+    ChangeQuery, ExpectedVersion, IfMatch, JsonBody, NoQuery, QueryParams, RouterPath, etag,
+};
+use super::problem::{ChangeErrors, ChangeWithBodyErrors, Problem, ReadErrors};
 use super::views::RouterBody;
 use crate::control::Control;
 use crate::control::types::{ClusterStatus, RouterStatus, VOTER};
 
 /// Looks at who answers the leader, and the pause between two: a new one does not know yet.
-const LOOKS: usize = 30;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLLS: usize = 30;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new().routes(routes!(cluster)).routes(routes!(add)).routes(routes!(remove))
@@ -29,9 +31,9 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 /// Shows the routers and who leads.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", operation_id = "getCluster", security(("bearer" = [])),
     responses((status = 200, description = "The routers", body = ClusterStatus,
-        headers(("etag" = String, description = "Names who takes part, for `If-Match`"))), Reading))]
-async fn cluster(State(control): State<Control>, _: Asked<Nothing>) -> Result<Response, Problem> {
-    shown(&control).await
+        headers(("etag" = String, description = "Names who takes part, for `If-Match`"))), ReadErrors))]
+async fn cluster(State(control): State<Control>, _: QueryParams<NoQuery>) -> Result<Response, Problem> {
+    current_response(&control).await
 }
 
 /// Lets a router take part that was started with a new data directory and an id that was never used.
@@ -39,34 +41,34 @@ async fn cluster(State(control): State<Control>, _: Asked<Nothing>) -> Result<Re
     params(ChangeQuery, IfMatch), request_body(content = RouterBody, content_type = "application/json"),
     security(("bearer" = [])),
     responses((status = 200, description = "The routers afterwards", body = ClusterStatus,
-        headers(("etag" = String, description = "Names who takes part"))), ChangingWithBody))]
+        headers(("etag" = String, description = "Names who takes part"))), ChangeWithBodyErrors))]
 async fn add(
     State(control): State<Control>,
-    Asked(query): Asked<ChangeQuery>,
-    Expected(expect): Expected,
-    Body(body): Body<RouterBody>,
+    QueryParams(query): QueryParams<ChangeQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
+    JsonBody(body): JsonBody<RouterBody>,
 ) -> Result<Response, Problem> {
-    possible(&control, expect, Change::Add(body.id)).await?;
+    check_membership_change(&control, expect, Change::Add(body.id)).await?;
     if query.validate_only {
-        control.check_router(body.id, &body.address).await.map_err(not_joined)?;
+        control.check_router(body.id, &body.address).await.map_err(join_failed)?;
     } else {
-        control.add_router(body.id, &body.address, expect).await.map_err(not_joined)?;
+        control.add_router(body.id, &body.address, expect).await.map_err(join_failed)?;
     }
-    shown(&control).await
+    current_response(&control).await
 }
 
 /// Removes a router. Its id must not be used again.
 #[utoipa::path(delete, path = "/v1/cluster/routers/{id}", tag = "cluster", operation_id = "removeRouter",
     params(RouterPath, ChangeQuery, IfMatch), security(("bearer" = [])),
     responses((status = 200, description = "The routers afterwards", body = ClusterStatus,
-        headers(("etag" = String, description = "Names who takes part"))), Changing))]
+        headers(("etag" = String, description = "Names who takes part"))), ChangeErrors))]
 async fn remove(
     State(control): State<Control>,
     RouterPath { id }: RouterPath,
-    Asked(query): Asked<ChangeQuery>,
-    Expected(expect): Expected,
+    QueryParams(query): QueryParams<ChangeQuery>,
+    ExpectedVersion(expect): ExpectedVersion,
 ) -> Result<Response, Problem> {
-    let status = answering(&control, expect).await?;
+    let status = wait_for_reachability(&control, expect).await?;
     if !status.routers.iter().any(|router| router.id == id) {
         let sentence = format!("there is no router {id}");
         return Err(Problem::new(StatusCode::NOT_FOUND, "unknown-member", sentence));
@@ -76,32 +78,36 @@ async fn remove(
     }
     check_change(&standings(&status), Change::Remove(id))?;
     if query.validate_only {
-        return shown(&control).await;
+        return current_response(&control).await;
     }
-    control.remove_router(id, expect).await.map_err(changed)?;
+    control.remove_router(id, expect).await.map_err(membership_conflict)?;
     // A router that was asked to remove itself finds no leader any more, and yet it is done.
     let itself = control.own_status().node == id;
     let seen = if itself { None } else { control.cluster().await.ok() };
-    shown_as(seen.unwrap_or_else(|| without(status, id)))
+    response(seen.unwrap_or_else(|| without(status, id)))
 }
 
 /// Asks what the leader asks before it changes who votes. One of the first release does not ask.
-async fn possible(control: &Control, expect: Option<u64>, change: Change) -> Result<(), Problem> {
-    Ok(check_change(&standings(&answering(control, expect).await?), change)?)
+async fn check_membership_change(
+    control: &Control,
+    expect: Option<u64>,
+    change: Change,
+) -> Result<(), Problem> {
+    Ok(check_change(&standings(&wait_for_reachability(control, expect).await?), change)?)
 }
 
-/// The cluster as [`expected`] gives it, once the leader knows who answers it.
-async fn answering(control: &Control, expect: Option<u64>) -> Result<ClusterStatus, Problem> {
+/// The cluster as [`checked_cluster`] gives it, once the leader knows who answers it.
+async fn wait_for_reachability(control: &Control, expect: Option<u64>) -> Result<ClusterStatus, Problem> {
     let unknown =
         |status: &ClusterStatus| status.routers.iter().any(|r| r.role == VOTER && r.answers.is_none());
-    for _ in 1..LOOKS {
-        let status = expected(control, expect).await?;
+    for _ in 1..POLLS {
+        let status = checked_cluster(control, expect).await?;
         if !unknown(&status) {
             return Ok(status);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    expected(control, expect).await
+    checked_cluster(control, expect).await
 }
 
 fn standings(status: &ClusterStatus) -> Vec<Standing> {
@@ -117,25 +123,28 @@ fn without(mut status: ClusterStatus, id: u64) -> ClusterStatus {
     status
 }
 
-async fn shown(control: &Control) -> Result<Response, Problem> {
+async fn current_response(control: &Control) -> Result<Response, Problem> {
     let seen = control.cluster().await;
-    shown_as(seen.map_err(|error| unled(&control.own_status(), error.into()))?)
+    response(seen.map_err(|error| explain_no_leader(&control.own_status(), error.into()))?)
 }
 
 /// Why no router leads, where this one knows it.
-fn unled(own: &ClusterStatus, problem: Problem) -> Problem {
+fn explain_no_leader(own: &ClusterStatus, problem: Problem) -> Problem {
     let Some(since) = own.standstill_seconds else { return problem };
     let why = format!("router {} was elected, but has got nothing agreed for {since} seconds", own.node);
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "standstill", why)
         .help("its log says more; end it and start it again if no other one comes to lead")
 }
 
-fn shown_as(status: ClusterStatus) -> Result<Response, Problem> {
+fn response(status: ClusterStatus) -> Result<Response, Problem> {
     Ok(([(ETAG, etag(status.tag()))], Json(status)).into_response())
 }
 
 /// The cluster, unless other routers take part than the caller has seen.
-pub(super) async fn expected(control: &Control, expect: Option<u64>) -> Result<ClusterStatus, Problem> {
+pub(super) async fn checked_cluster(
+    control: &Control,
+    expect: Option<u64>,
+) -> Result<ClusterStatus, Problem> {
     let status = control.cluster().await?;
     match expect {
         Some(expect) if expect != status.tag() => Err(stale()),
@@ -144,7 +153,7 @@ pub(super) async fn expected(control: &Control, expect: Option<u64>) -> Result<C
 }
 
 /// What went stale between the look and the change.
-fn changed(error: Error) -> Problem {
+fn membership_conflict(error: Error) -> Problem {
     if error.code() == "stale-cluster" { stale() } else { error.into() }
 }
 
@@ -154,9 +163,9 @@ fn stale() -> Problem {
 }
 
 /// That the new router is not reached is no failure of the one that was asked.
-fn not_joined(error: Error) -> Problem {
+fn join_failed(error: Error) -> Problem {
     if error.code() == "stale-cluster" {
-        return changed(error);
+        return membership_conflict(error);
     }
     let other = matches!(error.code(), "log-unanswered" | "router-unreachable" | "node-refused");
     let problem = Problem::from(error);

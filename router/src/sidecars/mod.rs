@@ -1,13 +1,13 @@
 //! Sidecars as the leader sees them: who is alive, what they can do, and the streams to them.
 
 pub(crate) mod fleet;
-mod gathering;
+pub(crate) mod levels;
 pub(crate) mod outbox;
-pub(crate) mod readers;
 mod running;
 pub(crate) mod service;
+mod startup_grace;
 
 pub(crate) use fleet::{Fleet, Sidecar};
-pub(crate) use gathering::Gathering;
+pub(crate) use levels::SidecarLevels;
 pub(crate) use outbox::{Outbox, Outboxes};
-pub(crate) use readers::Readers;
+pub(crate) use startup_grace::StartupGrace;

@@ -12,17 +12,17 @@ use tonic::Status;
 
 /// The newest word on a pipeline.
 #[derive(Debug, Clone)]
-enum Word {
+enum Instruction {
     Deploy(Box<v1::Deploy>),
     Update(v1::Update),
     Stop(Incarnation),
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct Pending {
     welcome: Option<v1::Welcome>,
     pong: Option<u64>,
-    words: BTreeMap<PipelineId, Word>,
+    words: BTreeMap<PipelineId, Instruction>,
     /// Pipelines of `words` in the order in which they are told.
     order: VecDeque<PipelineId>,
     drained: bool,
@@ -33,7 +33,7 @@ struct Waiting {
 /// Messages on their way to one sidecar. It holds one a pipeline at most, because only the newest counts.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<Pending>,
     notify: Notify,
 }
 
@@ -52,7 +52,7 @@ impl Outbox {
 
     /// Run a member. It replaces what was to be said of the pipeline before.
     pub(crate) fn deploy(&self, pipeline: &PipelineId, deploy: v1::Deploy) {
-        self.put(pipeline, Word::Deploy(Box::new(deploy)));
+        self.put(pipeline, Instruction::Deploy(Box::new(deploy)));
     }
 
     /// The newest progress of a member; one whose deployment has not been told yet takes it along.
@@ -64,13 +64,13 @@ impl Outbox {
     ) {
         self.change(|w| {
             match w.words.get_mut(pipeline) {
-                Some(Word::Deploy(deploy)) if deploy.incarnation == incarnation.0 => {
+                Some(Instruction::Deploy(deploy)) if deploy.incarnation == incarnation.0 => {
                     deploy.progress = Some(progress);
                     return;
                 }
-                Some(Word::Deploy(deploy)) if deploy.incarnation > incarnation.0 => return,
+                Some(Instruction::Deploy(deploy)) if deploy.incarnation > incarnation.0 => return,
                 // A member that is to end needs no news, and older ones end with it.
-                Some(Word::Stop(stop)) if *stop >= incarnation => return,
+                Some(Instruction::Stop(stop)) if *stop >= incarnation => return,
                 _ => {}
             }
             let update = v1::Update {
@@ -78,16 +78,16 @@ impl Outbox {
                 incarnation: incarnation.0,
                 progress: Some(progress),
             };
-            w.put(pipeline, Word::Update(update));
+            w.put(pipeline, Instruction::Update(update));
         });
     }
 
     /// End a member, and those of older incarnations.
     pub(crate) fn stop(&self, pipeline: &PipelineId, incarnation: Incarnation) {
         self.change(|w| match w.words.get(pipeline) {
-            Some(Word::Deploy(deploy)) if deploy.incarnation > incarnation.0 => {}
-            Some(Word::Update(update)) if update.incarnation > incarnation.0 => {}
-            _ => w.put(pipeline, Word::Stop(incarnation)),
+            Some(Instruction::Deploy(deploy)) if deploy.incarnation > incarnation.0 => {}
+            Some(Instruction::Update(update)) if update.incarnation > incarnation.0 => {}
+            _ => w.put(pipeline, Instruction::Stop(incarnation)),
         });
     }
 
@@ -122,18 +122,18 @@ impl Outbox {
         }
     }
 
-    fn put(&self, pipeline: &PipelineId, word: Word) {
+    fn put(&self, pipeline: &PipelineId, word: Instruction) {
         self.change(|w| w.put(pipeline, word));
     }
 
-    fn change(&self, change: impl FnOnce(&mut Waiting)) {
+    fn change(&self, change: impl FnOnce(&mut Pending)) {
         change(&mut self.waiting.lock());
         self.notify.notify_one();
     }
 }
 
-impl Waiting {
-    fn put(&mut self, pipeline: &PipelineId, word: Word) {
+impl Pending {
+    fn put(&mut self, pipeline: &PipelineId, word: Instruction) {
         if self.words.insert(pipeline.clone(), word).is_none() {
             self.order.push_back(pipeline.clone());
         }
@@ -150,9 +150,9 @@ impl Waiting {
         if let Some(id) = self.order.pop_front() {
             let word = self.words.remove(&id).expect("what has an order has a word");
             return Some(match word {
-                Word::Deploy(deploy) => Message::Deploy(*deploy),
-                Word::Update(update) => Message::Update(update),
-                Word::Stop(incarnation) => {
+                Instruction::Deploy(deploy) => Message::Deploy(*deploy),
+                Instruction::Update(update) => Message::Update(update),
+                Instruction::Stop(incarnation) => {
                     Message::Stop(v1::Stop { pipeline: Some((&id).into()), incarnation: incarnation.0 })
                 }
             });

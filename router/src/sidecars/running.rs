@@ -7,19 +7,22 @@ use conveyor_model::{PipelineId, Result};
 use conveyor_proto::{pipeline_from_wire, v1};
 
 use crate::assignment::Assignment;
-use crate::control::ask::{Asker, Question};
+use crate::control::forward::{LeaderClient, Question};
 use crate::controller::view::PipelineView;
 
 /// Pipelines that run or are to run, with their plans, and their places where they have some.
 ///
 /// # Errors
 /// If no leader answers, or the request cannot be read.
-pub(super) async fn running(asker: &Asker, request: v1::RunningRequest) -> Result<Vec<v1::RunningPipeline>> {
+pub(super) async fn running(
+    leader_client: &LeaderClient,
+    request: v1::RunningRequest,
+) -> Result<Vec<v1::RunningPipeline>> {
     let wanted = request.pipeline.map(|id| pipeline_from_wire("request", Some(id))).transpose()?;
-    let views: Vec<(PipelineId, PipelineView)> = asker.ask(&Question::Pipelines).await?;
+    let views: Vec<(PipelineId, PipelineView)> = leader_client.ask(&Question::Pipelines).await?;
     let mut views: BTreeMap<PipelineId, PipelineView> = views.into_iter().collect();
     let mut found = Vec::new();
-    for (id, state) in asker.hub().log().list().await? {
+    for (id, state) in leader_client.hub().log().list().await? {
         if wanted.as_ref().is_some_and(|wanted| *wanted != id) {
             continue;
         }

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Outbox;
 use super::running::running;
-use crate::control::ask::Asker;
+use crate::control::forward::LeaderClient;
 use crate::hub::Leading;
 use crate::input::Input;
 
@@ -32,21 +32,21 @@ const STORE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Serves `Attach` and `Running`.
 pub(crate) struct ControlService {
-    asker: Arc<Asker>,
+    leader_client: Arc<LeaderClient>,
     guard: Guard,
     store: Arc<Store>,
 }
 
 impl ControlService {
-    pub(crate) fn new(asker: Arc<Asker>, guard: Guard, store: Arc<Store>) -> Self {
-        Self { asker, guard, store }
+    pub(crate) fn new(leader_client: Arc<LeaderClient>, guard: Guard, store: Arc<Store>) -> Self {
+        Self { leader_client, guard, store }
     }
 
     /// Refuses a sidecar that would look for plans and state in another place. Where either side cannot look now, it is let in: what it
     /// runs may need no store for a while.
     async fn check_store(&self, hello: &v1::SidecarHello) -> Result<(), Status> {
         let Some(theirs) = &hello.store else { return Ok(()) };
-        let own = &self.asker.hub().log().identity().disk;
+        let own = &self.leader_client.hub().log().identity().disk;
         match tokio::time::timeout(STORE_WITHIN, self.store.make_id(own)).await {
             Ok(Ok(ours)) if ours != *theirs => Err(Status::failed_precondition(
                 "the sidecar's object store is another one than the routers': give it their CONVEYOR_STORE",
@@ -56,7 +56,7 @@ impl ControlService {
     }
 
     fn not_leader(&self) -> Status {
-        let log = self.asker.hub().log();
+        let log = self.leader_client.hub().log();
         let leader = log.leadership().leader;
         let mut status = Status::failed_precondition("this router does not lead");
         let other = leader.filter(|l| l.id != log.identity().node);
@@ -78,7 +78,7 @@ impl Control for ControlService {
         request: Request<Streaming<v1::SidecarMessage>>,
     ) -> Result<Response<Outgoing>, Status> {
         let peer = self.guard.peer_of(request.extensions(), &[Role::Sidecar])?;
-        let leading = self.asker.hub().leading().ok_or_else(|| self.not_leader())?;
+        let leading = self.leader_client.hub().leading().ok_or_else(|| self.not_leader())?;
         let mut incoming = request.into_inner();
         let hello = hello(&mut incoming).await?;
         // With TLS a sidecar is who its certificate says.
@@ -98,7 +98,7 @@ impl Control for ControlService {
         let term = leading.term;
         let tasks = leading.tasks.clone();
         tasks.spawn(read(leading, session, incoming));
-        let log = self.asker.hub().log().clone();
+        let log = self.leader_client.hub().log().clone();
         let out = stream::unfold((outbox, log), move |(outbox, log)| async move {
             let mut message = outbox.next().await?;
             if let Ok(Answer::Pong(pong)) = &mut message {
@@ -114,7 +114,7 @@ impl Control for ControlService {
         request: Request<v1::RunningRequest>,
     ) -> Result<Response<v1::RunningReply>, Status> {
         self.guard.peer_of(request.extensions(), &[Role::Sidecar])?;
-        match running(&self.asker, request.into_inner()).await {
+        match running(&self.leader_client, request.into_inner()).await {
             Ok(pipelines) => Ok(Response::new(v1::RunningReply { pipelines })),
             Err(error) if error.kind() == Kind::BadInput => Err(Status::invalid_argument(error.to_string())),
             Err(error) => Err(Status::unavailable(error.to_string())),

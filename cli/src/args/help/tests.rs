@@ -22,7 +22,7 @@ fn help_fits_the_terminal() {
     for (way, command) in &mut all {
         for help in [command.render_help(), command.render_long_help()] {
             let text = fitted(&help.ansi().to_string());
-            let long = text.lines().find(|line| length(line) > WIDTH);
+            let long = text.lines().find(|line| visible_width(line) > WIDTH);
             assert_eq!(long, None, "{way}");
         }
     }

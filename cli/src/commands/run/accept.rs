@@ -10,10 +10,10 @@ use conveyor_model::plan::{Mode, NodeInput, NodeOutput, Plan};
 use conveyor_model::sink::Holdings;
 use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_router::control::Accept;
-use conveyor_router::succession;
+use conveyor_router::migration;
 use conveyor_router::targets::{self, Targets};
 
-use super::older;
+use super::stale_targets;
 use crate::args::RunArgs;
 use crate::node::Node;
 use crate::output::talk;
@@ -26,7 +26,7 @@ pub(super) struct Accepted {
     /// What is committed is to be forgotten.
     reset: bool,
     /// What a person should know of rows that were read before.
-    said: Vec<String>,
+    warnings: Vec<String>,
     outputs: Vec<Output>,
 }
 
@@ -47,18 +47,20 @@ impl Accepted {
         // Before the plan is written beside what another log has there.
         conveyor_epoch::check_holder(node.store.as_ref(), &id, &state).await?;
         let accept = Accept { state_loss: args.accept_state_loss, reset: args.reset };
-        let plan = succession::succeed(&node.store, registry, &state, old.as_ref(), plan, accept).await;
+        let plan = migration::migrate(&node.store, registry, &state, old.as_ref(), plan, accept).await;
         let plan = plan.map_err(crate::commands::with_flags)?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let targets = Targets { registry, clock: &clock };
         let mut accepted =
-            Self { version: state.version, reset: false, said: Vec::new(), outputs: Vec::new(), plan };
+            Self { version: state.version, reset: false, warnings: Vec::new(), outputs: Vec::new(), plan };
         match &state.committed {
             Some(_) if args.reset => {
                 targets.take_reset(&accepted.plan, &state).await.map_err(|e| e.in_pipeline(&id))?;
                 accepted.reset = true;
                 let doubled = targets.doubled(&accepted.plan, old.as_ref(), &state).await;
-                accepted.said.extend(doubled.iter().map(|(why, help)| format!("warning: {why}\n  {help}")));
+                accepted
+                    .warnings
+                    .extend(doubled.iter().map(|(why, help)| format!("warning: {why}\n  {help}")));
             }
             Some(committed) => {
                 let manifest = node.store.read(&id, &committed.manifest).await?;
@@ -67,11 +69,12 @@ impl Accepted {
                     None => old,
                 };
                 if let Some(before) = before {
-                    accepted.edited(&before, &manifest, registry);
-                    accepted.said.extend(
-                        older::copies(node, &targets, (&before, &accepted.plan), &manifest, &state).await,
+                    accepted.warn_of_edits(&before, &manifest, registry);
+                    accepted.warnings.extend(
+                        stale_targets::warnings(node, &targets, (&before, &accepted.plan), &manifest, &state)
+                            .await,
                     );
-                    accepted.look(&targets, &before, &manifest, &state).await;
+                    accepted.find_missing_outputs(&targets, &before, &manifest, &state).await;
                 }
             }
             None => {}
@@ -80,16 +83,16 @@ impl Accepted {
     }
 
     /// Says what an edit means for rows that were read before it.
-    fn edited(&mut self, before: &Plan, manifest: &Manifest, registry: &Registry) {
+    fn warn_of_edits(&mut self, before: &Plan, manifest: &Manifest, registry: &Registry) {
         let edits = conveyor_planner::edits(before, &self.plan, registry);
         let sources = before.nodes.iter().filter(|node| matches!(node.input, NodeInput::Source(_)));
         let rows: u64 = sources.filter_map(|node| manifest.totals.get(&node.name)).map(|c| c.rows_in).sum();
-        let said = targets::edited(&self.plan.pipeline, rows, &edits);
-        self.said.extend(said.map(|(message, help)| format!("warning: {message}\n  {help}")));
+        let warnings = targets::edited(&self.plan.pipeline, rows, &edits);
+        self.warnings.extend(warnings.map(|(message, help)| format!("warning: {message}\n  {help}")));
     }
 
     /// Looks what the targets of a job that had ended still have.
-    async fn look(
+    async fn find_missing_outputs(
         &mut self,
         targets: &Targets<'_>,
         before: &Plan,
@@ -127,7 +130,7 @@ impl Accepted {
     /// If the log refuses it.
     pub(super) async fn register(self, node: &Node, quiet: bool) -> Result<(Plan, u64, Vec<Output>)> {
         if !quiet {
-            self.said.iter().for_each(talk);
+            self.warnings.iter().for_each(talk);
         }
         if self.reset {
             reset(node, &self.plan.pipeline).await?;
@@ -156,7 +159,7 @@ async fn reset(node: &Node, id: &PipelineId) -> Result<()> {
 /// # Errors
 /// `output-gone`.
 pub(super) fn check_outputs(outputs: &[Output], ended: &Summary) -> Result<Vec<String>> {
-    let mut said = Vec::new();
+    let mut warnings = Vec::new();
     for Output { node, held } in outputs.iter().filter(|_| ended.finished) {
         let written =
             ended.nodes.iter().filter(|n| n.name == *node).map(|n| n.counters.rows_out).sum::<u64>();
@@ -167,16 +170,16 @@ pub(super) fn check_outputs(outputs: &[Output], ended: &Summary) -> Result<Vec<S
                 return Err(Error::runtime("output-gone", why)
                     .help("`--reset` writes it again from the start; or put it back where it was"));
             }
-            (0, _) => said.push(format!(
+            (0, _) => warnings.push(format!(
                 "warning: {place} held {gone} more rows, and was gone: it has the {written} new ones alone; `--reset` writes it again from \
                  the start"
             )),
-            (_, 0) => said.push(format!(
+            (_, 0) => warnings.push(format!(
                 "warning: {gone} rows that this job had written to {place} are gone, and {new} are there; `--reset` writes all of them again"
             )),
             // Whoever takes files away while others come does so on purpose.
             _ => {}
         }
     }
-    Ok(said)
+    Ok(warnings)
 }

@@ -8,9 +8,9 @@ use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result};
 use futures::{StreamExt as _, stream};
 use tokio::time::timeout;
 
+use super::dry_run::DryRunEntry;
+use super::intent::Entry;
 use super::newest;
-use super::order::Entry;
-use super::rehearsal::Rehearsed;
 use crate::control::Control;
 use crate::control::backup::damaged;
 use crate::control::ledgers::Ahead;
@@ -23,13 +23,13 @@ const ONE_WITHIN: Duration = Duration::from_secs(60);
 impl Control {
     /// Whether each pipeline can go on, and what is to be entered of it. Targets that are ahead are all named at once, since a person can leave
     /// them out.
-    pub(super) async fn check_all(&self, all: Vec<Rehearsed>, checked: impl Fn()) -> Result<Vec<Entry>> {
-        let check = |one: Rehearsed| {
+    pub(super) async fn check_all(&self, all: Vec<DryRunEntry>, checked: impl Fn()) -> Result<Vec<Entry>> {
+        let check = |one: DryRunEntry| {
             let control = self.clone();
             async move {
                 let id = one.entry.id();
                 let done = timeout(ONE_WITHIN, control.check_one(one)).await;
-                let done = done.unwrap_or_else(|_| Err(silent()));
+                let done = done.unwrap_or_else(|_| Err(timed_out()));
                 done.map_err(|e| (id.clone(), e.in_pipeline(id)))
             }
         };
@@ -52,7 +52,7 @@ impl Control {
         Err(error.help(help))
     }
 
-    async fn check_one(&self, Rehearsed { mut entry, mut after }: Rehearsed) -> Result<Entry> {
+    async fn check_one(&self, DryRunEntry { mut entry, mut after }: DryRunEntry) -> Result<Entry> {
         if after.plan.is_none() {
             return Ok(entry);
         }
@@ -64,7 +64,7 @@ impl Control {
         if newest::bring_up(&self.0.store, &id, &mut after).await? {
             newest::bring_up(&self.0.store, &id, &mut entry.state).await?;
         }
-        self.can_go_on(&id, &after).await?;
+        self.check_resumable(&id, &after).await?;
         Ok(entry)
     }
 
@@ -86,7 +86,7 @@ impl Control {
     }
 
     /// Whether all that the pipeline goes on from is there and whole, and no target is ahead of it.
-    async fn can_go_on(&self, id: &PipelineId, state: &PipelineState) -> Result<()> {
+    async fn check_resumable(&self, id: &PipelineId, state: &PipelineState) -> Result<()> {
         let Some(plan) = self.current_plan(state).await? else { return Ok(()) };
         if plan.pipeline != *id {
             return Err(damaged("it names another pipeline's plan"));
@@ -113,7 +113,7 @@ impl Control {
     }
 }
 
-fn silent() -> Error {
+fn timed_out() -> Error {
     let why = format!("its plan, its last epoch and its targets were not read within {ONE_WITHIN:?}");
     Error::new(Kind::Unavailable, "target-silent", why)
         .help("nothing was restored; look whether they answer, or leave the pipeline out with --except")

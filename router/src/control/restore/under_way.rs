@@ -11,8 +11,8 @@ use utoipa::ToSchema;
 
 use super::Choice;
 use crate::control::Control;
-use crate::control::ask::Question;
 use crate::control::backup::{Backup, Restored};
+use crate::control::forward::Question;
 use crate::rest::Problem;
 
 /// How far a restore is.
@@ -131,7 +131,7 @@ impl Restores {
         *self.0.lock() = Some(Last { request, status, told: false });
     }
 
-    fn tell(&self, request: &Request) {
+    fn report(&self, request: &Request) {
         if let Some(last) = self.0.lock().as_mut().filter(|last| last.request == *request) {
             last.told = true;
         }
@@ -151,7 +151,7 @@ impl Control {
         choice: Choice,
         validate_only: bool,
     ) -> Result<RestoreStatus> {
-        let restores = &self.0.asker.hub().restores;
+        let restores = &self.0.leader_client.hub().restores;
         let request = Request { backup: backup.sha256.clone(), choice, validate_only };
         let mut status = match restores.same(&request)? {
             Some(status) => status,
@@ -161,7 +161,7 @@ impl Control {
                 restores.begin(request.clone(), status.clone());
                 let (control, choice) = (self.clone(), request.choice.clone());
                 self.0.background.spawn(async move {
-                    let end = control.restore_telling(backup, &choice, validate_only, &tell).await;
+                    let end = control.restore_with_progress(backup, &choice, validate_only, &tell).await;
                     tell.send_modify(|status| status.end(end));
                 });
                 status
@@ -171,15 +171,15 @@ impl Control {
         drop(timeout(within, status.wait_for(RestoreStatus::is_over)).await);
         let status = status.borrow().clone();
         if status.is_over() {
-            restores.tell(&request);
+            restores.report(&request);
         }
         Ok(status)
     }
 
     /// How far the newest restore is that any router knows of.
     pub async fn restore_status(&self) -> Option<RestoreStatus> {
-        let here = self.0.asker.hub().restores.status();
-        let others: Vec<Option<RestoreStatus>> = self.0.asker.ask_others(&Question::Restore).await;
+        let here = self.0.leader_client.hub().restores.status();
+        let others: Vec<Option<RestoreStatus>> = self.0.leader_client.ask_others(&Question::Restore).await;
         let all = others.into_iter().flatten().chain(here);
         all.max_by_key(|status| (!status.is_over(), status.began_at_us))
     }

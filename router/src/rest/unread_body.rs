@@ -23,7 +23,7 @@ use tokio::time::timeout;
 const READ_WITHIN: Duration = Duration::from_secs(5);
 
 /// Answers, and sees to the rest of the body.
-pub(super) async fn clear(request: Request, next: Next) -> Response {
+pub(super) async fn drain(request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     let streams = parts.version >= Version::HTTP_2;
     let most = if streams { MAX_BACKUP } else { MAX_REST_BODY };
@@ -31,7 +31,7 @@ pub(super) async fn clear(request: Request, next: Next) -> Response {
     let lent = whole.clone();
     let lent = Body::from_stream(stream::poll_fn(move |cx| lent.lock().poll_next_unpin(cx)));
     let mut response = next.run(Request::from_parts(parts, lent)).await;
-    let read_out = matches!(timeout(READ_WITHIN, is_read_out(&whole, most)).await, Ok(true));
+    let read_out = matches!(timeout(READ_WITHIN, discard_rest(&whole, most)).await, Ok(true));
     if !read_out && !streams {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -39,7 +39,7 @@ pub(super) async fn clear(request: Request, next: Next) -> Response {
 }
 
 /// Reads to the end, if that is not far; false if it is, or if the caller breaks off.
-async fn is_read_out(rest: &Mutex<BodyDataStream>, most: usize) -> bool {
+async fn discard_rest(rest: &Mutex<BodyDataStream>, most: usize) -> bool {
     let mut left = most;
     while let Some(piece) = poll_fn(|cx| rest.lock().poll_next_unpin(cx)).await {
         match piece.ok().and_then(|bytes| left.checked_sub(bytes.len())) {

@@ -14,7 +14,7 @@ use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
 /// The layer that notes.
-pub(super) struct Keep(pub(super) Arc<Journal>);
+pub(super) struct JournalLayer(pub(super) Arc<Journal>);
 
 /// What an event or a span says.
 #[derive(Debug, Default, Clone)]
@@ -40,7 +40,7 @@ impl Visit for EventFields {
     }
 }
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Keep {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for JournalLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let Some(span) = context.span(id) else { return };
         let mut said = EventFields::default();
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn a_line_knows_the_pipeline_of_its_span() {
         let journal = Arc::new(Journal::default());
-        let subscriber = tracing_subscriber::registry().with(Keep(journal.clone()));
+        let subscriber = tracing_subscriber::registry().with(JournalLayer(journal.clone()));
         tracing::subscriber::with_default(subscriber, || {
             tracing::warn!(pipeline = "a/b", tries = 3, "by itself");
             let span = tracing::error_span!("task", pipeline = %"c/d", step = %"s");

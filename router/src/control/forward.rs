@@ -22,13 +22,13 @@ use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::show::cluster_status;
+use super::queries::cluster_status;
 use super::types::ClusterStatus;
 use crate::controller::view;
 use crate::hub::{Hub, Leading};
 use crate::input::Input;
 use crate::logs::{LineFilter, LogLine};
-use crate::wire::Net;
+use crate::network::Net;
 
 /// How long a question waits for a leader that can answer it.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ pub(crate) enum Question {
 impl Question {
     /// Whether another answer than this error may come: no leader has heard it, or nothing is changed by it and the leader that was
     /// known has gone.
-    fn may_be_repeated(&self, error: &Error) -> bool {
+    fn may_retry(&self, error: &Error) -> bool {
         let changes =
             matches!(self, Self::AddRouter { .. } | Self::PromoteRouter { .. } | Self::RemoveRouter { .. });
         error.code() == "not-leader" || (!changes && error.code() == "router-unanswered")
@@ -77,7 +77,7 @@ impl Question {
 }
 
 /// Asks the leader.
-pub(crate) struct Asker {
+pub(crate) struct LeaderClient {
     hub: Arc<Hub>,
     net: Net,
     channels: Mutex<BTreeMap<(u64, String), Channel>>,
@@ -85,7 +85,7 @@ pub(crate) struct Asker {
     turns: Semaphore,
 }
 
-impl Asker {
+impl LeaderClient {
     pub(crate) fn new(hub: Arc<Hub>, net: Net) -> Self {
         Self { hub, net, channels: Mutex::default(), turns: Semaphore::new(1) }
     }
@@ -96,11 +96,11 @@ impl Asker {
 
     /// The answer of the leader, whoever it is.
     pub(crate) async fn ask<T: DeserializeOwned>(&self, question: &Question) -> Result<T> {
-        self.takes_part().await?;
+        self.check_membership().await?;
         let deadline = Instant::now() + ANSWER_WITHIN;
         let bytes = loop {
             match self.ask_once(question, deadline).await {
-                Err(error) if question.may_be_repeated(&error) && Instant::now() < deadline => {
+                Err(error) if question.may_retry(&error) && Instant::now() < deadline => {
                     tokio::time::sleep(LOOK_AGAIN).await;
                 }
                 answer => break answer?,
@@ -113,7 +113,7 @@ impl Asker {
     ///
     /// # Errors
     /// `router-removed`, with the routers that there are.
-    pub(crate) async fn takes_part(&self) -> Result<()> {
+    pub(crate) async fn check_membership(&self) -> Result<()> {
         let log = self.hub.log();
         if self.hub.leading().is_some() || log.leadership().leader.is_some() {
             return Ok(());
@@ -292,13 +292,13 @@ fn not_leader() -> Error {
 
 /// Answers other routers.
 pub(crate) struct ForwardService {
-    asker: Arc<Asker>,
+    leader_client: Arc<LeaderClient>,
     guard: Guard,
 }
 
 impl ForwardService {
-    pub(crate) fn new(asker: Arc<Asker>, guard: Guard) -> Self {
-        Self { asker, guard }
+    pub(crate) fn new(leader_client: Arc<LeaderClient>, guard: Guard) -> Self {
+        Self { leader_client, guard }
     }
 
     async fn answer(&self, request: &[u8]) -> Result<Vec<u8>> {
@@ -306,12 +306,12 @@ impl ForwardService {
             Error::runtime("question-malformed", "a question of another router cannot be read").because(e)
         })?;
         match &question {
-            Question::Logs(wanted) => return json(&self.asker.hub.lines(wanted)),
-            Question::Restore => return json(&self.asker.hub.restores.status()),
+            Question::Logs(wanted) => return json(&self.leader_client.hub.lines(wanted)),
+            Question::Restore => return json(&self.leader_client.hub.restores.status()),
             _ => {}
         }
-        let leading = self.asker.hub.leading().ok_or_else(not_leader)?;
-        self.asker.answer(&leading, &question).await
+        let leading = self.leader_client.hub.leading().ok_or_else(not_leader)?;
+        self.leader_client.answer(&leading, &question).await
     }
 }
 

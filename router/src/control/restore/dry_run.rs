@@ -7,27 +7,27 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_raft::ClusterState;
 
 use super::Choice;
-use super::order::Entry;
+use super::intent::Entry;
 use crate::control::backup::{Backup, Restored, SavedPipeline};
 
 /// A restore before it begins.
 #[derive(Debug)]
-pub(super) struct Rehearsal {
+pub(super) struct DryRun {
     /// What has to be entered. Nothing that is there already, and nothing that the log would refuse.
-    pub(super) entries: Vec<Rehearsed>,
+    pub(super) entries: Vec<DryRunEntry>,
     /// What the cluster will have then of what the backup has.
     pub(super) restored: Restored,
 }
 
 /// A pipeline that is to be entered.
 #[derive(Debug)]
-pub(super) struct Rehearsed {
+pub(super) struct DryRunEntry {
     pub(super) entry: Entry,
     /// What the log will know of it then.
     pub(super) after: PipelineState,
 }
 
-impl Rehearsal {
+impl DryRun {
     /// Finds out what becomes of each pipeline of a backup in a log that has these. `fit` does to a command what the log does to it.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Rehearsal {
     ) -> Result<Self> {
         let name = backup.name();
         let known: BTreeMap<PipelineId, PipelineState> = known.into_iter().collect();
-        is_its_cluster(&known, &name)?;
+        accepts_backup(&known, &name)?;
         let mut log = ClusterState::new(known.clone());
         let mut restored = Restored { pipelines: Vec::new(), left_out: Vec::new(), backup: name.clone() };
         let (mut entries, mut taken, mut used) = (Vec::new(), Vec::new(), Vec::new());
@@ -57,7 +57,7 @@ impl Rehearsal {
             let there = known.get(&id);
             if let Some(there) = there.filter(|there| there.plan.is_some()) {
                 // What is there has gone on since. Of what is not wanted nothing is needed: its name has numbers.
-                if wanted && !goes_on(there, &saved.state) {
+                if wanted && !descends_from(there, &saved.state) {
                     taken.push(id.to_string());
                 }
                 continue;
@@ -70,7 +70,7 @@ impl Rehearsal {
                     let after = log.pipelines()[&id].clone();
                     // It was left out before, and is so again.
                     if there != Some(&after) {
-                        entries.push(Rehearsed { entry, after });
+                        entries.push(DryRunEntry { entry, after });
                     }
                 }
                 // Its name was used here and deleted: the numbers go on from there.
@@ -84,7 +84,7 @@ impl Rehearsal {
 }
 
 /// Whether a log can take pipelines of a backup: it has none, or has come from this one. Others would mix two histories.
-fn is_its_cluster(known: &BTreeMap<PipelineId, PipelineState>, backup: &str) -> Result<()> {
+fn accepts_backup(known: &BTreeMap<PipelineId, PipelineState>, backup: &str) -> Result<()> {
     let restored = |c: &Change| c.what == What::Restore && c.reason == backup;
     if known.values().any(|state| state.history.iter().any(restored)) {
         return Ok(());
@@ -101,7 +101,7 @@ fn is_its_cluster(known: &BTreeMap<PipelineId, PipelineState>, backup: &str) -> 
 }
 
 /// Whether a pipeline has gone on from what a backup has of it: another one that was applied under its name shares no plan with it.
-fn goes_on(there: &PipelineState, saved: &PipelineState) -> bool {
+fn descends_from(there: &PipelineState, saved: &PipelineState) -> bool {
     there.plan == saved.plan || there.plans.iter().any(|version| saved.plans.contains(version))
 }
 
@@ -147,5 +147,5 @@ fn numbers_of(saved: &PipelineState) -> PipelineState {
 }
 
 #[cfg(test)]
-#[path = "rehearsal/tests.rs"]
+#[path = "dry_run/tests.rs"]
 mod tests;

@@ -9,7 +9,7 @@ use conveyor_raft::{NodeAddress, NodeStatus, Reach, ReplicatedLog, Role};
 use futures::future::join_all;
 
 use super::Control;
-use super::ask::Question;
+use super::forward::Question;
 use super::types::{
     ClusterStatus, History, HistoryEntry, Live, PipelineStatus, PipelineSummary, PlacedTask, RouterStatus,
     SidecarStatus, VOTER, VersionEntry,
@@ -17,7 +17,7 @@ use super::types::{
 use crate::assignment::Assignment;
 use crate::controller::view::{self, PipelineView};
 use crate::logs::{LineFilter, LogLine};
-use crate::succession;
+use crate::migration;
 
 impl Control {
     /// All pipelines, by namespace and name.
@@ -25,7 +25,7 @@ impl Control {
     /// # Errors
     /// If no leader answers.
     pub async fn list(&self) -> Result<Vec<PipelineSummary>> {
-        let views: Vec<(PipelineId, PipelineView)> = self.0.asker.ask(&Question::Pipelines).await?;
+        let views: Vec<(PipelineId, PipelineView)> = self.0.leader_client.ask(&Question::Pipelines).await?;
         let views: BTreeMap<PipelineId, PipelineView> = views.into_iter().collect();
         let all = self.log().list().await?;
         let known = all.iter().filter(|(_, state)| state.plan.is_some());
@@ -39,7 +39,7 @@ impl Control {
     /// `unknown-pipeline`, or if no leader answers.
     pub async fn get(&self, id: &PipelineId) -> Result<PipelineStatus> {
         let state = self.state(id).await?;
-        let view: Option<PipelineView> = self.0.asker.ask(&Question::Pipeline(id.clone())).await?;
+        let view: Option<PipelineView> = self.0.leader_client.ask(&Question::Pipeline(id.clone())).await?;
         Ok(PipelineStatus {
             summary: summary(id, &state, view.as_ref(), self.0.clock.wall_us()),
             plan_sha256: state.plan.as_ref().map(|p| p.sha256.clone()).unwrap_or_default(),
@@ -89,7 +89,7 @@ impl Control {
     /// `unknown-pipeline`, or those of the log.
     pub async fn history(&self, id: &PipelineId) -> Result<History> {
         let state = self.state(id).await?;
-        let again = self.had_before(&state).await;
+        let again = self.repeated_versions(&state).await;
         let why = |c: &conveyor_model::log::Change| match again.get(&c.version) {
             Some(earlier) if c.what == What::Plan => format!("the plan of version {earlier} again"),
             _ => c.reason.clone(),
@@ -108,16 +108,16 @@ impl Control {
             at_us: v.at_us,
         };
         Ok(History {
-            changes: state.history.iter().map(change).fold(Vec::new(), told_once),
+            changes: state.history.iter().map(change).fold(Vec::new(), deduplicate_history),
             versions: state.plans.iter().map(version).collect(),
         })
     }
 
     /// Versions that do what an earlier one did, with the newest such: a rollback, or an older manifest that was applied again.
-    async fn had_before(&self, state: &PipelineState) -> BTreeMap<u64, u64> {
+    async fn repeated_versions(&self, state: &PipelineState) -> BTreeMap<u64, u64> {
         let read = state.plans.iter().map(|version| async {
             let plan = self.0.store.get_plan(&version.plan).await.ok()?;
-            Some((version.version, succession::fingerprint(&plan).ok()?))
+            Some((version.version, migration::fingerprint(&plan).ok()?))
         });
         let all: Vec<(u64, String)> = join_all(read).await.into_iter().flatten().collect();
         let before = |at: usize| all[..at].iter().rev().find(|(_, plan)| *plan == all[at].1);
@@ -129,7 +129,7 @@ impl Control {
     /// # Errors
     /// If no leader answers.
     pub async fn sidecars(&self) -> Result<Vec<SidecarStatus>> {
-        self.0.asker.ask(&Question::Sidecars).await
+        self.0.leader_client.ask(&Question::Sidecars).await
     }
 
     /// What routers and sidecars have said lately, as far as routers that answer have it.
@@ -138,15 +138,15 @@ impl Control {
     /// Where there are no lines because there is nothing that could have said them: `unknown-pipeline`, `unknown-node`,
     /// `unknown-process`; or if no leader answers that knows.
     pub async fn logs(&self, wanted: LineFilter) -> Result<Vec<LogLine>> {
-        let lines = self.0.asker.lines(&wanted).await;
+        let lines = self.0.leader_client.lines(&wanted).await;
         if lines.is_empty() {
-            self.could_say(&wanted).await?;
+            self.check_log_filter(&wanted).await?;
         }
         Ok(lines)
     }
 
     /// Whether there is what lines are wanted of.
-    async fn could_say(&self, wanted: &LineFilter) -> Result<()> {
+    async fn check_log_filter(&self, wanted: &LineFilter) -> Result<()> {
         if let Some(process) = &wanted.process {
             let router = |id: &str| id.parse().is_ok_and(|id| self.log().member(id).is_ok());
             let known = match process.strip_prefix("router ") {
@@ -183,7 +183,7 @@ impl Control {
     /// # Errors
     /// If no leader answers; [`Control::own_status`] always does.
     pub async fn cluster(&self) -> Result<ClusterStatus> {
-        self.0.asker.ask(&Question::Cluster).await
+        self.0.leader_client.ask(&Question::Cluster).await
     }
 
     /// The routers, as this one sees them. Needs nobody else.
@@ -195,10 +195,11 @@ impl Control {
     ///
     /// # Errors
     /// If the leadership is lost meanwhile.
-    pub(crate) async fn measures(&self) -> Result<Measures> {
+    pub(crate) async fn metrics_snapshot(&self) -> Result<MetricsSnapshot> {
         let views: Option<Vec<(PipelineId, PipelineView)>> =
-            self.0.asker.ask_here(view::Question::Counters).await?;
-        let sidecars: Option<Vec<SidecarStatus>> = self.0.asker.ask_here(view::Question::Sidecars).await?;
+            self.0.leader_client.ask_here(view::Question::Counters).await?;
+        let sidecars: Option<Vec<SidecarStatus>> =
+            self.0.leader_client.ask_here(view::Question::Sidecars).await?;
         let mut pipelines = Vec::new();
         if let Some(views) = views {
             let mut views: BTreeMap<PipelineId, PipelineView> = views.into_iter().collect();
@@ -212,7 +213,12 @@ impl Control {
             }
         }
         let commits = self.log().latency();
-        Ok(Measures { router: self.own_status(), commits, pipelines, sidecars: sidecars.unwrap_or_default() })
+        Ok(MetricsSnapshot {
+            router: self.own_status(),
+            commits,
+            pipelines,
+            sidecars: sidecars.unwrap_or_default(),
+        })
     }
 
     /// Lets a router that was started with a new data directory take part: it learns everything, then it votes.
@@ -221,8 +227,8 @@ impl Control {
     /// `node-id-known`, `membership-refused`, `stale-cluster` if the members are not those of the tag `expect`, or if it is not reached or does not catch up in time.
     pub async fn add_router(&self, id: u64, address: &str, expect: Option<u64>) -> Result<()> {
         let address = address.to_owned();
-        let _: () = self.0.asker.ask(&Question::AddRouter { id, address, expect }).await?;
-        self.0.asker.ask(&Question::PromoteRouter { id }).await
+        let _: () = self.0.leader_client.ask(&Question::AddRouter { id, address, expect }).await?;
+        self.0.leader_client.ask(&Question::PromoteRouter { id }).await
     }
 
     /// Whether a router that could be added answers, and is one of this cluster.
@@ -239,13 +245,13 @@ impl Control {
     /// `unknown-member`, `membership-refused`, `stale-cluster` as above, or if no leader answers.
     pub async fn remove_router(&self, id: u64, expect: Option<u64>) -> Result<()> {
         self.log().member(id)?;
-        self.0.asker.ask(&Question::RemoveRouter { id, expect }).await
+        self.0.leader_client.ask(&Question::RemoveRouter { id, expect }).await
     }
 }
 
 /// Adds a change, unless it only gives the reason for the one before: the log calls a job finished with its last commit, and says
 /// why once all is published.
-fn told_once(mut all: Vec<HistoryEntry>, change: HistoryEntry) -> Vec<HistoryEntry> {
+fn deduplicate_history(mut all: Vec<HistoryEntry>, change: HistoryEntry) -> Vec<HistoryEntry> {
     let same = |before: &&mut HistoryEntry| {
         let key = |c: &HistoryEntry| (c.what, c.phase, c.version, c.incarnation);
         change.what == What::Phase && key(before) == key(&change) && before.reason.is_empty()
@@ -266,8 +272,8 @@ fn absolute(location: &str) -> String {
     path.map_or_else(|_| location.to_owned(), |path| path.display().to_string())
 }
 
-/// What [`Control::measures`] gives.
-pub(crate) struct Measures {
+/// What [`Control::metrics_snapshot`] gives.
+pub(crate) struct MetricsSnapshot {
     pub(crate) router: ClusterStatus,
     /// Commands of the log that this router has led, and the seconds that they took together.
     pub(crate) commits: (u64, f64),

@@ -12,14 +12,14 @@ pub(crate) fn level(hello: &v1::SidecarHello) -> u32 {
 
 /// What is known of sidecars of an earlier release.
 #[derive(Debug)]
-pub(crate) struct Readers {
+pub(crate) struct SidecarLevels {
     /// How long one that has gone is waited for: a process that is started again comes back as it was.
     away_us: u64,
     /// Until then one that knows no more than this may come.
     older: Option<(u64, u32)>,
 }
 
-impl Readers {
+impl SidecarLevels {
     /// Of a leader that has just begun, and has heard no sidecar yet. They come within `first_us`; where there are pipelines, some may be
     /// away for longer.
     pub(crate) fn new(now_us: u64, away_us: u64, first_us: u64, used: bool) -> Self {
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn the_version_waits_for_sidecars_of_an_earlier_release_and_for_those_that_may_come_back() {
         let mut fleet = Fleet::new(Lease { whole_us: 10, broken_us: 10 });
-        let mut readers = Readers::new(0, 100, 10, true);
+        let mut readers = SidecarLevels::new(0, 100, 10, true);
         fleet.attach(0, 1, hello("new", NEWEST));
         assert_eq!(readers.level(99, &fleet, true), FIRST, "others may be on their way to a new leader");
         assert_eq!(readers.level(100, &fleet, true), NEWEST);
@@ -80,12 +80,12 @@ mod tests {
     #[test]
     fn nothing_is_known_without_sidecars_unless_there_is_nothing_to_run() {
         let mut fleet = Fleet::new(Lease { whole_us: 10, broken_us: 10 });
-        let mut fresh = Readers::new(0, 100, 10, false);
+        let mut fresh = SidecarLevels::new(0, 100, 10, false);
         assert_eq!(fresh.level(9, &fleet, false), FIRST, "it may have sidecars of any release");
         assert_eq!(fresh.level(10, &fleet, false), NEWEST);
-        assert_eq!(Readers::new(0, 100, 10, true).level(500, &fleet, true), FIRST);
+        assert_eq!(SidecarLevels::new(0, 100, 10, true).level(500, &fleet, true), FIRST);
         fleet.attach(0, 1, hello("new", NEWEST));
-        assert_eq!(Readers::new(0, 100, 10, false).level(1, &fleet, false), NEWEST);
+        assert_eq!(SidecarLevels::new(0, 100, 10, false).level(1, &fleet, false), NEWEST);
         assert!(
             too_old(&hello("old", 0), FIRST).is_none() && too_old(&hello("new", NEWEST), NEWEST).is_none()
         );

@@ -9,7 +9,7 @@ use super::fleet::Lease;
 
 /// Sidecars that are on their way.
 #[derive(Debug)]
-pub(crate) struct Gathering {
+pub(crate) struct StartupGrace {
     /// For how long those are waited for that nobody knows of.
     strangers_us: u64,
     /// For how long those are waited for that ran something.
@@ -24,7 +24,7 @@ pub(crate) struct Gathering {
     coming: BTreeSet<String>,
 }
 
-impl Gathering {
+impl StartupGrace {
     /// Begins to wait. `expected` are the sidecars that the log says run something.
     pub(crate) fn new(now_us: u64, strangers_us: u64, lease: Lease, expected: BTreeSet<String>) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl Gathering {
     }
 
     /// A sidecar has come.
-    pub(crate) fn came(&mut self, now_us: u64, sidecar: &str) {
+    pub(crate) fn attached(&mut self, now_us: u64, sidecar: &str) {
         if std::mem::take(&mut self.alone) {
             self.since_us = now_us;
         }
@@ -46,7 +46,7 @@ impl Gathering {
     }
 
     /// From when on something may be placed.
-    pub(crate) fn over_us(&self) -> u64 {
+    pub(crate) fn deadline_us(&self) -> u64 {
         match (self.only_strangers, self.coming.is_empty()) {
             (true, _) => self.since_us + self.strangers_us,
             (false, true) => self.since_us,
@@ -66,27 +66,27 @@ mod tests {
 
     const LEASE: Lease = Lease { whole_us: 3_000, broken_us: 1_000 };
 
-    fn gathering(expected: &[&str]) -> Gathering {
-        Gathering::new(0, 1_000, LEASE, expected.iter().map(|id| (*id).to_owned()).collect())
+    fn gathering(expected: &[&str]) -> StartupGrace {
+        StartupGrace::new(0, 1_000, LEASE, expected.iter().map(|id| (*id).to_owned()).collect())
     }
 
     #[test]
     fn time_runs_from_the_first_sidecar_on_however_late_it_comes() {
         let mut unknown = gathering(&[]);
-        assert_eq!((unknown.over_us(), unknown.given_up_us()), (1_000, 3_000));
-        unknown.came(7_600, "a");
-        unknown.came(7_700, "b");
-        assert_eq!((unknown.over_us(), unknown.given_up_us()), (8_600, 10_600));
+        assert_eq!((unknown.deadline_us(), unknown.given_up_us()), (1_000, 3_000));
+        unknown.attached(7_600, "a");
+        unknown.attached(7_700, "b");
+        assert_eq!((unknown.deadline_us(), unknown.given_up_us()), (8_600, 10_600));
     }
 
     #[test]
     fn nothing_is_placed_before_all_are_there_that_ran_something_but_a_lost_one_is_not_waited_for_for_ever() {
         let mut known = gathering(&["a", "b"]);
-        known.came(7_600, "a");
-        assert_eq!(known.over_us(), 10_600);
-        known.came(7_700, "c");
-        assert_eq!(known.over_us(), 10_600, "it is none of those");
-        known.came(7_900, "b");
-        assert_eq!(known.over_us(), 7_600, "nobody else is known");
+        known.attached(7_600, "a");
+        assert_eq!(known.deadline_us(), 10_600);
+        known.attached(7_700, "c");
+        assert_eq!(known.deadline_us(), 10_600, "it is none of those");
+        known.attached(7_900, "b");
+        assert_eq!(known.deadline_us(), 7_600, "nobody else is known");
     }
 }

@@ -12,7 +12,7 @@ use crate::node::Node;
 
 /// A warning for each target whose ledger ends before the newest epoch that was published there, as far as the store still knows epochs.
 /// The plans are that of the committed epoch and the one that is to run.
-pub(super) async fn copies(
+pub(super) async fn warnings(
     node: &Node,
     targets: &Targets<'_>,
     (before, now): (&Plan, &Plan),

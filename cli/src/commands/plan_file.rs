@@ -16,7 +16,7 @@ use crate::manifests::{self, Bundle, Checked, Failure};
 const FORMAT: u64 = 2;
 
 /// What is to be applied.
-pub(super) struct Saved {
+pub(super) struct ApplySet {
     /// Each pipeline.
     pub(super) pipelines: Vec<Candidate>,
     /// Warnings about the manifests as a whole.
@@ -52,7 +52,7 @@ struct PlanFile {
     pipelines: Vec<Baseline>,
 }
 
-impl Saved {
+impl ApplySet {
     /// Manifests as they are now, whatever the cluster has.
     pub(super) fn of(checked: Checked) -> Self {
         let one =

@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 impl Control {
     /// Waits until the cluster has this version, which it soon has if it is new, and not while processes of an earlier release take part.
     /// Returns whether it has.
-    pub(super) async fn reaches(&self, version: u32) -> bool {
+    pub(super) async fn wait_for_level(&self, version: u32) -> bool {
         let deadline = Instant::now() + KNOWN_WITHIN;
         while self.log().level() < version && Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -25,9 +25,9 @@ impl Control {
     }
 
     /// Refuses a plan with settings that a process of an earlier release would pass over.
-    pub(super) async fn check_form(&self, plan: &Plan) -> Result<()> {
+    pub(super) async fn check_settings_supported(&self, plan: &Plan) -> Result<()> {
         // The versions of plans are counted as those of clusters are.
-        if self.reaches(plan.format.min(level::NEWEST)).await {
+        if self.wait_for_level(plan.format.min(level::NEWEST)).await {
             return Ok(());
         }
         let newer: Vec<String> =

@@ -33,7 +33,7 @@ impl Log for Moody {
     }
 }
 
-fn order() -> Order {
+fn order() -> RestoreIntent {
     let entry = |name: &str, over_deleted| Entry {
         namespace: "default".into(),
         name: name.into(),
@@ -50,7 +50,7 @@ fn order() -> Order {
         over_deleted,
     };
     let entries = vec![entry("orders", None), entry("flights", Some(Incarnation(2)))];
-    Order::new("backup 0011223344556677".into(), 1_700_000_000_000_000, entries)
+    RestoreIntent::new("backup 0011223344556677".into(), 1_700_000_000_000_000, entries)
 }
 
 #[test]
@@ -62,19 +62,19 @@ fn the_form_in_the_store_is_stable() {
     }
     let kept = std::fs::read(golden).expect("a golden file");
     assert_eq!(String::from_utf8_lossy(&written), String::from_utf8_lossy(&kept));
-    assert_eq!(Order::read(&kept).expect("read"), order());
+    assert_eq!(RestoreIntent::read(&kept).expect("read"), order());
     let later = String::from_utf8(kept).expect("text").replace("\"format\":1", "\"format\":2");
-    assert_eq!(Order::read(later.as_bytes()).expect_err("refused").code(), "restore-unreadable");
+    assert_eq!(RestoreIntent::read(later.as_bytes()).expect_err("refused").code(), "restore-unreadable");
 }
 
 #[tokio::test(start_paused = true)]
 async fn all_is_entered_however_moody_the_log_is_and_what_others_have_taken_is_named() {
     let log = Moody::default();
     // `flights` was never used here, so there is no deleted pipeline that it could follow. That does not matter.
-    order().carry_out(&log, || ()).await.expect("all is entered");
+    order().execute(&log, || ()).await.expect("all is entered");
     assert_eq!(log.0.lock().0.pipelines().len(), 2);
     let before = log.0.lock().0.clone();
-    order().carry_out(&log, || ()).await.expect("the same again");
+    order().execute(&log, || ()).await.expect("the same again");
     assert_eq!(log.0.lock().0, before);
 
     // One of them is deleted on purpose: a note that was left in the store does not bring it back.
@@ -84,7 +84,7 @@ async fn all_is_entered_however_moody_the_log_is_and_what_others_have_taken_is_n
         published: false,
     };
     assert_eq!(log.0.lock().0.apply(&delete), Outcome::Done);
-    let error = order().carry_out(&log, || ()).await.expect_err("it has no place");
+    let error = order().execute(&log, || ()).await.expect_err("it has no place");
     assert_eq!(error.code(), "restore-overtaken");
     assert!(
         error.to_string().contains("default/flights") && !error.to_string().contains("orders"),

@@ -11,6 +11,9 @@ use sha2::{Digest as _, Sha256};
 
 use crate::control::Accept;
 
+#[doc(hidden)]
+pub use self::migrate as succeed;
+
 /// What changes from the current plan `old` to `new`, with what becomes of sources that earlier versions have read.
 ///
 /// # Errors
@@ -50,7 +53,7 @@ pub async fn diff(
 ///
 /// # Errors
 /// `state-would-be-lost` if that is not accepted; those of the store.
-pub async fn succeed(
+pub async fn migrate(
     store: &Store,
     registry: &Registry,
     state: &PipelineState,
@@ -59,7 +62,7 @@ pub async fn succeed(
     accept: Accept,
 ) -> Result<Plan> {
     let Some(old) = old else { return Ok(plan) };
-    if bare(old)? == bare(&plan)? {
+    if without_forget(old)? == without_forget(&plan)? {
         return Ok(old.clone());
     }
     let Some(committed) = state.committed.as_ref().filter(|_| !accept.reset) else { return Ok(plan) };
@@ -85,12 +88,12 @@ pub async fn succeed(
 /// # Errors
 /// If the plan cannot be written as JSON.
 pub fn fingerprint(plan: &Plan) -> Result<String> {
-    let digest = Sha256::digest(bare(plan)?.to_string());
+    let digest = Sha256::digest(without_forget(plan)?.to_string());
     Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// A plan without what it once left behind, in the form that is stored.
-fn bare(plan: &Plan) -> Result<serde_json::Value> {
+fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
     let plan = Plan { forget: Forget::default(), ..plan.clone() };
     serde_json::to_value(plan)
         .map_err(|e| Error::runtime("plan-json", "the plan cannot be written as JSON").because(e))

@@ -15,7 +15,7 @@ use crate::assignment::{Assignment, Publishes};
 use crate::sidecars::Outboxes;
 
 /// An incarnation that this router drives.
-pub(crate) struct CrewLinks {
+pub(crate) struct Deployment {
     pub(crate) pipeline: PipelineId,
     pub(crate) incarnation: Incarnation,
     pub(crate) assignment: Assignment,
@@ -35,7 +35,7 @@ pub(crate) struct CrewLinks {
     publishes: BTreeMap<Member, Publishes>,
 }
 
-impl CrewLinks {
+impl Deployment {
     /// The members that start from `start`.
     pub(crate) fn new(
         plan: Arc<Plan>,
@@ -158,4 +158,4 @@ impl CrewLinks {
 }
 
 /// Members are shared between the control loop and the task that drives them.
-pub(crate) type SharedCrew = Arc<CrewLinks>;
+pub(crate) type SharedDeployment = Arc<Deployment>;

@@ -29,7 +29,7 @@ pub(super) struct Entry {
 /// All that is entered.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Order {
+pub(crate) struct RestoreIntent {
     format: u64,
     /// What histories call the backup.
     backup: String,
@@ -54,7 +54,7 @@ impl Entry {
     }
 }
 
-impl Order {
+impl RestoreIntent {
     pub(super) fn new(backup: String, at_us: i64, pipelines: Vec<Entry>) -> Self {
         Self { format: FORMAT, backup, at_us, pipelines }
     }
@@ -73,8 +73,9 @@ impl Order {
     ///
     /// # Errors
     /// `restore-overtaken` with the names that somebody else has taken since all was checked; the others are there.
-    pub(crate) async fn carry_out(&self, log: &dyn Log, entered: impl Fn()) -> Result<()> {
-        let propose = |entry: &Entry| patiently(log, entry.id(), entry.command(&self.backup, self.at_us));
+    pub(crate) async fn execute(&self, log: &dyn Log, entered: impl Fn()) -> Result<()> {
+        let propose =
+            |entry: &Entry| propose_with_retry(log, entry.id(), entry.command(&self.backup, self.at_us));
         let commands: Vec<_> = self.pipelines.iter().map(propose).collect();
         let mut answers = stream::iter(commands).buffered(AT_ONCE);
         let mut overtaken = Vec::new();
@@ -95,7 +96,11 @@ impl Order {
 }
 
 /// The log's answer, whenever there is somebody who can give it. The same command again changes nothing.
-async fn patiently(log: &dyn Log, id: PipelineId, command: Command) -> (PipelineId, Result<Outcome>) {
+async fn propose_with_retry(
+    log: &dyn Log,
+    id: PipelineId,
+    command: Command,
+) -> (PipelineId, Result<Outcome>) {
     loop {
         match log.propose(command.clone()).await {
             Err(error) if error.kind() == Kind::Unavailable => {
@@ -111,12 +116,12 @@ async fn patiently(log: &dyn Log, id: PipelineId, command: Command) -> (Pipeline
 ///
 /// # Errors
 /// If the store does not answer.
-pub(crate) async fn end_open(log: &dyn Log, store: &Store) -> Result<()> {
+pub(crate) async fn finish_pending(log: &dyn Log, store: &Store) -> Result<()> {
     for (name, bytes) in store.open_restores().await? {
-        let done = match Order::read(&bytes) {
+        let done = match RestoreIntent::read(&bytes) {
             Ok(order) => {
                 tracing::info!(backup = order.backup, "a restore that was broken off is ended");
-                order.carry_out(log, || ()).await
+                order.execute(log, || ()).await
             }
             Err(error) => Err(error),
         };
@@ -134,5 +139,5 @@ fn unreadable() -> Error {
 }
 
 #[cfg(test)]
-#[path = "order/tests.rs"]
+#[path = "intent/tests.rs"]
 mod tests;

@@ -55,15 +55,15 @@ fn backup() -> Backup {
     Backup::write(2, "here", 9, saved.collect()).expect("written")
 }
 
-fn rehearse(log: &ClusterState, choice: &Choice) -> Result<Rehearsal> {
+fn rehearse(log: &ClusterState, choice: &Choice) -> Result<DryRun> {
     let known = log.pipelines().iter().map(|(id, state)| (id.clone(), state.clone())).collect();
-    Rehearsal::new(known, backup(), choice, |_| ())
+    DryRun::new(known, backup(), choice, |_| ())
 }
 
 /// Restores as it was rehearsed, which the log takes as it has said.
 fn restore(log: &mut ClusterState, choice: &Choice) -> Restored {
-    let Rehearsal { entries, restored } = rehearse(log, choice).expect("it can be restored");
-    for Rehearsed { entry, after } in entries {
+    let DryRun { entries, restored } = rehearse(log, choice).expect("it can be restored");
+    for DryRunEntry { entry, after } in entries {
         assert_eq!(log.apply(&entry.command(&restored.backup, 0)), Outcome::Done, "{:?}", entry.id());
         assert_eq!(log.pipelines()[&entry.id()], after);
     }
@@ -137,8 +137,8 @@ fn a_restore_that_was_broken_off_is_ended_by_doing_it_again() {
     assert_eq!(count, 4, "deleted ones and such that are left out have numbers, too");
     for entered in 0..count {
         let mut log = ClusterState::default();
-        let Rehearsal { entries, restored } = rehearse(&log, &except(&["p3"])).expect("it can be");
-        for Rehearsed { entry, .. } in entries.into_iter().take(entered) {
+        let DryRun { entries, restored } = rehearse(&log, &except(&["p3"])).expect("it can be");
+        for DryRunEntry { entry, .. } in entries.into_iter().take(entered) {
             log.apply(&entry.command(&restored.backup, 0));
         }
         restore(&mut log, &except(&["p3"]));
@@ -172,8 +172,8 @@ fn what_the_log_would_refuse_is_refused_before_anything_is_changed() {
             *over_deleted = None;
         }
     };
-    let refused = Rehearsal::new(known.clone(), backup(), &Choice::default(), old).expect_err("refused");
+    let refused = DryRun::new(known.clone(), backup(), &Choice::default(), old).expect_err("refused");
     assert_eq!(refused.code(), "name-used");
-    let fits = Rehearsal::new(known, backup(), &except(&["p2"]), old).expect("the others can be restored");
+    let fits = DryRun::new(known, backup(), &except(&["p2"]), old).expect("the others can be restored");
     assert!(fits.entries.iter().all(|one| one.entry.id() != id("p2")));
 }

@@ -18,7 +18,7 @@ const TARGETS_WITHIN: Duration = Duration::from_secs(5);
 
 impl Control {
     /// Warnings about a pipeline that is there already. Nothing that cannot be read keeps anybody from applying it.
-    pub(super) async fn again(
+    pub(super) async fn reapply_warnings(
         &self,
         objects: &Objects,
         planned: &PlanProposal,

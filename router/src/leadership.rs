@@ -12,7 +12,7 @@ use crate::controller::{Controller, LeaderContext, QUEUE};
 use crate::hub::{Hub, Leading};
 
 /// Pause before a log that cannot be read is read again.
-const TRY_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Follows the leadership until the node or the process ends.
 ///
@@ -58,12 +58,12 @@ async fn lead(world: &LeaderContext, hub: &Arc<Hub>, term: u64) {
         // Only what is read after this leader's own first entry is what was agreed before it.
         if let Err(error) = world.log.settle().await {
             tracing::warn!(%error, "the new leader cannot read the log yet");
-            tokio::time::sleep(TRY_AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             continue;
         }
         let (inputs, from_services) = mpsc::channel(QUEUE);
         let leading = Arc::new(Leading::new(term, inputs));
-        let _over = Over { hub: hub.clone(), leading: leading.clone() };
+        let _over = TermGuard { hub: hub.clone(), leading: leading.clone() };
         let controller = match Controller::new(world.clone(), &leading, from_services).await {
             Ok(controller) => controller,
             Err(error) => {
@@ -77,12 +77,12 @@ async fn lead(world: &LeaderContext, hub: &Arc<Hub>, term: u64) {
 }
 
 /// Ends all that belongs to the term when it is dropped.
-struct Over {
+struct TermGuard {
     hub: Arc<Hub>,
     leading: Arc<Leading>,
 }
 
-impl Drop for Over {
+impl Drop for TermGuard {
     fn drop(&mut self) {
         self.hub.set(None);
         self.leading.end.cancel();

@@ -252,7 +252,7 @@ impl<'a> Client<'a> {
 
     fn transport(&self, cloud: Option<Cloud>) -> Connector {
         let may_be_asked =
-            |cloud| identity::may_be_asked(self.options.machine_identity, self.environment, cloud);
+            |cloud| identity::may_query(self.options.machine_identity, self.environment, cloud);
         let identity = cloud.is_some_and(may_be_asked);
         Connector { inner: self.connector.clone(), identity, retry_timeout: self.options.retry_timeout }
     }

@@ -10,7 +10,7 @@ use arrow::datatypes::{
 };
 use arrow_schema::{ArrowError, DataType};
 use conveyor_model::dead_letter::RowError;
-use datafusion::logical_expr::Operator;
+use datafusion_expr::Operator;
 
 use crate::checked::Checked;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array, new_empty_array, new_null_array};
 use arrow::compute::{concat, take_record_batch};
 use arrow_schema::{ArrowError, DataType};
-use datafusion::common::DataFusionError;
-use datafusion::physical_expr::PhysicalExpr;
+use datafusion_common::DataFusionError;
+use datafusion_physical_expr::PhysicalExpr;
 
 use crate::bounded::{Oversize, TooMuch, attempt, refused};
 

@@ -7,8 +7,8 @@ use arrow::compute::can_cast_types;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use arrow_schema::{DataType, Field, Schema, TimeUnit};
 use conveyor_model::dead_letter::RowError;
-use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_expr::expressions::{CastExpr, Column};
+use datafusion_physical_expr::PhysicalExpr;
+use datafusion_physical_expr::expressions::{CastExpr, Column};
 
 use crate::bisect::run;
 use crate::checked::{Checked, Node};

@@ -13,12 +13,12 @@ use arrow::array::{
 use arrow::compute::{and_kleene, concat, or_kleene, take, take_record_batch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use conveyor_model::dead_letter::RowError;
-use datafusion::logical_expr::Operator;
-use datafusion::physical_expr::expressions::{
+use datafusion_expr::Operator;
+use datafusion_physical_expr::expressions::{
     BinaryExpr, CaseExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr, Literal,
     NegativeExpr, NotExpr, TryCastExpr,
 };
-use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
+use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
 use crate::arith::{integers, is_arithmetic};
 use crate::bisect::{bisect, run, sentence};

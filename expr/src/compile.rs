@@ -6,18 +6,18 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
 use conveyor_model::types::type_name;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Column, DFSchema, DataFusionError, ExprSchema, ScalarValue};
-use datafusion::logical_expr::execution_props::ExecutionProps;
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
-use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
-use datafusion::logical_expr::{Cast, Expr as Logical, ExprSchemable, Operator, lit};
-use datafusion::optimizer::simplify_expressions::ExprSimplifier;
-use datafusion::physical_expr::expressions::{self, BinaryExpr, Literal, NegativeExpr};
-use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
-use datafusion::sql::planner::SqlToRel;
-use datafusion::sql::sqlparser::ast;
+use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion_common::{Column, DFSchema, DataFusionError, ExprSchema, ScalarValue};
+use datafusion_expr::execution_props::ExecutionProps;
+use datafusion_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion_expr::simplify::SimplifyContext;
+use datafusion_expr::utils::{conjunction, split_conjunction_owned};
+use datafusion_expr::{Cast, Expr as Logical, ExprSchemable, Operator, lit};
+use datafusion_optimizer::simplify_expressions::ExprSimplifier;
+use datafusion_physical_expr::expressions::{self, BinaryExpr, Literal, NegativeExpr};
+use datafusion_physical_expr::{PhysicalExpr, create_physical_expr};
+use datafusion_sql::planner::SqlToRel;
+use datafusion_sql::sqlparser::ast;
 
 use crate::error::ExprError;
 use crate::functions::{CONFIG, Functions, check_stable, parser_options};
@@ -309,7 +309,7 @@ fn overflow_fails(
 
 /// The one column of `schema` that an expression reads, if it is exactly one.
 pub(crate) fn only_column(physical: &Arc<dyn PhysicalExpr>) -> Option<Arc<str>> {
-    let mut columns = datafusion::physical_expr::utils::collect_columns(physical).into_iter();
+    let mut columns = datafusion_physical_expr::utils::collect_columns(physical).into_iter();
     let first: expressions::Column = columns.next()?;
     columns.next().is_none().then(|| first.name().into())
 }

@@ -3,8 +3,8 @@
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::IntervalMonthDayNanoType;
 use arrow_schema::{DataType, IntervalUnit};
-use datafusion::common::{DFSchema, Result, exec_err};
-use datafusion::logical_expr::{Expr as Logical, ExprSchemable};
+use datafusion_common::{DFSchema, Result, exec_err};
+use datafusion_expr::{Expr as Logical, ExprSchemable};
 
 use crate::guard::Rule;
 

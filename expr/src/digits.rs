@@ -3,8 +3,8 @@
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, Decimal128Type, Decimal256Type};
 use arrow_schema::DataType;
-use datafusion::common::{DFSchema, Result, exec_err};
-use datafusion::logical_expr::{Expr as Logical, ExprSchemable};
+use datafusion_common::{DFSchema, Result, exec_err};
+use datafusion_expr::{Expr as Logical, ExprSchemable};
 
 use crate::arith::is_arithmetic;
 use crate::guard::Rule;

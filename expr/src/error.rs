@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use arrow_schema::Schema;
-use datafusion::common::{DataFusionError, SchemaError};
+use datafusion_common::{DataFusionError, SchemaError};
 use regex::{Captures, Regex};
 
 use crate::parse::{is_quoted, offset_of, offset_of_word};

@@ -2,8 +2,8 @@
 
 use arrow::datatypes::i256;
 use arrow_schema::DataType;
-use datafusion::common::ScalarValue;
-use datafusion::logical_expr::{Expr as Logical, Operator, binary_expr, lit};
+use datafusion_common::ScalarValue;
+use datafusion_expr::{Expr as Logical, Operator, binary_expr, lit};
 
 /// Most digits that any type holds.
 const MOST_DIGITS: u8 = 76;
@@ -219,7 +219,7 @@ pub(crate) fn never(value: Logical) -> Logical {
 
 #[cfg(test)]
 mod tests {
-    use datafusion::logical_expr::col;
+    use datafusion_expr::col;
 
     use super::*;
 

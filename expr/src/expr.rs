@@ -8,7 +8,7 @@ use arrow::compute::concat;
 use arrow_schema::{DataType, SchemaRef};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::predicate::Predicate;
-use datafusion::logical_expr::Expr as Logical;
+use datafusion_expr::Expr as Logical;
 
 use crate::bisect::run;
 use crate::bounded::{self, MAX_TOGETHER, Oversize, TooMuch};

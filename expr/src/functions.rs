@@ -4,13 +4,16 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
 use arrow_schema::{DataType, SchemaRef};
-use datafusion::common::config::ConfigOptions;
-use datafusion::common::{Result, TableReference, plan_err};
-use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
-use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
-use datafusion::logical_expr::{AggregateUDF, HigherOrderUDF, ScalarUDF, TableSource, Volatility, WindowUDF};
-use datafusion::sql::planner::ParserOptions;
-use datafusion::{functions, functions_aggregate, functions_nested, functions_window};
+use datafusion_common::config::ConfigOptions;
+use datafusion_common::{Result, TableReference, plan_err};
+use datafusion_expr::logical_plan::builder::LogicalTableSource;
+use datafusion_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
+use datafusion_expr::{AggregateUDF, HigherOrderUDF, ScalarUDF, TableSource, Volatility, WindowUDF};
+use datafusion_functions as functions;
+use datafusion_functions_aggregate as functions_aggregate;
+use datafusion_functions_nested as functions_nested;
+use datafusion_functions_window as functions_window;
+use datafusion_sql::planner::ParserOptions;
 
 use crate::elsewhere;
 use crate::error::{ExprError, nearest};

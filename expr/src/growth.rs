@@ -7,9 +7,9 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::datatypes::{Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType};
 use arrow_schema::{DataType, Field, IntervalUnit, TimeUnit};
-use datafusion::common::{DataFusionError, Result, ScalarValue};
-use datafusion::functions::regex::regexp_count;
-use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs};
+use datafusion_common::{DataFusionError, Result, ScalarValue};
+use datafusion_expr::{ColumnarValue, ScalarFunctionArgs};
+use datafusion_functions::regex::regexp_count;
 
 use crate::size::Sizes;
 

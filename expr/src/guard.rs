@@ -5,8 +5,8 @@ use std::hash::Hash;
 
 use arrow::array::ArrayRef;
 use arrow_schema::{DataType, FieldRef};
-use datafusion::common::Result;
-use datafusion::logical_expr::{
+use datafusion_common::Result;
+use datafusion_expr::{
     ColumnarValue, Expr as Logical, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };

@@ -39,6 +39,7 @@ mod order;
 mod parse;
 mod pattern;
 mod pushdown;
+#[cfg(feature = "query")]
 mod query;
 mod select;
 mod size;
@@ -49,5 +50,6 @@ pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
+#[cfg(feature = "query")]
 pub use query::query;
 pub use select::{Select, Selected};

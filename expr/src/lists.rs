@@ -7,8 +7,8 @@ use arrow::compute::kernels::length::length;
 use arrow::compute::{cast, is_null, nullif, or};
 use arrow::datatypes::Int64Type;
 use arrow_schema::{DataType, FieldRef};
-use datafusion::common::{Result, ScalarValue, exec_err};
-use datafusion::logical_expr::{
+use datafusion_common::{Result, ScalarValue, exec_err};
+use datafusion_expr::{
     ColumnarValue, Expr as Logical, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
 

@@ -2,10 +2,10 @@
 
 use arrow_schema::DataType;
 use conveyor_model::types::type_name;
-use datafusion::common::{DFSchema, Result, plan_err};
-use datafusion::functions_nested::expr_fn::{array_element, map_extract};
-use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{Expr as Logical, ExprSchemable, lit};
+use datafusion_common::{DFSchema, Result, plan_err};
+use datafusion_expr::expr::ScalarFunction;
+use datafusion_expr::{Expr as Logical, ExprSchemable, lit};
+use datafusion_functions_nested::expr_fn::{array_element, map_extract};
 
 /// Takes a path into structs and maps step by step, each key in the type of its map's keys.
 pub(crate) fn keyed(node: Logical, schema: &DFSchema) -> Result<Logical> {

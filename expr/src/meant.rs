@@ -4,9 +4,9 @@
 //! may run, because stored plans have it, and the planner refuses it in a manifest.
 
 use arrow_schema::DataType;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::common::{DFSchema, ScalarValue};
-use datafusion::logical_expr::{Expr as Logical, ExprSchemable, Operator};
+use datafusion_common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion_common::{DFSchema, ScalarValue};
+use datafusion_expr::{Expr as Logical, ExprSchemable, Operator};
 
 use crate::days::DAY;
 use crate::error::ExprError;

@@ -3,11 +3,11 @@
 
 use arrow_schema::DataType;
 use conveyor_model::floats;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{Expr as Logical, ExprSchemable, Operator};
-use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion_common::{DFSchema, Result};
+use datafusion_expr::expr::ScalarFunction;
+use datafusion_expr::{Expr as Logical, ExprSchemable, Operator};
+use datafusion_optimizer::simplify_expressions::ExprSimplifier;
 
 use crate::exact::{always, loses};
 use crate::numbers::compares;
@@ -128,7 +128,7 @@ fn cast(node: Logical, schema: &DFSchema) -> Result<Logical> {
 pub(crate) fn patterns(logical: Logical, simplifier: &ExprSimplifier) -> Result<Logical> {
     let anything = |pattern: &Logical| {
         let constant = simplifier.simplify(pattern.clone())?;
-        Ok::<_, datafusion::common::DataFusionError>(text(&constant) == Some(".*"))
+        Ok::<_, datafusion_common::DataFusionError>(text(&constant) == Some(".*"))
     };
     let mend = |node: Logical| {
         let (matched, pattern) = match &node {

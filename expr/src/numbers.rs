@@ -10,17 +10,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::{Between, InList, ScalarFunction};
-use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::utils::{conjunction, disjunction};
-use datafusion::logical_expr::{
-    BinaryExpr, Case, Cast, Expr as Logical, ExprSchemable, Operator, binary_expr,
-};
-use datafusion::optimizer::simplify_expressions::ExprSimplifier;
-use datafusion::sql::planner::PlannerContext;
-use datafusion::sql::sqlparser::ast::{Expr as Tree, Value, VisitMut, VisitorMut};
+use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion_common::{DFSchema, Result, ScalarValue};
+use datafusion_expr::expr::{Between, InList, ScalarFunction};
+use datafusion_expr::simplify::SimplifyContext;
+use datafusion_expr::utils::{conjunction, disjunction};
+use datafusion_expr::{BinaryExpr, Case, Cast, Expr as Logical, ExprSchemable, Operator, binary_expr};
+use datafusion_optimizer::simplify_expressions::ExprSimplifier;
+use datafusion_sql::planner::PlannerContext;
+use datafusion_sql::sqlparser::ast::{Expr as Tree, Value, VisitMut, VisitorMut};
 
 use crate::error::ExprError;
 use crate::exact::{Number, always, never};
@@ -454,5 +452,5 @@ fn beside_text(number: &Number, integer: Logical) -> Logical {
 }
 
 fn null(data_type: &DataType) -> Logical {
-    datafusion::logical_expr::lit(ScalarValue::try_from(data_type).unwrap_or(ScalarValue::Null))
+    datafusion_expr::lit(ScalarValue::try_from(data_type).unwrap_or(ScalarValue::Null))
 }

@@ -10,8 +10,8 @@ use arrow::compute::kernels::zip::zip;
 use arrow::compute::{is_not_null, is_null, nullif};
 use arrow_schema::{DataType, Field, FieldRef};
 use conveyor_model::floats;
-use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::{
+use datafusion_common::{Result, ScalarValue};
+use datafusion_expr::{
     ColumnarValue, Expr as Logical, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };

@@ -1,6 +1,6 @@
 //! Patterns that stand in an expression as constants: one that is none is told before any row comes.
 
-use datafusion::logical_expr::{Expr as Logical, Operator};
+use datafusion_expr::{Expr as Logical, Operator};
 use regex::Regex;
 
 use crate::error::ExprError;

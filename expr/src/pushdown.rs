@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, SchemaRef};
 use conveyor_model::predicate::{Comparison, Condition, Literal as Constant, Predicate};
-use datafusion::common::ScalarValue;
-use datafusion::logical_expr::utils::split_conjunction;
-use datafusion::logical_expr::{Expr as Logical, Operator};
-use datafusion::physical_expr::expressions::{
+use datafusion_common::ScalarValue;
+use datafusion_expr::utils::split_conjunction;
+use datafusion_expr::{Expr as Logical, Operator};
+use datafusion_physical_expr::expressions::{
     BinaryExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr, Literal, NotExpr, TryCastExpr,
 };
-use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr as Tree};
+use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
+use datafusion_sql::sqlparser::ast::{BinaryOperator, Expr as Tree};
 
 use crate::expr::Expr;
 use crate::order::{is_canonical, is_canonical_function};

@@ -9,9 +9,9 @@ use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_model::credit::column_cost;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::types::type_name;
-use datafusion::logical_expr::{Expr as Logical, LogicalPlan};
-use datafusion::sql::planner::SqlToRel;
-use datafusion::sql::sqlparser::ast::{
+use datafusion_expr::{Expr as Logical, LogicalPlan};
+use datafusion_sql::planner::SqlToRel;
+use datafusion_sql::sqlparser::ast::{
     Expr as Tree, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, Query, SelectItem,
     SetExpr, Statement, TableFactor,
 };

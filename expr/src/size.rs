@@ -3,8 +3,8 @@
 use arrow::array::{Array, ArrayRef, AsArray, OffsetSizeTrait};
 use arrow::buffer::OffsetBuffer;
 use arrow_schema::DataType;
-use datafusion::common::Result;
-use datafusion::logical_expr::ColumnarValue;
+use datafusion_common::Result;
+use datafusion_expr::ColumnarValue;
 
 /// Least bytes that an element of a list counts: its value and its share of what describes it.
 const ELEMENT: u64 = 8;

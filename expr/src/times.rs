@@ -9,14 +9,14 @@ use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::Int64Type;
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
-use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::planner::TypePlanner;
-use datafusion::logical_expr::{
+use datafusion_common::{DFSchema, Result, ScalarValue};
+use datafusion_expr::expr::ScalarFunction;
+use datafusion_expr::planner::TypePlanner;
+use datafusion_expr::{
     Cast, ColumnarValue, Expr as Logical, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility,
 };
-use datafusion::sql::sqlparser::ast::{DataType as SqlType, TimezoneInfo};
+use datafusion_sql::sqlparser::ast::{DataType as SqlType, TimezoneInfo};
 
 /// The calendar repeats itself after 400 years, weekdays included.
 const CYCLE_DAYS: i64 = 146_097;

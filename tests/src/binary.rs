@@ -76,9 +76,8 @@ fn build() -> Result<BTreeMap<&'static str, PathBuf>> {
         let own = cache.join(format!("{name}-{profile}"));
         let fresh = cache.join(format!("{name}-{}.new", std::process::id()));
         let stamp = |path: &Path| path.metadata().and_then(|file| Ok((file.len(), file.modified()?))).ok();
-        if let Some((_, modified)) = stamp(Path::new(built)).filter(|new| Some(*new) != stamp(&own)) {
-            std::fs::copy(built, &fresh).with_context(|| format!("cannot copy {built}"))?;
-            File::open(&fresh)?.set_modified(modified)?;
+        if stamp(Path::new(built)) != stamp(&own) {
+            std::fs::hard_link(built, &fresh).with_context(|| format!("cannot link {built}"))?;
             std::fs::rename(&fresh, &own).with_context(|| format!("cannot replace {}", own.display()))?;
         }
         all.insert(name, own);

@@ -10,6 +10,7 @@
 mod servers;
 
 use std::fmt::Write as _;
+use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -108,6 +109,8 @@ pub struct Checkout {
     python: PathBuf,
     /// Stands before the ports of the documentation, so that they are free: 7100 is 17100.
     ports: u16,
+    /// Keeps other checkouts off these ports, as in `ports.rs`.
+    _claim: UdpSocket,
     servers: Servers,
 }
 
@@ -131,12 +134,14 @@ impl Checkout {
         let cargo = bin.join("cargo");
         std::fs::write(&cargo, CARGO)?;
         std::fs::set_permissions(&cargo, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
-        let free = |ports: &u16| {
-            let all = (7_101..=7_109).chain([7_070, 7_080]).map(|port| ports * 10_000 + port);
-            all.map(|port| std::net::TcpListener::bind(("127.0.0.1", port))).all(|bound| bound.is_ok())
+        let claim = |ports: u16| {
+            let claim = UdpSocket::bind(("127.0.0.1", ports * 10_000 + 7_100)).ok()?;
+            let mut all = (7_101..=7_109).chain([7_070, 7_080]).map(|port| ports * 10_000 + port);
+            all.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()).then_some((ports, claim))
         };
-        let ports = (1..=5).find(free).context("all ports that the examples could have are taken")?;
-        Ok(Self { folder, python: python::with(PYARROW)?, ports, servers: Servers::default() })
+        let (ports, _claim) =
+            (1..=5).find_map(claim).context("all ports that the examples could have are taken")?;
+        Ok(Self { folder, python: python::with(PYARROW)?, ports, _claim, servers: Servers::default() })
     }
 
     /// Runs the examples of a page in order.

@@ -26,7 +26,9 @@ pub fn python() -> Result<PathBuf> {
 /// When the outputs differ, with the script's explanation.
 pub fn judge(script: &str, arguments: &[&Path]) -> Result<String> {
     let script = root().join("tests").join("oracle").join(script);
+    // It yields to the tests beside it that have deadlines.
+    let mut command = Command::new("nice");
     let output =
-        succeed(Command::new(python()?).arg(script).args(arguments).env("PYTHONDONTWRITEBYTECODE", "1"))?;
+        succeed(command.arg(python()?).arg(script).args(arguments).env("PYTHONDONTWRITEBYTECODE", "1"))?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -9,8 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-/// Above those of the examples in the documentation (`docs.rs`).
-const PORTS: Range<u16> = 18_000..32_000;
+/// Between those of the examples in the documentation (`docs.rs`).
+const PORTS: Range<u16> = 18_000..27_000;
 const BLOCK: u16 = 50;
 
 /// The blocks of this process, and what is left of the newest.

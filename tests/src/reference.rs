@@ -17,10 +17,6 @@ pub mod codes;
 /// Folder of the examples, one file for each page: a manifest that is run, or the text of the example as a whole.
 const EXAMPLES: &str = "examples/reference";
 
-/// Servers that examples name by their usual ports.
-const SERVERS: [(Kind, &str); 3] =
-    [(Kind::Kafka, "127.0.0.1:9092"), (Kind::Registry, "127.0.0.1:8081"), (Kind::Postgres, "127.0.0.1:5432")];
-
 /// All pages as they are now, by path below `docs/reference`.
 ///
 /// # Errors
@@ -36,7 +32,7 @@ pub fn print() -> Result<BTreeMap<String, String>> {
         write!(text, "\n## Example\n\n{example}")?;
     }
     let list = pages.get_mut("README.md").context("a list of the pages")?;
-    list.push_str("\n## Errors\n\n[All error codes](errors.md), with what is said and what to do.\n");
+    list.push_str("\n## Errors\n\n[All error codes](errors.md), with their messages and what to do.\n");
     pages.insert("errors.md".to_owned(), errors()?);
     Ok(pages)
 }
@@ -95,7 +91,7 @@ impl Runner {
 
     /// Runs an example and gives what it has written.
     fn run(&mut self, name: &str, command: &str, manifest: &str) -> Result<String> {
-        for (kind, usual) in SERVERS.into_iter().filter(|(_, usual)| manifest.contains(usual)) {
+        for (kind, usual) in Kind::USUAL.into_iter().filter(|(_, usual)| manifest.contains(usual)) {
             if !self.servers.iter().any(|(known, _)| *known == usual) {
                 self.servers.push((usual, Service::start(kind)?));
             }
@@ -122,7 +118,7 @@ impl Runner {
                 &std::fs::read_to_string(self.checkout.path(&output)).with_context(|| output.clone())?,
             );
             ensure!(!rows.is_empty(), "{output} is empty");
-            write!(text, "`{output}`:\n\n```text\n{rows}\n```\n")?;
+            write!(text, "`{output}`, sorted:\n\n```text\n{rows}\n```\n")?;
         }
         Ok(text)
     }
@@ -151,51 +147,36 @@ fn inputs(text: &str) -> Vec<String> {
 
 /// What each kind of failure means: its word, the exit code, and what to do where the table says nothing.
 const KINDS: [(&str, &str, &str, &str); 8] = [
-    ("BadInput", "input", "2", "Correct what the message names. To repeat it unchanged cannot help"),
+    ("BadInput", "input", "2", "Correct what the message names. Retrying without a change cannot help"),
     (
         "Unavailable",
-        "away",
+        "unavailable",
         "3",
-        "A system outside does not answer. It is tried again by itself; look whether it runs and can be reached",
+        "Another system does not answer. Conveyor retries; check that it is reachable",
     ),
-    (
-        "Fenced",
-        "taken",
-        "1",
-        "Another process works on the same thing. Leave it to that one, or stop it first",
-    ),
-    (
-        "Exhausted",
-        "full",
-        "1",
-        "A limit or the machine's room is reached. Give it more, or less to do at once",
-    ),
+    ("Fenced", "conflict", "1", "Another process works on the same thing. Let it finish, or stop it first"),
+    ("Exhausted", "exhausted", "1", "A limit was reached. Raise it, or give the process less to do at once"),
     (
         "Corrupt",
-        "damaged",
+        "corrupt",
         "1",
-        "Stored bytes are not what was written. Nothing is repaired in silence: [recover](../operating/recover.md)",
+        "Stored bytes differ from what was written: [recover](../operating/recover.md)",
     ),
-    (
-        "Runtime",
-        "failed",
-        "1",
-        "The message has the cause. The next start goes on from the last committed epoch",
-    ),
-    ("Row", "row", "", "The row is a dead letter, all others go on: [repair it](../repair.md)"),
+    ("Runtime", "failed", "1", "The message has the cause. The next start resumes from the last checkpoint"),
+    ("Row", "row", "", "The row is a dead letter and the pipeline continues: [repair it](../repair.md)"),
     ("Request", "request", "2", "The REST API refuses the request, for the reason in the message"),
 ];
 
 /// The index of error codes.
 fn errors() -> Result<String> {
     let mut text = String::from(
-        "# Error codes\n\nCodes are stable: scripts may rely on them. `…` stands for a value.\n\n| kind | exit code | what to do where the index says nothing |\n\
+        "# Error codes\n\nCodes are stable: scripts may rely on them. `…` stands for a value.\n\n| kind | exit code | what to do by default |\n\
          |---|---|---|\n",
     );
     for (_, word, exit, advice) in KINDS {
         writeln!(text, "| {word} | {exit} | {advice} |")?;
     }
-    text.push_str("\n| code | kind | what is said | what to do |\n|---|---|---|---|\n");
+    text.push_str("\n| code | kind | message | what to do |\n|---|---|---|---|\n");
     for (code, all) in codes::codes()? {
         for (number, said) in all.iter().enumerate() {
             let code = if number == 0 { format!("`{code}`") } else { String::new() };

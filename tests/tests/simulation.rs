@@ -12,7 +12,12 @@ const ENOUGH: &str = "200";
 const SEEDS: u64 = 120;
 
 fn simulate(arguments: &[&str]) -> Result<Output> {
-    Command::new(env!("CARGO_BIN_EXE_simulate")).args(arguments).output().context("cannot start `simulate`")
+    // Its time is simulated, so it can yield to the tests beside it, which have real deadlines.
+    Command::new("nice")
+        .arg(env!("CARGO_BIN_EXE_simulate"))
+        .args(arguments)
+        .output()
+        .context("cannot start `simulate`")
 }
 
 fn text(output: &Output) -> String {

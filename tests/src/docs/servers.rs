@@ -9,9 +9,6 @@ use super::Block;
 use crate::servers::s3::S3;
 use crate::servers::service::{Kind, PASSWORD, Service};
 
-/// Servers that examples name by their usual ports.
-const USUAL: [(Kind, &str); 3] =
-    [(Kind::Kafka, "127.0.0.1:9092"), (Kind::Registry, "127.0.0.1:8081"), (Kind::Postgres, "127.0.0.1:5432")];
 /// The bucket of the examples.
 const BUCKET: &str = "my-lake";
 
@@ -28,7 +25,7 @@ impl Servers {
         let runs = blocks.iter().any(|block| matches!(block.language.as_str(), "sh" | "python"));
         let needs = |name: &str| runs && blocks.iter().any(|block| block.text.contains(name));
         let mut servers = Self::default();
-        for (kind, usual) in USUAL.into_iter().filter(|(_, usual)| needs(usual)) {
+        for (kind, usual) in Kind::USUAL.into_iter().filter(|(_, usual)| needs(usual)) {
             let service = Service::start(kind)?;
             if kind == Kind::Postgres {
                 // The server notes its own command line there, with the arguments in quotes.

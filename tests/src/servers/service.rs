@@ -32,6 +32,13 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// The addresses by which examples name the servers.
+    pub const USUAL: [(Self, &str); 3] = [
+        (Self::Kafka, "127.0.0.1:9092"),
+        (Self::Registry, "127.0.0.1:8081"),
+        (Self::Postgres, "127.0.0.1:5432"),
+    ];
+
     fn name(self) -> &'static str {
         match self {
             Self::Kafka => "kafka",

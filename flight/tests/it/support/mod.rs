@@ -1,6 +1,6 @@
 //! What the tests of edges share: processes on loopback, rows, meters.
 
-#![allow(dead_code, unreachable_pub, reason = "each test binary uses a part")]
+#![allow(unreachable_pub, reason = "helpers of tests")]
 
 pub mod clients;
 pub mod proxy;

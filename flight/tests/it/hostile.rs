@@ -1,9 +1,6 @@
 //! Senders that do not keep to the protocol: the receiver refuses, and does not fall over.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-mod support;
-
+use crate::support::{Process, numbers, numbers_schema, settings, spec};
 use arrow_flight::flight_service_client::FlightServiceClient;
 use arrow_flight::{FlightData, SchemaAsIpc};
 use arrow_ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions};
@@ -14,7 +11,6 @@ use conveyor_model::edge::{Exchange, Inlet};
 use conveyor_proto::v1;
 use futures::StreamExt;
 use prost::Message;
-use support::{Process, numbers, numbers_schema, settings, spec};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
@@ -128,7 +124,7 @@ async fn what_the_hand_sends_is_taken_when_it_keeps_the_rules() {
     // It was here before.
     sender.send(rows(0, 5, 200)).await;
     sender.send(FlightData { app_metadata: framed(2, Kind::End(v1::Done {})), ..Default::default() }).await;
-    assert_eq!(support::all(&mut *sender.inlet).await, ["0+10", "0+10", "end"]);
+    assert_eq!(crate::support::all(&mut *sender.inlet).await, ["0+10", "0+10", "end"]);
     let last = sender.answers.next().await.unwrap().unwrap();
     let credits = v1::EdgeCredits::decode(last.app_metadata).unwrap().credits;
     assert_eq!(credits[0].received_next, 3);

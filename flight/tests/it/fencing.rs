@@ -1,13 +1,9 @@
 //! Who may send: the newest incarnation, from one process.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-mod support;
-
+use crate::support::{Process, all, channel_id, numbers, open, sender, settings, short, spec, spec_of};
 use conveyor_flight::{CLOSED, FENCED, PROTOCOL};
 use conveyor_model::edge::{Exchange, Outlet};
 use conveyor_model::{Error, Frame, Incarnation, PipelineId};
-use support::{Process, all, channel_id, numbers, open, sender, settings, short, spec, spec_of};
 
 /// Sends until it fails.
 async fn failure(outlet: &mut dyn Outlet) -> Error {
@@ -47,7 +43,7 @@ async fn a_fence_ends_what_is_older_and_nothing_else() {
     let from = sender("from", settings());
     let other =
         conveyor_model::edge::ChannelId { pipeline: PipelineId::new("default", "other"), ..channel_id(1, 0) };
-    let schema = support::numbers_schema();
+    let schema = crate::support::numbers_schema();
     let (mut kept, mut kept_inlet) = open(
         &from,
         &to,

@@ -1,20 +1,16 @@
 //! Any Flight client may feed a source, and is told what became of its rows; a hostile one harms nobody.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::clients::{client, put, rows, setup, without_words};
+use crate::support::{Process, settings};
 use arrow_array::{ArrayRef, RecordBatch, StringArray};
 use arrow_flight::flight_service_client::FlightServiceClient;
 use arrow_flight::{Criteria, FlightData, PutResult};
 use arrow_ipc::CompressionType;
 use arrow_ipc::writer::IpcWriteOptions;
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use support::clients::{client, put, rows, setup, without_words};
-use support::{Process, settings};
 use tokio::sync::Semaphore;
 use tonic::Code;
 use tonic::transport::Channel;

@@ -1,11 +1,8 @@
 //! Receivers that do not keep to the protocol: the sender refuses, and never overruns its window.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-mod support;
-
 use std::sync::Arc;
 
+use crate::support::{numbers, sender, settings, spec};
 use arrow_flight::flight_service_server::{FlightService, FlightServiceServer};
 use arrow_flight::{
     Action, ActionType, Criteria, Empty, FlightData, FlightDescriptor, FlightInfo, HandshakeRequest,
@@ -19,7 +16,6 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use prost::Message;
-use support::{numbers, sender, settings, spec};
 use tokio::net::TcpListener;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;

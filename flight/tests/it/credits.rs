@@ -1,19 +1,15 @@
 //! Credits bound memory, nothing deadlocks, and control frames keep their place without waiting.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{
+    Process, all, channel_id, numbers, numbers_schema, open, sender, settings, short, spec, spec_of,
+};
 use conveyor_flight::Settings;
 use conveyor_model::credit::MAX_WINDOW;
 use conveyor_model::edge::{Exchange, Inlet, Outlet};
 use conveyor_model::{Epoch, Frame};
 use futures::FutureExt;
-use support::{
-    Process, all, channel_id, numbers, numbers_schema, open, sender, settings, short, spec, spec_of,
-};
 
 /// Rows of a batch of 64 KiB.
 const ROWS: usize = 8192;

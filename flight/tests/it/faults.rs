@@ -1,16 +1,12 @@
 //! Connections that break at any byte: nothing is lost, nothing comes twice, the order holds.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-mod support;
-
 use std::time::Duration;
 
+use crate::support::proxy::Faulty;
+use crate::support::{Process, all, numbers, open, sender, settings, short, spec};
 use conveyor_flight::{CLOSED, Settings};
 use conveyor_model::edge::Exchange;
 use conveyor_model::{Epoch, Frame};
-use support::proxy::Faulty;
-use support::{Process, all, numbers, open, sender, settings, short, spec};
 
 fn short_waits() -> Settings {
     Settings { open_timeout: Duration::from_millis(500), ..settings() }
@@ -40,7 +36,7 @@ async fn nothing_is_lost_or_doubled_however_connections_break() {
         let settings = short_waits();
         let to = Process::start("to", settings.clone()).await;
         let dial = Faulty::new(seed, 300 << 10, 12);
-        let from = support::exchange("from", settings, dial.clone());
+        let from = crate::support::exchange("from", settings, dial.clone());
         let mut reads = Vec::new();
         let mut sends = Vec::new();
         for edge in 0..2 {
@@ -106,7 +102,7 @@ async fn a_receiver_that_was_started_again_does_not_go_on_in_the_middle() {
     let settings = short_waits();
     let to = Process::start("to", settings.clone()).await;
     let dial = Faulty::new(1, 100 << 10, 1);
-    let from = support::exchange("from", settings, dial.clone());
+    let from = crate::support::exchange("from", settings, dial.clone());
     let (mut outlet, mut inlet) = open(&from, &to, spec(1, 0, 200 << 10).0, spec(1, 0, 200 << 10).0).await;
     outlet.send(numbers(0, 10)).await.unwrap();
     assert_eq!(short(&inlet.next().await.unwrap()), "0+10");

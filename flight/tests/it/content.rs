@@ -1,11 +1,8 @@
 //! What is sent arrives: every type of Arrow, every origin, every kind of frame, in order.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-mod support;
-
 use std::sync::Arc;
 
+use crate::support::{Process, channel_id, data, open, sender, settings, spec_of};
 use arrow_array::builder::{
     Int32Builder, ListBuilder, ListViewBuilder, MapBuilder, StringBuilder, StringDictionaryBuilder,
 };
@@ -16,7 +13,6 @@ use arrow_schema::{DataType, Field, Fields, Schema, SchemaRef, UnionFields};
 use conveyor_flight::{Compression, Settings};
 use conveyor_model::origin::RowIds;
 use conveyor_model::{Batch, Epoch, Frame, Origin, Watermark};
-use support::{Process, channel_id, data, open, sender, settings, spec_of};
 
 const ROWS: usize = 50;
 

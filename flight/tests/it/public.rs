@@ -1,12 +1,9 @@
 //! Any Flight client may list edges and watch one; a slow one harms nobody.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::clients::{Setup, rows, setup};
 use arrow_array::RecordBatch;
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
@@ -17,7 +14,6 @@ use conveyor_flight::{EdgeTap, Taps};
 use conveyor_model::PipelineId;
 use conveyor_model::edge::Watchers as _;
 use futures::TryStreamExt;
-use support::clients::{Setup, rows, setup};
 use tonic::Code;
 
 fn tap(taps: &Taps, edge: &str) -> Arc<EdgeTap> {

@@ -6,8 +6,8 @@ RUN apk add --no-cache build-base perl linux-headers ca-certificates
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --release --locked --bin conveyorctl \
-    && strip -o /conveyorctl target/release/conveyorctl \
+    cargo build --release --locked -p conveyor-cli \
+    && cp target/release/conveyorctl /conveyorctl \
     && install -d -o 65532 -g 65532 /empty
 
 FROM scratch

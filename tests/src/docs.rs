@@ -259,6 +259,7 @@ impl Drop for Checkout {
 /// Builds nothing: the program that the tests have built is there already.
 const CARGO: &str = r#"#!/bin/sh
 case "$*" in
+  "run --no-default-features -- "*) shift 3; exec conveyorctl "$@" ;;
   "run --bin conveyorctl -- "*) shift 4; exec conveyorctl "$@" ;;
   "run -p conveyor-own-connector -- "*) shift 4; exec own-connector "$@" ;;
   "test -p conveyor-own-connector") exit 0 ;;

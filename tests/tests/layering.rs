@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::connector::{ConnectorSpec, STORE_FIELDS};
+use conveyor_tests::failure::succeed;
 use conveyor_tests::source_text::{code_only, strings_only};
-use conveyor_tests::workspace::{files, metadata, short};
+use conveyor_tests::workspace::{cargo, files, metadata, short};
 
 /// Crate (without `conveyor-`) and the crates of ours that it may depend on. A crate that is not here fails the test.
 /// `connector-*` stands for each connector.
@@ -64,7 +65,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
     ("arrow-flight", &["flight"]),
     ("axum", &["router"]),
-    ("datafusion", &["expr", "engine", "planner"]),
+    ("datafusion", &["expr", "engine", "planner", "unify"]),
     ("clap", &["cli", "router", "sidecar"]),
     ("object_store", &["objects", "store", "connector-file"]),
     ("krafka", &["connector-kafka"]),
@@ -117,6 +118,22 @@ fn every_crate_depends_on_lower_layers_only() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn the_tests_reuse_the_dependencies_of_the_first_build() {
+    let third_party = |selection: &[&str]| -> BTreeSet<String> {
+        let tree = ["tree", "--offline", "--prefix", "none", "--format", "{p} {f}"];
+        let printed = succeed(cargo().args(tree).args(selection)).expect("cargo tree").stdout;
+        let lines = String::from_utf8_lossy(&printed).replace(" (*)", "");
+        // Only tests switch on the crash points of `fail`.
+        let ours = |line: &&str| line.starts_with("conveyor-") || line.starts_with("fail ");
+        lines.lines().filter(|line| !ours(line)).map(str::to_owned).collect()
+    };
+    let first = third_party(&["--no-default-features", "--edges", "normal,build"]);
+    let all = third_party(&["--workspace"]);
+    let again: Vec<_> = first.difference(&all).collect();
+    assert!(again.is_empty(), "compiled twice; add the features of the tests to tests/unify: {again:#?}");
 }
 
 #[test]

@@ -11,7 +11,8 @@ use super::Place;
 /// Runs a query over the table `dead_letters`, which holds the letters of all `places`, in at most `memory` bytes.
 ///
 /// # Errors
-/// `BadInput` for a query that does not compile, or if a place cannot be listed.
+/// `BadInput` for a query that does not compile or a build without the feature `query`, or if a place cannot
+/// be listed.
 pub async fn query(
     places: Vec<Place>,
     sql: &str,
@@ -24,6 +25,13 @@ pub async fn query(
     }
     let rows = futures::stream::iter(streams).flatten().boxed();
     let tables = vec![("dead_letters".to_string(), schema::schema(), rows)];
+    #[cfg(not(feature = "query"))]
+    return {
+        drop((sql, tables, memory));
+        Err(Error::bad_input("query-not-built", "this program was built without SQL over dead letters")
+            .help("build it without `--no-default-features`, or list the dead letters with `dlq show`"))
+    };
+    #[cfg(feature = "query")]
     conveyor_expr::query(sql, tables, memory).await.map_err(|e| {
         let error = Error::bad_input(e.code, format!("the query: {}", e.message));
         error.help(e.help.unwrap_or_else(|| {

@@ -2,9 +2,11 @@
 
 mod commit;
 mod config;
+mod history;
 mod layout;
 mod ledger;
 mod packer;
+mod session;
 mod stored;
 mod subtask;
 mod target;

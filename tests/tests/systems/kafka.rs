@@ -6,6 +6,7 @@
 
 mod formats;
 mod kills;
+mod markers;
 pub(crate) mod peer;
 mod security;
 mod sink;

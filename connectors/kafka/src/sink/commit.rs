@@ -1,6 +1,6 @@
 //! The committer: an epoch's batches and its record in the ledger, in one transaction.
 //!
-//! After any failure the producer is dropped. Starting the next one ends the old transaction one way or the other, and the ledger then says which.
+//! After any failure the session is dropped. Starting the next one ends the old transaction one way or the other, and the ledger then says which.
 
 use std::sync::Arc;
 
@@ -13,10 +13,11 @@ use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result};
 
 use super::ledger::{Ledger, Noted};
+use super::session::Session;
 use super::stored;
 use super::target::{Packers, Target};
 use crate::patience::{Patience, briefly};
-use crate::wire::{Packed, Producer, topic_away};
+use crate::wire::{Packed, topic_away};
 
 /// What a transaction is for.
 #[derive(Clone, Copy)]
@@ -35,7 +36,7 @@ pub(super) struct Transactions {
     /// The topics were made. One that is deleted later is not made again behind an operator's back.
     ensured: bool,
     /// A producer with what the ledger says. No other can change that without fencing this one.
-    session: Option<(Producer, Noted)>,
+    session: Option<(Session, Noted)>,
 }
 
 impl Transactions {
@@ -66,27 +67,28 @@ impl Transactions {
             self.ensured = true;
         }
         let topic_id = self.topic_id().await?;
-        let (mut producer, mut noted) = match session {
+        let (mut session, mut noted) = match session {
             Some(session) => session,
             None => {
+                let mut reader = self.ledger.reader();
+                reader.catch_up().await?;
                 // A zombie stops here, before it aborts the transaction of its successor.
-                self.decide(&self.read().await?, &topic_id, change)?;
-                let producer =
-                    Producer::start(self.target.client.clone(), Some(self.ledger.key.clone())).await?;
-                (producer, self.read().await?)
+                self.decide(&reader.committed()?, &topic_id, change)?;
+                let (topic, clock) = (self.target.config.topic.clone(), self.context.clock.clone());
+                let session = Session::start(reader, topic, clock, &mut self.patience).await?;
+                let noted = session.committed()?;
+                (session, noted)
             }
         };
         if let Some(entry) = self.decide(&noted, &topic_id, change)? {
             if let Change::Commit(_, staged) = change {
-                self.send(&mut producer, staged).await?;
+                self.send(&mut session, staged).await?;
             }
             // Asked again: it must name the topic that has got the last rows.
             noted = Noted { entry, topic_id: self.topic_id().await? };
-            let record = self.ledger.record(&noted, self.context.clock.wall_us() / 1000);
-            producer.send(&[record], &mut self.patience).await?;
-            producer.commit().await?;
+            session.commit(&noted, &mut self.patience).await?;
         }
-        self.session = Some((producer, noted));
+        self.session = Some((session, noted));
         Ok(())
     }
 
@@ -105,19 +107,14 @@ impl Transactions {
     }
 
     /// Sends each staged part while the next is loaded.
-    async fn send(&mut self, producer: &mut Producer, staged: &[StagedRef]) -> Result<()> {
+    async fn send(&mut self, session: &mut Session, staged: &[StagedRef]) -> Result<()> {
         let (mut known, mut loaded) = (Packers::new(), Vec::<Packed>::new());
         for part in staged {
             let (rows, ()) =
-                tokio::try_join!(self.staging.get(part), producer.send(&loaded, &mut self.patience))?;
+                tokio::try_join!(self.staging.get(part), session.send(&loaded, &mut self.patience))?;
             loaded = self.target.fit(&stored::batches(&rows)?, &mut known).await?;
         }
-        producer.send(&loaded, &mut self.patience).await
-    }
-
-    /// A ledger that a broker does not know at the moment is never taken for an empty one.
-    async fn read(&self) -> Result<Noted> {
-        self.ledger.read().await?.ok_or_else(|| topic_away(&self.ledger.topic))
+        session.send(&loaded, &mut self.patience).await
     }
 
     async fn topic_id(&self) -> Result<String> {

@@ -1,20 +1,22 @@
 //! The ledger: the last committed record with a sink's key, in partition 0 of a compacted topic.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use conveyor_connector_sdk::staged::Entry;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Clock, Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
+use super::history::{History, Status};
 use crate::wire::batch::{Builder, Content, NO_HEADERS, RawBatch};
 use crate::wire::codec::Codec;
-use crate::wire::{Client, Mark, Packed, topic_away};
+use crate::wire::{Client, Mark, Packed, TopicId, topic_away};
 
 /// Settings of a new ledger topic. All but the first only keep it short, as it is read whole at each start.
 const SETTINGS: [(&str, &str); 3] =
     [("cleanup.policy", "compact"), ("segment.bytes", "4194304"), ("delete.retention.ms", "3600000")];
+
+/// Appended to the sink's key for its [`Status`] records. The number is the version of their form.
+const STATUS_SUFFIX: &str = "#transaction/1";
 
 /// The value of a record.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -26,6 +28,7 @@ pub(super) struct Noted {
     pub(super) topic_id: String,
 }
 
+#[derive(Clone)]
 pub(super) struct Ledger {
     pub(super) client: Arc<Client>,
     pub(super) topic: Arc<str>,
@@ -54,74 +57,109 @@ impl Ledger {
     }
 
     /// What is committed; `None` without the topic.
-    ///
-    /// It reads uncommitted and follows the markers itself: an open transaction of another sink would hide all that is behind it.
     pub(super) async fn read(&self) -> Result<Option<Noted>> {
-        let Some(topic) = self.client.topic(&self.topic).await? else { return Ok(None) };
-        let mut offset = self.client.offsets(&topic, &[0], Mark::First).await?[0];
-        let end = self.client.offsets(&topic, &[0], Mark::End).await?[0];
-        let mut scan = Scan::default();
-        while offset < end {
-            let (batches, next) = self.client.fetch_at(&topic, 0, offset, false).await?;
-            if next == offset {
-                let why = format!("Kafka cannot read the ledger `{}` to its end now", self.topic);
-                return Err(Error::new(Kind::Unavailable, "kafka-not-ready", why));
-            }
-            batches.iter().try_for_each(|batch| scan.take(batch, self.key.as_bytes()))?;
-            offset = next;
-        }
-        scan.committed.map_or(Ok(Noted::default()), |value| serde_json::from_slice(&value)).map(Some).map_err(
-            |e| {
-                Error::new(
-                    Kind::Corrupt,
-                    "kafka-ledger-damaged",
-                    "the sink's record in the ledger cannot be read",
-                )
-                .in_split(self.place())
-                .because(e)
-                .help("write its last good value again; no other program may use this key")
-            },
-        )
+        let mut reader = self.reader();
+        reader.try_catch_up().await?.then(|| reader.committed()).transpose()
     }
 
-    pub(super) fn record(&self, noted: &Noted, time_ms: i64) -> Packed {
-        let value = serde_json::to_vec(noted).expect("numbers and text are JSON");
-        let mut batch = Builder::with_capacity(0);
-        batch.push(Content {
-            time_ms,
-            key: Some(self.key.as_bytes()),
-            value: Some(&value),
-            headers: NO_HEADERS,
-        });
-        Packed { topic: self.topic.clone(), partition: 0, among: 0, batch: batch.finish(Codec::None) }
+    /// A reader that has read nothing yet.
+    pub(super) fn reader(&self) -> Reader {
+        Reader { ledger: self.clone(), history: History::default(), topic_id: None, offset: 0 }
+    }
+
+    pub(super) fn record(&self, noted: &Noted, clock: &dyn Clock) -> Packed {
+        self.encode(&self.key, noted, clock)
+    }
+
+    pub(super) fn status_record(&self, status: &Status, clock: &dyn Clock) -> Packed {
+        self.encode(&format!("{}{STATUS_SUFFIX}", self.key), status, clock)
     }
 
     pub(super) fn place(&self) -> String {
         format!("the key `{}` of the topic `{}`", self.key, self.topic)
     }
+
+    fn encode(&self, key: &str, value: &impl Serialize, clock: &dyn Clock) -> Packed {
+        let value = serde_json::to_vec(value).expect("numbers and text are JSON");
+        let (mut batch, time_ms) = (Builder::with_capacity(0), clock.wall_us() / 1000);
+        batch.push(Content { time_ms, key: Some(key.as_bytes()), value: Some(&value), headers: NO_HEADERS });
+        Packed { topic: self.topic.clone(), partition: 0, among: 0, batch: batch.finish(Codec::None) }
+    }
+
+    fn decode(&self, value: &[u8]) -> Result<Noted> {
+        serde_json::from_slice(value).map_err(|e| {
+            Error::new(
+                Kind::Corrupt,
+                "kafka-ledger-damaged",
+                "the sink's record in the ledger cannot be read",
+            )
+            .in_split(self.place())
+            .because(e)
+            .help("write its last good value again; no other program may use this key")
+        })
+    }
 }
 
-/// The values of one key.
-#[derive(Default)]
-struct Scan {
-    committed: Option<Bytes>,
-    /// In transactions that have not ended, by producer.
-    open: HashMap<i64, Option<Bytes>>,
+/// Follows the ledger. It reads uncommitted and applies the markers itself: an open transaction of another sink would hide all that comes
+/// after it.
+pub(super) struct Reader {
+    pub(super) ledger: Ledger,
+    pub(super) history: History,
+    topic_id: TopicId,
+    offset: i64,
 }
 
-impl Scan {
-    fn take(&mut self, batch: &RawBatch, key: &[u8]) -> Result<()> {
-        if let Some(commits) = batch.outcome()?
-            && let Some(value) = self.open.remove(&batch.producer())
-            && commits
-        {
-            self.committed = value;
+impl Reader {
+    /// The last committed record that was read.
+    pub(super) fn committed(&self) -> Result<Noted> {
+        self.history.value.as_ref().map_or(Ok(Noted::default()), |value| self.ledger.decode(value))
+    }
+
+    /// Reads to the end. A ledger that a broker does not know at the moment is never taken for an empty one.
+    pub(super) async fn catch_up(&mut self) -> Result<()> {
+        self.try_catch_up().await?.then_some(()).ok_or_else(|| topic_away(&self.ledger.topic))
+    }
+
+    /// Whether the topic exists.
+    async fn try_catch_up(&mut self) -> Result<bool> {
+        let client = self.ledger.client.clone();
+        let Some(topic) = client.topic(&self.ledger.topic).await? else { return Ok(false) };
+        let first = client.offsets(&topic, &[0], Mark::First).await?[0];
+        let end = client.offsets(&topic, &[0], Mark::End).await?[0];
+        if self.topic_id != topic.id || !(first..=end).contains(&self.offset) {
+            *self = Self { topic_id: topic.id, offset: first, ..self.ledger.reader() };
+        }
+        while self.offset < end {
+            let (batches, next) = client.fetch_at(&topic, 0, self.offset, false).await?;
+            if next == self.offset {
+                let why = format!("Kafka cannot read the ledger `{}` to its end now", self.ledger.topic);
+                return Err(Error::new(Kind::Unavailable, "kafka-not-ready", why));
+            }
+            batches.iter().try_for_each(|batch| self.apply(batch))?;
+            self.offset = next;
+        }
+        Ok(true)
+    }
+
+    fn apply(&mut self, batch: &RawBatch) -> Result<()> {
+        if let Some(outcome) = batch.outcome()? {
+            self.history.apply_marker(batch.producer().id, outcome);
         }
         for record in batch.records()? {
-            match record? {
-                record if record.key.as_deref() != Some(key) => {}
-                record if batch.is_transactional() => drop(self.open.insert(batch.producer(), record.value)),
-                record => self.committed = record.value,
+            let record = record?;
+            match record.key.as_deref().and_then(|key| key.strip_prefix(self.ledger.key.as_bytes())) {
+                Some([]) => {
+                    self.history
+                        .apply_record(batch.is_transactional().then(|| batch.producer()), record.value);
+                }
+                // An unreadable status says nothing, and must not leave an earlier one in force.
+                Some(suffix) if suffix == STATUS_SUFFIX.as_bytes() => {
+                    match record.value.and_then(|value| serde_json::from_slice(&value).ok()) {
+                        Some(status) => self.history.apply_status(status),
+                        None => self.history.status = None,
+                    }
+                }
+                _ => {}
             }
         }
         Ok(())

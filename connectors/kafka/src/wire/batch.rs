@@ -3,6 +3,7 @@
 use bytes::{Buf as _, Bytes};
 use conveyor_model::{Error, Kind, Result};
 use krafka::__private::util::crc32c;
+use serde::{Deserialize, Serialize};
 
 use super::codec::Codec;
 use crate::varint::{put_signed, signed, signed_len};
@@ -32,6 +33,30 @@ const CONTROL: u8 = 0x20;
 
 /// The headers of a record that has none.
 pub(crate) const NO_HEADERS: &[u8] = &[0];
+
+/// A producer's id and epoch, as the brokers have assigned them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProducerId {
+    pub(crate) id: i64,
+    pub(crate) epoch: i16,
+}
+
+impl ProducerId {
+    /// Of a producer that is not idempotent.
+    pub(super) const NONE: Self = Self { id: -1, epoch: -1 };
+
+    /// Whether this is a later epoch of the same producer.
+    pub(crate) fn fences(self, other: Self) -> bool {
+        self.id == other.id && self.epoch > other.epoch
+    }
+}
+
+/// How a transaction ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Commit,
+    Abort,
+}
 
 /// One record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -130,8 +155,8 @@ impl RawBatch {
         self.field(at::COUNT).get_i32()
     }
 
-    pub(crate) fn producer(&self) -> i64 {
-        self.field(at::PRODUCER).get_i64()
+    pub(crate) fn producer(&self) -> ProducerId {
+        ProducerId { id: self.field(at::PRODUCER).get_i64(), epoch: self.field(at::PRODUCER_EPOCH).get_i16() }
     }
 
     pub(crate) fn is_transactional(&self) -> bool {
@@ -139,13 +164,14 @@ impl RawBatch {
     }
 
     /// If it is the marker at the end of its producer's transaction: whether that is committed.
-    pub(crate) fn outcome(&self) -> Result<Option<bool>> {
+    pub(crate) fn outcome(&self) -> Result<Option<Outcome>> {
         if self.0[at::FLAGS] & CONTROL == 0 {
             return Ok(None);
         }
         let key = self.open(self.count())?.next().transpose()?.and_then(|marker| marker.key);
         Ok(match key.as_deref() {
-            Some([_, _, 0, kind @ (0 | 1), ..]) => Some(*kind == 1),
+            Some([_, _, 0, 0, ..]) => Some(Outcome::Abort),
+            Some([_, _, 0, 1, ..]) => Some(Outcome::Commit),
             _ => None,
         })
     }
@@ -289,11 +315,16 @@ impl Builder {
 }
 
 /// Writes into a batch who sends it, and its checksum.
-pub(super) fn sign(batch: &mut [u8], (id, epoch): (i64, i16), sequence: i32, transactional: bool) {
+pub(super) fn sign(
+    batch: &mut [u8],
+    ProducerId { id, epoch }: ProducerId,
+    sequence: i32,
+    transactional: bool,
+) {
     batch[at::FLAGS] |= if transactional { TRANSACTIONAL } else { 0 };
     set(batch, at::PRODUCER, id.to_be_bytes());
     set(batch, at::PRODUCER_EPOCH, epoch.to_be_bytes());
-    set(batch, at::SEQUENCE, sequence.to_be_bytes());
+    set(batch, at::SEQUENCE, if id < 0 { -1 } else { sequence }.to_be_bytes());
     let sum = crc32c(&batch[at::ATTRIBUTES..]);
     set(batch, at::CRC, sum.to_be_bytes());
 }
@@ -346,7 +377,7 @@ mod tests {
         let mut builder = Builder::with_capacity(0);
         records.iter().for_each(|record| builder.push(record.content()));
         let mut bytes = builder.finish(codec).0.to_vec();
-        sign(&mut bytes, (7, 1), 0, true);
+        sign(&mut bytes, ProducerId { id: 7, epoch: 1 }, 0, true);
         bytes
     }
 

@@ -11,6 +11,11 @@ pub(super) fn is_unreachable(error: &Error) -> bool {
     error.code() == "kafka-unreachable"
 }
 
+/// Whether the coordinator refuses a request because of the producer's epoch or the state of its transaction.
+pub(crate) fn is_producer_ended(error: &Error) -> bool {
+    error.code() == "kafka-producer-ended"
+}
+
 /// A topic that was there is gone.
 pub(crate) fn topic_away(topic: &str) -> Error {
     Error::new(Kind::Unavailable, "kafka-topic-away", format!("the topic `{topic}` is not there now"))

@@ -9,7 +9,7 @@ use krafka::__private::protocol::{
 };
 use krafka::error::ErrorCode;
 
-use super::batch::RawBatch;
+use super::batch::{Outcome, RawBatch};
 use super::errors::{check, unanswered};
 use super::{Client, Topic, TopicId};
 
@@ -127,10 +127,10 @@ fn batches(wanted: &FetchPosition, mut answer: FetchPartitionResponse) -> Result
         while let Some(begun) = aborted.next_if(|aborted| aborted.first_offset < batch.next_offset()) {
             aborting.insert(begun.producer_id);
         }
-        if batch.outcome()? == Some(false) {
-            aborting.remove(&batch.producer());
+        if batch.outcome()? == Some(Outcome::Abort) {
+            aborting.remove(&batch.producer().id);
         }
-        if !(batch.is_transactional() && aborting.contains(&batch.producer())) {
+        if !(batch.is_transactional() && aborting.contains(&batch.producer().id)) {
             kept.push(batch);
         }
     }

@@ -12,9 +12,9 @@ use krafka::__private::protocol::{
 };
 use krafka::error::ErrorCode;
 
-use super::batch::{RawBatch, sign};
+use super::batch::{Outcome, ProducerId, RawBatch, sign};
 use super::client::Coordinator;
-use super::errors::{check, is_unreachable, topic_away, unanswered};
+use super::errors::{check, is_producer_ended, is_unreachable, topic_away, unanswered};
 use super::{Client, Topic};
 use crate::patience::{Patience, briefly};
 
@@ -33,7 +33,7 @@ pub(crate) struct Packed {
     pub(crate) batch: RawBatch,
 }
 
-type Partition = (Arc<str>, i32);
+pub(super) type Partition = (Arc<str>, i32);
 type Queues<'a> = BTreeMap<Partition, VecDeque<&'a Packed>>;
 
 /// After any error it is not known what the brokers have taken: the producer must be dropped.
@@ -41,21 +41,35 @@ pub(crate) struct Producer {
     client: Arc<Client>,
     transactional_id: Option<String>,
     coordinator: String,
-    /// Id and epoch, as the brokers have given them.
-    identity: (i64, i16),
+    identity: ProducerId,
     /// The next sequence number of each partition that this identity writes.
     sequences: HashMap<Partition, i32>,
     topics: HashMap<Arc<str>, Topic>,
 }
 
 impl Producer {
-    /// A new producer. When this returns, all earlier ones of the transactional id are fenced and their transactions have ended.
+    /// A new producer. When this returns, all earlier ones of the transactional id are fenced, and the coordinator has completed their
+    /// transactions. Partitions may still lack the markers.
     pub(crate) async fn start(client: Arc<Client>, transactional_id: Option<String>) -> Result<Self> {
-        let (coordinator, sequences, topics) = Default::default();
-        let mut producer =
-            Self { client, transactional_id, coordinator, identity: (-1, -1), sequences, topics };
+        let mut producer = Self { transactional_id, ..Self::plain(client) };
         producer.renew().await?;
         Ok(producer)
+    }
+
+    /// A producer that is not idempotent, and so needs no permission on the cluster. A retry may store a batch twice.
+    pub(crate) fn plain(client: Arc<Client>) -> Self {
+        let (transactional_id, coordinator, sequences, topics) = Default::default();
+        Self { client, transactional_id, coordinator, identity: ProducerId::NONE, sequences, topics }
+    }
+
+    /// Acts as an earlier producer, to end its transaction. Fences none.
+    pub(crate) async fn resume(client: Arc<Client>, id: String, identity: ProducerId) -> Result<Self> {
+        let coordinator = client.coordinator(Coordinator::Transaction, &id).await?;
+        Ok(Self { transactional_id: Some(id), coordinator, identity, ..Self::plain(client) })
+    }
+
+    pub(crate) fn id(&self) -> ProducerId {
+        self.identity
     }
 
     /// Whether this user may know of a transactional id. Fences no producer.
@@ -78,7 +92,7 @@ impl Producer {
         for packed in batches {
             queues.entry((packed.topic.clone(), packed.partition)).or_default().push_back(packed);
         }
-        self.enlist(&queues).await?;
+        self.enlist(queues.keys().cloned().collect()).await?;
         while !queues.is_empty() {
             match self.round(&mut queues).await {
                 Ok(()) => patience.gets_on(),
@@ -93,30 +107,45 @@ impl Producer {
         Ok(())
     }
 
-    /// Commits what was sent, and returns when consumers can see it.
-    pub(crate) async fn commit(&mut self) -> Result<()> {
+    /// Ends the transaction; the markers follow. Repeating it with the same outcome succeeds until the epoch changes.
+    pub(crate) async fn end(&self, outcome: Outcome) -> Result<()> {
         let Some(transactional_id) = self.transactional_id.clone() else { return Ok(()) };
-        let (producer_id, producer_epoch) = self.identity;
-        let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: true };
+        let ProducerId { id: producer_id, epoch: producer_epoch } = self.identity;
+        let committed = outcome == Outcome::Commit;
+        let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         let answer: EndTxnResponse =
             self.client.ask(&self.coordinator, (ApiKey::EndTxn, 1, 3), &request).await?;
-        check(answer.error_code, "commit a transaction")?;
-        // This waits for the markers, and no late request of this transaction can become a part of the next.
-        self.renew().await
+        check(answer.error_code, if committed { "commit a transaction" } else { "abort a transaction" })
     }
 
-    async fn renew(&mut self) -> Result<()> {
+    /// Aborts the transaction unless it is committed, and says which it is.
+    ///
+    /// A transaction that times out is aborted under the next epoch. `next_is_unused` promises that no other one has that epoch.
+    pub(crate) async fn resolve(mut self, next_is_unused: bool) -> Result<Outcome> {
+        for outcome in [Outcome::Abort, Outcome::Commit] {
+            match self.end(outcome).await {
+                Err(error) if is_producer_ended(&error) && (next_is_unused || outcome == Outcome::Abort) => {}
+                ended => return ended.map(|()| outcome),
+            }
+        }
+        self.identity.epoch = self.identity.epoch.saturating_add(1);
+        self.end(Outcome::Abort).await.map(|()| Outcome::Abort)
+    }
+
+    /// Takes the next epoch. This waits until the coordinator has completed the transaction, and no late request of it can become a part
+    /// of the next.
+    pub(crate) async fn renew(&mut self) -> Result<()> {
         (self.coordinator, self.identity) = briefly(|| self.next_identity()).await?;
         self.sequences.clear();
         Ok(())
     }
 
-    async fn next_identity(&self) -> Result<(String, (i64, i16))> {
+    async fn next_identity(&self) -> Result<(String, ProducerId)> {
         let request = InitProducerIdRequest {
             transactional_id: self.transactional_id.clone(),
             transaction_timeout_ms: self.client.settings.properties.transaction_ms,
-            producer_id: self.identity.0,
-            producer_epoch: self.identity.1,
+            producer_id: self.identity.id,
+            producer_epoch: self.identity.epoch,
             enable_2pc: false,
             keep_prepared_txn: false,
         };
@@ -125,18 +154,17 @@ impl Producer {
         let Some(id) = &self.transactional_id else {
             let answer: InitProducerIdResponse = self.client.ask_any(api, &request).await?;
             check(answer.error_code, "start an idempotent producer")?;
-            return Ok((String::new(), (answer.producer_id, answer.producer_epoch)));
+            return Ok((String::new(), ProducerId { id: answer.producer_id, epoch: answer.producer_epoch }));
         };
         let coordinator = self.client.coordinator(Coordinator::Transaction, id).await?;
         let answer: InitProducerIdResponse = self.client.ask(&coordinator, api, &request).await?;
         check(answer.error_code, format_args!("use the transactional id `{id}`"))?;
-        Ok((coordinator, (answer.producer_id, answer.producer_epoch)))
+        Ok((coordinator, ProducerId { id: answer.producer_id, epoch: answer.producer_epoch }))
     }
 
     /// Adds partitions to the transaction before they are first written.
-    async fn enlist(&mut self, queues: &Queues<'_>) -> Result<()> {
-        let new: Vec<Partition> =
-            queues.keys().filter(|key| !self.sequences.contains_key(key)).cloned().collect();
+    pub(crate) async fn enlist(&mut self, mut new: Vec<Partition>) -> Result<()> {
+        new.retain(|key| !self.sequences.contains_key(key));
         self.sequences.extend(new.iter().map(|key| (key.clone(), 0)));
         let Some(transactional_id) = self.transactional_id.clone().filter(|_| !new.is_empty()) else {
             return Ok(());
@@ -148,7 +176,7 @@ impl Producer {
                 partitions: run.iter().map(|key| key.1).collect(),
             })
             .collect();
-        let (producer_id, producer_epoch) = self.identity;
+        let ProducerId { id: producer_id, epoch: producer_epoch } = self.identity;
         let request = AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics };
         let answer: AddPartitionsToTxnResponse =
             self.client.ask(&self.coordinator, (ApiKey::AddPartitionsToTxn, 1, 3), &request).await?;

@@ -19,7 +19,7 @@ from concurrent.futures import Future
 from typing import Any, TypeVar
 
 import fastavro
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition, admin
+from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Message, Producer, TopicPartition, admin
 
 T = TypeVar("T")
 Json = dict[str, Any]
@@ -70,6 +70,12 @@ def await_partitions(topic: str, count: int) -> None:
     until(lambda: not ends or done(ADMIN.list_offsets(ends)))
 
 
+def await_stable(topic: str, partition: int) -> None:
+    """Until no transaction is open in the partition."""
+    end = {TopicPartition(topic, partition): admin.OffsetSpec.latest()}
+    until(lambda: len({done(ADMIN.list_offsets(end, isolation_level=level))[0].offset for level in IsolationLevel}) == 1)
+
+
 def create(topic: str, count: int, config: Json | None = None) -> None:
     done(ADMIN.create_topics([admin.NewTopic(topic, count, config=config or {})]))
     await_partitions(topic, count)
@@ -100,8 +106,8 @@ def set_password(user: str, password: str, bits: int) -> None:
     done(ADMIN.alter_user_scram_credentials([admin.UserScramCredentialUpsertion(user, info, password.encode())]))
 
 
-def allow(user: str, kind: str, prefix: str, operations: list[str]) -> None:
-    done(ADMIN.create_acls([admin.AclBinding(kind, prefix, "PREFIXED", f"User:{user}", "*", one, "ALLOW") for one in operations]))
+def allow(user: str, kind: str, prefix: str, operations: list[str], pattern: str = "PREFIXED") -> None:
+    done(ADMIN.create_acls([admin.AclBinding(kind, prefix, pattern, f"User:{user}", "*", one, "ALLOW") for one in operations]))
 
 
 def produce(topic: str, records: Iterable[Json], config: Json | None = None) -> None:

@@ -182,7 +182,7 @@ fn a_topic_belongs_to_one_data_directory(peer: &Peer) {
 
 /// A sink that a test drives call by call, and its staged rows.
 #[derive(Default)]
-struct Driven {
+pub(super) struct Driven {
     config: Value,
     parts: Mutex<Vec<Vec<RecordBatch>>>,
     /// The part whose next reader says `stopped` and waits for `resumed`.
@@ -211,7 +211,11 @@ impl Staging for Driven {
 
 impl Driven {
     fn new(peer: &Peer, topic: &str) -> Arc<Self> {
-        let config = json!({"brokers": [peer.brokers], "topic": topic, "key": "n", "partitions": 4, "ledgerTopic": format!("{topic}-ledger"), "retryTimeout": 600_000});
+        Self::with(peer, topic, json!({}))
+    }
+
+    pub(super) fn with(peer: &Peer, topic: &str, properties: Value) -> Arc<Self> {
+        let config = json!({"brokers": [peer.brokers], "topic": topic, "key": "n", "partitions": 4, "ledgerTopic": format!("{topic}-ledger"), "retryTimeout": 600_000, "properties": properties});
         Arc::new(Self { config, ..Self::default() })
     }
 
@@ -232,7 +236,7 @@ impl Driven {
     }
 
     /// Stages so many parts of a hundred rows.
-    async fn stage(self: &Arc<Self>, parts: i64) -> Vec<StagedRef> {
+    pub(super) async fn stage(self: &Arc<Self>, parts: i64) -> Vec<StagedRef> {
         let (mut sink, mut staged) =
             (connector().open_staged(self.context(1), self.clone()).await.unwrap(), Vec::new());
         for part in 0..parts {
@@ -243,16 +247,19 @@ impl Driven {
         staged
     }
 
-    async fn committer(self: &Arc<Self>, incarnation: u64) -> Box<dyn Committer> {
-        let mut committer =
-            connector().committer_staged(self.context(incarnation), self.clone()).await.unwrap();
+    pub(super) async fn committer(self: &Arc<Self>, incarnation: u64) -> Box<dyn Committer> {
+        self.try_committer(incarnation).await.unwrap()
+    }
+
+    pub(super) async fn try_committer(self: &Arc<Self>, incarnation: u64) -> Result<Box<dyn Committer>> {
+        let mut committer = connector().committer_staged(self.context(incarnation), self.clone()).await?;
         let holder = Holder {
             life: "life".into(),
             incarnation: Incarnation(incarnation),
             start: incarnation.to_string(),
         };
-        committer.claim(&holder).await.unwrap();
-        committer
+        committer.claim(&holder).await?;
+        Ok(committer)
     }
 }
 

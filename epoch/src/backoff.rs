@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use conveyor_model::plan::Retry;
+use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind};
 
 /// Delays between tries of something that is unavailable: exponential, within the bounds of a [`Retry`].
 #[derive(Debug)]
 pub struct Backoff {
-    retry: Retry,
+    policy: RetryPolicy,
+    max_retries: u32,
     tries: u32,
     waiting: Option<Waiting>,
 }
@@ -17,7 +19,14 @@ pub struct Backoff {
 impl Backoff {
     /// Before the first try.
     pub fn new(retry: Retry) -> Self {
-        Self { retry, tries: 0, waiting: None }
+        let policy =
+            RetryPolicy::new(Duration::from_millis(retry.base_ms), Duration::from_millis(retry.max_ms));
+        Self {
+            policy: policy.with_jitter(jitter_seed()),
+            max_retries: retry.max_retries,
+            tries: 0,
+            waiting: None,
+        }
     }
 
     /// As long as it takes.
@@ -36,16 +45,15 @@ impl Backoff {
     /// # Errors
     /// The error again when there is no next try: it is of another kind than `Unavailable`, or there were enough.
     pub fn after(&mut self, error: Error) -> Result<Duration, Error> {
-        if error.kind() != Kind::Unavailable || self.tries >= self.retry.max_retries {
+        if error.kind() != Kind::Unavailable || self.tries >= self.max_retries {
             return Err(error);
         }
-        let factor = 1u64.checked_shl(self.tries).unwrap_or(u64::MAX);
         self.tries += 1;
         if let Some(waiting) = &self.waiting {
             waiting.begin(&error);
         }
         tracing::warn!(%error, try_number = self.tries, "will try again");
-        Ok(Duration::from_millis(self.retry.base_ms.saturating_mul(factor).min(self.retry.max_ms)))
+        Ok(self.policy.delay(self.tries - 1))
     }
 
     /// Something worked: the next failure starts over.
@@ -64,6 +72,8 @@ mod tests {
     #[test]
     fn backs_off_exponentially_and_gives_up() {
         let mut backoff = Backoff::new(Retry { max_retries: 3, base_ms: 100, max_ms: 250 });
+        assert_ne!(backoff.policy, backoff.policy.with_jitter(None));
+        backoff.policy = backoff.policy.with_jitter(None);
         let down = || Error::new(Kind::Unavailable, "down", "the system is down");
         let waits: Vec<_> = (0..3).map(|_| backoff.after(down()).unwrap().as_millis()).collect();
         assert_eq!(waits, [100, 200, 250]);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::{Clock, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Server;
@@ -70,6 +71,11 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// The delays between attempts to connect, with a jitter of their own.
+    pub(crate) fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::new(self.backoff_first, self.backoff_most).with_jitter(jitter_seed())
+    }
+
     /// A server with the HTTP/2 settings of these edges. Each channel takes a stream: whoever limits their number leaves room for
     /// all channels from one process.
     pub fn server(&self, server: Server) -> Server {

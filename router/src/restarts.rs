@@ -1,7 +1,6 @@
 //! When a pipeline that has failed is started again, and when it is not.
 
-use std::time::Duration;
-
+use conveyor_model::retry::RetryPolicy;
 use conveyor_model::{Error, Kind};
 
 /// Failures in a row after which a pipeline is called degraded.
@@ -9,15 +8,6 @@ pub(crate) const DEGRADED_AFTER: u32 = 5;
 
 /// Codes of errors that say that somebody else was first: there is nothing to wait for.
 const OVERTAKEN: [&str; 3] = ["fenced", "start-refused", "stale-plan"];
-
-/// Pauses between starts.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct RestartBackoff {
-    /// After the first failure.
-    pub(crate) base: Duration,
-    /// Longest.
-    pub(crate) max: Duration,
-}
 
 /// Failures of one pipeline since it last committed an epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,12 +40,12 @@ impl Restarts {
         now_us: u64,
         progressed: bool,
         error: &Error,
-        pauses: RestartBackoff,
+        policy: RetryPolicy,
     ) -> Verdict {
         if error.kind() == Kind::Fenced && OVERTAKEN.contains(&error.code()) {
             return Verdict::Look;
         }
-        self.count(now_us, progressed, error.to_string(), pauses);
+        self.count(now_us, progressed, error.to_string(), policy);
         if matches!(error.kind(), Kind::BadInput | Kind::Corrupt) || error.code() == "ledger-ahead" {
             Verdict::Failed
         } else if self.failures >= DEGRADED_AFTER {
@@ -66,9 +56,9 @@ impl Restarts {
     }
 
     /// A process under it has gone. The first time that is its affair; again and again it may be the pipeline's.
-    pub(crate) fn lost(&mut self, now_us: u64, progressed: bool, why: String, pauses: RestartBackoff) {
+    pub(crate) fn lost(&mut self, now_us: u64, progressed: bool, why: String, policy: RetryPolicy) {
         let first = progressed || self.failures == 0;
-        self.count(now_us, progressed, why, pauses);
+        self.count(now_us, progressed, why, policy);
         if first {
             self.not_before_us = now_us;
         }
@@ -79,11 +69,11 @@ impl Restarts {
         *self = Self::default();
     }
 
-    fn count(&mut self, now_us: u64, progressed: bool, why: String, pauses: RestartBackoff) {
+    fn count(&mut self, now_us: u64, progressed: bool, why: String, policy: RetryPolicy) {
         if progressed {
             self.failures = 0;
         }
-        let pause = pauses.base.saturating_mul(1 << self.failures.min(16)).min(pauses.max);
+        let pause = policy.delay(self.failures);
         self.failures += 1;
         self.not_before_us = now_us + u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
         self.last = Some(why);
@@ -92,10 +82,11 @@ impl Restarts {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
-    const PAUSES: RestartBackoff =
-        RestartBackoff { base: Duration::from_micros(10), max: Duration::from_micros(65) };
+    const PAUSES: RetryPolicy = RetryPolicy::new(Duration::from_micros(10), Duration::from_micros(65));
 
     fn error(kind: Kind, code: &'static str) -> Error {
         Error::new(kind, code, "it broke")

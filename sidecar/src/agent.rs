@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_engine::Compute;
+use conveyor_model::retry::jitter_seed;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_net::{Dialer, Expect, Role, Traffic};
 use conveyor_proto::v1;
@@ -110,7 +111,7 @@ impl Agent {
     /// Asks all routers until one takes this sidecar, last the one that was `lost`. `None` if the process is to go and nothing runs here:
     /// then there is nothing to drain.
     async fn seek(&mut self, lost: Option<String>, drain: &CancellationToken) -> Option<Session> {
-        let mut search = Search::new(Instant::now(), self.host.routers.all(), lost.as_deref());
+        let mut search = Search::new(Instant::now(), self.host.routers.all(), lost.as_deref(), jitter_seed());
         let mut asked = FuturesUnordered::new();
         let mut warn_at = Instant::now() + WARN_AFTER;
         loop {

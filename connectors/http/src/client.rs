@@ -6,6 +6,7 @@ use std::time::Duration;
 use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
 use bytes::Bytes;
 use conveyor_model::connector::Probe;
+use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result, cause};
 use futures::FutureExt as _;
@@ -18,8 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::body::{Bodies, Format, Records, decode_blocking};
 use super::endpoint::{Endpoint, shown};
 
-const FIRST_DELAY: Duration = Duration::from_millis(100);
-const LONGEST_DELAY: Duration = Duration::from_secs(10);
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A request that takes longer is told as a wait.
 const SLOW: Duration = Duration::from_secs(2);
 /// Most characters of an answer in a message.
@@ -270,14 +270,15 @@ fn build(endpoint: &Endpoint, url: &Url) -> Result<reqwest::Client> {
 pub(super) struct Tries<'a> {
     client: &'a Client,
     deadline: Instant,
-    delay: Duration,
+    policy: RetryPolicy,
+    retries: u32,
     told: bool,
 }
 
 impl<'a> Tries<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
         let deadline = Instant::now() + client.endpoint.retry_timeout;
-        Self { client, deadline, delay: FIRST_DELAY, told: false }
+        Self { client, deadline, policy: RETRY.with_jitter(jitter_seed()), retries: 0, told: false }
     }
 
     /// Waits for the next try, at least as long as the answer's headers ask.
@@ -285,8 +286,9 @@ impl<'a> Tries<'a> {
     /// # Errors
     /// `error`, once `retryTimeout` is over.
     pub(super) async fn pause(&mut self, error: Error, headers: &HeaderMap) -> Result<()> {
-        let next = Instant::now() + self.delay.max(retry_after(headers).unwrap_or_default());
-        self.delay = LONGEST_DELAY.min(self.delay * 2);
+        let next =
+            Instant::now() + self.policy.delay(self.retries).max(retry_after(headers).unwrap_or_default());
+        self.retries += 1;
         self.tell(&error);
         sleep_until(next.min(self.deadline)).await;
         if next > self.deadline { Err(error) } else { Ok(()) }
@@ -350,6 +352,7 @@ mod tests {
         let waits = conveyor_model::waits::Waits::default();
         client.set_waiting(waits.place());
         let mut tries = Tries::new(&client);
+        tries.policy = RETRY;
         for (after, ms, goes_on) in [
             ("soon", 100, true),
             ("-1", 200, true),

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result};
 use tokio::time::Instant;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(5), Duration::from_secs(2));
 /// Shorter trouble, such as a change of leader, is not logged.
 const LOGGED_AFTER: Duration = Duration::from_secs(2);
 /// How long [`briefly`] tries.
@@ -87,5 +87,5 @@ pub(super) async fn briefly<T, F: Future<Output = Result<T>>>(work: impl Fn() ->
 }
 
 fn pause_after(waited: Duration) -> Duration {
-    (waited / 2).clamp(FIRST_PAUSE, LONGEST_PAUSE)
+    RETRY.with_jitter(jitter_seed()).delay_after(waited)
 }

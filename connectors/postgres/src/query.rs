@@ -9,6 +9,7 @@ use std::time::Duration;
 use conveyor_connector_sdk::hash::hash;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::plan::Mode;
+use conveyor_model::retry::RetryPolicy;
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -293,7 +294,8 @@ impl Query<'_> {
             self.feed.server.waits(format_args!(
                 "open transactions may yet commit older rows (PostgreSQL's processes {processes})"
             ));
-            sleep((began.elapsed() / 2).clamp(Duration::from_millis(5), Duration::from_secs(1))).await;
+            let policy = RetryPolicy::new(Duration::from_millis(5), Duration::from_secs(1));
+            sleep(policy.delay_after(began.elapsed())).await;
             let same = list(left.iter().filter_map(|row| row.get(0)).map(literal));
             left = self.connection.rows(&format!("{open} AND virtualxid IN ({same})")).await?;
         }

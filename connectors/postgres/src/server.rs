@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::tls::Tls;
+use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::secret::{SecretRef, Secrets as _};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result};
@@ -253,6 +254,8 @@ fn bad_url(why: &str) -> Error {
         .help("write `postgres://USER@HOST:PORT/DATABASE`, with `password: {secret: {env: NAME}}` and `tls` as settings of their own")
 }
 
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_millis(3200));
+
 /// The tries since something last worked.
 #[derive(Default)]
 pub(super) struct Outage {
@@ -273,7 +276,7 @@ impl Outage {
             tracing::warn!(%error, try_number = self.tries, "will try again");
         }
         server.waits(&error);
-        Ok(Duration::from_millis(50 << self.tries.min(6)))
+        Ok(RETRY.with_jitter(jitter_seed()).delay(self.tries - 1))
     }
 
     /// Something has worked.

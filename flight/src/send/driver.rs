@@ -1,7 +1,6 @@
 //! Keeps the stream of one channel open until the receiver has everything.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use arrow_flight::FlightData;
 use conveyor_proto::v1;
@@ -24,7 +23,8 @@ struct History {
     opened: bool,
     /// When the peer was last known to be there, in microseconds of the monotonic clock.
     alive_us: u64,
-    wait: Duration,
+    /// Since the last stream that was opened.
+    retries: u32,
 }
 
 /// Runs as a task beside its outlet, and outlives it until all is delivered.
@@ -58,7 +58,8 @@ impl Driver {
 
     async fn attempts(&self) {
         let now_us = || self.shared.clock.monotonic_us();
-        let mut history = History { opened: false, alive_us: now_us(), wait: self.settings.backoff_first };
+        let mut history = History { opened: false, alive_us: now_us(), retries: 0 };
+        let policy = self.settings.retry_policy();
         loop {
             match self.attempt(&mut history).await {
                 Verdict::Failed(failure) => return self.shared.fail(failure),
@@ -76,8 +77,8 @@ impl Driver {
                     }
                 }
             }
-            tokio::time::sleep(history.wait).await;
-            history.wait = (history.wait * 2).min(self.settings.backoff_most);
+            tokio::time::sleep(policy.delay(history.retries)).await;
+            history.retries = history.retries.saturating_add(1);
         }
     }
 
@@ -99,7 +100,7 @@ impl Driver {
             }
         };
         history.opened = true;
-        history.wait = self.settings.backoff_first;
+        history.retries = 0;
         self.shared.update(|state| state.linked(link));
         let ended = loop {
             match self.answer(&mut answers).await {

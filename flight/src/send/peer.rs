@@ -169,19 +169,19 @@ impl Credits {
         let settings = &self.way.settings;
         let now_us = || self.way.components.clock.monotonic_us();
         let mut alive_us = now_us();
-        let mut wait = settings.backoff_first;
+        let (policy, mut retries) = (settings.retry_policy(), 0);
         loop {
             let opened = self.receive(&mut alive_us).await;
             if opened {
-                wait = settings.backoff_first;
+                retries = 0;
             }
             if u128::from(now_us().saturating_sub(alive_us)) >= settings.gone_after.as_micros() {
                 let failure =
                     Failure::Closed(format!("{} sends no credits: it cannot be reached", self.way.address));
                 live(&self.outlets).iter().for_each(|shared| shared.fail(failure.clone()));
             }
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(settings.backoff_most);
+            tokio::time::sleep(policy.delay(retries)).await;
+            retries = retries.saturating_add(1);
         }
     }
 

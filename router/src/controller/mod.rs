@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use conveyor_model::level::FIRST;
 use conveyor_model::manifest::Manifests;
+use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::{Clock, PipelineId, Result};
 use conveyor_raft::{Changes, ReplicatedLog};
 use conveyor_store::Store;
@@ -29,7 +30,6 @@ use crate::hub::Leading;
 use crate::input::Input;
 use crate::logs::Logs;
 use crate::reconcile::wants_run;
-use crate::restarts::RestartBackoff;
 use crate::runner::{Event, RunId};
 use crate::sidecars::fleet::Lease;
 use crate::sidecars::{Fleet, Outboxes, SidecarLevels, StartupGrace};
@@ -217,8 +217,9 @@ impl Controller {
         u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
     }
 
-    fn pauses(&self) -> RestartBackoff {
-        RestartBackoff { base: self.world.settings.backoff, max: self.world.settings.backoff_max }
+    fn pauses(&self) -> RetryPolicy {
+        RetryPolicy::new(self.world.settings.backoff, self.world.settings.backoff_max)
+            .with_jitter(jitter_seed())
     }
 
     /// The parts of the world that an epoch's control loop touches.

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use conveyor_model::retry::RetryPolicy;
 use tokio::time::Instant;
 
 /// Time between the first questions to two routers. Two names may stand for one router, which would take the same sidecar twice: mostly the
@@ -22,14 +23,14 @@ struct Turn {
     at: Instant,
     asked_at: Option<Instant>,
     answers: bool,
-    pause: Duration,
+    retries: u32,
     /// Why it did not take this sidecar.
     why: Option<String>,
 }
 
 impl Turn {
     fn new(address: String, at: Instant) -> Self {
-        Self { address, at, asked_at: None, answers: true, pause: FIRST_PAUSE, why: None }
+        Self { address, at, asked_at: None, answers: true, retries: 0, why: None }
     }
 }
 
@@ -37,14 +38,18 @@ impl Turn {
 #[derive(Debug)]
 pub(super) struct Search {
     turns: Vec<Turn>,
+    policy: RetryPolicy,
 }
 
 impl Search {
     /// Asks these routers in this order, but last the one that was `lost`.
-    pub(super) fn new(now: Instant, mut routers: Vec<String>, lost: Option<&str>) -> Self {
+    pub(super) fn new(now: Instant, mut routers: Vec<String>, lost: Option<&str>, seed: Option<u64>) -> Self {
         routers.sort_by_key(|address| Some(address.as_str()) == lost);
         let turns = routers.into_iter().zip(0..).map(|(address, nth)| Turn::new(address, now + APART * nth));
-        Self { turns: turns.collect() }
+        Self {
+            turns: turns.collect(),
+            policy: RetryPolicy::new(FIRST_PAUSE, LONGEST_PAUSE).with_jitter(seed),
+        }
     }
 
     /// Those whose turn it is; they count as being asked until they answer.
@@ -65,8 +70,8 @@ impl Search {
     /// A router does not take this sidecar, and may have named the one that leads.
     pub(super) fn refused(&mut self, now: Instant, address: &str, why: String, leader: Option<String>) {
         if let Some(turn) = self.turns.iter_mut().find(|turn| turn.address == address) {
-            (turn.answers, turn.at, turn.why) = (true, now + turn.pause, Some(why));
-            turn.pause = (turn.pause * 2).min(LONGEST_PAUSE);
+            (turn.answers, turn.at, turn.why) = (true, now + self.policy.delay(turn.retries), Some(why));
+            turn.retries = turn.retries.saturating_add(1);
         }
         let Some(leader) = leader.filter(|leader| leader != address) else { return };
         match self.turns.iter_mut().find(|turn| turn.address == leader) {
@@ -100,7 +105,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_router_that_never_answers_keeps_no_other_waiting() {
         let began = Instant::now();
-        let mut search = Search::new(began, routers(), Some("a"));
+        let mut search = Search::new(began, routers(), Some("a"), None);
         assert_eq!(search.due(began), ["b"], "the lost one comes last");
         assert_eq!(search.due(began + APART), ["c"], "b has not answered, and is not waited for");
         assert_eq!(search.due(began + APART * 2), ["a"]);
@@ -120,7 +125,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_one_that_is_named_is_asked_at_once_but_not_without_end() {
         let now = Instant::now();
-        let mut search = Search::new(now, routers(), None);
+        let mut search = Search::new(now, routers(), None, None);
         assert_eq!(search.due(now), ["a"]);
         search.refused(now, "a", "it does not lead".into(), Some("c".into()));
         assert_eq!(search.due(now), ["c"]);

@@ -35,12 +35,9 @@ pub const fn on() -> bool {
 /// Outside of a simulation.
 #[cfg(feature = "simulation")]
 pub fn next() -> u64 {
-    let state = STATE.get().expect("only called in a simulation").wrapping_add(0x9E37_79B9_7F4A_7C15);
-    STATE.set(Some(state));
-    let mut z = state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
+    let state = STATE.get().expect("only called in a simulation");
+    STATE.set(Some(state.wrapping_add(crate::hash::GOLDEN_GAMMA)));
+    crate::hash::splitmix64(state)
 }
 
 /// A number below `n`, which is not 0.

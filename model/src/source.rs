@@ -225,11 +225,7 @@ impl SourceContext {
     /// Whether a split is this subtask's: a rule that every subtask can apply by itself, so that a split that appears while the source
     /// runs (a new partition, a new table) has one reader without an agreement. It depends on the split's id and the number of subtasks alone.
     pub fn takes(&self, split: &str) -> bool {
-        // FNV-1a, and then its upper half, which is mixed better.
-        let hash = split.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
-        });
-        (hash >> 32) % u64::from(self.parallelism.max(1)) == u64::from(self.subtask)
+        (crate::hash::fnv1a(split) >> 32) % u64::from(self.parallelism.max(1)) == u64::from(self.subtask)
     }
 }
 

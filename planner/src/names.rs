@@ -2,12 +2,8 @@
 
 /// Four hex digits of a hash (FNV-1a, fixed for all time: state is found by names made with it).
 pub(crate) fn short_hash(parts: &[&str]) -> String {
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-    for part in parts {
-        for byte in part.bytes().chain([0xff]) {
-            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        }
-    }
+    let bytes: Vec<u8> = parts.iter().flat_map(|part| part.bytes().chain([0xff])).collect();
+    let hash = conveyor_model::hash::fnv1a(bytes);
     let folded = (hash ^ (hash >> 32)) as u32;
     format!("{:04x}", (folded ^ (folded >> 16)) & 0xffff)
 }

@@ -41,7 +41,7 @@ use self::folder::Entry;
 pub(crate) use self::folder::version;
 use self::scan::Round;
 pub(crate) use self::scope::{Homes, Scope, places};
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 
 use self::past::Past;
 use self::pieces::Commits;
@@ -308,18 +308,18 @@ impl Watch {
 
     /// A file cannot be read as it is: it is told again when it changes.
     pub(crate) fn leaves(&self, url: &str) {
-        self.desk.aside.lock().insert(hash(url));
+        self.desk.aside.lock().insert(fnv1a(url));
     }
 
     /// It is read after all, and must stay as it is from now on.
     pub(crate) fn reads(&self, url: &str) {
-        self.desk.aside.lock().remove(&hash(url));
+        self.desk.aside.lock().remove(&fnv1a(url));
     }
 
     /// A file was read to its end.
     pub(crate) fn has_read(&self, url: &str, whole: Whole) {
         if self.key.lock().context.mode == Mode::Streaming {
-            self.desk.read.lock().push((hash(url), whole));
+            self.desk.read.lock().push((fnv1a(url), whole));
         }
     }
 

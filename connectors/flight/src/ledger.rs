@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Kind, Position, Positions, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,7 @@ pub(super) enum Verdict {
 /// Which of a source's subtasks takes what a producer puts.
 pub fn subtask_of(producer: &str, subtasks: u32) -> u32 {
     // Below a number of 32 bits.
-    (hash(producer) % u64::from(subtasks.max(1))) as u32
+    (fnv1a(producer) % u64::from(subtasks.max(1))) as u32
 }
 
 /// Which of a source's subtasks has these lines.

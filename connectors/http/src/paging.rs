@@ -1,7 +1,7 @@
 //! From one page of an API to the next.
 
-use conveyor_connector_sdk::hash::hash;
 use conveyor_connector_sdk::settings::Settings;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Result};
 use hyper::header::LINK;
 use reqwest::Url;
@@ -89,7 +89,7 @@ impl Paging {
         records: &Records,
         count: usize,
     ) -> Result<Option<Page>> {
-        let (url, content) = (page.url(&answer.url)?, Some(hash(&records.bytes)));
+        let (url, content) = (page.url(&answer.url)?, Some(fnv1a(&records.bytes)));
         if count > 0 && content == page.before {
             return Err(Error::bad_input(
                 "http-paging",

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use arrow::datatypes::{FieldRef, SchemaRef};
 use async_trait::async_trait;
-use conveyor_connector_sdk::hash::hash;
 use conveyor_connector_sdk::settings::Settings;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{Read, Source, SourceContext, Survival};
 use conveyor_model::waits::Waiting;
@@ -93,7 +93,7 @@ impl Config {
     pub(super) fn open(self, context: SourceContext, columns: Columns) -> Result<Box<dyn Source>> {
         let fresh = || State { cursor: self.first_cursor(), ..State::default() };
         let mut state = restored(&context.restore, SPLIT)?.unwrap_or_else(fresh);
-        let settings = hash(route(&context.config));
+        let settings = fnv1a(route(&context.config));
         if state.settings != settings || self.paging.as_ref().is_some_and(|paging| !paging.resume) {
             (state.next, state.settings) = (None, settings);
         }

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use conveyor_connector_sdk::hash::hash;
 use conveyor_connector_sdk::settings::Settings;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::retry::RetryPolicy;
 use conveyor_model::{Error, Result};
@@ -158,7 +158,7 @@ impl Query<'_> {
         let mut rows =
             self.connection.stream(&format!("SELECT {} FROM {}", names(&self.columns), self.from)).await?;
         let hash_of = |row: &tokio_postgres::SimpleQueryRow| {
-            (0..row.len()).fold(0, |all: u64, at| hash((all ^ row.get(at).map_or(0, hash)).to_le_bytes()))
+            (0..row.len()).fold(0, |all: u64, at| fnv1a((all ^ row.get(at).map_or(0, hash)).to_le_bytes()))
         };
         let mut skipped = 0_u64;
         for _ in 0..self.feed.rows {
@@ -184,7 +184,7 @@ impl Query<'_> {
     async fn follow(&mut self, column: &str) -> Result<()> {
         let digest = digest(if self.settings.key.is_empty() { &self.columns } else { &self.settings.key });
         // Digests of other columns say nothing of the rows that were read.
-        let digest_of = hash(&digest);
+        let digest_of = fnv1a(&digest);
         if std::mem::replace(&mut self.at.digest_of, digest_of) != digest_of && !self.at.seen.is_empty() {
             tracing::warn!(
                 "the query's columns have changed: the rows with the last value of `incremental` are read again"

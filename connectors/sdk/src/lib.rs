@@ -4,7 +4,6 @@
 
 #[cfg(feature = "conformance")]
 pub mod conformance;
-pub mod hash;
 pub mod plain;
 pub mod reread;
 pub mod settings;

@@ -6,8 +6,8 @@
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
-use conveyor_connector_sdk::hash::hash;
 use conveyor_model::Result;
+use conveyor_model::hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
 use super::identity::GONE;
@@ -172,7 +172,7 @@ pub(crate) async fn of_columns(split: &Split, config: &SourceConfig) -> Option<C
 /// The sum of a file's bytes, or its store's tag; `None` where it would take too long.
 async fn sum_of_file(file: &SourceFile) -> Result<Option<u64>> {
     if !file.store.local {
-        return Ok(file.etag.as_ref().map(|tag| hash(tag) & PRIME));
+        return Ok(file.etag.as_ref().map(|tag| fnv1a(tag) & PRIME));
     }
     match file.size > LONGEST {
         true => Ok(None),
@@ -268,11 +268,11 @@ pub(crate) fn twins(url: &str) -> Vec<u64> {
 
 /// What a file is known by among others: its content and its name.
 pub(crate) fn number_of(url: &str, sum: u64) -> u64 {
-    number(hash(last_name(url)), sum)
+    number(fnv1a(last_name(url)), sum)
 }
 
 fn number(name: u64, sum: u64) -> u64 {
-    hash([name.to_le_bytes(), sum.to_le_bytes()].concat())
+    fnv1a([name.to_le_bytes(), sum.to_le_bytes()].concat())
 }
 
 impl Whole {
@@ -280,7 +280,7 @@ impl Whole {
     pub(crate) fn read(at: &Progress, url: &str, config: &SourceConfig) -> Option<Self> {
         let is_text = matches!(config.format_of(url), Ok(FileFormat::Text(..)));
         let length = if is_text { at.next } else { at.size };
-        Some(Self { length, sum: at.content?.whole()?, name: hash(last_name(url)) })
+        Some(Self { length, sum: at.content?.whole()?, name: fnv1a(last_name(url)) })
             .filter(|_| at.total.is_none())
     }
 
@@ -291,12 +291,12 @@ impl Whole {
 
     /// The same under another name.
     pub(crate) fn at(self, url: &str) -> Self {
-        Self { name: hash(last_name(url)), ..self }
+        Self { name: fnv1a(last_name(url)), ..self }
     }
 
     /// Whether it has this name.
     pub(crate) fn is_called(&self, url: &str) -> bool {
-        self.name == hash(last_name(url))
+        self.name == fnv1a(last_name(url))
     }
 
     /// Whether a file holds the same, and nothing else. False also where it cannot be read.

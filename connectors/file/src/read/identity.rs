@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Kind, Result};
 use serde::{Deserialize, Serialize};
 
@@ -35,12 +35,12 @@ pub(crate) struct Digest {
 impl Digest {
     /// `None` without any bytes.
     fn of(bytes: &[u8]) -> Option<Self> {
-        (!bytes.is_empty()).then(|| Digest { bytes: bytes.len() as u64, hash: hash(bytes) })
+        (!bytes.is_empty()).then(|| Digest { bytes: bytes.len() as u64, hash: fnv1a(bytes) })
     }
 
     /// Whether it is one of these bytes, of which there must be enough.
     fn fits(&self, bytes: Option<&[u8]>) -> bool {
-        bytes.is_some_and(|bytes| hash(bytes) == self.hash)
+        bytes.is_some_and(|bytes| fnv1a(bytes) == self.hash)
     }
 }
 
@@ -166,7 +166,7 @@ async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {
     let head = head.map(|print| (print, 0));
     let tail = tail.filter(|print| print.bytes <= at.next).map(|print| (print, at.next - print.bytes));
     for (print, from) in tail.into_iter().chain(head) {
-        if hash(&chunks::get(file, from..from + print.bytes, true).await?) != print.hash {
+        if fnv1a(&chunks::get(file, from..from + print.bytes, true).await?) != print.hash {
             return Ok(false);
         }
     }
@@ -242,7 +242,7 @@ pub(crate) async fn is_copy(file: &SourceFile, other: &SourceFile, at: &Progress
     };
     let copied = async {
         let last = file.size.saturating_sub(TAIL)..file.size;
-        Ok(hash(&chunks::get(file, 0..head.bytes, true).await?) == head.hash
+        Ok(fnv1a(&chunks::get(file, 0..head.bytes, true).await?) == head.hash
             && chunks::get(file, last.clone(), true).await? == chunks::get(other, last, true).await?)
     };
     unless_gone(copied.await, false)

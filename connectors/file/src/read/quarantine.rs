@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use conveyor_connector_sdk::hash::hash;
 use conveyor_formats::TextFormat;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::SetAside;
 use conveyor_model::{Error, Kind, Positions, Result, SplitState};
@@ -42,7 +42,7 @@ impl Quarantine {
 
     /// The file whose URL has this hash is away. Returns its URL if it was set aside.
     pub(crate) fn gone(&mut self, name: u64) -> Option<Arc<str>> {
-        let url = self.files.keys().find(|url| hash(&***url) == name).cloned()?;
+        let url = self.files.keys().find(|url| fnv1a(&***url) == name).cloned()?;
         self.remove(&url);
         Some(url)
     }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Position, Positions, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +69,7 @@ impl Split {
 
     /// Whether this subtask reads it.
     pub(crate) fn belongs_to(&self, subtask: u32, parallelism: u32) -> bool {
-        hash(self.file.url.as_bytes()).wrapping_add(self.number) % u64::from(parallelism.max(1))
+        fnv1a(self.file.url.as_bytes()).wrapping_add(self.number) % u64::from(parallelism.max(1))
             == u64::from(subtask)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Positions, SplitState};
 
 use super::past::{Past, Reach};
@@ -71,7 +71,7 @@ impl Done {
         named.sort_unstable();
         for (_, id) in named.iter().filter(|(_, id)| !listed.contains(&**id)) {
             if Progress::read(id, &positions[id]).is_ok_and(|at| !at.gone) {
-                self.left_over_stop.insert(hash(id));
+                self.left_over_stop.insert(fnv1a(id));
             }
             mark_gone(id, positions);
         }
@@ -85,17 +85,17 @@ impl Done {
 
     /// A file went away before it was begun.
     pub(crate) fn miss(&mut self, url: &str) {
-        self.missed.insert(hash(url));
+        self.missed.insert(fnv1a(url));
     }
 
     /// Whether it did.
     pub(crate) fn misses(&self, url: &str) -> bool {
-        self.missed.contains(&hash(url))
+        self.missed.contains(&fnv1a(url))
     }
 
     /// It is read after all.
     pub(crate) fn reads(&mut self, url: &str) {
-        self.missed.remove(&hash(url));
+        self.missed.remove(&fnv1a(url));
     }
 
     /// Files that are to be read, all that were changed before `until_us`.
@@ -112,7 +112,7 @@ impl Done {
         for file in files {
             self.before_us = self.before_us.min(file.changed_us);
             if file.changed_us >= self.until_us {
-                self.newest.insert(hash(&*file.url), file.changed_us);
+                self.newest.insert(fnv1a(&*file.url), file.changed_us);
             }
         }
     }
@@ -137,7 +137,7 @@ impl Done {
             let Some(url) = self.named.front().filter(|_| self.folds && self.named.len() > keep) else {
                 return;
             };
-            if self.newest.contains_key(&hash(url)) {
+            if self.newest.contains_key(&fnv1a(url)) {
                 self.named.rotate_left(1);
                 continue;
             }
@@ -146,7 +146,7 @@ impl Done {
                     return;
                 };
                 self.past.reach(then.event_time_max_us);
-                let left = self.left_over_stop.remove(&hash(url));
+                let left = self.left_over_stop.remove(&fnv1a(url));
                 match Progress::read(url, state) {
                     Ok(progress) if !progress.gone => {
                         let sum = progress.content.and_then(Content::whole);
@@ -175,7 +175,7 @@ impl Done {
         }
         let mut ids: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         for id in positions.keys() {
-            ids.entry(hash(url_of(id))).or_default().push(id.clone());
+            ids.entry(fnv1a(url_of(id))).or_default().push(id.clone());
         }
         let mut lost = Vec::new();
         for (gone, content) in news.gone.iter().filter(|(gone, _)| !self.missed.contains(&gone.name)) {
@@ -188,7 +188,7 @@ impl Done {
         for moved in &news.moved {
             let file = &moved.file;
             let now = Known {
-                name: hash(&*file.url),
+                name: fnv1a(&*file.url),
                 version: version(file.size, file.modified_us),
                 node: file.node,
             };
@@ -220,7 +220,7 @@ impl Done {
 
 /// What a file is known by of which this is remembered.
 fn known(url: &str, progress: &Progress) -> Known {
-    Known { name: hash(url), version: version(progress.size, progress.modified_us), node: progress.node }
+    Known { name: fnv1a(url), version: version(progress.size, progress.modified_us), node: progress.node }
 }
 
 /// Notes in the position of a file that was read whether it is away: then what comes under its name may be another one.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Positions, Result};
@@ -71,11 +71,11 @@ impl Round {
         {
             return Err(not_found(&url));
         }
-        let mut begun: BTreeSet<u64> = named.keys().map(|id| hash(url_of(id))).collect();
+        let mut begun: BTreeSet<u64> = named.keys().map(|id| fnv1a(url_of(id))).collect();
         // What was set aside is looked at as if it had just come.
         named.retain(|id, state| !is_unread(id, state));
         let named = settle(named, &changes.come, &self.scope, &self.config).await?;
-        begun.extend(named.keys().map(|id| hash(url_of(id))));
+        begun.extend(named.keys().map(|id| fnv1a(url_of(id))));
         let (mut wanted, others): (Vec<Found>, Vec<Found>) =
             changes.come.into_iter().partition(|found| begun.contains(&found.known.name));
         summaries.follow(&self.scope, &self.paths);
@@ -106,7 +106,7 @@ impl Round {
     fn learn(&mut self, named: &Positions) {
         for (id, state) in named.iter().filter(|(id, state)| state.done && !id.contains('#')) {
             let whole = Progress::read(id, state).ok().and_then(|at| Whole::read(&at, id, &self.config));
-            whole.into_iter().for_each(|whole| self.memory.learn(hash(id), whole));
+            whole.into_iter().for_each(|whole| self.memory.learn(fnv1a(id), whole));
         }
     }
 
@@ -114,7 +114,7 @@ impl Round {
     fn miss(&mut self, named: &Positions, there: BTreeSet<u64>) {
         for (id, state) in named.iter().filter(|(id, state)| state.done && !id.contains('#')) {
             let Ok(at) = Progress::read(id, state) else { continue };
-            let known = Known { name: hash(id), version: version(at.size, at.modified_us), node: at.node };
+            let known = Known { name: fnv1a(id), version: version(at.size, at.modified_us), node: at.node };
             if !there.contains(&known.name) {
                 self.memory.lose(known, self.owner(&known));
             }
@@ -133,7 +133,7 @@ impl Round {
     ) -> Result<(Vec<Arc<SourceFile>>, Positions)> {
         let (mut changes, error) = self.look().await;
         error.map_or(Ok(()), Err)?;
-        let named: BTreeSet<u64> = named.keys().map(|id| hash(url_of(id))).collect();
+        let named: BTreeSet<u64> = named.keys().map(|id| fnv1a(url_of(id))).collect();
         changes.come.retain(|found| !named.contains(&found.known.name));
         summaries.follow(&self.scope, &self.paths);
         let before = self.read_before(secrets, &summaries, &changes.come, &named).await?;

@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path as FsPath;
 use std::time::UNIX_EPOCH;
 
-use conveyor_connector_sdk::hash::hash;
 use conveyor_model::Result;
+use conveyor_model::hash::fnv1a;
 use object_store::path::Path;
 
 use super::census::Birth;
@@ -133,14 +133,14 @@ impl Entry {
 
     /// What it is known by.
     pub(super) fn known(&self, url: &str) -> Known {
-        Known { name: hash(url), version: version(self.size, self.modified_us), node: self.node() }
+        Known { name: fnv1a(url), version: version(self.size, self.modified_us), node: self.node() }
     }
 
     /// A number of the disk is given anew when its file is gone, and tells one only together with its birth.
     fn node(&self) -> u64 {
         match self.born_us {
             0 => 0,
-            born => hash([self.inode.to_le_bytes(), born.to_le_bytes()].concat()) >> 32,
+            born => fnv1a([self.inode.to_le_bytes(), born.to_le_bytes()].concat()) >> 32,
         }
     }
 
@@ -164,7 +164,7 @@ impl Entry {
 
 /// What tells one content of a name from another.
 pub(crate) fn version(size: u64, modified_us: i64) -> u64 {
-    hash([size.to_le_bytes(), modified_us.to_le_bytes()].concat())
+    fnv1a([size.to_le_bytes(), modified_us.to_le_bytes()].concat())
 }
 
 /// Reads a folder; `None` if there is none.

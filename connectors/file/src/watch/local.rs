@@ -156,7 +156,7 @@ impl Local {
                 changes.compare(before, found(known, parent.into(), entry));
             }
             None => {
-                let name = conveyor_connector_sdk::hash::hash(&*url);
+                let name = conveyor_model::hash::fnv1a(&*url);
                 changes.gone.extend(folder.files.remove(&name).map(|held| known_as(name, held)));
             }
         }

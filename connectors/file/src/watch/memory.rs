@@ -4,7 +4,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 
 use super::past::Group;
 use super::sketch::Known;
@@ -122,7 +122,7 @@ impl Memory {
     /// The same by content, for a file that is whole: one that was away and has another date, or was compressed, or lies on another disk.
     pub(super) async fn is_back(&mut self, file: &Arc<SourceFile>, config: &SourceConfig) -> Option<Moved> {
         let version = super::version(file.size, file.modified_us);
-        let names = [hash(&*file.url)].into_iter().chain(twins(&file.url));
+        let names = [fnv1a(&*file.url)].into_iter().chain(twins(&file.url));
         let others = [self.by_version.get(&version), self.by_node.get(&file.node)];
         let names: Vec<u64> = names.chain(others.into_iter().flatten().copied()).collect();
         for name in names {
@@ -133,7 +133,7 @@ impl Memory {
                 && let Some((before, holder)) = self.take(name)
             {
                 let now = whole.at(&file.url);
-                self.contents.insert(hash(&*file.url), now);
+                self.contents.insert(fnv1a(&*file.url), now);
                 let content = Some((whole.number(), now.number()));
                 return Some(Moved { before, content, file: file.clone(), holder, was_away: true });
             }

@@ -211,7 +211,7 @@ impl Past {
             away: self.away.iter().map(|group| (group.files, group.sketch.stored())).collect(),
         };
         let position = serde_json::to_value(summary).expect("texts and numbers can be written as JSON");
-        let of = conveyor_connector_sdk::hash::hash(paths.join("\n")) >> 32;
+        let of = conveyor_model::hash::fnv1a(paths.join("\n")) >> 32;
         let state = SplitState {
             position: Position(position),
             done: true,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Positions, Result, SplitState};
 
 use super::done::take;
@@ -66,7 +66,7 @@ pub(crate) async fn settle(
     let mut here: Vec<(String, &Found)> = Vec::new();
     let mut lost = Vec::new();
     for url in urls {
-        match by_name.get(&hash(&url)) {
+        match by_name.get(&fnv1a(&url)) {
             Some(found) => here.push((url, found)),
             None => lost.push(url),
         }
@@ -86,7 +86,7 @@ pub(crate) async fn settle(
                     && version(at.size, at.modified_us) == found.known().version
             })
         };
-        if hash(&url) == found.known().name && known.get_key_value(&url).is_some_and(is_same) {
+        if fnv1a(&url) == found.known().name && known.get_key_value(&url).is_some_and(is_same) {
             continue;
         }
         let (file, states) = (found.file(), take(&mut known, &url));

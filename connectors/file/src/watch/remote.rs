@@ -122,7 +122,7 @@ impl Remote {
 impl Found {
     fn object(store: &Arc<Store>, file: &SourceFile) -> Self {
         let known = super::Known {
-            name: conveyor_connector_sdk::hash::hash(&*file.url),
+            name: conveyor_model::hash::fnv1a(&*file.url),
             version: super::version(file.size, file.modified_us),
             node: 0,
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::SourceContext;
@@ -132,7 +132,7 @@ impl Round {
             match self.memory.is_back(&file, &self.config).await {
                 Some(moved) => told.moved.push(self.held(moved)),
                 None => {
-                    if self.memory.replaces(hash(&*file.url)) {
+                    if self.memory.replaces(fnv1a(&*file.url)) {
                         tell_replaced(&file.url);
                     }
                     told.come.push(file);
@@ -153,7 +153,7 @@ impl Round {
         gone.append(&mut self.leaving);
         if !gone.is_empty() {
             let mut twins: BTreeSet<u64> = self.young.iter().flat_map(|found| twins(&found.url())).collect();
-            come.iter().for_each(|file| _ = twins.remove(&hash(&*file.url)));
+            come.iter().for_each(|file| _ = twins.remove(&fnv1a(&*file.url)));
             let stays = |name| {
                 twins.contains(&name) && self.memory.replaces(name) && self.memory.content(name).is_some()
             };
@@ -257,7 +257,7 @@ impl Round {
 
     /// Notes who remembers a file under its new name.
     fn held(&mut self, moved: Moved) -> Moved {
-        let known = Known { name: hash(&*moved.file.url), version: 0, node: 0 };
+        let known = Known { name: fnv1a(&*moved.file.url), version: 0, node: 0 };
         self.holders.remove(&moved.before.name);
         let holder = moved.holder.unwrap_or(self.owner(&known));
         self.holders.insert(known.name, holder);
@@ -364,12 +364,12 @@ impl Round {
         let mut unread = Vec::new();
         for (subtask, news) in self.desk.news.lock().iter_mut() {
             let own = |file: &&Arc<SourceFile>| {
-                in_pieces(file) || hash(&*file.url) % parallelism == u64::from(*subtask)
+                in_pieces(file) || fnv1a(&*file.url) % parallelism == u64::from(*subtask)
             };
             let before = news.len();
             for known in told.gone.iter().filter(|known| self.holder(known) == *subtask) {
                 // Nobody has heard of it yet.
-                let new = news.come.iter().position(|file| hash(&*file.url) == known.name);
+                let new = news.come.iter().position(|file| fnv1a(&*file.url) == known.name);
                 match new {
                     Some(at) => {
                         news.come.remove(at);
@@ -383,7 +383,7 @@ impl Round {
             }
             news.come.extend(told.come.iter().filter(own).cloned());
             let held =
-                |file: &SourceFile| in_pieces(file) || self.holders.get(&hash(&*file.url)) == Some(subtask);
+                |file: &SourceFile| in_pieces(file) || self.holders.get(&fnv1a(&*file.url)) == Some(subtask);
             news.moved.extend(
                 told.moved
                     .iter()

@@ -6,6 +6,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use conveyor_model::hash::splitmix64;
 
 /// Parts of the table; each file is in one cell of each.
 const PARTS: usize = 4;
@@ -54,14 +55,6 @@ pub(crate) struct Difference {
     pub(crate) less: Vec<Known>,
 }
 
-/// Spreads the bits of a number (splitmix64).
-fn mix(number: u64) -> u64 {
-    let x = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    x ^ (x >> 31)
-}
-
 impl Known {
     /// What is known by one number alone.
     pub(crate) fn of_number(number: u64) -> Self {
@@ -70,15 +63,15 @@ impl Known {
 
     /// The file of its disk, whatever its name; `None` where that is not told.
     pub(crate) fn by_node(&self) -> Option<Self> {
-        (self.node != 0).then(|| Self::of_number(mix(self.node ^ mix(self.version))))
+        (self.node != 0).then(|| Self::of_number(splitmix64(self.node ^ splitmix64(self.version))))
     }
 
     fn key(&self) -> u64 {
-        mix(self.name ^ mix(self.version))
+        splitmix64(self.name ^ splitmix64(self.version))
     }
 
     fn check(&self) -> u32 {
-        (mix(self.key()) >> 32) as u32
+        (splitmix64(self.key()) >> 32) as u32
     }
 
     fn cells(&self) -> [usize; PARTS] {
@@ -212,7 +205,7 @@ mod tests {
     use super::*;
 
     fn file(n: u64) -> Known {
-        Known { name: mix(n), version: mix(n + 1_000_000), node: n }
+        Known { name: splitmix64(n), version: splitmix64(n + 1_000_000), node: n }
     }
 
     #[test]

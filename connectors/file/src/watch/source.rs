@@ -445,7 +445,7 @@ impl Source for FileSource {
 
 /// Whether a subtask is the one for a whole file.
 fn owns(context: &SourceContext, id: &str) -> bool {
-    conveyor_connector_sdk::hash::hash(url_of(id)) % u64::from(context.parallelism.max(1))
+    conveyor_model::hash::fnv1a(url_of(id)) % u64::from(context.parallelism.max(1))
         == u64::from(context.subtask)
 }
 

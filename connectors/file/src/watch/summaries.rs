@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Kind, Positions, Result, SplitState};
 
 use super::past::{FEW, Group, ID, Past, Reach, Summary};
@@ -285,7 +285,7 @@ fn known_at(file: &Found, homes: &Homes) -> Known {
         let rest = url.strip_prefix(&**now).filter(|rest| rest.starts_with('/'));
         rest.map(|rest| format!("{was}{rest}"))
     });
-    before.map_or(known, |url| Known { name: hash(url), ..known })
+    before.map_or(known, |url| Known { name: fnv1a(url), ..known })
 }
 
 fn sum_of(files: &[Known], read: &[bool]) -> Sketch {

@@ -16,8 +16,8 @@
 //! out/_conveyor/turn-86d0819f3ac2d01e                       while a sink adds its rows to the one file: which sink; hash of the file's name
 //! ```
 
-use conveyor_connector_sdk::hash::hash;
 use conveyor_model::dead_letter::REPLAY;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::sink::SinkContext;
 use conveyor_model::{Epoch, Incarnation};
 
@@ -61,7 +61,7 @@ impl Layout {
         escape(&context.name, &mut end);
         let start = replay.strip_suffix(&*end).unwrap_or(&replay);
         let start = start.strip_prefix(RESERVED).unwrap_or(start).trim_start_matches('/').to_owned();
-        let tag = hash(format!("{}/{}", context.pipeline, context.name)) >> 32;
+        let tag = fnv1a(format!("{}/{}", context.pipeline, context.name)) >> 32;
         Self {
             home: home(&context.pipeline.name),
             replayed: context.pipeline.name.split_once(REPLAY).map(|(of, _)| home(of)),
@@ -131,7 +131,7 @@ impl Layout {
 
     /// What says that a replay was the first to make the one file of this name, for the pipeline whose dead letters it has replayed.
     pub(crate) fn made(&self, name: &str) -> String {
-        format!("{}/made-{:016x}", self.replayed.as_ref().unwrap_or(&self.home), hash(name))
+        format!("{}/made-{:016x}", self.replayed.as_ref().unwrap_or(&self.home), fnv1a(name))
     }
 
     /// Whether this is a replay.
@@ -175,7 +175,7 @@ impl Layout {
 
     /// What a sink holds while it adds its rows to the one file of this name.
     pub(crate) fn turn(name: &str) -> String {
-        format!("{RESERVED}/turn-{:016x}", hash(name))
+        format!("{RESERVED}/turn-{:016x}", fnv1a(name))
     }
 
     /// Who this sink is, among all that write here.

@@ -56,7 +56,7 @@ pub(super) fn parts(split: &str) -> (&str, i32) {
 /// The subtask that reads a split. Partitions go round, so that a few of them are spread evenly, too.
 pub(super) fn reader(split: &str, parallelism: u32) -> u32 {
     let (topic, partition) = parts(split);
-    ((conveyor_connector_sdk::hash::hash(topic) >> 32).wrapping_add(partition as u64)
+    ((conveyor_model::hash::fnv1a(topic) >> 32).wrapping_add(partition as u64)
         % u64::from(parallelism.max(1))) as u32
 }
 

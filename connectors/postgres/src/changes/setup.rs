@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_connector_sdk::hash::hash;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::SourceContext;
 use conveyor_model::{Error, Kind, Result};
@@ -222,7 +222,7 @@ fn slot_name(context: &SourceContext, server: &Server) -> String {
     format!(
         "conveyor_{:.45}_{:08x}",
         readable.replace(|c: char| !c.is_ascii_alphanumeric(), "_"),
-        hash(whole) as u32
+        fnv1a(whole) as u32
     )
 }
 

@@ -1,8 +1,8 @@
 //! The sink's own tables in the database: the ledger, and the rows that were refused when it was too late for a dead letter.
 
 use arrow::array::{Array, RecordBatch};
-use conveyor_connector_sdk::hash::hash;
 use conveyor_connector_sdk::staged::Entry;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Epoch, PipelineId, Result};
 use serde_json::Value;
@@ -149,5 +149,5 @@ impl Ledger {
 }
 
 fn lock(table: &TableName) -> i64 {
-    (hash(format!("conveyor {table}")) >> 1) as i64
+    (fnv1a(format!("conveyor {table}")) >> 1) as i64
 }

@@ -9,8 +9,8 @@ use conveyor_model::secret::{SecretRef, Secrets as _};
 use conveyor_model::{Error, Result};
 use conveyor_objects::EnvSecrets;
 
-use super::patience::Patience;
 use super::registry::RegistryConfig;
+use super::retry::Retry;
 use super::wire::is_topic_name;
 
 /// How a cluster is reached.
@@ -169,8 +169,8 @@ impl Connection {
         }
     }
 
-    pub(super) fn patience(&self) -> Patience {
-        Patience::new(self.retry_timeout.as_millis() as u64)
+    pub(super) fn retry(&self) -> Retry {
+        Retry::new(self.retry_timeout.as_millis() as u64)
     }
 }
 

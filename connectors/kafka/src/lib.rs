@@ -4,8 +4,8 @@
 //! registry. Guarantees and rights are in `docs/systems/kafka.md`, the reasons in ADR 20.
 
 mod config;
-mod patience;
 mod registry;
+mod retry;
 mod sink;
 mod source;
 mod values;

@@ -113,14 +113,14 @@ impl Registry {
     /// The id of a schema under a subject. It is looked up first, which needs no right to write.
     pub(super) async fn register(&self, subject: &str, kind: &str, schema: &str) -> Result<u32> {
         let body = json!({"schema": schema, "schemaType": kind});
-        if let Some(Id { id }) = self.ask(&["subjects", subject], Some(&body)).await? {
+        if let Some(Id { id }) = self.request(&["subjects", subject], Some(&body)).await? {
             return Ok(id);
         }
         self.check_readers(subject, kind, schema).await?;
-        let registered = self.ask(&["subjects", subject, "versions"], Some(&body)).await?;
+        let registered = self.request(&["subjects", subject, "versions"], Some(&body)).await?;
         registered
             .map(|Id { id }| id)
-            .ok_or_else(|| self.strange("it does not find a schema that is being registered"))
+            .ok_or_else(|| self.bad_response("it does not find a schema that is being registered"))
     }
 
     /// Fails if the subject's newest version rules out this schema. Registers nothing.
@@ -187,10 +187,10 @@ impl Registry {
     }
 
     /// `None` only if the registry itself says that there is no such thing: the 404 of a wrong URL must not reject records.
-    async fn ask<T: DeserializeOwned>(&self, path: &[&str], body: Option<&Value>) -> Result<Option<T>> {
+    async fn request<T: DeserializeOwned>(&self, path: &[&str], body: Option<&Value>) -> Result<Option<T>> {
         let (status, bytes) = self.exchange(path, body).boxed().await?;
         if status == 200 {
-            return serde_json::from_slice(&bytes).map(Some).map_err(|e| self.strange(&e.to_string()));
+            return serde_json::from_slice(&bytes).map(Some).map_err(|e| self.bad_response(&e.to_string()));
         }
         let answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         let said = format!("status {status} {:.500}", answer["message"].as_str().unwrap_or_default());
@@ -208,8 +208,8 @@ impl Registry {
                 let subject = path.iter().skip_while(|part| **part != "subjects").nth(1);
                 Err(incompatible(subject.unwrap_or(&"")).because(said))
             }
-            408 | 429 | 500.. => Err(self.away().because(said)),
-            _ => Err(self.strange(&said)),
+            408 | 429 | 500.. => Err(self.unavailable().because(said)),
+            _ => Err(self.bad_response(&said)),
         }
     }
 
@@ -229,18 +229,18 @@ impl Registry {
             (None, Some(token)) => request.bearer_auth(token),
             (None, None) => request,
         };
-        let away = |error: reqwest::Error| self.away().because(error.without_url());
-        let (mut answer, mut bytes) = (request.send().await.map_err(away)?, Vec::new());
-        while let Some(chunk) = answer.chunk().await.map_err(away)? {
+        let unavailable = |error: reqwest::Error| self.unavailable().because(error.without_url());
+        let (mut answer, mut bytes) = (request.send().await.map_err(unavailable)?, Vec::new());
+        while let Some(chunk) = answer.chunk().await.map_err(unavailable)? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > MAX_ANSWER {
-                return Err(self.strange("the answer is too long"));
+                return Err(self.bad_response("the answer is too long"));
             }
         }
         Ok((answer.status().as_u16(), bytes))
     }
 
-    fn away(&self) -> Error {
+    fn unavailable(&self) -> Error {
         Error::new(
             Kind::Unavailable,
             "registry-unreachable",
@@ -249,7 +249,7 @@ impl Registry {
         .help("check that it runs, and `registry.url`")
     }
 
-    fn strange(&self, cause: &str) -> Error {
+    fn bad_response(&self, cause: &str) -> Error {
         Error::bad_input("registry-answer", format!("{} does not answer as a schema registry does", self.url))
             .because(cause.to_owned())
             .help("check `registry.url`: `/subjects` must be right below it")

@@ -26,8 +26,8 @@ use self::config::SinkConfig;
 use self::ledger::Ledger;
 use self::target::Target;
 use super::config::invalid;
-use super::patience::briefly;
 use super::registry::Registry;
+use super::retry::retry_until_ready;
 use super::wire::Producer;
 
 /// Writes Kafka topics.
@@ -75,7 +75,7 @@ impl TypedSink for KafkaSink {
         let mut seen = Vec::new();
         target.ensure(true).await?;
         if let Some(name) = &config.topic {
-            seen.push(match briefly(|| target.packer(name)).await? {
+            seen.push(match retry_until_ready(|| target.packer(name)).await? {
                 Some(found) if found.rules.compacts && config.key.is_none() => {
                     return Err(invalid(format!("`{name}` is compacted and takes no record without a key"))
                         .help("set `key`"));
@@ -93,10 +93,10 @@ impl TypedSink for KafkaSink {
         }
         if request.delivery == Delivery::ExactlyOnce {
             let ledger = ledger(&target, &request.pipeline, &request.name);
-            briefly(|| ledger.ensure(true)).await?;
-            briefly(|| ledger.read()).await?;
+            retry_until_ready(|| ledger.ensure(true)).await?;
+            retry_until_ready(|| ledger.read()).await?;
             Producer::probe_topic(client, &ledger.topic).await?;
-            briefly(|| Producer::probe(client, &ledger.key)).await?;
+            retry_until_ready(|| Producer::probe(client, &ledger.key)).await?;
             seen.push(format!("transactions, with the ledger in `{}`", ledger.topic));
         } else {
             Producer::start(client.clone(), None).await?;

@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use self::config::SourceConfig;
 use self::rows::Rows;
 use super::config::topic_missing;
-use super::patience::briefly;
+use super::retry::retry_until_ready;
 use super::wire::Client;
 
 /// Reads Kafka topics.
@@ -84,7 +84,7 @@ impl TypedSource for KafkaSource {
                 let offsets: i64 = ranges.iter().map(|(_, first, end)| end - first).sum();
                 Ok(format!("may read `{name}` (partitions: {}, offsets: {offsets})", ranges.len()))
             };
-            seen.push(briefly(read).await?);
+            seen.push(retry_until_ready(read).await?);
         }
         seen.push(format!("brokers: {}", client.brokers()));
         seen.push(format!(

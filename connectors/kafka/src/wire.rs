@@ -12,8 +12,8 @@ mod topics;
 
 pub(super) use batch::{Outcome, ProducerId};
 pub(super) use client::Client;
-pub(super) use errors::{is_producer_ended, topic_away};
+pub(super) use errors::{is_producer_ended, topic_unavailable};
 pub(super) use hanging::OpenPartition;
-pub(super) use offsets::Mark;
-pub(super) use producer::{Packed, Producer};
-pub(super) use topics::{Rules, Topic, TopicId, is_topic_name, partition_of};
+pub(super) use offsets::OffsetSpec;
+pub(super) use producer::{PartitionBatch, Producer};
+pub(super) use topics::{Topic, TopicConfig, TopicId, is_topic_name, partition_of};

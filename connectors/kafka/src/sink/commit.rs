@@ -12,12 +12,12 @@ use conveyor_model::sink::{Committer, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result};
 
-use super::ledger::{Ledger, Noted};
+use super::ledger::{Ledger, LedgerRecord};
 use super::session::Session;
 use super::stored;
 use super::target::{Packers, Target};
-use crate::patience::{Patience, briefly};
-use crate::wire::{Packed, topic_away};
+use crate::retry::{Retry, retry_until_ready};
+use crate::wire::{PartitionBatch, topic_unavailable};
 
 /// What a transaction is for.
 #[derive(Clone, Copy)]
@@ -31,12 +31,12 @@ pub(super) struct Transactions {
     ledger: Ledger,
     context: SinkContext,
     staging: Arc<dyn Staging>,
-    patience: Patience,
+    retry: Retry,
     holder: Option<Holder>,
     /// The topics were made. One that is deleted later is not made again behind an operator's back.
     ensured: bool,
     /// A producer with what the ledger says. No other can change that without fencing this one.
-    session: Option<(Session, Noted)>,
+    session: Option<(Session, LedgerRecord)>,
 }
 
 impl Transactions {
@@ -47,15 +47,15 @@ impl Transactions {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Self {
-        let patience = target.config.connection.patience();
-        Self { target, ledger, context, staging, patience, holder: None, ensured: false, session: None }
+        let retry = target.config.connection.retry();
+        Self { target, ledger, context, staging, retry, holder: None, ensured: false, session: None }
     }
 
     async fn apply(&mut self, change: Change<'_>) -> Result<()> {
         while let Err(error) = self.attempt(change).await {
-            self.patience.pause(error).await?;
+            self.retry.pause(error).await?;
         }
-        self.patience.done();
+        self.retry.done();
         Ok(())
     }
 
@@ -63,11 +63,11 @@ impl Transactions {
         let session = self.session.take();
         if !self.ensured {
             self.target.ensure(false).await?;
-            briefly(|| self.ledger.ensure(false)).await?;
+            retry_until_ready(|| self.ledger.ensure(false)).await?;
             self.ensured = true;
         }
         let topic_id = self.topic_id().await?;
-        let (mut session, mut noted) = match session {
+        let (mut session, mut state) = match session {
             Some(session) => session,
             None => {
                 let mut reader = self.ledger.reader();
@@ -75,69 +75,69 @@ impl Transactions {
                 // A zombie stops here, before it aborts the transaction of its successor.
                 self.decide(&reader.committed()?, &topic_id, change)?;
                 let (topic, clock) = (self.target.config.topic.clone(), self.context.clock.clone());
-                let session = Session::start(reader, topic, clock, &mut self.patience).await?;
-                let noted = session.committed()?;
-                (session, noted)
+                let session = Session::start(reader, topic, clock, &mut self.retry).await?;
+                let state = session.committed()?;
+                (session, state)
             }
         };
-        if let Some(entry) = self.decide(&noted, &topic_id, change)? {
+        if let Some(entry) = self.decide(&state, &topic_id, change)? {
             if let Change::Commit(_, staged) = change {
                 self.send(&mut session, staged).await?;
             }
             // Asked again: it must name the topic that has got the last rows.
-            noted = Noted { entry, topic_id: self.topic_id().await? };
-            session.commit(&noted, &mut self.patience).await?;
+            state = LedgerRecord { entry, topic_id: self.topic_id().await? };
+            session.commit(&state, &mut self.retry).await?;
         }
-        self.session = Some((session, noted));
+        self.session = Some((session, state));
         Ok(())
     }
 
     /// The entry to write, unless the change is made already.
-    fn decide(&self, noted: &Noted, topic_id: &str, change: Change<'_>) -> Result<Option<Entry>> {
+    fn decide(&self, state: &LedgerRecord, topic_id: &str, change: Change<'_>) -> Result<Option<Entry>> {
         let entry = match change {
             Change::Commit(epoch, _) => {
-                return noted.entry.committed(epoch, self.context.incarnation, self.holder.as_ref());
+                return state.entry.committed(epoch, self.context.incarnation, self.holder.as_ref());
             }
-            Change::Claim(by) if is_gone(noted, topic_id) => Entry::default().claimed(by, ""),
+            Change::Claim(by) if is_gone(state, topic_id) => Entry::default().claimed(by, ""),
             Change::Claim(by) => {
-                noted.entry.claimed(by, "delete the sink's topic, or set another `transactionalIdPrefix`")
+                state.entry.claimed(by, "delete the sink's topic, or set another `transactionalIdPrefix`")
             }
         };
-        Ok(Some(entry.map_err(|e| e.in_split(self.ledger.place()))?).filter(|entry| *entry != noted.entry))
+        Ok(Some(entry.map_err(|e| e.in_split(self.ledger.place()))?).filter(|entry| *entry != state.entry))
     }
 
     /// Sends each staged part while the next is loaded.
     async fn send(&mut self, session: &mut Session, staged: &[StagedRef]) -> Result<()> {
-        let (mut known, mut loaded) = (Packers::new(), Vec::<Packed>::new());
+        let (mut known, mut loaded) = (Packers::new(), Vec::<PartitionBatch>::new());
         for part in staged {
             let (rows, ()) =
-                tokio::try_join!(self.staging.get(part), session.send(&loaded, &mut self.patience))?;
+                tokio::try_join!(self.staging.get(part), session.send(&loaded, &mut self.retry))?;
             loaded = self.target.fit(&stored::batches(&rows)?, &mut known).await?;
         }
-        session.send(&loaded, &mut self.patience).await
+        session.send(&loaded, &mut self.retry).await
     }
 
     async fn topic_id(&self) -> Result<String> {
         let Some(name) = &self.target.config.topic else { return Ok(String::new()) };
-        Ok(self.target.client.topic(name).await?.ok_or_else(|| topic_away(name))?.id_text())
+        Ok(self.target.client.topic(name).await?.ok_or_else(|| topic_unavailable(name))?.id_text())
     }
 }
 
 /// Whether the topic that an entry speaks of was deleted: a new one is a new target, free for any pipeline.
-fn is_gone(noted: &Noted, topic_id: &str) -> bool {
-    !noted.topic_id.is_empty() && noted.topic_id != topic_id
+fn is_gone(state: &LedgerRecord, topic_id: &str) -> bool {
+    !state.topic_id.is_empty() && state.topic_id != topic_id
 }
 
 #[async_trait]
 impl Committer for Transactions {
     async fn ledger(&mut self) -> Result<Option<Epoch>> {
-        let noted = briefly(|| self.ledger.read()).await?.unwrap_or_default();
-        let Some(name) = &self.target.config.topic else { return Ok(noted.entry.epoch) };
-        let topic_id = briefly(|| self.target.client.topic(name))
+        let state = retry_until_ready(|| self.ledger.read()).await?.unwrap_or_default();
+        let Some(name) = &self.target.config.topic else { return Ok(state.entry.epoch) };
+        let topic_id = retry_until_ready(|| self.target.client.topic(name))
             .await?
             .map(|topic| topic.id_text())
             .unwrap_or_default();
-        Ok(noted.entry.epoch.filter(|_| !is_gone(&noted, &topic_id)))
+        Ok(state.entry.epoch.filter(|_| !is_gone(&state, &topic_id)))
     }
 
     fn place(&self) -> Option<String> {
@@ -145,22 +145,22 @@ impl Committer for Transactions {
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {
-        let noted = briefly(|| self.ledger.read()).await?.unwrap_or_default();
-        let is_free = noted.entry.life.is_empty() || is_gone(&noted, &self.topic_id().await?);
-        Ok((!is_free).then_some(noted.entry.life))
+        let state = retry_until_ready(|| self.ledger.read()).await?.unwrap_or_default();
+        let is_free = state.entry.life.is_empty() || is_gone(&state, &self.topic_id().await?);
+        Ok((!is_free).then_some(state.entry.life))
     }
 
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         // Brokers that a start cannot reach are reported at once: an edit may have brought their new address.
-        briefly(|| self.target.client.topic(&self.ledger.topic)).await?;
+        retry_until_ready(|| self.target.client.topic(&self.ledger.topic)).await?;
         self.apply(Change::Claim(by)).await?;
         self.holder = Some(by.clone());
         Ok(())
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {
-        self.target.client.tell(&waiting);
-        self.patience.tell(waiting);
+        self.target.client.set_waiting(&waiting);
+        self.retry.set_waiting(waiting);
     }
 
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _last: bool) -> Result<()> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::history::{History, Status};
 use crate::wire::batch::{Builder, Content, NO_HEADERS, RawBatch};
 use crate::wire::codec::Codec;
-use crate::wire::{Client, Mark, Packed, TopicId, topic_away};
+use crate::wire::{Client, OffsetSpec, PartitionBatch, TopicId, topic_unavailable};
 
 /// Settings of a new ledger topic. All but the first only keep it short, as it is read whole at each start.
 const SETTINGS: [(&str, &str); 3] =
@@ -21,7 +21,7 @@ const STATUS_SUFFIX: &str = "#transaction/1";
 /// The value of a record.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Noted {
+pub(super) struct LedgerRecord {
     #[serde(flatten)]
     pub(super) entry: Entry,
     /// Of the sink's `topic` when this was written; empty where there is none.
@@ -36,16 +36,16 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Makes sure that the topic exists and keeps its records, or with `trial` that it could be made. "Not there" until brokers know it.
-    pub(super) async fn ensure(&self, trial: bool) -> Result<()> {
+    /// Makes sure that the topic exists and keeps its records, or with `validate_only` that it could be made. "Not there" until brokers know it.
+    pub(super) async fn ensure(&self, validate_only: bool) -> Result<()> {
         if self.client.topic(&self.topic).await?.is_none() {
             // Hosted clusters restrict the size of segments.
-            if self.client.create(&self.topic, Some(1), &SETTINGS, trial).await.is_err() {
-                self.client.create(&self.topic, Some(1), &SETTINGS[..1], trial).await?;
+            if self.client.create(&self.topic, Some(1), &SETTINGS, validate_only).await.is_err() {
+                self.client.create(&self.topic, Some(1), &SETTINGS[..1], validate_only).await?;
             }
-            return if trial { Ok(()) } else { Err(topic_away(&self.topic)) };
+            return if validate_only { Ok(()) } else { Err(topic_unavailable(&self.topic)) };
         }
-        if self.client.rules(&self.topic).await?.expires {
+        if self.client.topic_config(&self.topic).await?.expires {
             let why = format!(
                 "the topic `{}` removes old records, and an epoch that the ledger forgets is written twice",
                 self.topic
@@ -57,7 +57,7 @@ impl Ledger {
     }
 
     /// What is committed; `None` without the topic.
-    pub(super) async fn read(&self) -> Result<Option<Noted>> {
+    pub(super) async fn read(&self) -> Result<Option<LedgerRecord>> {
         let mut reader = self.reader();
         reader.try_catch_up().await?.then(|| reader.committed()).transpose()
     }
@@ -67,11 +67,11 @@ impl Ledger {
         Reader { ledger: self.clone(), history: History::default(), topic_id: None, offset: 0 }
     }
 
-    pub(super) fn record(&self, noted: &Noted, clock: &dyn Clock) -> Packed {
-        self.encode(&self.key, noted, clock)
+    pub(super) fn record(&self, state: &LedgerRecord, clock: &dyn Clock) -> PartitionBatch {
+        self.encode(&self.key, state, clock)
     }
 
-    pub(super) fn status_record(&self, status: &Status, clock: &dyn Clock) -> Packed {
+    pub(super) fn status_record(&self, status: &Status, clock: &dyn Clock) -> PartitionBatch {
         self.encode(&format!("{}{STATUS_SUFFIX}", self.key), status, clock)
     }
 
@@ -79,14 +79,14 @@ impl Ledger {
         format!("the key `{}` of the topic `{}`", self.key, self.topic)
     }
 
-    fn encode(&self, key: &str, value: &impl Serialize, clock: &dyn Clock) -> Packed {
+    fn encode(&self, key: &str, value: &impl Serialize, clock: &dyn Clock) -> PartitionBatch {
         let value = serde_json::to_vec(value).expect("numbers and text are JSON");
         let (mut batch, time_ms) = (Builder::with_capacity(0), clock.wall_us() / 1000);
         batch.push(Content { time_ms, key: Some(key.as_bytes()), value: Some(&value), headers: NO_HEADERS });
-        Packed { topic: self.topic.clone(), partition: 0, among: 0, batch: batch.finish(Codec::None) }
+        PartitionBatch { topic: self.topic.clone(), partition: 0, among: 0, batch: batch.finish(Codec::None) }
     }
 
-    fn decode(&self, value: &[u8]) -> Result<Noted> {
+    fn decode(&self, value: &[u8]) -> Result<LedgerRecord> {
         serde_json::from_slice(value).map_err(|e| {
             Error::new(
                 Kind::Corrupt,
@@ -111,21 +111,21 @@ pub(super) struct Reader {
 
 impl Reader {
     /// The last committed record that was read.
-    pub(super) fn committed(&self) -> Result<Noted> {
-        self.history.value.as_ref().map_or(Ok(Noted::default()), |value| self.ledger.decode(value))
+    pub(super) fn committed(&self) -> Result<LedgerRecord> {
+        self.history.value.as_ref().map_or(Ok(LedgerRecord::default()), |value| self.ledger.decode(value))
     }
 
     /// Reads to the end. A ledger that a broker does not know at the moment is never taken for an empty one.
     pub(super) async fn catch_up(&mut self) -> Result<()> {
-        self.try_catch_up().await?.then_some(()).ok_or_else(|| topic_away(&self.ledger.topic))
+        self.try_catch_up().await?.then_some(()).ok_or_else(|| topic_unavailable(&self.ledger.topic))
     }
 
     /// Whether the topic exists.
     async fn try_catch_up(&mut self) -> Result<bool> {
         let client = self.ledger.client.clone();
         let Some(topic) = client.topic(&self.ledger.topic).await? else { return Ok(false) };
-        let first = client.offsets(&topic, &[0], Mark::First).await?[0];
-        let end = client.offsets(&topic, &[0], Mark::End).await?[0];
+        let first = client.offsets(&topic, &[0], OffsetSpec::Earliest).await?[0];
+        let end = client.offsets(&topic, &[0], OffsetSpec::HighWatermark).await?[0];
         if self.topic_id != topic.id || !(first..=end).contains(&self.offset) {
             *self = Self { topic_id: topic.id, offset: first, ..self.ledger.reader() };
         }

@@ -5,25 +5,25 @@ use conveyor_model::dead_letter::RowError;
 use super::config::SinkConfig;
 use crate::wire::batch::{Builder, Content};
 use crate::wire::codec::Codec;
-use crate::wire::{Packed, Rules, Topic, partition_of};
+use crate::wire::{PartitionBatch, Topic, TopicConfig, partition_of};
 
 pub(super) struct Packer {
     pub(super) topic: Topic,
-    pub(super) rules: Rules,
+    pub(super) rules: TopicConfig,
     /// The id of the values' schema under this topic's subject.
     pub(super) schema_id: Option<u32>,
     /// Where records without a key go. It moves on with each of their batches.
     pub(super) turn: usize,
     codec: Codec,
     batch_bytes: usize,
-    /// For [`Packed::among`].
+    /// For [`PartitionBatch::among`].
     among: i32,
     open: Vec<Option<Builder>>,
     memory: usize,
 }
 
 impl Packer {
-    pub(super) fn new(config: &SinkConfig, topic: Topic, rules: Rules) -> Self {
+    pub(super) fn new(config: &SinkConfig, topic: Topic, rules: TopicConfig) -> Self {
         Self {
             codec: config.compression,
             batch_bytes: config.connection.properties.batch_bytes.min(rules.max_bytes),
@@ -47,7 +47,7 @@ impl Packer {
         &mut self,
         record: Content<'_>,
         partition: Option<i64>,
-        out: &mut Vec<Packed>,
+        out: &mut Vec<PartitionBatch>,
     ) -> Result<(), RowError> {
         let (name, count, size) = (&self.topic.name, self.open.len(), record.size_alone());
         if size > self.rules.max_bytes {
@@ -88,15 +88,15 @@ impl Packer {
     }
 
     /// Closes all batches.
-    pub(super) fn flush(&mut self, out: &mut Vec<Packed>) {
+    pub(super) fn flush(&mut self, out: &mut Vec<PartitionBatch>) {
         self.turn += usize::from(self.memory > 0);
         (0..self.open.len()).for_each(|at| self.close(at, out));
     }
 
-    fn close(&mut self, at: usize, out: &mut Vec<Packed>) {
+    fn close(&mut self, at: usize, out: &mut Vec<PartitionBatch>) {
         if let Some(open) = self.open[at].take() {
             self.memory -= open.memory();
-            out.push(Packed {
+            out.push(PartitionBatch {
                 topic: self.topic.name.clone(),
                 partition: at as i32,
                 among: self.among,

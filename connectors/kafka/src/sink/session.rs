@@ -9,9 +9,9 @@ use std::sync::Arc;
 use conveyor_model::{Clock, Error, Kind, Result};
 
 use super::history::{Partitions, Phase, Status};
-use super::ledger::{Noted, Reader};
-use crate::patience::Patience;
-use crate::wire::{OpenPartition, Outcome, Packed, Producer, ProducerId, is_producer_ended};
+use super::ledger::{LedgerRecord, Reader};
+use crate::retry::Retry;
+use crate::wire::{OpenPartition, Outcome, PartitionBatch, Producer, ProducerId, is_producer_ended};
 
 /// After any error it must be dropped.
 pub(super) struct Session {
@@ -34,46 +34,46 @@ impl Session {
         reader: Reader,
         topic: Option<String>,
         clock: Arc<dyn Clock>,
-        patience: &mut Patience,
+        retry: &mut Retry,
     ) -> Result<Self> {
         let (client, id) = (reader.ledger.client.clone(), reader.ledger.key.clone());
         let mut log = Log { reader, writer: Producer::plain(client.clone()), topic, clock };
-        match log.record_outcome(patience).await {
+        match log.record_outcome(retry).await {
             // Its epoch is over, so the coordinator cannot tell. The ledger may, after the fence.
             Err(error) if is_producer_ended(&error) => {}
             recorded => recorded?,
         }
         let mut session = Self { producer: Producer::start(client, Some(id)).await?, log };
-        session.settle(patience).await?;
+        session.settle(retry).await?;
         Ok(session)
     }
 
     /// The ledger's committed record.
-    pub(super) fn committed(&self) -> Result<Noted> {
+    pub(super) fn committed(&self) -> Result<LedgerRecord> {
         self.log.reader.committed()
     }
 
     /// Adds rows to the transaction.
-    pub(super) async fn send(&mut self, batches: &[Packed], patience: &mut Patience) -> Result<()> {
+    pub(super) async fn send(&mut self, batches: &[PartitionBatch], retry: &mut Retry) -> Result<()> {
         if !batches.is_empty() {
-            self.announce(batches, patience).await?;
+            self.announce(batches, retry).await?;
         }
-        self.producer.send(batches, patience).await
+        self.producer.send(batches, retry).await
     }
 
     /// Commits the rows with this record, and returns when every partition has the marker.
-    pub(super) async fn commit(&mut self, noted: &Noted, patience: &mut Patience) -> Result<()> {
-        self.announce(&[], patience).await?;
-        let record = self.log.reader.ledger.record(noted, &*self.log.clock);
-        self.producer.send(&[record], patience).await?;
+    pub(super) async fn commit(&mut self, state: &LedgerRecord, retry: &mut Retry) -> Result<()> {
+        self.announce(&[], retry).await?;
+        let record = self.log.reader.ledger.record(state, &*self.log.clock);
+        self.producer.send(&[record], retry).await?;
         self.producer.end(Outcome::Commit).await?;
-        self.log.set_phase(self.producer.id(), Phase::Committed, patience).await?;
+        self.log.set_phase(self.producer.id(), Phase::Committed, retry).await?;
         self.producer.renew().await?;
-        self.settle(patience).await
+        self.settle(retry).await
     }
 
     /// Records the transaction and its partitions before they are written.
-    async fn announce(&mut self, batches: &[Packed], patience: &mut Patience) -> Result<()> {
+    async fn announce(&mut self, batches: &[PartitionBatch], retry: &mut Retry) -> Result<()> {
         let producer = self.producer.id();
         let known = self.log.reader.history.status.as_ref().filter(|status| status.producer == producer);
         let mut partitions = known.map(|status| status.partitions.clone()).unwrap_or_default();
@@ -83,11 +83,11 @@ impl Session {
         if known.is_some_and(|status| status.partitions == partitions) {
             return Ok(());
         }
-        self.log.write(Status { producer, phase: Phase::Writing, partitions }, patience).await
+        self.log.write(Status { producer, phase: Phase::Writing, partitions }, retry).await
     }
 
     /// Makes sure that the last transaction, which the coordinator has completed, is open in no partition.
-    async fn settle(&mut self, patience: &mut Patience) -> Result<()> {
+    async fn settle(&mut self, retry: &mut Retry) -> Result<()> {
         self.log.reader.catch_up().await?;
         if self.log.reader.history.phase() == Some(Phase::Recommitting) {
             return Err(self.log.in_doubt("Kafka may have aborted a part of it after it was committed", &[]));
@@ -100,14 +100,14 @@ impl Session {
         // Markers do not end the transactions of another producer id.
         let same_id = history.last_producer().is_some_and(|last| last.id == self.producer.id().id);
         match history.outcome(&open).filter(|_| same_id) {
-            None => return self.log.await_others(open, patience).await,
+            None => return self.log.await_others(open, retry).await,
             Some(Outcome::Abort) => {
                 self.log.repeat_markers(&mut self.producer, &open, Outcome::Abort).await?
             }
             Some(Outcome::Commit) => {
-                self.log.set_phase(self.producer.id(), Phase::Recommitting, patience).await?;
+                self.log.set_phase(self.producer.id(), Phase::Recommitting, retry).await?;
                 self.log.repeat_markers(&mut self.producer, &open, Outcome::Commit).await?;
-                self.log.set_phase(self.producer.id(), Phase::Committed, patience).await?;
+                self.log.set_phase(self.producer.id(), Phase::Committed, retry).await?;
             }
         }
         self.producer.renew().await?;
@@ -126,7 +126,7 @@ impl Session {
 
 impl Log {
     /// Ends a transaction whose outcome the ledger does not show, under its own producer epoch, and records how it ended.
-    async fn record_outcome(&mut self, patience: &mut Patience) -> Result<()> {
+    async fn record_outcome(&mut self, retry: &mut Retry) -> Result<()> {
         let (ledger, history) = (&self.reader.ledger, &self.reader.history);
         let Some(last) = history.last_producer() else { return Ok(()) };
         let resume = || Producer::resume(ledger.client.clone(), ledger.key.clone(), last);
@@ -144,7 +144,7 @@ impl Log {
             }
             _ => return Ok(()),
         };
-        self.set_phase(last, phase, patience).await
+        self.set_phase(last, phase, retry).await
     }
 
     /// Writes markers to these partitions and the ledger, with a transaction that has no records.
@@ -155,19 +155,19 @@ impl Log {
         outcome: Outcome,
     ) -> Result<()> {
         let ledger = (self.reader.ledger.topic.clone(), 0);
-        by.enlist(open.iter().map(|open| open.partition.clone()).chain([ledger]).collect()).await?;
+        by.add_partitions(open.iter().map(|open| open.partition.clone()).chain([ledger]).collect()).await?;
         by.end(outcome).await
     }
 
     /// Without a known outcome nothing can be repaired: waits until the open transactions have ended, which shows that they were others'.
-    async fn await_others(&self, mut open: Vec<OpenPartition>, patience: &mut Patience) -> Result<()> {
+    async fn await_others(&self, mut open: Vec<OpenPartition>, retry: &mut Retry) -> Result<()> {
         if self.reader.history.open_record().is_some() || open.iter().any(|open| open.epoch.is_some()) {
             return Err(
                 self.in_doubt("it is still open, and Kafka cannot tell or repeat how it ended", &open)
             );
         }
         while !open.is_empty() {
-            patience.pause(self.still_open(&open)).await?;
+            retry.pause(self.still_open(&open)).await?;
             let now = self.open_partitions().await?;
             open.retain(|old| now.iter().any(|now| now.partition == old.partition && now.stable < old.end));
         }
@@ -195,12 +195,12 @@ impl Log {
         Ok(open)
     }
 
-    async fn set_phase(&mut self, producer: ProducerId, phase: Phase, patience: &mut Patience) -> Result<()> {
-        self.write(Status { producer, phase, partitions: self.partitions().await? }, patience).await
+    async fn set_phase(&mut self, producer: ProducerId, phase: Phase, retry: &mut Retry) -> Result<()> {
+        self.write(Status { producer, phase, partitions: self.partitions().await? }, retry).await
     }
 
-    async fn write(&mut self, status: Status, patience: &mut Patience) -> Result<()> {
-        self.writer.send(&[self.reader.ledger.status_record(&status, &*self.clock)], patience).await?;
+    async fn write(&mut self, status: Status, retry: &mut Retry) -> Result<()> {
+        self.writer.send(&[self.reader.ledger.status_record(&status, &*self.clock)], retry).await?;
         self.reader.history.apply_status(status);
         Ok(())
     }

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use conveyor_model::{Error, Kind, Result};
 
 use crate::values::internal;
-use crate::wire::Packed;
+use crate::wire::PartitionBatch;
 use crate::wire::batch::RawBatch;
 
 /// The column of the batches. Its name is the version of this form.
 const BATCH: &str = "batch/1";
 
-pub(super) fn rows(all: &[Packed]) -> Result<RecordBatch> {
+pub(super) fn rows(all: &[PartitionBatch]) -> Result<RecordBatch> {
     let mut batches = BinaryViewBuilder::with_capacity(all.len());
     for bytes in all.iter().map(|packed| packed.batch.bytes()) {
         let block = batches.append_block(bytes.clone().into());
@@ -31,7 +31,7 @@ pub(super) fn rows(all: &[Packed]) -> Result<RecordBatch> {
     RecordBatch::try_from_iter(columns).map_err(internal)
 }
 
-pub(super) fn batches(all: &[RecordBatch]) -> Result<Vec<Packed>> {
+pub(super) fn batches(all: &[RecordBatch]) -> Result<Vec<PartitionBatch>> {
     all.iter().map(read).collect::<Option<Vec<_>>>().map(|all| all.concat()).ok_or_else(|| {
         Error::new(Kind::Corrupt, "staged-rows", "staged rows are no record batches that this release knows")
             .help("let the release that has staged them publish them")
@@ -46,14 +46,14 @@ impl AsRef<[u8]> for Value {
     }
 }
 
-fn read(rows: &RecordBatch) -> Option<Vec<Packed>> {
+fn read(rows: &RecordBatch) -> Option<Vec<PartitionBatch>> {
     let numbers = |name| rows.column_by_name(name)?.as_primitive_opt::<Int32Type>();
     let (topics, partitions, among) =
         (rows.column_by_name("topic")?.as_string_opt::<i32>()?, numbers("partition")?, numbers("among")?);
     let batches = Arc::new(rows.column_by_name(BATCH)?.as_binary_view_opt()?.clone());
     let packed = |row| {
         let batch = RawBatch::split(&mut Bytes::from_owner(Value(batches.clone(), row))).ok()??;
-        Some(Packed {
+        Some(PartitionBatch {
             topic: topics.value(row).into(),
             partition: partitions.value(row),
             among: among.value(row),

@@ -23,12 +23,12 @@ use super::layout::{Layout, Parts};
 use super::packer::Packer;
 use super::stored;
 use super::target::{Packers, Target};
-use crate::patience::{Patience, briefly};
 use crate::registry::Registry;
+use crate::retry::{Retry, retry_until_ready};
 use crate::values::Encoded;
 use crate::varint::put_signed;
 use crate::wire::batch::{Content, put_field};
-use crate::wire::{Packed, Producer, is_topic_name, topic_away};
+use crate::wire::{PartitionBatch, Producer, is_topic_name, topic_unavailable};
 
 /// Memory of open batches from which on all are closed.
 pub(super) const OPEN_BYTES: usize = 8 << 20;
@@ -41,14 +41,14 @@ pub(super) struct Subtask {
     registry: Option<Registry>,
     clock: Arc<dyn Clock>,
     number: usize,
-    patience: Patience,
+    retry: Retry,
     packers: Packers,
-    /// Topics that need no look before `look_at`, also those that were not found.
+    /// Topics that need no look before `refresh_topic`, also those that were not found.
     looked: BTreeSet<String>,
-    look_at: Instant,
+    refresh_topic: Instant,
     encoded: Encoded,
     /// Batches that are closed, and neither staged nor sent yet.
-    closed: Vec<Packed>,
+    closed: Vec<PartitionBatch>,
     /// Exactly once.
     staged: Option<Gathered>,
     /// At least once.
@@ -65,13 +65,13 @@ impl Subtask {
         let mut this = Self {
             layout: Layout::new(&config, &context.schema)?,
             registry: config.registry.as_ref().map(Registry::new).transpose()?,
-            patience: config.connection.patience(),
+            retry: config.connection.retry(),
             target: Target::new(config),
             clock: context.clock,
             number: context.subtask as usize,
             packers: Packers::new(),
             looked: BTreeSet::new(),
-            look_at: Instant::now(),
+            refresh_topic: Instant::now(),
             encoded: Encoded::default(),
             closed: Vec::new(),
             staged: (context.delivery == Delivery::ExactlyOnce).then(|| Gathered::new(staging)),
@@ -81,16 +81,18 @@ impl Subtask {
         this.target.ensure(false).await?;
         if let Some(name) = this.target.config.topic.clone() {
             let target = &this.target;
-            let packer =
-                briefly(|| async { target.packer(&name).await?.ok_or_else(|| topic_away(&name)) }).await?;
+            let packer = retry_until_ready(|| async {
+                target.packer(&name).await?.ok_or_else(|| topic_unavailable(&name))
+            })
+            .await?;
             this.adopt(packer).await?;
         }
         Ok(this)
     }
 
     /// Looks at the topics of some rows, unless that was done lately.
-    async fn look(&mut self, topics: Option<&StringViewArray>) -> Result<()> {
-        let due = self.look_at <= Instant::now();
+    async fn refresh_metadata(&mut self, topics: Option<&StringViewArray>) -> Result<()> {
+        let due = self.refresh_topic <= Instant::now();
         if due {
             self.looked.clear();
         }
@@ -102,13 +104,13 @@ impl Subtask {
         let new: Vec<String> = new.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect();
         for name in new {
             while let Err(error) = self.look_up(&name).await {
-                self.patience.pause(error).await?;
+                self.retry.pause(error).await?;
             }
-            self.patience.done();
+            self.retry.done();
             self.looked.insert(name);
         }
         if due {
-            self.look_at =
+            self.refresh_topic =
                 Instant::now() + Duration::from_millis(self.target.config.connection.properties.metadata_ms);
         }
         Ok(())
@@ -189,7 +191,7 @@ impl Subtask {
     }
 
     /// Stages or sends the closed batches. After an error they are still there.
-    async fn hand_on(&mut self) -> Result<()> {
+    async fn send_batches(&mut self) -> Result<()> {
         if self.closed.is_empty() {
             return Ok(());
         }
@@ -197,9 +199,9 @@ impl Subtask {
             staged.push(stored::rows(&self.closed)?).await?;
         } else {
             while let Err(error) = self.send().await {
-                self.patience.pause(error).await?;
+                self.retry.pause(error).await?;
             }
-            self.patience.done();
+            self.retry.done();
         }
         self.closed.clear();
         Ok(())
@@ -213,7 +215,7 @@ impl Subtask {
                 Producer::start(self.target.client.clone(), None).await?
             }
         };
-        producer.send(&self.closed, &mut self.patience).await?;
+        producer.send(&self.closed, &mut self.retry).await?;
         self.producer = Some(producer);
         self.sent += self.closed.iter().map(|packed| packed.batch.bytes().len() as u64).sum::<u64>();
         Ok(())
@@ -225,8 +227,8 @@ impl Sink for Subtask {
     async fn write(&mut self, batch: Batch) -> Result<Refused> {
         // What may fail and be tried again comes before any of these rows is taken.
         let topics = self.layout.topics(batch.rows())?;
-        self.look(topics.as_ref()).await?;
-        self.hand_on().await?;
+        self.refresh_metadata(topics.as_ref()).await?;
+        self.send_batches().await?;
         let mut refused = Refused::new();
         for first in (0..batch.num_rows()).step_by(SLICE_ROWS) {
             self.pack(&batch, first, topics.as_ref(), &mut refused)?;
@@ -234,7 +236,7 @@ impl Sink for Subtask {
         if self.staged.is_none() {
             // Sent at once. If that fails and the rows are given again, they come twice, which this delivery allows.
             self.close_all();
-            self.hand_on().await?;
+            self.send_batches().await?;
         } else if self.packers.values().map(Packer::memory).sum::<usize>() > OPEN_BYTES {
             self.close_all();
         }
@@ -243,7 +245,7 @@ impl Sink for Subtask {
 
     async fn prepare(&mut self, _epoch: Epoch) -> Result<Vec<StagedRef>> {
         self.close_all();
-        self.hand_on().await?;
+        self.send_batches().await?;
         match &mut self.staged {
             Some(staged) => staged.finish().await,
             None => Ok(Vec::new()),
@@ -255,8 +257,8 @@ impl Sink for Subtask {
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {
-        self.target.client.tell(&waiting);
-        self.patience.tell(waiting);
+        self.target.client.set_waiting(&waiting);
+        self.retry.set_waiting(waiting);
     }
 }
 

@@ -9,8 +9,8 @@ use conveyor_model::{Error, Kind, Result};
 use super::config::SinkConfig;
 use super::packer::Packer;
 use crate::config::topic_missing;
-use crate::patience::briefly;
-use crate::wire::{Client, Packed, topic_away};
+use crate::retry::retry_until_ready;
+use crate::wire::{Client, PartitionBatch, topic_unavailable};
 
 /// Topics by name, as they were when they were looked at.
 pub(super) type Packers = BTreeMap<Arc<str>, Packer>;
@@ -25,17 +25,17 @@ impl Target {
         Self { client: Client::new(&config.connection), config }
     }
 
-    /// Makes sure that `topic` exists, or with `trial` that it could be made.
-    pub(super) async fn ensure(&self, trial: bool) -> Result<()> {
+    /// Makes sure that `topic` exists, or with `validate_only` that it could be made.
+    pub(super) async fn ensure(&self, validate_only: bool) -> Result<()> {
         let Some(name) = &self.config.topic else { return Ok(()) };
-        briefly(|| async {
+        retry_until_ready(|| async {
             match self.client.topic(name).await? {
                 Some(_) => return Ok(()),
                 None if !self.config.create_topic => return Err(topic_missing(name)),
-                None => self.client.create(name, self.config.partitions, &[], trial).await?,
+                None => self.client.create(name, self.config.partitions, &[], validate_only).await?,
             }
             // Looked for again until the brokers know it.
-            if trial { Ok(()) } else { Err(topic_away(name)) }
+            if validate_only { Ok(()) } else { Err(topic_unavailable(name)) }
         })
         .await
     }
@@ -43,18 +43,22 @@ impl Target {
     /// For a topic as it is now, if it exists.
     pub(super) async fn packer(&self, name: &str) -> Result<Option<Packer>> {
         let Some(topic) = self.client.topic(name).await? else { return Ok(None) };
-        Ok(Some(Packer::new(&self.config, topic, self.client.rules(name).await?)))
+        Ok(Some(Packer::new(&self.config, topic, self.client.topic_config(name).await?)))
     }
 
     /// The same records in the same order for each key, packed again where a topic now has other partitions or a lower limit.
-    pub(super) async fn fit(&self, batches: &[Packed], known: &mut Packers) -> Result<Vec<Packed>> {
+    pub(super) async fn fit(
+        &self,
+        batches: &[PartitionBatch],
+        known: &mut Packers,
+    ) -> Result<Vec<PartitionBatch>> {
         let mut out = Vec::with_capacity(batches.len());
         for packed in batches {
             let packer = match known.entry(packed.topic.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    new.insert(self.packer(&packed.topic).await?.ok_or_else(|| topic_away(&packed.topic))?)
-                }
+                Entry::Vacant(new) => new.insert(
+                    self.packer(&packed.topic).await?.ok_or_else(|| topic_unavailable(&packed.topic))?,
+                ),
             };
             let (count, named) = (packer.topic.partitions(), packed.among == 0);
             let placed = if named { packed.partition < count } else { packed.among == count };

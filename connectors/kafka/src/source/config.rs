@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::extras::Extra;
 use crate::config::{Connection, Format, check_topic, invalid};
 use crate::registry::RegistryConfig;
-use crate::wire::Mark;
+use crate::wire::OffsetSpec;
 
 /// Reads records from Kafka topics. A job stops at the offsets that were the latest when it started.
 #[derive(Debug, Clone, Settings)]
@@ -70,7 +70,7 @@ impl SourceConfig {
         self.format.check(self.registry.as_ref())?;
         let first = self.topics.first().ok_or_else(|| invalid("`topics` is empty").help("name a topic"))?;
         self.topics.iter().try_for_each(|topic| check_topic(topic))?;
-        self.start_mark()?;
+        self.start_spec()?;
         self.start_offsets(first)?;
         let mut names = BTreeSet::new();
         match self.extras().into_iter().find(|(name, _)| !names.insert(name.clone())) {
@@ -82,11 +82,11 @@ impl SourceConfig {
     }
 
     /// Where partitions begin for which no offset is given.
-    pub(super) fn start_mark(&self) -> Result<Mark> {
+    pub(super) fn start_spec(&self) -> Result<OffsetSpec> {
         match self.start.as_str() {
-            "earliest" => Ok(Mark::First),
-            "latest" => Ok(self.end_mark()),
-            time => string_to_timestamp_nanos(time).map(|ns| Mark::Time(ns.saturating_add(999_999) / 1_000_000)).map_err(|_| {
+            "earliest" => Ok(OffsetSpec::Earliest),
+            "latest" => Ok(self.end_spec()),
+            time => string_to_timestamp_nanos(time).map(|ns| OffsetSpec::Timestamp(ns.saturating_add(999_999) / 1_000_000)).map_err(|_| {
                 invalid(format!("`start` cannot be `{time}`"))
                     .help("write `earliest`, `latest`, a time such as `2026-03-01T09:00:00Z`, or offsets such as `{0: 17}`")
             }),
@@ -109,8 +109,12 @@ impl SourceConfig {
     }
 
     /// Up to where records can be read.
-    pub(super) fn end_mark(&self) -> Mark {
-        if self.connection.properties.reads_committed() { Mark::Stable } else { Mark::End }
+    pub(super) fn end_spec(&self) -> OffsetSpec {
+        if self.connection.properties.reads_committed() {
+            OffsetSpec::LastStable
+        } else {
+            OffsetSpec::HighWatermark
+        }
     }
 
     pub(super) fn accepts_loss(&self) -> bool {

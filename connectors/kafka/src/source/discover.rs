@@ -11,10 +11,10 @@ use super::config::SourceConfig;
 use super::extras::Extra;
 use super::rows::RAW;
 use crate::config::{Format, invalid, topic_missing};
-use crate::patience::briefly;
 use crate::registry::Registry;
+use crate::retry::retry_until_ready;
 use crate::values::{WriterSchema, json_line};
-use crate::wire::{Client, Mark, Topic};
+use crate::wire::{Client, OffsetSpec, Topic};
 
 /// Partitions of each topic from which JSON is sampled.
 const SAMPLED: usize = 8;
@@ -34,7 +34,8 @@ pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) ->
             Vec::new()
         }
         (Format::Json, _) => {
-            let inferred = TextFormat::Ndjson.infer(&briefly(|| sample(config)).await?, false, &[])?;
+            let inferred =
+                TextFormat::Ndjson.infer(&retry_until_ready(|| sample(config)).await?, false, &[])?;
             notes = inferred.notes;
             warnings.extend(inferred.warnings.into_iter().map(|(_, warning)| warning));
             inferred.schema.fields().to_vec()
@@ -162,7 +163,7 @@ pub(super) async fn ranges(
     config: &SourceConfig,
 ) -> Result<Vec<(i32, i64, i64)>> {
     let numbers: Vec<i32> = (0..topic.partitions()).collect();
-    let firsts = client.offsets(topic, &numbers, Mark::First).await?;
-    let ends = client.offsets(topic, &numbers, config.end_mark()).await?;
+    let firsts = client.offsets(topic, &numbers, OffsetSpec::Earliest).await?;
+    let ends = client.offsets(topic, &numbers, config.end_spec()).await?;
     Ok(numbers.into_iter().zip(firsts).zip(ends).map(|((number, first), end)| (number, first, end)).collect())
 }

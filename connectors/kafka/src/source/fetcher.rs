@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::partitions::Partitions;
 use super::place::Place;
-use crate::patience::Patience;
+use crate::retry::Retry;
 use crate::wire::batch::RawBatch;
 use crate::wire::fetch::{FetchPosition, Fetched, Limits};
-use crate::wire::topic_away;
+use crate::wire::topic_unavailable;
 
 /// Longest that a job's fetch waits: its records are there already.
 const JOB_WAIT_MS: u64 = 50;
@@ -36,26 +36,26 @@ struct Answer {
 
 pub(super) struct Fetcher {
     partitions: Partitions,
-    patience: Patience,
+    retry: Retry,
     fetches: JoinSet<Answer>,
     /// Leaders that have a fetch.
     asked: BTreeSet<i32>,
     answers: u64,
-    next_look: Instant,
+    next_refresh: Instant,
     look_failed: bool,
 }
 
 impl Fetcher {
-    pub(super) fn new(partitions: Partitions, patience: Patience) -> Self {
-        let next_look =
+    pub(super) fn new(partitions: Partitions, retry: Retry) -> Self {
+        let next_refresh =
             Instant::now() + Duration::from_millis(partitions.config.connection.properties.metadata_ms);
         Self {
             partitions,
-            patience,
+            retry,
             fetches: JoinSet::new(),
             asked: BTreeSet::new(),
             answers: 0,
-            next_look,
+            next_refresh,
             look_failed: false,
         }
     }
@@ -64,17 +64,17 @@ impl Fetcher {
     pub(super) async fn run(mut self, out: mpsc::Sender<Result<Vec<Chunk>>>) {
         self.partitions.moved.clear();
         loop {
-            self.ask();
+            self.request();
             // Both are cancel-safe.
             let chunks = tokio::select! {
                 Some(answer) = self.fetches.join_next() => match answer {
                     Ok(answer) => self.take(answer),
                     Err(_) => return,
                 },
-                () = tokio::time::sleep_until(self.next_look) => self.look().await,
+                () = tokio::time::sleep_until(self.next_refresh) => self.refresh_metadata().await,
             };
             if !self.look_failed && !self.partitions.all.values().any(|one| one.failing) {
-                self.patience.done();
+                self.retry.done();
             }
             let (failed, empty) = (chunks.is_err(), chunks.as_ref().is_ok_and(Vec::is_empty));
             if !empty && (out.send(chunks).await.is_err() || failed) {
@@ -140,27 +140,29 @@ impl Fetcher {
                     (one.served, one.from_oldest) = (self.answers, false);
                     chunks.push(Chunk { split, batches: batches.into_iter(), then: one.place.clone() });
                 }
-                Some(Ok(Fetched::OutOfRange)) => (one.out_of_range, self.next_look) = (true, Instant::now()),
+                Some(Ok(Fetched::OutOfRange)) => {
+                    (one.out_of_range, self.next_refresh) = (true, Instant::now())
+                }
                 failed => {
                     (one.leader, one.failing) = (None, true);
                     errors.extend(failed.and_then(Result::err));
                 }
             }
         }
-        errors.into_iter().try_for_each(|error| self.look_again(error))?;
+        errors.into_iter().try_for_each(|error| self.schedule_refresh(error))?;
         Ok(chunks)
     }
 
     /// Asks for leaders and new partitions.
-    async fn look(&mut self) -> Result<Vec<Chunk>> {
+    async fn refresh_metadata(&mut self) -> Result<Vec<Chunk>> {
         let mut errors = Vec::new();
         for name in self.partitions.config.topics.clone() {
-            errors.extend(self.look_at(&name).await.err());
+            errors.extend(self.refresh_topic(&name).await.err());
         }
-        self.next_look =
+        self.next_refresh =
             Instant::now() + Duration::from_millis(self.partitions.config.connection.properties.metadata_ms);
         self.look_failed = !errors.is_empty();
-        errors.into_iter().try_for_each(|error| self.look_again(error))?;
+        errors.into_iter().try_for_each(|error| self.schedule_refresh(error))?;
         let Partitions { moved, all, .. } = &mut self.partitions;
         Ok(moved
             .drain(..)
@@ -168,17 +170,17 @@ impl Fetcher {
             .collect())
     }
 
-    async fn look_at(&mut self, name: &str) -> Result<()> {
-        let topic = self.partitions.client.topic(name).await?.ok_or_else(|| topic_away(name))?;
+    async fn refresh_topic(&mut self, name: &str) -> Result<()> {
+        let topic = self.partitions.client.topic(name).await?.ok_or_else(|| topic_unavailable(name))?;
         if !self.partitions.job {
             self.partitions.add_new(&topic);
         }
         self.partitions.follow(&topic)?;
-        self.partitions.bring_in_range(&topic).await
+        self.partitions.reset_offsets(&topic).await
     }
 
-    fn look_again(&mut self, error: Error) -> Result<()> {
-        self.next_look = self.next_look.min(Instant::now() + self.patience.after(error)?);
+    fn schedule_refresh(&mut self, error: Error) -> Result<()> {
+        self.next_refresh = self.next_refresh.min(Instant::now() + self.retry.after(error)?);
         Ok(())
     }
 }

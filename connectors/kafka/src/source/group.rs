@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::patience::briefly;
+use crate::retry::retry_until_ready;
 use crate::wire::Client;
 
 /// By topic, partitions with their offsets.
@@ -36,7 +36,7 @@ impl Group {
                 Ok(Err(_))
             ) {
                 let offsets = newest.borrow_and_update().clone();
-                let outcome = briefly(|| client.commit_offsets(&name, &offsets)).await;
+                let outcome = retry_until_ready(|| client.commit_offsets(&name, &offsets)).await;
                 if let (false, Err(error)) = (std::mem::replace(&mut failed, outcome.is_err()), outcome) {
                     tracing::warn!(group = name, %error, "the group's offsets stay behind, which changes no rows; it must have no other consumers");
                 }

@@ -71,16 +71,16 @@ pub(super) struct Letters {
 impl Rereader for Letters {
     fn reread(&mut self, letter: &Bytes) -> Result<Reread> {
         let (records, rows) = ([read(letter)], &mut *self.rows.lock());
-        if rows.must_learn(&records) {
+        if rows.needs_schemas(&records) {
             // This call cannot await, and may not block on the runtime that it is made from.
-            let learn = || {
+            let fetch_schemas = || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|e| {
                     Error::runtime("registry-unreachable", "the schema registry cannot be asked").because(e)
                 })?;
-                runtime.block_on(rows.learn(&records))
+                runtime.block_on(rows.fetch_schemas(&records))
             };
-            std::thread::scope(|scope| scope.spawn(learn).join())
+            std::thread::scope(|scope| scope.spawn(fetch_schemas).join())
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         }
         let piece = rows.decode(&self.split, &records)?;

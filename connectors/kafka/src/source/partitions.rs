@@ -10,7 +10,7 @@ use conveyor_model::{Error, Result};
 use super::config::SourceConfig;
 use super::place::{Place, parts, reader};
 use crate::config::{invalid, topic_missing};
-use crate::wire::{Client, Mark, Topic, TopicId};
+use crate::wire::{Client, OffsetSpec, Topic, TopicId};
 
 /// One partition, as far as it is fetched.
 #[derive(Debug, Clone, Default)]
@@ -130,11 +130,11 @@ impl Partitions {
     }
 
     /// Finds out why offsets are out of range, and goes on from the nearest one where that is allowed.
-    pub(super) async fn bring_in_range(&mut self, topic: &Topic) -> Result<()> {
+    pub(super) async fn reset_offsets(&mut self, topic: &Topic) -> Result<()> {
         let (client, config) = (self.client.clone(), self.config.clone());
         let (numbers, picked) = pick(&mut self.all, topic, |one| one.out_of_range);
-        let firsts = client.offsets(topic, &numbers, Mark::First).await?;
-        let ends = client.offsets(topic, &numbers, Mark::End).await?;
+        let firsts = client.offsets(topic, &numbers, OffsetSpec::Earliest).await?;
+        let ends = client.offsets(topic, &numbers, OffsetSpec::HighWatermark).await?;
         for (((split, one), first), end) in picked.into_iter().zip(firsts).zip(ends) {
             let offset = one.place.offset;
             if offset < first && !one.from_oldest {
@@ -164,7 +164,7 @@ impl Partitions {
     /// Places the partitions of a topic that was never read where `start` says.
     async fn begin(&mut self, topic: &Topic) -> Result<()> {
         self.add_new(topic);
-        let (mark, given) = (self.config.start_mark()?, self.config.start_offsets(&topic.name)?);
+        let (mark, given) = (self.config.start_spec()?, self.config.start_offsets(&topic.name)?);
         if let Some(number) = given.keys().find(|number| !(0..topic.partitions()).contains(number)) {
             return Err(invalid(format!(
                 "`start` names the partition {number}, which `{}` does not have",
@@ -174,10 +174,10 @@ impl Partitions {
         }
         let (numbers, picked) = pick(&mut self.all, topic, |_| true);
         // The ends first: where no record is late enough, none that comes in between is passed over.
-        let ends = self.client.offsets(topic, &numbers, Mark::End).await?;
+        let ends = self.client.offsets(topic, &numbers, OffsetSpec::HighWatermark).await?;
         let marked = self.client.offsets(topic, &numbers, mark).await?;
         for (((split, one), marked), end) in picked.into_iter().zip(marked).zip(ends) {
-            one.from_oldest = mark == Mark::First && !given.contains_key(&one.number);
+            one.from_oldest = mark == OffsetSpec::Earliest && !given.contains_key(&one.number);
             one.place.offset = match given.get(&one.number) {
                 Some(offset) if (marked..=end).contains(offset) => *offset,
                 Some(offset) => {
@@ -196,8 +196,8 @@ impl Partitions {
     /// Fixes where a job ends, unless an earlier start has.
     async fn set_ends(&mut self, topic: &Topic) -> Result<()> {
         let (numbers, picked) = pick(&mut self.all, topic, |one| one.place.end.is_none());
-        let written = self.client.offsets(topic, &numbers, Mark::End).await?;
-        let ends = self.client.offsets(topic, &numbers, self.config.end_mark()).await?;
+        let written = self.client.offsets(topic, &numbers, OffsetSpec::HighWatermark).await?;
+        let ends = self.client.offsets(topic, &numbers, self.config.end_spec()).await?;
         if ends.iter().zip(written).any(|(end, written)| *end < written) {
             tracing::warn!(topic = %topic.name, "a transaction is open: the job ends before its first record");
         }

@@ -77,15 +77,15 @@ impl Rows {
         self.schema.clone()
     }
 
-    /// Whether [`Rows::learn`] would ask the registry.
-    pub(super) fn must_learn(&self, records: &[Record]) -> bool {
+    /// Whether [`Rows::fetch_schemas`] would ask the registry.
+    pub(super) fn needs_schemas(&self, records: &[Record]) -> bool {
         matches!(&self.values, Values::Registered(reader) if !reader.unknown(records).is_empty())
     }
 
     /// Gets the schemas of these records, before they are decoded.
-    pub(super) async fn learn(&mut self, records: &[Record]) -> Result<()> {
+    pub(super) async fn fetch_schemas(&mut self, records: &[Record]) -> Result<()> {
         match &mut self.values {
-            Values::Registered(reader) => reader.learn(records).await,
+            Values::Registered(reader) => reader.fetch_schemas(records).await,
             _ => Ok(()),
         }
     }

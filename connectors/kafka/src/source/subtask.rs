@@ -19,7 +19,7 @@ use super::group::{Group, Offsets};
 use super::partitions::Partitions;
 use super::place::{Place, parts, reader};
 use super::rows::Rows;
-use crate::patience::{Patience, briefly};
+use crate::retry::{Retry, retry_until_ready};
 use crate::wire::Client;
 use crate::wire::batch::{Record, Records};
 
@@ -47,7 +47,7 @@ pub(super) struct Subtask {
     records: Records,
     taken: Vec<Record>,
     group: Option<Group>,
-    patience: Patience,
+    retry: Retry,
     /// When a registry that has failed is asked again.
     ask_at: Option<Instant>,
     ended: bool,
@@ -57,7 +57,7 @@ pub(super) struct Subtask {
 impl Subtask {
     pub(super) async fn open(config: &SourceConfig, context: &SourceContext) -> Result<Self> {
         let (rows, client) = (Rows::new(config, context)?, Client::new(&config.connection));
-        let partitions = briefly(|| Partitions::open(&client, config, context)).await?;
+        let partitions = retry_until_ready(|| Partitions::open(&client, config, context)).await?;
         let others = context.restore.iter().filter(|(split, _)| {
             reader(split, context.parallelism) == context.subtask
                 && !partitions.all.contains_key(split.as_str())
@@ -87,7 +87,7 @@ impl Subtask {
             records: Records::default(),
             taken: Vec::new(),
             group,
-            patience: config.connection.patience(),
+            retry: config.connection.retry(),
             ask_at: None,
             ended: false,
             failed: None,
@@ -101,7 +101,7 @@ impl Subtask {
             return Ok(Read::End);
         }
         if let Some((partitions, out)) = self.unstarted.take() {
-            self.tasks.spawn(Fetcher::new(partitions, self.patience.clone()).run(out));
+            self.tasks.spawn(Fetcher::new(partitions, self.retry.clone()).run(out));
         }
         if self.chunks.is_empty() {
             let Ok(chunks) = tokio::time::timeout(WAIT, self.fetched.recv()).await else {
@@ -113,7 +113,7 @@ impl Subtask {
         }
         let split = self.chunks[0].split.clone();
         let (bytes, whole) = self.take().map_err(|e| e.in_split(&split))?;
-        if !self.learn().await? {
+        if !self.fetch_schemas().await? {
             return Ok(Read::Idle);
         }
         let mut place = self.chunks[0].then.clone();
@@ -155,17 +155,17 @@ impl Subtask {
     }
 
     /// Whether the schemas of the taken records are known. Barriers pass while the registry is away.
-    async fn learn(&mut self) -> Result<bool> {
+    async fn fetch_schemas(&mut self) -> Result<bool> {
         if self.ask_at.is_some_and(|at| at > Instant::now()) {
             tokio::time::sleep(WAIT).await;
             return Ok(false);
         }
-        self.ask_at = match self.rows.learn(&self.taken).await {
+        self.ask_at = match self.rows.fetch_schemas(&self.taken).await {
             Ok(()) => None,
-            Err(error) => Some(Instant::now() + self.patience.after(error)?),
+            Err(error) => Some(Instant::now() + self.retry.after(error)?),
         };
         if self.ask_at.is_none() {
-            self.patience.done();
+            self.retry.done();
         }
         Ok(self.ask_at.is_none())
     }
@@ -217,9 +217,9 @@ impl Source for Subtask {
 
     fn set_waiting(&mut self, waiting: Waiting) {
         if let Some((partitions, _)) = &self.unstarted {
-            partitions.client.tell(&waiting);
+            partitions.client.set_waiting(&waiting);
         }
-        self.patience.tell(waiting);
+        self.retry.set_waiting(waiting);
     }
 
     fn set_batch_rows(&mut self, rows: usize) {

@@ -39,7 +39,10 @@ impl AvroSchema {
             return Err(format!("the type `{name}` holds itself, and no column has such a type"));
         }
         let text = schema.to_string();
-        Ok(Self { shape: Shape::parse(text.as_bytes())?, decoder: caught(|| Decoder::new(text.as_bytes()))? })
+        Ok(Self {
+            shape: Shape::parse(text.as_bytes())?,
+            decoder: catch_panic(|| Decoder::new(text.as_bytes()))?,
+        })
     }
 
     pub(super) fn columns(&self) -> SchemaRef {
@@ -62,7 +65,7 @@ impl AvroSchema {
 
     pub(super) fn decode(&self, payloads: &[Payload<'_>]) -> Result<RecordBatch, RowError> {
         let bytes = payloads.iter().map(|(_, payload)| *payload).collect::<Vec<_>>().concat();
-        caught(|| self.decoder.decode(payloads.len(), &bytes)).map_err(|why| broken(&why))
+        catch_panic(|| self.decoder.decode(payloads.len(), &bytes)).map_err(|why| broken(&why))
     }
 }
 
@@ -71,7 +74,7 @@ fn broken(why: &str) -> RowError {
 }
 
 /// Runs the library, which may panic on bad input.
-fn caught<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> Result<T, String> {
+fn catch_panic<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> Result<T, String> {
     guarded("", || Ok(work()))
         .map_err(|panic| panic.cause_text().unwrap_or_default())?
         .map_err(|e| e.to_string())

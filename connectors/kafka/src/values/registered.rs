@@ -90,7 +90,7 @@ impl SchemaReader {
         ids.filter(|id| !self.schemas.contains_key(id)).collect()
     }
 
-    pub(crate) async fn learn(&mut self, records: &[Record]) -> Result<()> {
+    pub(crate) async fn fetch_schemas(&mut self, records: &[Record]) -> Result<()> {
         if self.schemas.len() >= MAX_SCHEMAS {
             self.schemas.clear();
         }

@@ -288,7 +288,7 @@ impl Builder {
         self.count += 1;
     }
 
-    /// The batch, still without what [`sign`] adds. It stays uncompressed where that is smaller.
+    /// The batch, still without what [`set_producer`] adds. It stays uncompressed where that is smaller.
     pub(crate) fn finish(self, codec: Codec) -> RawBatch {
         let mut bytes = self.bytes;
         if codec != Codec::None {
@@ -315,7 +315,7 @@ impl Builder {
 }
 
 /// Writes into a batch who sends it, and its checksum.
-pub(super) fn sign(
+pub(super) fn set_producer(
     batch: &mut [u8],
     ProducerId { id, epoch }: ProducerId,
     sequence: i32,
@@ -377,7 +377,7 @@ mod tests {
         let mut builder = Builder::with_capacity(0);
         records.iter().for_each(|record| builder.push(record.content()));
         let mut bytes = builder.finish(codec).0.to_vec();
-        sign(&mut bytes, ProducerId { id: 7, epoch: 1 }, 0, true);
+        set_producer(&mut bytes, ProducerId { id: 7, epoch: 1 }, 0, true);
         bytes
     }
 

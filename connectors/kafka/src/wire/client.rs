@@ -15,7 +15,7 @@ use krafka::__private::protocol::{
 use krafka::auth::{AuthConfig, TlsConfig};
 use parking_lot::Mutex;
 
-use super::errors::{broken, check, unanswered};
+use super::errors::{broken, check, not_ready};
 use crate::config::{Connection, Mechanism, reveal};
 
 /// How long a broker may be silent before the status says so.
@@ -34,11 +34,11 @@ pub(super) enum Coordinator {
 /// A cluster.
 pub(crate) struct Client {
     pub(super) settings: Connection,
-    known: Mutex<Known>,
+    known: Mutex<ClientState>,
 }
 
 #[derive(Default)]
-struct Known {
+struct ClientState {
     /// By address, and whether it is for fetches: a broker answers in order, and holds a fetch until there are records.
     connections: HashMap<(String, bool), Arc<BrokerConnection>>,
     brokers: BTreeMap<i32, String>,
@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// From now on a silent broker is reported long before its request times out.
-    pub(crate) fn tell(&self, waiting: &Waiting) {
+    pub(crate) fn set_waiting(&self, waiting: &Waiting) {
         self.known.lock().waiting = Some(waiting.another());
     }
 
@@ -102,20 +102,21 @@ impl Client {
         self.known.lock().brokers.len()
     }
 
-    pub(super) fn note_brokers(&self, brokers: &[MetadataBroker]) {
+    pub(super) fn update_brokers(&self, brokers: &[MetadataBroker]) {
         self.known.lock().brokers = brokers.iter().map(|b| (b.node_id, address(&b.host, b.port))).collect();
     }
 
     /// Address of a partition's leader.
     pub(super) fn leader(&self, broker: i32, topic: &str) -> Result<String> {
         let found = self.known.lock().brokers.get(&broker).cloned();
-        found.ok_or_else(|| unanswered(format_args!("name a leader for each partition of `{topic}`")))
+        found.ok_or_else(|| not_ready(format_args!("name a leader for each partition of `{topic}`")))
     }
 
     /// Address of the coordinator of a group or a transactional id.
     pub(super) async fn coordinator(&self, of: Coordinator, name: &str) -> Result<String> {
         let request = FindCoordinatorRequest { key: name.to_owned(), key_type: of as i8 };
-        let found: FindCoordinatorResponse = self.ask_any((ApiKey::FindCoordinator, 1, 3), &request).await?;
+        let found: FindCoordinatorResponse =
+            self.request_any((ApiKey::FindCoordinator, 1, 3), &request).await?;
         let what = match of {
             Coordinator::Group => "group",
             Coordinator::Transaction => "transactional id",
@@ -125,7 +126,7 @@ impl Client {
     }
 
     /// Asks one broker after the other until one answers.
-    pub(super) async fn ask_any<A: VersionedDecode>(
+    pub(super) async fn request_any<A: VersionedDecode>(
         &self,
         api: Api,
         request: &(impl VersionedEncode + Sync),
@@ -145,7 +146,7 @@ impl Client {
             if all[..at].contains(address) {
                 continue;
             }
-            match self.ask(address, api, request).await {
+            match self.request(address, api, request).await {
                 Ok(answer) => {
                     self.known.lock().answered = Some(address.clone());
                     return Ok(answer);
@@ -156,17 +157,17 @@ impl Client {
         Err(first.expect("the settings name a broker"))
     }
 
-    pub(super) async fn ask<A: VersionedDecode>(
+    pub(super) async fn request<A: VersionedDecode>(
         &self,
         address: &str,
         api: Api,
         request: &(impl VersionedEncode + Sync),
     ) -> Result<A> {
-        self.ask_with(address, api, |version, out| request.encode_versioned(version, out)).await
+        self.request_with(address, api, |version, out| request.encode_versioned(version, out)).await
     }
 
     /// Sends the request that `write` makes in the given version, once.
-    pub(super) async fn ask_with<A: VersionedDecode>(
+    pub(super) async fn request_with<A: VersionedDecode>(
         &self,
         address: &str,
         (key, oldest, newest): Api,

@@ -17,7 +17,7 @@ pub(crate) fn is_producer_ended(error: &Error) -> bool {
 }
 
 /// A topic that was there is gone.
-pub(crate) fn topic_away(topic: &str) -> Error {
+pub(crate) fn topic_unavailable(topic: &str) -> Error {
     Error::new(Kind::Unavailable, "kafka-topic-away", format!("the topic `{topic}` is not there now"))
         .help("if it was deleted, create it again")
 }
@@ -55,7 +55,7 @@ fn is_tls_alert(cause: &str) -> bool {
 }
 
 /// An answer lacks what was asked for.
-pub(super) fn unanswered(action: impl Display) -> Error {
+pub(super) fn not_ready(action: impl Display) -> Error {
     Error::new(Kind::Unavailable, "kafka-not-ready", format!("Kafka cannot {action} now"))
         .help("if this lasts, look at the brokers: leaders, replicas in sync, room on their disks")
 }
@@ -87,7 +87,7 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
         }
         E::InvalidTransactionTimeout => Error::bad_input("kafka-refused", "the brokers allow no transactions that long")
             .help("set `transaction.timeout.ms` under `properties` to their `transaction.max.timeout.ms` or less"),
-        _ if answer.is_retriable() || answer == E::UnknownServerError => unanswered(action),
+        _ if answer.is_retriable() || answer == E::UnknownServerError => not_ready(action),
         _ => Error::bad_input("kafka-refused", format!("Kafka refuses to {action}")).help("the broker's log has the details"),
     };
     Err(error.because(format!("{answer:?}")))

@@ -10,7 +10,7 @@ use krafka::__private::protocol::{
 use krafka::error::ErrorCode;
 
 use super::batch::{Outcome, RawBatch};
-use super::errors::{check, unanswered};
+use super::errors::{check, not_ready};
 use super::{Client, Topic, TopicId};
 
 /// From where a partition is wanted.
@@ -72,7 +72,7 @@ impl Client {
         // Version 13 names topics by id, so that an offset is never applied to a new topic of the same name.
         let newest = if wanted.iter().all(|one| one.id.is_some()) { 13 } else { 12 };
         let answer: FetchResponse =
-            self.ask(&self.leader(leader, &first.topic)?, (ApiKey::Fetch, 10, newest), &request).await?;
+            self.request(&self.leader(leader, &first.topic)?, (ApiKey::Fetch, 10, newest), &request).await?;
         check(answer.error_code, format_args!("read the topic `{}`", first.topic))?;
         // A client that is over its quota gets an empty answer.
         let throttled = answer.throttle_time_ms > 0;
@@ -89,7 +89,7 @@ impl Client {
                 batches(one, answer).map_err(|e| e.in_split(format_args!("{}/{}", one.topic, one.partition)))
             }
             None if throttled => Ok(Fetched::Batches(Vec::new(), one.offset)),
-            None => Err(unanswered(format_args!("read the topic `{}`", one.topic))),
+            None => Err(not_ready(format_args!("read the topic `{}`", one.topic))),
         });
         Ok(each.collect())
     }
@@ -106,7 +106,7 @@ impl Client {
         let limits = Limits { bytes: 1 << 20, wait_ms: 0, committed };
         match self.fetch(topic.leaders[partition as usize], &wanted, limits).await?.pop().transpose()? {
             Some(Fetched::Batches(batches, next)) => Ok((batches, next)),
-            _ => Err(unanswered(format_args!("read the topic `{}`", topic.name))),
+            _ => Err(not_ready(format_args!("read the topic `{}`", topic.name))),
         }
     }
 }

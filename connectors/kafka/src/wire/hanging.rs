@@ -5,9 +5,9 @@ use krafka::__private::protocol::{
     ApiKey, DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopicRequest,
 };
 
-use super::errors::{check, unanswered};
+use super::errors::{check, not_ready};
 use super::producer::Partition;
-use super::{Client, Mark, Topic};
+use super::{Client, OffsetSpec, Topic};
 
 /// A partition with an open transaction.
 #[derive(Debug)]
@@ -29,8 +29,8 @@ impl Client {
         producer_id: i64,
     ) -> Result<Vec<OpenPartition>> {
         // In this order, so that what others append in between does not look like an open transaction.
-        let ends = self.offsets(topic, partitions, Mark::End).await?;
-        let stables = self.offsets(topic, partitions, Mark::Stable).await?;
+        let ends = self.offsets(topic, partitions, OffsetSpec::HighWatermark).await?;
+        let stables = self.offsets(topic, partitions, OffsetSpec::LastStable).await?;
         let mut open = Vec::new();
         for ((&partition, end), stable) in partitions.iter().zip(ends).zip(stables) {
             if stable >= end {
@@ -54,11 +54,11 @@ impl Client {
         let topics = vec![DescribeProducersTopicRequest { name, partition_indexes: vec![partition] }];
         let leader = self.leader(topic.leaders[partition as usize], &topic.name)?;
         let answer: DescribeProducersResponse = self
-            .ask(&leader, (ApiKey::DescribeProducers, 0, 0), &DescribeProducersRequest { topics })
+            .request(&leader, (ApiKey::DescribeProducers, 0, 0), &DescribeProducersRequest { topics })
             .await?;
         let action = format!("describe the producers of `{}/{partition}`", topic.name);
         let found = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
-        let found = found.ok_or_else(|| unanswered(&action))?;
+        let found = found.ok_or_else(|| not_ready(&action))?;
         check(found.error_code, &action)?;
         let mut open = found.active_producers.iter().filter(|one| one.current_txn_start_offset >= 0);
         Ok(open.find(|one| one.producer_id == producer_id).map(|one| one.producer_epoch as i16))

@@ -9,29 +9,34 @@ use krafka::__private::protocol::{
 };
 
 use super::client::Coordinator;
-use super::errors::{check, unanswered};
+use super::errors::{check, not_ready};
 use super::{Client, Topic};
 
 /// A place in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub(crate) enum OffsetSpec {
     /// The oldest record that is kept.
-    First,
+    Earliest,
     /// Before the oldest open transaction, or else the end.
-    Stable,
+    LastStable,
     /// Behind the newest replicated record.
-    End,
+    HighWatermark,
     /// The first record at or after this time in milliseconds; -1 if there is none.
-    Time(i64),
+    Timestamp(i64),
 }
 
 impl Client {
     /// The offset of a mark in each of these partitions of the topic, in their order.
-    pub(crate) async fn offsets(&self, topic: &Topic, partitions: &[i32], mark: Mark) -> Result<Vec<i64>> {
-        let timestamp = match mark {
-            Mark::First => -2,
-            Mark::Stable | Mark::End => -1,
-            Mark::Time(ms) => ms.max(0),
+    pub(crate) async fn offsets(
+        &self,
+        topic: &Topic,
+        partitions: &[i32],
+        spec: OffsetSpec,
+    ) -> Result<Vec<i64>> {
+        let timestamp = match spec {
+            OffsetSpec::Earliest => -2,
+            OffsetSpec::LastStable | OffsetSpec::HighWatermark => -1,
+            OffsetSpec::Timestamp(ms) => ms.max(0),
         };
         let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
         for &partition_index in partitions {
@@ -42,11 +47,12 @@ impl Client {
         let mut found = BTreeMap::new();
         for (leader, partitions) in by_leader {
             let topics = vec![ListOffsetsRequestTopic { name: topic.name.to_string(), partitions }];
-            let isolation_level = i8::from(mark == Mark::Stable);
+            let isolation_level = i8::from(spec == OffsetSpec::LastStable);
             let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics, timeout_ms: None };
             // From version 5 on a new leader says "later" rather than name an end that is before its predecessor's.
-            let answer: ListOffsetsResponse =
-                self.ask(&self.leader(leader, &topic.name)?, (ApiKey::ListOffsets, 5, 7), &request).await?;
+            let answer: ListOffsetsResponse = self
+                .request(&self.leader(leader, &topic.name)?, (ApiKey::ListOffsets, 5, 7), &request)
+                .await?;
             for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
                 check(partition.error_code, &action)?;
                 found.insert(partition.partition_index, partition.offset);
@@ -54,7 +60,7 @@ impl Client {
         }
         partitions
             .iter()
-            .map(|partition| found.get(partition).copied().ok_or_else(|| unanswered(&action)))
+            .map(|partition| found.get(partition).copied().ok_or_else(|| not_ready(&action)))
             .collect()
     }
 
@@ -86,7 +92,7 @@ impl Client {
         };
         let coordinator = self.coordinator(Coordinator::Group, group).await?;
         let answer: OffsetCommitResponse =
-            self.ask(&coordinator, (ApiKey::OffsetCommit, 5, 8), &request).await?;
+            self.request(&coordinator, (ApiKey::OffsetCommit, 5, 8), &request).await?;
         let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
         all.try_for_each(|one| check(one.error_code, format_args!("set the offsets of the group `{group}`")))
     }

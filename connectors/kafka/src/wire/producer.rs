@@ -12,11 +12,11 @@ use krafka::__private::protocol::{
 };
 use krafka::error::ErrorCode;
 
-use super::batch::{Outcome, ProducerId, RawBatch, sign};
+use super::batch::{Outcome, ProducerId, RawBatch, set_producer};
 use super::client::Coordinator;
-use super::errors::{check, is_producer_ended, is_unreachable, topic_away, unanswered};
+use super::errors::{check, is_producer_ended, is_unreachable, not_ready, topic_unavailable};
 use super::{Client, Topic};
-use crate::patience::{Patience, briefly};
+use crate::retry::{Retry, retry_until_ready};
 
 /// Bytes from which on a request takes no further batch.
 const REQUEST_BYTES: usize = 4 << 20;
@@ -25,7 +25,7 @@ const ALL_REPLICAS: i16 = -1;
 
 /// A batch with its destination.
 #[derive(Debug, Clone)]
-pub(crate) struct Packed {
+pub(crate) struct PartitionBatch {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: i32,
     /// Among how many partitions this one was chosen; 0 where the rows have named it.
@@ -34,7 +34,7 @@ pub(crate) struct Packed {
 }
 
 pub(super) type Partition = (Arc<str>, i32);
-type Queues<'a> = BTreeMap<Partition, VecDeque<&'a Packed>>;
+type Queues<'a> = BTreeMap<Partition, VecDeque<&'a PartitionBatch>>;
 
 /// After any error it is not known what the brokers have taken: the producer must be dropped.
 pub(crate) struct Producer {
@@ -79,7 +79,8 @@ impl Producer {
 
     /// Whether this user may write a topic. It sends nothing to a partition that cannot exist: brokers check the right first.
     pub(crate) async fn probe_topic(client: &Client, topic: &str) -> Result<()> {
-        let answer: ProduceResponse = client.ask_any((ApiKey::Produce, 7, 8), &Nothing(topic)).await?;
+        let answer: ProduceResponse =
+            client.request_any((ApiKey::Produce, 7, 8), &EmptyProduce(topic)).await?;
         let all =
             answer.responses.iter().flat_map(|topic| &topic.partition_responses).map(|one| one.error_code);
         all.filter(|answer| *answer == ErrorCode::TopicAuthorizationFailed)
@@ -87,19 +88,19 @@ impl Producer {
     }
 
     /// Writes batches, those of a partition in their order, and returns when all replicas in sync have them.
-    pub(crate) async fn send(&mut self, batches: &[Packed], patience: &mut Patience) -> Result<()> {
+    pub(crate) async fn send(&mut self, batches: &[PartitionBatch], retry: &mut Retry) -> Result<()> {
         let mut queues = Queues::new();
         for packed in batches {
             queues.entry((packed.topic.clone(), packed.partition)).or_default().push_back(packed);
         }
-        self.enlist(queues.keys().cloned().collect()).await?;
+        self.add_partitions(queues.keys().cloned().collect()).await?;
         while !queues.is_empty() {
             match self.round(&mut queues).await {
-                Ok(()) => patience.gets_on(),
+                Ok(()) => retry.on_progress(),
                 // Sent again with the same sequence number, a batch is stored once.
                 Err(error) if is_unreachable(&error) || error.code() == "kafka-not-ready" => {
                     self.topics.clear();
-                    patience.pause(error).await?;
+                    retry.pause(error).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -114,7 +115,7 @@ impl Producer {
         let committed = outcome == Outcome::Commit;
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         let answer: EndTxnResponse =
-            self.client.ask(&self.coordinator, (ApiKey::EndTxn, 1, 3), &request).await?;
+            self.client.request(&self.coordinator, (ApiKey::EndTxn, 1, 3), &request).await?;
         check(answer.error_code, if committed { "commit a transaction" } else { "abort a transaction" })
     }
 
@@ -135,7 +136,7 @@ impl Producer {
     /// Takes the next epoch. This waits until the coordinator has completed the transaction, and no late request of it can become a part
     /// of the next.
     pub(crate) async fn renew(&mut self) -> Result<()> {
-        (self.coordinator, self.identity) = briefly(|| self.next_identity()).await?;
+        (self.coordinator, self.identity) = retry_until_ready(|| self.next_identity()).await?;
         self.sequences.clear();
         Ok(())
     }
@@ -152,18 +153,18 @@ impl Producer {
         // From version 3 on a fenced producer gets no new epoch for its old one.
         let api = (ApiKey::InitProducerId, 3, 4);
         let Some(id) = &self.transactional_id else {
-            let answer: InitProducerIdResponse = self.client.ask_any(api, &request).await?;
+            let answer: InitProducerIdResponse = self.client.request_any(api, &request).await?;
             check(answer.error_code, "start an idempotent producer")?;
             return Ok((String::new(), ProducerId { id: answer.producer_id, epoch: answer.producer_epoch }));
         };
         let coordinator = self.client.coordinator(Coordinator::Transaction, id).await?;
-        let answer: InitProducerIdResponse = self.client.ask(&coordinator, api, &request).await?;
+        let answer: InitProducerIdResponse = self.client.request(&coordinator, api, &request).await?;
         check(answer.error_code, format_args!("use the transactional id `{id}`"))?;
         Ok((coordinator, ProducerId { id: answer.producer_id, epoch: answer.producer_epoch }))
     }
 
     /// Adds partitions to the transaction before they are first written.
-    pub(crate) async fn enlist(&mut self, mut new: Vec<Partition>) -> Result<()> {
+    pub(crate) async fn add_partitions(&mut self, mut new: Vec<Partition>) -> Result<()> {
         new.retain(|key| !self.sequences.contains_key(key));
         self.sequences.extend(new.iter().map(|key| (key.clone(), 0)));
         let Some(transactional_id) = self.transactional_id.clone().filter(|_| !new.is_empty()) else {
@@ -179,7 +180,7 @@ impl Producer {
         let ProducerId { id: producer_id, epoch: producer_epoch } = self.identity;
         let request = AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics };
         let answer: AddPartitionsToTxnResponse =
-            self.client.ask(&self.coordinator, (ApiKey::AddPartitionsToTxn, 1, 3), &request).await?;
+            self.client.request(&self.coordinator, (ApiKey::AddPartitionsToTxn, 1, 3), &request).await?;
         let mut all: Vec<_> = answer
             .results
             .iter()
@@ -193,7 +194,7 @@ impl Producer {
 
     /// Sends one request to each leader, with the first batch of its partitions, and takes what is stored from the queues.
     async fn round(&mut self, queues: &mut Queues<'_>) -> Result<()> {
-        let mut requests = BTreeMap::<i32, (usize, Vec<&Packed>)>::new();
+        let mut requests = BTreeMap::<i32, (usize, Vec<&PartitionBatch>)>::new();
         for queue in queues.values() {
             let (bytes, batches) = requests.entry(self.leader(queue[0]).await?).or_default();
             if *bytes < REQUEST_BYTES {
@@ -220,12 +221,12 @@ impl Producer {
         outcome
     }
 
-    async fn leader(&mut self, Packed { topic, partition, .. }: &Packed) -> Result<i32> {
+    async fn leader(&mut self, PartitionBatch { topic, partition, .. }: &PartitionBatch) -> Result<i32> {
         let of = |topic: &Topic| topic.leaders.get(*partition as usize).copied();
         if let Some(leader) = self.topics.get(topic).and_then(of) {
             return Ok(leader);
         }
-        let found = self.client.topic(topic).await?.ok_or_else(|| topic_away(topic))?;
+        let found = self.client.topic(topic).await?.ok_or_else(|| topic_unavailable(topic))?;
         let leader = of(&found);
         self.topics.insert(topic.clone(), found);
         leader.ok_or_else(|| {
@@ -236,24 +237,25 @@ impl Producer {
     }
 
     /// For each batch its partition if it is stored.
-    async fn produce(&self, leader: i32, batches: &[&Packed]) -> Result<Vec<Result<Partition>>> {
+    async fn produce(&self, leader: i32, batches: &[&PartitionBatch]) -> Result<Vec<Result<Partition>>> {
         let address = self.client.leader(leader, &batches[0].topic)?;
         let write = |_, out: &mut BytesMut| {
             self.write_request(batches, out);
             Ok(())
         };
-        let answer: ProduceResponse = self.client.ask_with(&address, (ApiKey::Produce, 7, 8), write).await?;
+        let answer: ProduceResponse =
+            self.client.request_with(&address, (ApiKey::Produce, 7, 8), write).await?;
         let all = answer
             .responses
             .iter()
             .flat_map(|t| t.partition_responses.iter().map(|p| ((&*t.name, p.index), p.error_code)));
         let all: HashMap<_, _> = all.collect();
-        let stored = |Packed { topic, partition, .. }: &&Packed| {
+        let stored = |PartitionBatch { topic, partition, .. }: &&PartitionBatch| {
             let action = format_args!("write to `{topic}/{partition}`");
             match all.get(&(&**topic, *partition)) {
                 Some(ErrorCode::DuplicateSequenceNumber) => {}
                 Some(answer) => check(*answer, action)?,
-                None => return Err(unanswered(action)),
+                None => return Err(not_ready(action)),
             }
             Ok((topic.clone(), *partition))
         };
@@ -261,7 +263,7 @@ impl Producer {
     }
 
     /// Written here, so that each batch is copied once and signed where it lands.
-    fn write_request(&self, batches: &[&Packed], out: &mut BytesMut) {
+    fn write_request(&self, batches: &[&PartitionBatch], out: &mut BytesMut) {
         text(out, self.transactional_id.as_deref());
         out.put_i16(ALL_REPLICAS);
         out.put_i32(self.client.settings.properties.request_ms as i32);
@@ -271,22 +273,22 @@ impl Producer {
         for run in topics() {
             text(out, Some(&run[0].topic));
             out.put_i32(run.len() as i32);
-            for Packed { topic, partition, batch, .. } in run {
+            for PartitionBatch { topic, partition, batch, .. } in run {
                 out.put_i32(*partition);
                 out.put_i32(batch.bytes().len() as i32);
                 let at = out.len();
                 out.put_slice(batch.bytes());
                 let sequence = self.sequences[&(topic.clone(), *partition)];
-                sign(&mut out[at..], self.identity, sequence, self.transactional_id.is_some());
+                set_producer(&mut out[at..], self.identity, sequence, self.transactional_id.is_some());
             }
         }
     }
 }
 
 /// A request to write no records to a topic.
-struct Nothing<'a>(&'a str);
+struct EmptyProduce<'a>(&'a str);
 
-impl VersionedEncode for Nothing<'_> {
+impl VersionedEncode for EmptyProduce<'_> {
     fn encode_versioned(&self, _version: i16, out: &mut impl BufMut) -> krafka::Result<()> {
         let (timeout_ms, topics, partitions, partition, bytes) = (1000, 1, 1, i32::MAX, 0);
         text(out, None);

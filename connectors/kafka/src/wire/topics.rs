@@ -11,7 +11,7 @@ use krafka::__private::protocol::{
 use krafka::error::ErrorCode;
 
 use super::Client;
-use super::errors::{check, unanswered};
+use super::errors::{check, not_ready};
 
 /// Tells a topic from an earlier one of its name. Brokers before 2.8 have none.
 pub(crate) type TopicId = Option<[u8; 16]>;
@@ -40,7 +40,7 @@ impl Topic {
 
 /// What a topic takes and keeps.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Rules {
+pub(crate) struct TopicConfig {
     /// Largest record batch.
     pub(crate) max_bytes: usize,
     /// Records need a key.
@@ -64,29 +64,26 @@ impl Client {
     pub(crate) async fn topic(&self, name: &str) -> Result<Option<Topic>> {
         let topics = Some(vec![MetadataRequestTopic { topic_id: None, name: Some(name.to_owned()) }]);
         let request = MetadataRequest { topics, allow_auto_topic_creation: false };
-        let answer: MetadataResponse = self.ask_any((ApiKey::Metadata, 4, 12), &request).await?;
+        let answer: MetadataResponse = self.request_any((ApiKey::Metadata, 4, 12), &request).await?;
         let action = format!("describe the topic `{name}`");
         // A broker that is starting knows neither brokers nor topics.
-        let found = answer
-            .topics
-            .first()
-            .filter(|_| !answer.brokers.is_empty())
-            .ok_or_else(|| unanswered(&action))?;
-        self.note_brokers(&answer.brokers);
+        let found =
+            answer.topics.first().filter(|_| !answer.brokers.is_empty()).ok_or_else(|| not_ready(&action))?;
+        self.update_brokers(&answer.brokers);
         if found.error_code == ErrorCode::UnknownTopicOrPartition {
             return Ok(None);
         }
         check(found.error_code, &action)?;
         let mut leaders = vec![-1; found.partitions.len().max(1)];
         for partition in &found.partitions {
-            *leaders.get_mut(partition.partition_index as usize).ok_or_else(|| unanswered(&action))? =
+            *leaders.get_mut(partition.partition_index as usize).ok_or_else(|| not_ready(&action))? =
                 partition.leader_id;
         }
         Ok(Some(Topic { name: name.into(), id: found.topic_id.filter(|id| *id != [0; 16]), leaders }))
     }
 
     /// What a topic takes; Kafka's defaults where this user may not know.
-    pub(crate) async fn rules(&self, topic: &str) -> Result<Rules> {
+    pub(crate) async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
         let resources = vec![DescribeConfigsResource {
             resource_type: ConfigResourceType::Topic,
             resource_name: topic.to_owned(),
@@ -94,9 +91,10 @@ impl Client {
         }];
         let request =
             DescribeConfigsRequest { resources, include_synonyms: false, include_documentation: false };
-        let answer: DescribeConfigsResponse = self.ask_any((ApiKey::DescribeConfigs, 1, 4), &request).await?;
+        let answer: DescribeConfigsResponse =
+            self.request_any((ApiKey::DescribeConfigs, 1, 4), &request).await?;
         let action = format!("read the settings of the topic `{topic}`");
-        let found = answer.results.first().ok_or_else(|| unanswered(&action))?;
+        let found = answer.results.first().ok_or_else(|| not_ready(&action))?;
         if found.error_code != ErrorCode::TopicAuthorizationFailed {
             check(found.error_code, &action)?;
         }
@@ -104,20 +102,20 @@ impl Client {
         let policy = value("cleanup.policy").unwrap_or_default();
         let limited = ["retention.ms", "retention.bytes"].iter().any(|name| value(*name) != Some("-1"));
         let of_topic = value("max.message.bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(1_048_588);
-        Ok(Rules {
+        Ok(TopicConfig {
             max_bytes: self.settings.properties.request_bytes.min(of_topic),
             compacts: policy.contains("compact"),
             expires: policy.contains("delete") && limited,
         })
     }
 
-    /// Makes a topic unless it exists, with the brokers' default of replicas. With `trial` it only asks whether that would work.
+    /// Makes a topic unless it exists, with the brokers' default of replicas. With `validate_only` it only asks whether that would work.
     pub(crate) async fn create(
         &self,
         name: &str,
         partitions: Option<i32>,
         settings: &[(&str, &str)],
-        trial: bool,
+        validate_only: bool,
     ) -> Result<()> {
         let configs = settings
             .iter()
@@ -132,16 +130,16 @@ impl Client {
         let request = CreateTopicsRequest {
             topics,
             timeout_ms: self.settings.properties.request_ms as i32,
-            validate_only: trial,
+            validate_only: validate_only,
         };
         let action = format!("create the topic `{name}`");
         let none = MetadataRequest { topics: Some(Vec::new()), allow_auto_topic_creation: false };
-        let cluster: MetadataResponse = self.ask_any((ApiKey::Metadata, 4, 12), &none).await?;
-        self.note_brokers(&cluster.brokers);
+        let cluster: MetadataResponse = self.request_any((ApiKey::Metadata, 4, 12), &none).await?;
+        self.update_brokers(&cluster.brokers);
         let controller = self.leader(cluster.controller_id, name)?;
         let answer: CreateTopicsResponse =
-            self.ask(&controller, (ApiKey::CreateTopics, 4, 7), &request).await?;
-        let made = answer.topics.first().ok_or_else(|| unanswered(&action))?;
+            self.request(&controller, (ApiKey::CreateTopics, 4, 7), &request).await?;
+        let made = answer.topics.first().ok_or_else(|| not_ready(&action))?;
         match (made.error_code, &made.error_message) {
             (ErrorCode::TopicAlreadyExists, _) => Ok(()),
             (answer, Some(said)) => check(answer, action).map_err(|error| error.because(said.clone())),

@@ -11,27 +11,27 @@ use tokio::time::Instant;
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(5), Duration::from_secs(2));
 /// Shorter trouble, such as a change of leader, is not logged.
 const LOGGED_AFTER: Duration = Duration::from_secs(2);
-/// How long [`briefly`] tries.
-const BRIEF: Duration = Duration::from_secs(30);
+/// How long [`retry_until_ready`] tries.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The tries of one piece of work.
 #[derive(Clone)]
-pub(super) struct Patience {
+pub(super) struct Retry {
     limit: Duration,
     waiting: Arc<Waiting>,
     since: Option<Instant>,
     /// The code that was last logged.
     logged: &'static str,
-    told: bool,
+    reported: bool,
 }
 
-impl Patience {
+impl Retry {
     pub(super) fn new(limit_ms: u64) -> Self {
         let waiting = Arc::new(Waiting::unseen());
-        Self { limit: Duration::from_millis(limit_ms), waiting, since: None, logged: "", told: false }
+        Self { limit: Duration::from_millis(limit_ms), waiting, since: None, logged: "", reported: false }
     }
 
-    pub(super) fn tell(&mut self, waiting: Waiting) {
+    pub(super) fn set_waiting(&mut self, waiting: Waiting) {
         self.waiting = Arc::new(waiting);
     }
 
@@ -48,38 +48,38 @@ impl Patience {
             tracing::warn!(%error, "will try again");
         }
         self.waiting.begin(&error);
-        self.told = true;
+        self.reported = true;
         Ok(pause_after(waited))
     }
 
-    /// Waits as [`Patience::after`] says.
+    /// Waits as [`Retry::after`] says.
     pub(super) async fn pause(&mut self, error: Error) -> Result<()> {
         tokio::time::sleep(self.after(error)?).await;
         Ok(())
     }
 
     /// A step has worked. The time goes on counting, because a later step may fail each time.
-    pub(super) fn gets_on(&mut self) {
-        if std::mem::take(&mut self.told) {
+    pub(super) fn on_progress(&mut self) {
+        if std::mem::take(&mut self.reported) {
             self.waiting.end();
         }
     }
 
     /// The work is done.
     pub(super) fn done(&mut self) {
-        self.gets_on();
+        self.on_progress();
         (self.since, self.logged) = (None, "");
     }
 }
 
 /// Repeats work while brokers answer "not yet", as they do for a new topic. Any other error is returned at once.
-pub(super) async fn briefly<T, F: Future<Output = Result<T>>>(work: impl Fn() -> F) -> Result<T> {
+pub(super) async fn retry_until_ready<T, F: Future<Output = Result<T>>>(work: impl Fn() -> F) -> Result<T> {
     let began = Instant::now();
     loop {
         match work().await {
             Err(error)
                 if matches!(error.code(), "kafka-not-ready" | "kafka-topic-away")
-                    && began.elapsed() < BRIEF => {}
+                    && began.elapsed() < READY_TIMEOUT => {}
             outcome => return outcome,
         }
         tokio::time::sleep(pause_after(began.elapsed())).await;

@@ -11,6 +11,7 @@ use conveyor_model::plan::{Node, NodeInput, NodeOutput, Partition, Plan, SourceP
 use conveyor_model::source::{Source, SourceContext};
 use conveyor_model::{Error, Result, TaskId};
 
+use crate::batch_size::BatchSizer;
 use crate::chain::Chain;
 use crate::config::EngineComponents;
 use crate::edge::fan_out::{FanOut, OutChannel, OutEdge};
@@ -22,12 +23,11 @@ use crate::member::Portion;
 use crate::metrics::{ChannelMetrics, Metrics};
 use crate::operator::{BuildContext, StepInfo};
 use crate::operators;
-use crate::pace::Pace;
 use crate::publish;
 use crate::restore::{Run, StartState};
 use crate::staging::Rows;
 use crate::task::Shared;
-use crate::task::dead::DeadBox;
+use crate::task::dead_letters::DeadLetterOutput;
 use crate::task::sink::{Output, SinkOutput, named};
 use crate::task::source::SourceTask;
 use crate::task::stage::StageTask;
@@ -197,14 +197,14 @@ impl Builder<'_> {
                     .event_time
                     .clone()
                     .map(|settings| EventTimes::new(settings, (&restore, &idle), floor, began));
-                let pace = Pace::new(self.shared.config.batch_rows, self.shared.drain_time);
+                let batch_size = BatchSizer::new(self.shared.config.batch_rows, self.shared.drain_time);
                 let mut opened = self.source(node, source, id).await?;
-                opened.set_batch_rows(pace.rows());
+                opened.set_batch_rows(batch_size.rows());
                 opened.set_level(self.part.level);
                 Ok(Task::Source(Box::new(SourceTask {
                     worker,
                     source: opened,
-                    pace,
+                    batch_size,
                     last: (0, 0),
                     info: named(&source.name),
                     events,
@@ -239,7 +239,7 @@ impl Builder<'_> {
             id,
             name: node.name.as_str().into(),
             shared: self.shared.clone(),
-            dead: DeadBox::new(writer, self.shared.clone(), metrics.clone()),
+            dead: DeadLetterOutput::new(writer, self.shared.clone(), metrics.clone()),
             metrics,
             chain,
             runs,

@@ -6,7 +6,7 @@ use conveyor_model::credit::{MAX_WINDOW, cost};
 use conveyor_model::{Batch, Error, Result, Watermark};
 
 use crate::operator::{Emitter, Failed, Operator, StepInfo};
-use crate::task::keeper::State;
+use crate::task::uploader::State;
 
 /// What came out of a chain.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ impl Chain {
     ///
     /// # Errors
     /// As for `on_batch`.
-    pub(crate) async fn go_on(&mut self, flow: &mut Flow) -> Result<bool> {
+    pub(crate) async fn resume(&mut self, flow: &mut Flow) -> Result<bool> {
         if self.under_way.is_empty() {
             return Ok(false);
         }
@@ -116,7 +116,7 @@ impl Chain {
     /// # Errors
     /// As for `on_batch`.
     pub(crate) async fn on_watermark(&mut self, watermark: Watermark, flow: &mut Flow) -> Result<()> {
-        self.tell(flow, |operator, out| operator.on_watermark(watermark, out)).await
+        self.for_each_operator(flow, |operator, out| operator.on_watermark(watermark, out)).await
     }
 
     /// Tells all steps that nothing follows.
@@ -124,10 +124,10 @@ impl Chain {
     /// # Errors
     /// As for `on_batch`.
     pub(crate) async fn on_end(&mut self, flow: &mut Flow) -> Result<()> {
-        self.tell(flow, |operator, out| operator.on_end(out)).await
+        self.for_each_operator(flow, |operator, out| operator.on_end(out)).await
     }
 
-    async fn tell(
+    async fn for_each_operator(
         &mut self,
         flow: &mut Flow,
         mut what: impl FnMut(&mut dyn Operator, &mut Emitter) -> Result<()>,
@@ -137,7 +137,7 @@ impl Chain {
             let mut out = Emitter::default();
             what(link.operator.as_mut(), &mut out).map_err(|e| e.at(&link.info.name))?;
             self.pass_on(at, out, flow);
-            while self.go_on(flow).await? {}
+            while self.resume(flow).await? {}
         }
         Ok(())
     }

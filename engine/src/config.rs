@@ -15,7 +15,7 @@ use conveyor_model::state::StateStore;
 use conveyor_model::{Clock, RowCounters};
 use tokio_util::sync::CancellationToken;
 
-use crate::state::Room;
+use crate::state::MemoryBudget;
 
 /// The parts of the world that a member touches.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ pub struct Config {
     /// Bytes read since the last commit above which sources wait for the next one.
     pub max_uncommitted_bytes: u64,
     /// Room for what steps remember by key; the same for all members of a process.
-    pub room: Room,
+    pub room: MemoryBudget,
 }
 
 impl Default for Config {
@@ -78,7 +78,7 @@ impl Default for Config {
             batch_rows: BATCH_ROWS,
             coalesce_rows: BATCH_ROWS,
             max_uncommitted_bytes: 4 << 30,
-            room: Room::default(),
+            room: MemoryBudget::default(),
         }
     }
 }

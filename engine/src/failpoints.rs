@@ -8,8 +8,8 @@ pub const FAILPOINTS: &[&str] = &[
     BARRIER,
     STATE_BEFORE,
     STATE_AFTER,
-    JOIN_BEFORE,
-    JOIN_WRITTEN,
+    COMPACT_BEFORE,
+    COMPACT_WRITTEN,
     PREPARE_BEFORE,
     PREPARE_AFTER,
     DEAD_LETTERS_STAGED,
@@ -24,8 +24,8 @@ pub(crate) const INJECTED: &str = "engine-inject-after";
 pub(crate) const BARRIER: &str = "engine-barrier-aligned";
 pub(crate) const STATE_BEFORE: &str = "engine-state-upload-before";
 pub(crate) const STATE_AFTER: &str = "engine-state-upload-after";
-pub(crate) const JOIN_BEFORE: &str = "engine-state-join-before";
-pub(crate) const JOIN_WRITTEN: &str = "engine-state-join-written";
+pub(crate) const COMPACT_BEFORE: &str = "engine-state-join-before";
+pub(crate) const COMPACT_WRITTEN: &str = "engine-state-join-written";
 pub(crate) const PREPARE_BEFORE: &str = "engine-prepare-before";
 pub(crate) const PREPARE_AFTER: &str = "engine-prepare-after";
 pub(crate) const DEAD_LETTERS_STAGED: &str = "engine-dead-letters-staged";

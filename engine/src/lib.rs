@@ -2,6 +2,7 @@
 //!
 //! The engine knows contracts (`conveyor_model`) and expressions, and names of neither connectors nor stores.
 
+mod batch_size;
 mod build;
 mod chain;
 mod clock;
@@ -9,23 +10,21 @@ mod coalesce;
 mod compact;
 mod config;
 mod edge;
+mod error_ratio;
 mod event_time;
 mod failpoints;
 pub mod lookups;
-mod marks;
 mod member;
 mod metrics;
 pub mod operator;
 pub mod operators;
-mod owed;
-mod pace;
 pub mod partition;
 mod publish;
-mod ratio;
 mod restore;
 mod run;
 mod runtime;
 mod staging;
+mod start_watermarks;
 pub mod state;
 mod task;
 mod tasks;
@@ -33,13 +32,14 @@ mod tasks;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod unpublished;
 
 pub use clock::SystemClock;
 pub use config::{Config, EngineComponents, NodeSummary, PreviousPlan, Shutdown, Summary};
 pub use conveyor_epoch::EpochSnapshot;
+pub use error_ratio::COUNTED_EXACTLY;
 pub use failpoints::FAILPOINTS;
 pub use member::{Place, Portion, work};
 pub use metrics::{EdgeSnapshot, Metrics, NodeSnapshot, Snapshot};
-pub use ratio::COUNTED_EXACTLY;
 pub use run::run;
 pub use runtime::{Compute, STACK};

@@ -20,14 +20,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::build::Builder;
 use crate::config::{Config, EngineComponents};
+use crate::error_ratio::ErrorRatio;
 use crate::lookups::LookupTables;
 use crate::metrics::Metrics;
-use crate::owed;
 use crate::publish::{Publisher, sinks};
-use crate::ratio::Ratio;
 use crate::restore::{StartState, steps_here};
 use crate::task::Shared;
 use crate::tasks::Tasks;
+use crate::unpublished;
 
 /// One process's part of an incarnation.
 #[derive(Clone)]
@@ -120,7 +120,7 @@ pub async fn work(
 ) {
     let reports = place.reports.clone();
     let pipeline = part.plan.pipeline.clone();
-    let worker = Working { part, components, config, metrics, place };
+    let worker = Member { part, components, config, metrics, place };
     if let Err(error) = worker.work().await
         && reports.send(Report::Failed(error.in_pipeline(pipeline))).is_err()
     {
@@ -128,7 +128,7 @@ pub async fn work(
     }
 }
 
-struct Working {
+struct Member {
     part: Portion,
     components: EngineComponents,
     config: Config,
@@ -136,7 +136,7 @@ struct Working {
     place: Place,
 }
 
-impl Working {
+impl Member {
     async fn work(mut self) -> Result<()> {
         if !(FORMAT..=NEWEST).contains(&self.part.plan.format) {
             let message = format!("the plan has form {}, this engine knows {NEWEST}", self.part.plan.format);
@@ -158,17 +158,17 @@ impl Working {
         let member = self.part.member;
         self.metrics.set_clock(&self.components.clock);
         let manifest = self.committed().await?;
-        let owed = manifest.as_ref().filter(|_| !self.part.settled);
-        let recovered = self.recover(owed).await?;
-        self.tell(Report::Recovered { member });
-        let first = told(&mut self.place.progress, |p| p.start).await;
+        let unpublished = manifest.as_ref().filter(|_| !self.part.settled);
+        let recovered = self.recover(unpublished).await?;
+        self.report(Report::Recovered { member });
+        let first = wait_for(&mut self.place.progress, |p| p.start).await;
         let publisher = match recovered {
             Some(publisher) => publisher,
             None => self.publisher().await?,
         };
         let publisher = Some(publisher).filter(|p| !p.has_nothing_to_do());
         if let (Some(manifest), Some(_)) = (&manifest, &publisher) {
-            self.tell(Report::Published { member, epoch: manifest.epoch });
+            self.report(Report::Published { member, epoch: manifest.epoch });
         }
         let (part, components) = (&self.part, &self.components);
         let restored = StartState::load(manifest.as_ref(), part, components).await?;
@@ -194,7 +194,7 @@ impl Working {
         let tasks = Tasks::spawn(tasks, &part.plan, &self.place.compute);
         self.keep_fresh(&lookups, &refresh);
         let publishing = publisher.map(|p| self.follow_commits(p));
-        self.tell(Report::Running { member });
+        self.report(Report::Running { member });
         Ok(MemberTasks { shared, tasks, inner, publishing })
     }
 
@@ -210,11 +210,11 @@ impl Working {
     async fn recover(&self, manifest: Option<&Manifest>) -> Result<Option<Publisher>> {
         let (part, components) = (&self.part, &self.components);
         if let (Some(manifest), Some(before)) = (manifest, &components.before) {
-            owed::publish(before, part, components, &self.metrics, manifest).await?;
+            unpublished::publish(before, part, components, &self.metrics, manifest).await?;
             return Ok(None);
         }
         if let Some(before) = &components.before {
-            owed::note(before, part, components, &self.metrics).await;
+            unpublished::note(before, part, components, &self.metrics).await;
         }
         let mut publisher = self.publisher().await?;
         if let Some(manifest) = manifest.filter(|_| !publisher.has_nothing_to_do()) {
@@ -243,7 +243,7 @@ impl Working {
         let mut newest = committed.map_or(Epoch(0), |c| c.epoch);
         tokio::spawn(async move {
             loop {
-                let next = told(&mut progress, |p| p.committed > newest).await;
+                let next = wait_for(&mut progress, |p| p.committed > newest).await;
                 let Some(reference) = next.manifest else {
                     return Err(Error::runtime("manifest-unnamed", "a committed epoch names no manifest"));
                 };
@@ -265,7 +265,7 @@ impl Working {
 
     fn shared(&self, progress: watch::Receiver<Progress>) -> Shared {
         let plan = &self.part.plan;
-        let ratio = Arc::new(Ratio::new(plan.dlq.max_ratio));
+        let ratio = Arc::new(ErrorRatio::new(plan.dlq.max_ratio));
         self.metrics.count_failed_by(&ratio);
         Shared {
             plan: plan.clone(),
@@ -298,7 +298,7 @@ impl Working {
         }
     }
 
-    fn tell(&self, report: Report) {
+    fn report(&self, report: Report) {
         if self.place.reports.send(report).is_err() {
             tracing::debug!("the control loop has ended before a member");
         }
@@ -351,7 +351,10 @@ impl Drop for MemberTasks {
 }
 
 /// Waits until the control loop says so; for ever once it is gone, since the member is about to be stopped then. Cancel-safe.
-async fn told(progress: &mut watch::Receiver<Progress>, enough: impl FnMut(&Progress) -> bool) -> Progress {
+async fn wait_for(
+    progress: &mut watch::Receiver<Progress>,
+    enough: impl FnMut(&Progress) -> bool,
+) -> Progress {
     match progress.wait_for(enough).await.map(|p| p.clone()) {
         Ok(progress) => progress,
         Err(_) => std::future::pending().await,

@@ -12,8 +12,8 @@ use conveyor_model::{Clock, NodeId, RowCounters, TaskId, Watermark};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 
-use crate::ratio::Ratio;
-use crate::task::shares::add_codes;
+use crate::error_ratio::ErrorRatio;
+use crate::task::uncommitted::add_codes;
 
 /// Marks a number that is not known.
 const UNKNOWN: u64 = u64::MAX;
@@ -25,7 +25,7 @@ pub struct Metrics {
     edges: Vec<EdgeMetrics>,
     epoch: Arc<EpochMetrics>,
     /// Of the member that counts here.
-    ratio: OnceLock<Arc<Ratio>>,
+    ratio: OnceLock<Arc<ErrorRatio>>,
     now_us: AtomicU64,
 }
 
@@ -83,7 +83,7 @@ impl Metrics {
     }
 
     /// Takes the monitor that knows which rows have failed.
-    pub(crate) fn count_failed_by(&self, ratio: &Arc<Ratio>) {
+    pub(crate) fn count_failed_by(&self, ratio: &Arc<ErrorRatio>) {
         self.ratio.get_or_init(|| ratio.clone());
     }
 

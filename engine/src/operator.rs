@@ -13,7 +13,7 @@ use conveyor_model::{Batch, Clock, Result, Watermark};
 use futures::future::BoxFuture;
 
 use crate::lookups::LookupTables;
-use crate::state::{Changes, Room};
+use crate::state::{Changes, MemoryBudget};
 
 /// A state as it was at a barrier, to be written down beside the rows that come next.
 pub struct StateCopy(Box<dyn FnOnce() -> Result<Bytes> + Send>);
@@ -105,6 +105,13 @@ pub trait Operator: Send {
     }
 
     /// All that was restored is in parts that go on being used: only what changes from here on is a change.
+    fn mark_clean(&mut self) {
+        #[allow(deprecated, reason = "operators may implement either name")]
+        self.is_saved();
+    }
+
+    /// The former name of [`Operator::mark_clean`].
+    #[deprecated(note = "use `mark_clean`")]
     fn is_saved(&mut self) {}
 
     /// How long the task is to wait before it takes the next batch; barriers are served meanwhile.
@@ -211,5 +218,5 @@ pub struct BuildContext<'a> {
     /// Time.
     pub clock: Arc<dyn Clock>,
     /// Room for what each step remembers by key.
-    pub room: Room,
+    pub room: MemoryBudget,
 }

@@ -11,9 +11,9 @@ use conveyor_model::{Positions, Result, planted};
 
 use crate::chain::Chain;
 use crate::config::EngineComponents;
-use crate::marks::Marks;
 use crate::member::Portion;
 use crate::staging::is_rows;
+use crate::start_watermarks::StartWatermarks;
 use crate::state::is_part;
 
 /// Some of the changes of a step's state, in objects that are sorted by key.
@@ -85,7 +85,7 @@ pub(crate) struct StartState {
     positions: BTreeMap<String, Positions>,
     states: BTreeMap<String, Vec<Saved>>,
     /// Watermarks, and what was idle.
-    pub(crate) marks: Marks,
+    pub(crate) marks: StartWatermarks,
 }
 
 /// Steps that some task of this member runs.
@@ -112,7 +112,7 @@ impl StartState {
         };
         let nothing = Forget::default();
         let forget = if manifest.plan_version < part.plan_version { &plan.forget } else { &nothing };
-        all.marks = Marks::of(manifest, plan, &forget.sources);
+        all.marks = StartWatermarks::of(manifest, plan, &forget.sources);
         for task in manifest.tasks.iter().filter(|t| !forget.sources.contains(&t.node)) {
             let positions = all.positions.entry(task.node.clone()).or_default();
             positions.extend(task.ack.positions.iter().map(|(id, state)| (id.clone(), state.clone())));
@@ -180,7 +180,7 @@ impl StartState {
                 operator.restore_part(&bytes).map_err(|e| e.at(&step.name))?;
             }
             if let Some(own) = own {
-                operator.is_saved();
+                operator.mark_clean();
                 runs.insert(step.id.to_string(), own.runs());
             }
         }

@@ -16,9 +16,9 @@
 //! one by one. An older record of such a key may come back from disk or from a part. So a value may only expire if all that the key had
 //! before has expired, too, and the step has to look at that when it reads one.
 
+mod budget;
 mod disk;
 mod merge;
-mod room;
 mod stored;
 mod table;
 #[cfg(test)]
@@ -33,12 +33,12 @@ use std::sync::Arc;
 use conveyor_model::Result;
 use smallvec::SmallVec;
 
+use budget::Reservation;
+pub use budget::{MemoryBudget, MemoryBudget as Room};
 use disk::{Folder, Run};
-use merge::{Merge, Pieces, Sorted};
-pub use room::Room;
-use room::Share;
+use merge::{Merge, Sorted, SortedLog};
 pub use stored::Changes;
-pub(crate) use stored::{Join, Joiner, Keep, Layout, Next, is_part};
+pub(crate) use stored::{Compaction, Compactor, Keep, Layout, Next, is_part};
 use table::Table;
 
 use crate::partition::hash_key;
@@ -56,7 +56,7 @@ const RUNS: usize = 6;
 pub struct KeyedState {
     shards: Vec<Shard>,
     memory: usize,
-    room: Share,
+    budget: Reservation,
 }
 
 #[derive(Default)]
@@ -75,8 +75,8 @@ struct OnDisk {
 
 impl KeyedState {
     /// No keys yet.
-    pub fn new(room: Room) -> Self {
-        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), memory: 0, room: room.share() }
+    pub fn new(budget: MemoryBudget) -> Self {
+        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), memory: 0, budget: budget.reserve() }
     }
 
     /// The value of a key.
@@ -134,7 +134,7 @@ impl KeyedState {
         let before = table.size();
         table.put(hash, key, value);
         self.memory = self.memory + table.size() - before;
-        if self.room.is_exceeded(self.memory as u64) { self.spill() } else { Ok(()) }
+        if self.budget.is_exceeded(self.memory as u64) { self.spill() } else { Ok(()) }
     }
 
     /// Bytes of memory that the keys take.
@@ -147,12 +147,12 @@ impl KeyedState {
     /// # Errors
     /// If the disk cannot be read or written.
     pub fn retain(&mut self, shards: Range<usize>, keep: &mut dyn FnMut(&[u8]) -> bool) -> Result<()> {
-        let folder = Folder(self.room.folder());
+        let folder = Folder(self.budget.folder());
         for shard in &mut self.shards[shards] {
             let before = shard.table.size();
             shard.table.retain(!shard.runs.is_empty(), keep);
             self.memory = self.memory + shard.table.size() - before;
-            self.room.note(self.memory as u64);
+            self.budget.update(self.memory as u64);
             let Shard { table, runs } = shard;
             if runs.is_empty() {
                 continue;
@@ -162,8 +162,8 @@ impl KeyedState {
                 // What memory knows is newer, and was asked for already.
                 table.get(hash_key(key), key).is_none() && value.map_or(!saved, &mut *keep)
             };
-            let joined = Run::write(&folder, &mut Merge::new(readers(runs)?), &mut stays)?;
-            *runs = joined.map(|run| OnDisk { run: Arc::new(run), saved }).into_iter().collect();
+            let compacted = Run::write(&folder, &mut Merge::new(readers(runs)?), &mut stays)?;
+            *runs = compacted.map(|run| OnDisk { run: Arc::new(run), saved }).into_iter().collect();
         }
         Ok(())
     }
@@ -180,7 +180,7 @@ impl KeyedState {
                 }
             }
             let mut rest = Merge::new(readers(runs)?);
-            while let Some((key, value)) = rest.at_hand() {
+            while let Some((key, value)) = rest.current() {
                 if let Some(value) = value.filter(|_| table.get(hash_key(key), key).is_none()) {
                     take(key, value);
                 }
@@ -191,11 +191,17 @@ impl KeyedState {
     }
 
     /// Takes all that there is for saved.
-    pub fn save(&mut self) {
+    pub fn mark_clean(&mut self) {
         for shard in &mut self.shards {
-            shard.table.save();
+            shard.table.mark_clean();
             shard.runs.iter_mut().for_each(|run| run.saved = true);
         }
+    }
+
+    /// The former name of [`KeyedState::mark_clean`].
+    #[deprecated(note = "use `mark_clean`")]
+    pub fn save(&mut self) {
+        self.mark_clean();
     }
 
     /// What has changed since the last call, or since [`KeyedState::save`], with facts that are no keys. What is not to be kept is left out,
@@ -219,13 +225,13 @@ impl KeyedState {
 
     /// Brings the largest table to disk.
     fn spill(&mut self) -> Result<()> {
-        let folder = Folder(self.room.folder());
+        let folder = Folder(self.budget.folder());
         let Some(shard) = self.shards.iter_mut().max_by_key(|shard| shard.table.size()) else {
             return Ok(());
         };
-        let (size, saved) = (shard.table.size(), shard.table.is_saved());
-        shard.join(&folder)?;
-        let mut records = Pieces::new(shard.table.take());
+        let (size, saved) = (shard.table.size(), shard.table.is_clean());
+        shard.compact(&folder)?;
+        let mut records = SortedLog::new(shard.table.take());
         if let Some(run) = Run::write(&folder, &mut records, &mut |_, _| true)? {
             shard.runs.insert(0, OnDisk { run: Arc::new(run), saved });
         }
@@ -257,14 +263,14 @@ impl Shard {
     }
 
     /// Joins files if there are many. Those that no checkpoint has wait until one has them, or it would get the others again.
-    fn join(&mut self, folder: &Folder) -> Result<()> {
+    fn compact(&mut self, folder: &Folder) -> Result<()> {
         let fresh = self.runs.iter().take_while(|run| !run.saved).count();
         let sizes: Vec<u64> = self.runs[fresh..].iter().rev().map(|run| run.run.len()).collect();
-        let Some(oldest) = oldest_to_join(&sizes, RUNS) else { return Ok(()) };
-        let joined = fresh..self.runs.len() - oldest;
-        let mut records = Merge::new(readers(&self.runs[joined.clone()])?);
+        let Some(oldest) = oldest_to_compact(&sizes, RUNS) else { return Ok(()) };
+        let compacted = fresh..self.runs.len() - oldest;
+        let mut records = Merge::new(readers(&self.runs[compacted.clone()])?);
         let run = Run::write(folder, &mut records, &mut |_, value| value.is_some() || oldest > 0)?;
-        self.runs.splice(joined, run.map(|run| OnDisk { run: Arc::new(run), saved: true }));
+        self.runs.splice(compacted, run.map(|run| OnDisk { run: Arc::new(run), saved: true }));
         Ok(())
     }
 }
@@ -272,7 +278,7 @@ impl Shard {
 /// Which of several parts, given by size from the oldest to the newest, are to be joined: all from this one on. None while there are at most
 /// `most`. Each byte is written anew a few times at most, since one part is joined with others only once they are not much smaller together; and
 /// what is left is each time larger than all that is newer, so that there are few.
-pub(crate) fn oldest_to_join(sizes: &[u64], most: usize) -> Option<usize> {
+pub(crate) fn oldest_to_compact(sizes: &[u64], most: usize) -> Option<usize> {
     if sizes.len() <= most {
         return None;
     }

@@ -3,13 +3,13 @@
 //! A task takes rows from its source or its inlets, sends them through its chain, and hands them to its edges or its
 //! sink. What all of them share (counters, dead letters, the barrier) is in [`worker`].
 
-pub(crate) mod dead;
-pub(crate) mod keeper;
-pub(crate) mod patience;
-pub(crate) mod shares;
+pub(crate) mod dead_letters;
 pub(crate) mod sink;
+pub(crate) mod sink_retry;
 pub(crate) mod source;
 pub(crate) mod stage;
+pub(crate) mod uncommitted;
+pub(crate) mod uploader;
 pub(crate) mod worker;
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Config;
-use crate::ratio::Ratio;
+use crate::error_ratio::ErrorRatio;
 
 /// What all tasks of a member share.
 pub(crate) struct Shared {
@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub(crate) control: Handle,
     pub(crate) reports: mpsc::UnboundedSender<Report>,
     pub(crate) progress: watch::Receiver<Progress>,
-    pub(crate) ratio: Arc<Ratio>,
+    pub(crate) ratio: Arc<ErrorRatio>,
     pub(crate) uncommitted: AtomicU64,
     /// Something has happened since the last barrier that the next epoch would commit, and the control loop knows.
     pub(crate) changed: AtomicBool,
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// Tells the control loop. When it is gone, so is this task soon.
-    pub(crate) fn tell(&self, report: Report) {
+    pub(crate) fn report(&self, report: Report) {
         if self.reports.send(report).is_err() {
             tracing::debug!("the control loop has ended before a task");
         }
@@ -65,7 +65,7 @@ impl Shared {
     /// Says that there is something for the next epoch: told once until the next barrier.
     pub(crate) fn touch(&self) {
         if !self.changed.load(Relaxed) && !self.changed.swap(true, Relaxed) {
-            self.tell(Report::Changed);
+            self.report(Report::Changed);
         }
     }
 

@@ -9,7 +9,7 @@ pub(crate) mod order;
 pub(crate) mod output;
 pub(crate) mod rows;
 pub(crate) mod typing;
-pub(crate) mod unite;
+pub(crate) mod union;
 
 use std::collections::BTreeMap;
 
@@ -97,7 +97,7 @@ pub fn compile(
     if graph.broken || !found || diags.errors() > 0 {
         return Err(diags.finish());
     }
-    order::keep(&mut flow, graph, catalog);
+    order::preserve(&mut flow, graph, catalog);
     let flow = optimize::optimize(flow, graph, catalog);
     match emit::emit(flow, pipeline, graph, catalog, options, &mut notes) {
         Ok(plan) => Ok(Compiled { plan, warnings: diags.finish(), notes }),

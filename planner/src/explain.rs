@@ -31,16 +31,16 @@ enum Schemas {
 /// What will run: nodes and their steps, the typed schema of every edge, what sources are asked for, the memory that
 /// credits may take, sinks that promise less than was asked for, and notes.
 pub fn explain(compiled: &Compiled) -> String {
-    in_words(compiled, Schemas::Whole)
+    render(compiled, Schemas::Whole)
 }
 
 /// As [`explain`], with the columns that a source has, and then only what each step changes: `+ total float64`, `- note`,
 /// `price int64 → float64`.
 pub fn summarize(compiled: &Compiled) -> String {
-    in_words(compiled, Schemas::Changes)
+    render(compiled, Schemas::Changes)
 }
 
-fn in_words(compiled: &Compiled, schemas: Schemas) -> String {
+fn render(compiled: &Compiled, schemas: Schemas) -> String {
     let plan = &compiled.plan;
     let mut out = String::new();
     // Writing to a string cannot fail.

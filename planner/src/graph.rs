@@ -124,7 +124,7 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnost
     let sinks = r.sinks(def, &end);
     let (lookups, used) = (std::mem::take(&mut r.lookups), std::mem::take(&mut r.used));
     let (steps, mut sinks) = r.finish(sinks);
-    otherwise::write_out(&mut sinks, &steps, diags);
+    otherwise::expand(&mut sinks, &steps, diags);
     let mut graph = Graph {
         mode: def.mode,
         delivery: def.delivery,

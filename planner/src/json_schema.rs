@@ -10,7 +10,7 @@ use crate::manifest::tables::{self, API_VERSION, KINDS};
 
 /// JSON Schema (2020-12) of one manifest document, with the settings of the connectors of `registry`.
 pub fn json_schema(registry: &Registry) -> Json {
-    let schema = Maker { registry };
+    let schema = SchemaBuilder { registry };
     let specs = [&tables::SOURCE, &tables::TRANSFORM, &tables::LOOKUP, &tables::SINK, &tables::PIPELINE];
     let kinds: Vec<Json> = KINDS
         .iter()
@@ -43,11 +43,11 @@ pub fn json_schema(registry: &Registry) -> Json {
     })
 }
 
-struct Maker<'a> {
+struct SchemaBuilder<'a> {
     registry: &'a Registry,
 }
 
-impl Maker<'_> {
+impl SchemaBuilder<'_> {
     fn object(&self, table: &Table) -> Json {
         let mut properties = Map::new();
         for field in table.fields {

@@ -2,13 +2,13 @@
 //! aliases, merge keys, tags, duplicate keys, great depth and great size.
 
 mod commas;
-mod slips;
+mod fixes;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
 use crate::diagnostic::{At, Diagnostics, Path};
 
-pub(crate) use slips::quoted;
+pub(crate) use fixes::quoted;
 
 /// Most bytes in a document.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
@@ -149,13 +149,13 @@ pub(crate) fn parse(file: usize, text: &str, diags: &mut Diagnostics) -> Vec<Nod
                     _ => ("yaml-syntax", "this is not YAML"),
                 };
                 let line = builder.lines.get(at.line.saturating_sub(1)).copied().unwrap_or_default();
-                let mended = slips::mend(text, at.line).filter(|_| code == "yaml-syntax");
+                let mended = fixes::suggest_fix(text, at.line).filter(|_| code == "yaml-syntax");
                 match mended {
                     _ if commas::may_end_a_value(line) => {
                         let message = format!("{what}: {}", error.info());
                         builder.diags.error_help(code, &at, message, commas::HELP.to_owned());
                     }
-                    Some(slips::Mended { line, why, text }) => {
+                    Some(fixes::Fix { line, why, text }) => {
                         let column =
                             builder.lines[line - 1].chars().take_while(|c| c.is_whitespace()).count() + 1;
                         let at = At { line, column, length: usize::MAX, ..at };
@@ -274,7 +274,7 @@ impl Builder<'_> {
         }
         let line = self.lines.get(at.line.checked_sub(1)?)?;
         let (begin, _) = line.char_indices().nth(at.column.checked_sub(1)?)?;
-        let whole = slips::cut_by_comment(&line[begin..], text)?;
+        let whole = fixes::cut_by_comment(&line[begin..], text)?;
         let message = format!("` #` begins a comment, so that the value ends with `{}`", shown(text));
         let help = format!("write `{}{}`", shown(line[..begin].trim_start()), shown(&quoted(whole)));
         self.diags.error_help("yaml-comment", at, message, help);

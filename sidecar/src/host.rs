@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use conveyor_engine::state::Room;
+use conveyor_engine::state::MemoryBudget;
 use conveyor_engine::{Config as EngineConfig, Metrics, Place, Portion, PreviousPlan};
 use conveyor_flight::FlightExchange;
 use conveyor_model::plan::Plan;
@@ -25,7 +25,7 @@ pub(crate) struct Host {
     pub(crate) exchange: Arc<FlightExchange>,
     pub(crate) status: Arc<ProcessStatus>,
     pub(crate) routers: Arc<Routers>,
-    pub(crate) room: Room,
+    pub(crate) room: MemoryBudget,
 }
 
 impl Host {

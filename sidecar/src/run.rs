@@ -70,7 +70,7 @@ pub async fn run(
     ready(address);
     tracing::info!(%address, id = %config.id, compression = ?config.edges.compression, "listens");
     let compute = Compute::start(config.worker_threads)?;
-    let room = conveyor_engine::state::Room::new(config.memory_bytes / 4, std::env::temp_dir());
+    let room = conveyor_engine::state::MemoryBudget::new(config.memory_bytes / 4, std::env::temp_dir());
     let host = Arc::new(Host { config, components, store, exchange, status, routers, room });
     let (found, services) = watch::channel(Vec::new());
     if let Some(ports) = host.config.discovery_ports.clone() {

@@ -281,7 +281,7 @@ fn words_of_connectors() -> BTreeSet<&'static str> {
 fn is_own_setting(file: &str, text: &str, word: &str) -> bool {
     let text: String = text.split_whitespace().collect();
     let declares = |by: &&str| text.contains(&format!("{by}(\"{word}\","));
-    file.starts_with("planner/src/steps/") && ["key", "must"].iter().any(declares)
+    file.starts_with("planner/src/steps/") && ["key", "required"].iter().any(declares)
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn operator(keys: u64) -> Result<Box<dyn Operator>> {
         lookups: &lookups,
         secrets: &NoSecrets,
         clock,
-        room: conveyor_engine::state::Room::default(),
+        room: conveyor_engine::state::MemoryBudget::default(),
     };
     Ok(build(&step, &context)?)
 }

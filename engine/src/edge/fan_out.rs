@@ -39,17 +39,17 @@ pub(crate) struct Sent {
 #[derive(Default)]
 pub(crate) struct FanOut {
     edges: Vec<OutEdge>,
-    watermark: LastMark,
+    watermark: LastWatermark,
 }
 
 /// The last word on event time. The watermark is repeated when channels wake up from idleness.
 #[derive(Debug)]
-struct LastMark {
+struct LastWatermark {
     last: Watermark,
     idle: bool,
 }
 
-impl Default for LastMark {
+impl Default for LastWatermark {
     fn default() -> Self {
         Self { last: Watermark::MIN, idle: false }
     }
@@ -229,7 +229,7 @@ fn by_key(encoder: &KeyEncoder, batch: Batch, channels: usize) -> Result<Vec<(us
 impl FanOut {
     /// Joins the edges of a task.
     pub(crate) fn new(edges: Vec<OutEdge>) -> Self {
-        Self { edges, watermark: LastMark::default() }
+        Self { edges, watermark: LastWatermark::default() }
     }
 
     /// Sends a barrier, a watermark, idleness or the end on every channel. Never waits for credit.
@@ -255,7 +255,7 @@ impl FanOut {
     ///
     /// # Errors
     /// If a receiver is gone.
-    pub(crate) async fn rest(&mut self, idle: bool) -> Result<()> {
+    pub(crate) async fn set_idle(&mut self, idle: bool) -> Result<()> {
         match (idle, self.watermark.idle) {
             (true, false) => self.control(Frame::Idle).await,
             (false, true) => self.control(Frame::Watermark(self.watermark.last)).await,
@@ -269,7 +269,7 @@ impl FanOut {
     /// If a receiver is gone.
     pub(crate) async fn send(&mut self, batch: Batch) -> Result<Sent> {
         // Every channel of this task counts again, not only the one that gets these rows.
-        self.rest(false).await?;
+        self.set_idle(false).await?;
         let mut sent = Sent::default();
         if batch.is_empty() {
             return Ok(sent);

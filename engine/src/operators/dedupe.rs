@@ -217,7 +217,7 @@ impl Dedupe {
         Ok(known)
     }
 
-    fn is_mine(&self, key: &[u8]) -> bool {
+    fn owns(&self, key: &[u8]) -> bool {
         subtask_of(hash_key(key), self.parallelism) == self.subtask
     }
 
@@ -227,7 +227,7 @@ impl Dedupe {
         let keys = self.encoder.encode_columns(keys)?;
         for (key, time) in keys.iter().zip(times.as_primitive::<Int64Type>().values()) {
             let key = key.data();
-            if self.is_mine(key) {
+            if self.owns(key) {
                 let mut times = self.seen.get(key)?.map(|known| known.into_owned()).unwrap_or_default();
                 times.extend_from_slice(&time.to_le_bytes());
                 self.seen.put(key, &times)?;
@@ -241,7 +241,7 @@ impl Dedupe {
     fn load_part(&mut self, bytes: &[u8]) -> Result<Option<i64>> {
         let part = self.parts.read(bytes)?;
         part.each(|key, value| {
-            if self.is_mine(key) && self.seen.load(key, value)? {
+            if self.owns(key) && self.seen.load(key, value)? {
                 self.count += value.map_or(0, |times| times_of(times).count());
             }
             Ok(())
@@ -356,7 +356,11 @@ impl Operator for Dedupe {
         self.load_part(part).map(drop).map_err(|e| e.at(&self.name))
     }
 
+    fn mark_clean(&mut self) {
+        self.seen.mark_clean();
+    }
+
     fn is_saved(&mut self) {
-        self.seen.save();
+        self.mark_clean();
     }
 }

@@ -61,7 +61,7 @@ fn build_of(step: &Step, tables: &LookupTables, subtask: u32, parallelism: u32) 
             lookups: tables,
             secrets: &OneKey,
             clock,
-            room: crate::state::Room::default(),
+            room: crate::state::MemoryBudget::default(),
         },
     )
 }

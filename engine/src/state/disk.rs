@@ -53,7 +53,7 @@ pub(super) struct Run {
     /// First key and first byte of each block.
     blocks: Vec<(Box<[u8]>, u64)>,
     len: u64,
-    filter: Filter,
+    filter: BloomFilter,
 }
 
 impl Run {
@@ -70,7 +70,7 @@ impl Run {
         let mut out = BufWriter::with_capacity(1 << 20, folder.file().map_err(failed)?);
         let (mut blocks, mut hashes, mut len, mut bytes) =
             (Vec::<(Box<[u8]>, u64)>::new(), Vec::new(), 0, Vec::new());
-        while let Some((key, value)) = from.at_hand() {
+        while let Some((key, value)) = from.current() {
             if keep(key, value) {
                 if blocks.last().is_none_or(|(_, start)| len - start >= BLOCK as u64) {
                     blocks.push((key.into(), len));
@@ -84,7 +84,7 @@ impl Run {
             from.advance()?;
         }
         let file = out.into_inner().map_err(|e| failed(e.into_error()))?;
-        let filter = Filter::new(&hashes);
+        let filter = BloomFilter::new(&hashes);
         Ok((len > 0).then(|| Self { folder: folder.clone(), file, blocks, len, filter }))
     }
 
@@ -107,7 +107,7 @@ impl Run {
     /// If the disk cannot be read.
     pub(super) fn get(&self, hash: u64, key: &[u8]) -> Result<Option<Option<Vec<u8>>>> {
         let block = self.blocks.partition_point(|(first, _)| first.as_ref() <= key);
-        if block == 0 || !self.filter.may_have(hash) {
+        if block == 0 || !self.filter.may_contain(hash) {
             return Ok(None);
         }
         let bytes = self.block(block - 1)?;
@@ -136,7 +136,7 @@ impl Reader {
 }
 
 impl Sorted for Reader {
-    fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)> {
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)> {
         let rest = self.bytes.get(self.at..).filter(|rest| !rest.is_empty())?;
         let record = Record::read(rest);
         Some((record.key, record.value))
@@ -153,9 +153,9 @@ impl Sorted for Reader {
 }
 
 /// Says of most keys that are not there that they are not.
-struct Filter(Vec<u64>);
+struct BloomFilter(Vec<u64>);
 
-impl Filter {
+impl BloomFilter {
     fn new(hashes: &[u64]) -> Self {
         let mut filter = Self(vec![0; (hashes.len() * FILTER_BITS.0).div_ceil(64).max(1)]);
         for &hash in hashes {
@@ -171,7 +171,7 @@ impl Filter {
         (0..FILTER_BITS.1).map(move |n| (hash.wrapping_add(n.wrapping_mul(step)) % all) as usize)
     }
 
-    fn may_have(&self, hash: u64) -> bool {
+    fn may_contain(&self, hash: u64) -> bool {
         self.bits(hash).all(|bit| self.0[bit / 64] & (1 << (bit % 64)) != 0)
     }
 }

@@ -8,7 +8,7 @@ use super::table::{Record, records};
 /// Records in ascending order of their keys, each key once.
 pub(super) trait Sorted: Send {
     /// The record at hand, `None` behind the last one. No value means that the key was removed.
-    fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)>;
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)>;
 
     /// Goes on to the next record.
     ///
@@ -18,8 +18,8 @@ pub(super) trait Sorted: Send {
 }
 
 impl Sorted for Box<dyn Sorted> {
-    fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)> {
-        self.as_ref().at_hand()
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)> {
+        self.as_ref().current()
     }
 
     fn advance(&mut self) -> Result<()> {
@@ -55,7 +55,7 @@ impl<S: Sorted> Merge<S> {
     }
 
     fn key(&self, number: usize) -> Option<&[u8]> {
-        self.places[number].at_hand().map(|(key, _)| key)
+        self.places[number].current().map(|(key, _)| key)
     }
 
     /// Sorts a place in. The search begins at the least, since a place often has several keys in a row.
@@ -67,8 +67,8 @@ impl<S: Sorted> Merge<S> {
 }
 
 impl<S: Sorted> Sorted for Merge<S> {
-    fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)> {
-        self.places[*self.order.last()?].at_hand()
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)> {
+        self.places[*self.order.last()?].current()
     }
 
     fn advance(&mut self) -> Result<()> {
@@ -83,14 +83,14 @@ impl<S: Sorted> Sorted for Merge<S> {
 }
 
 /// Pieces of a log, sorted.
-pub(super) struct Pieces {
+pub(super) struct SortedLog {
     pieces: Vec<Bytes>,
     /// Piece and byte of each record.
     order: Vec<(u32, u32)>,
     next: usize,
 }
 
-impl Pieces {
+impl SortedLog {
     /// Sorts the records of these pieces, of which later ones replace earlier ones.
     pub(super) fn new(pieces: Vec<Bytes>) -> Self {
         let shared = shared_bytes(&pieces);
@@ -124,8 +124,8 @@ fn record(pieces: &[Bytes], (piece, at): (u32, u32)) -> Record<'_> {
     Record::read(&pieces[piece as usize][at as usize..])
 }
 
-impl Sorted for Pieces {
-    fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)> {
+impl Sorted for SortedLog {
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)> {
         let record = record(&self.pieces, *self.order.get(self.next)?);
         Some((record.key, record.value))
     }
@@ -161,15 +161,15 @@ mod tests {
                     write_record(&key, Some(&[value]), &mut piece);
                     wanted.insert(key, value);
                 }
-                places.insert(0, Pieces::new(vec![piece.into()]));
+                places.insert(0, SortedLog::new(vec![piece.into()]));
             }
             let mut merge = Merge::new(places);
             for (key, value) in wanted {
                 let value = [value];
-                prop_assert_eq!(merge.at_hand(), Some((&key[..], Some(&value[..]))));
+                prop_assert_eq!(merge.current(), Some((&key[..], Some(&value[..]))));
                 merge.advance().unwrap();
             }
-            prop_assert_eq!(merge.at_hand(), None);
+            prop_assert_eq!(merge.current(), None);
         }
     }
 }

@@ -13,7 +13,7 @@ use conveyor_model::state::StateRef;
 use conveyor_model::{Error, Result};
 
 use super::disk::{Reader, RecordFilter, Run};
-use super::merge::{Merge, Pieces, Sorted};
+use super::merge::{Merge, Sorted, SortedLog};
 use super::table::{records, write_record};
 use crate::operators::state::{Snapshot, facts};
 use crate::partition::KeyEncoder;
@@ -102,7 +102,7 @@ impl StatePart {
 }
 
 impl Sorted for StatePart {
-    fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)> {
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)> {
         let (keys, values) = self.batches.front()?;
         Some((keys.row(self.at).data(), values.is_valid(self.at).then(|| values.value(self.at))))
     }
@@ -126,7 +126,7 @@ fn gather<S: Sorted>(
     enough: impl Fn(&S) -> bool,
 ) -> Result<bool> {
     while log.len() < OBJECT {
-        let Some((key, value)) = from.at_hand().filter(|_| !enough(from)) else { return Ok(false) };
+        let Some((key, value)) = from.current().filter(|_| !enough(from)) else { return Ok(false) };
         if keep(key, value) {
             write_record(key, value, log);
         }
@@ -169,8 +169,8 @@ impl Changes {
     }
 
     /// What joins them with others later.
-    pub(crate) fn joiner(&self) -> Joiner {
-        Joiner { layout: self.layout.clone(), keep: self.keep.clone() }
+    pub(crate) fn compactor(&self) -> Compactor {
+        Compactor { layout: self.layout.clone(), keep: self.keep.clone() }
     }
 
     /// The next object, and whether it is the last one: there is always one, for the facts.
@@ -179,7 +179,7 @@ impl Changes {
     /// If it cannot be written, or the disk not be read.
     pub fn next_object(&mut self) -> Result<(Bytes, bool)> {
         if let Some((pieces, runs)) = self.raw.take() {
-            let mut places: Vec<Box<dyn Sorted>> = vec![Box::new(Pieces::new(pieces))];
+            let mut places: Vec<Box<dyn Sorted>> = vec![Box::new(SortedLog::new(pieces))];
             for run in runs {
                 places.push(Box::new(Reader::new(run)?));
             }
@@ -188,23 +188,23 @@ impl Changes {
         let mut log = Vec::new();
         let keep = &self.keep;
         gather(&mut self.records, &mut log, &mut |_, value| value.is_none_or(|v| keep(v)), |_| false)?;
-        Ok((self.layout.write(&self.facts, &log)?, self.records.at_hand().is_none()))
+        Ok((self.layout.write(&self.facts, &log)?, self.records.current().is_none()))
     }
 }
 
 /// What joins parts of one step's state.
 #[derive(Clone)]
-pub(crate) struct Joiner {
+pub(crate) struct Compactor {
     layout: Arc<Layout>,
     keep: Keep,
 }
 
-impl Joiner {
+impl Compactor {
     /// Joins parts, given from the newest to the oldest, each by its objects in order. `all` says that nothing is older: what was removed
     /// is forgotten.
-    pub(crate) fn join(self, parts: impl IntoIterator<Item = Vec<StateRef>>, all: bool) -> Join {
+    pub(crate) fn compact(self, parts: impl IntoIterator<Item = Vec<StateRef>>, all: bool) -> Compaction {
         let inputs = parts.into_iter().map(|objects| Input { objects: objects.into(), part: None }).collect();
-        Join { joiner: self, all, inputs: Merge::new(inputs), log: Vec::new() }
+        Compaction { compactor: self, all, inputs: Merge::new(inputs), log: Vec::new() }
     }
 }
 
@@ -216,14 +216,14 @@ struct Input {
 
 impl Input {
     /// Whether its next record is in an object that is not read yet.
-    fn wants(&self) -> bool {
+    fn needs_object(&self) -> bool {
         self.part.as_ref().is_none_or(|part| part.batches.is_empty()) && !self.objects.is_empty()
     }
 }
 
 impl Sorted for Input {
-    fn at_hand(&self) -> Option<(&[u8], Option<&[u8]>)> {
-        self.part.as_ref()?.at_hand()
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)> {
+        self.part.as_ref()?.current()
     }
 
     fn advance(&mut self) -> Result<()> {
@@ -232,8 +232,8 @@ impl Sorted for Input {
 }
 
 /// Parts that are being joined, one object of each in memory.
-pub(crate) struct Join {
-    joiner: Joiner,
+pub(crate) struct Compaction {
+    compactor: Compactor,
     all: bool,
     inputs: Merge<Input>,
     log: Vec<u8>,
@@ -249,13 +249,13 @@ pub(crate) enum Next {
     Done,
 }
 
-impl Join {
+impl Compaction {
     /// Hands over an object that was asked for.
     ///
     /// # Errors
     /// If it cannot be read.
-    pub(crate) fn give(&mut self, input: usize, object: &[u8]) -> Result<()> {
-        let part = self.joiner.layout.read(object)?;
+    pub(crate) fn feed(&mut self, input: usize, object: &[u8]) -> Result<()> {
+        let part = self.compactor.layout.read(object)?;
         self.inputs.change(input, |input| input.part = Some(part));
         Ok(())
     }
@@ -264,11 +264,11 @@ impl Join {
     ///
     /// # Errors
     /// If an object cannot be written down.
-    pub(crate) fn go_on(&mut self) -> Result<Next> {
-        let Self { joiner: Joiner { layout, keep }, all, inputs, log } = self;
+    pub(crate) fn resume(&mut self) -> Result<Next> {
+        let Self { compactor: Compactor { layout, keep }, all, inputs, log } = self;
         let mut stays = |_: &[u8], value: Option<&[u8]>| value.map_or(!*all, |v| keep(v));
-        let full = gather(inputs, log, &mut stays, |inputs| inputs.places().iter().any(Input::wants))?;
-        if let Some(number) = inputs.places().iter().position(Input::wants).filter(|_| !full) {
+        let full = gather(inputs, log, &mut stays, |inputs| inputs.places().iter().any(Input::needs_object))?;
+        if let Some(number) = inputs.places().iter().position(Input::needs_object).filter(|_| !full) {
             let object = inputs.change(number, |input| {
                 input.part = None;
                 input.objects.pop_front().expect("it wants one that is there")

@@ -180,13 +180,13 @@ impl Table {
     }
 
     /// Whether all that it holds is in a checkpoint.
-    pub(super) fn is_saved(&self) -> bool {
+    pub(super) fn is_clean(&self) -> bool {
         let (chunk, byte) = self.saved;
         self.chunks.get(chunk).is_none_or(|c| c.len() == byte) && chunk + 1 >= self.chunks.len()
     }
 
     /// Takes all that it holds for saved.
-    pub(super) fn save(&mut self) {
+    pub(super) fn mark_clean(&mut self) {
         self.saved = self.chunks.last().map_or((0, 0), |last| (self.chunks.len() - 1, last.len()));
     }
 
@@ -199,7 +199,7 @@ impl Table {
                 out.push(piece);
             }
         }
-        self.save();
+        self.mark_clean();
     }
 
     /// The newest record of each key.
@@ -217,8 +217,8 @@ impl Table {
         let Self { chunks, newest, dead, saved, .. } = self;
         newest.retain(|&mut at| {
             let record = record(chunks, at);
-            let is_saved = place(at) < *saved;
-            let stays = record.value.map_or(removed || !is_saved, &mut *keep);
+            let is_clean = place(at) < *saved;
+            let stays = record.value.map_or(removed || !is_clean, &mut *keep);
             *dead += if stays { 0 } else { record.len };
             stays
         });
@@ -235,7 +235,7 @@ impl Table {
         for (number, chunk) in chunks.into_iter().enumerate() {
             for (start, record) in records(&chunk) {
                 if (number, start) == saved {
-                    fresh.save();
+                    fresh.mark_clean();
                 }
                 let (at, hash) = (number as u32 * PLACES + (start / UNIT) as u32, hash_key(record.key));
                 if places.find(hash, |&other| other == at).is_some() {
@@ -243,7 +243,7 @@ impl Table {
                 }
             }
             if (number, chunk.len()) == saved {
-                fresh.save();
+                fresh.mark_clean();
             }
         }
         *self = fresh;

@@ -39,14 +39,14 @@ struct Kept {
     encoder: Arc<KeyEncoder>,
     objects: Objects,
     runs: Vec<Run>,
-    room: Room,
+    room: MemoryBudget,
 }
 
 impl Kept {
     fn new(memory_bytes: u64) -> Self {
         let keys = vec![Field::new("k", DataType::Int64, true)];
         let encoder = Arc::new(KeyEncoder::new(&Schema::new(keys.clone()), &["k".to_owned()]).unwrap());
-        let room = Room::new(memory_bytes, std::env::temp_dir());
+        let room = MemoryBudget::new(memory_bytes, std::env::temp_dir());
         Self {
             state: KeyedState::new(room.clone()),
             layout: Arc::new(Layout::new("test/1", encoder.clone(), keys)),
@@ -85,11 +85,12 @@ impl Kept {
             KeyedState::new(self.room.clone()).changes(&self.layout, HashMap::new(), Arc::new(|_| true));
         let joined = self.runs.split_off(oldest);
         let size = joined.iter().map(|run| run.size).sum();
-        let mut join = changes.joiner().join(joined.into_iter().rev().map(|run| run.objects), oldest == 0);
+        let mut compaction =
+            changes.compactor().compact(joined.into_iter().rev().map(|run| run.objects), oldest == 0);
         let mut objects = Vec::new();
         loop {
-            match join.go_on().unwrap() {
-                Next::Read(input, object) => join.give(input, self.objects.get(&object)).unwrap(),
+            match compaction.resume().unwrap() {
+                Next::Read(input, object) => compaction.feed(input, self.objects.get(&object)).unwrap(),
                 Next::Write(bytes) => objects.push(self.objects.put(bytes)),
                 Next::Done => break,
             }
@@ -104,7 +105,7 @@ impl Kept {
             let part = self.layout.read(self.objects.get(object)).unwrap();
             part.each(|key, value| self.state.load(key, value).map(drop)).unwrap();
         }
-        self.state.save();
+        self.state.mark_clean();
     }
 
     fn all(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
@@ -123,7 +124,7 @@ enum Deed {
     Put(i64, u8, usize),
     Remove(i64),
     Checkpoint,
-    Join(usize),
+    Compaction(usize),
     Restart,
     LetGo(u8),
 }
@@ -133,7 +134,7 @@ fn deed() -> impl Strategy<Value = Deed> {
         20 => (0i64..40, any::<u8>(), 0usize..2000).prop_map(|(key, first, len)| Deed::Put(key, first, len)),
         5 => (0i64..40).prop_map(Deed::Remove),
         4 => Just(Deed::Checkpoint),
-        2 => (0usize..8).prop_map(Deed::Join),
+        2 => (0usize..8).prop_map(Deed::Compaction),
         1 => Just(Deed::Restart),
         1 => any::<u8>().prop_map(Deed::LetGo),
     ]
@@ -164,8 +165,8 @@ proptest! {
                     kept.checkpoint();
                     saved = now.clone();
                 }
-                Deed::Join(oldest) if oldest < kept.runs.len() => kept.join(oldest),
-                Deed::Join(_) => {}
+                Deed::Compaction(oldest) if oldest < kept.runs.len() => kept.join(oldest),
+                Deed::Compaction(_) => {}
                 Deed::Restart => {
                     kept.restart();
                     now = saved.clone();
@@ -232,7 +233,7 @@ fn parts_are_few_and_a_large_one_is_seldom_written_anew() {
     let (mut sizes, mut written, mut most) = (vec![1_000_000], 0, 0);
     for _ in 0..10_000 {
         sizes.push(100);
-        if let Some(oldest) = oldest_to_join(&sizes, 8) {
+        if let Some(oldest) = oldest_to_compact(&sizes, 8) {
             let joined = sizes.split_off(oldest).iter().sum();
             written += joined;
             sizes.push(joined);

@@ -11,7 +11,7 @@ use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Error, Frame, Result};
 use tokio::sync::watch;
 
-use super::patience::{Failure, Tries, answered};
+use super::sink_retry::{Attempts, Failure, with_deadline};
 use crate::edge::fan_out::{FanOut, Sent};
 use crate::operator::{Failed, StepInfo};
 
@@ -66,9 +66,9 @@ impl Output {
     ///
     /// # Errors
     /// If a receiver is gone.
-    pub(crate) async fn rest(&mut self, idle: bool) -> Result<()> {
+    pub(crate) async fn set_idle(&mut self, idle: bool) -> Result<()> {
         match self {
-            Output::Edges(edges) => edges.rest(idle).await,
+            Output::Edges(edges) => edges.set_idle(idle).await,
             Output::Sink(_) => Ok(()),
         }
     }
@@ -79,14 +79,14 @@ impl Output {
     /// As for `Sink::prepare`, after retries.
     pub(crate) async fn prepare(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>, Failure> {
         let Output::Sink(sink) = self else { return Ok(Vec::new()) };
-        let mut tries = Tries::new(sink.retry);
+        let mut attempts = Attempts::new(sink.retry);
         loop {
-            match answered(&sink.progress, sink.sink.prepare(epoch)).await? {
+            match with_deadline(&sink.progress, sink.sink.prepare(epoch)).await? {
                 Ok(staged) => {
                     sink.waiting.end();
                     return Ok(staged);
                 }
-                Err(error) => sink.pause(&mut tries, error).await?,
+                Err(error) => sink.pause(&mut attempts, error).await?,
             }
         }
     }
@@ -109,20 +109,20 @@ impl Output {
 
 impl SinkOutput {
     /// Waits before the next try, and says why.
-    async fn pause(&mut self, tries: &mut Tries, error: Error) -> Result<(), Failure> {
+    async fn pause(&mut self, attempts: &mut Attempts, error: Error) -> Result<(), Failure> {
         let error = error.at(&self.info.name);
         self.waiting.begin(&error);
-        tokio::time::sleep(tries.after(error)?).await;
+        tokio::time::sleep(attempts.after(error)?).await;
         Ok(())
     }
 
     async fn write(&mut self, batch: Batch) -> Result<Sent, Failure> {
         let rows = batch.num_rows() as u64;
-        let mut tries = Tries::new(self.retry);
+        let mut attempts = Attempts::new(self.retry);
         let refused = loop {
-            match answered(&self.progress, self.sink.write(batch.clone())).await? {
+            match with_deadline(&self.progress, self.sink.write(batch.clone())).await? {
                 Ok(refused) => break refused,
-                Err(error) => self.pause(&mut tries, error).await?,
+                Err(error) => self.pause(&mut attempts, error).await?,
             }
         };
         self.waiting.end();

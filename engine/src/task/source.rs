@@ -10,11 +10,11 @@ use conveyor_model::progress::{Progress, Report};
 use conveyor_model::source::{Read, Source, SourceRows};
 use conveyor_model::{Batch, Epoch, Error, Positions, Result, RowCounters, planted};
 
-use super::worker::{Reached, Worker};
+use super::worker::{SourceProgress, Worker};
+use crate::batch_size::BatchSizer;
 use crate::event_time::{EventTimes, times};
 use crate::failpoints::{self, pass};
 use crate::operator::{Failed, StepInfo};
-use crate::pace::Pace;
 
 /// Longest time that rows are held back to be joined with later ones.
 const HOLD: Duration = Duration::from_millis(2);
@@ -32,7 +32,7 @@ pub(crate) struct SourceTask {
     /// Nothing has come since the source was last found with nothing to read.
     pub(crate) quiet: bool,
     /// How long rows take on their way through this task.
-    pub(crate) pace: Pace,
+    pub(crate) batch_size: BatchSizer,
     /// Rows that were read last, and the time that they have taken so far, in microseconds.
     pub(crate) last: (usize, u64),
     /// The split of the last rows; another one means that splits were opened or finished.
@@ -51,24 +51,24 @@ impl SourceTask {
             let progress = self.worker.progress();
             self.follow(&progress).await?;
             if self.worker.has_ended() {
-                self.worker.told().await;
+                self.worker.progress_changed().await;
                 continue;
             }
             if let Some(delay) = self.worker.delay() {
                 self.worker.flush().await?;
                 let began_us = self.worker.shared.now_us();
-                self.rest(delay).await;
+                self.pause(delay).await;
                 self.last.1 += self.worker.shared.now_us().saturating_sub(began_us);
                 continue;
             }
             if self.worker.shared.is_full() && !self.draining {
-                self.worker.shared.tell(Report::Full);
-                self.worker.told().await;
+                self.worker.shared.report(Report::Full);
+                self.worker.progress_changed().await;
                 continue;
             }
             let (rows, us) = std::mem::take(&mut self.last);
-            if self.pace.took(rows, us) {
-                self.source.set_batch_rows(self.pace.rows());
+            if self.batch_size.took(rows, us) {
+                self.source.set_batch_rows(self.batch_size.rows());
             }
             match self.read().await? {
                 Ok(read) => {
@@ -82,7 +82,7 @@ impl SourceTask {
                 }
                 Err(error) => {
                     let delay = backoff.after(self.locate(error))?;
-                    self.rest(delay).await;
+                    self.pause(delay).await;
                 }
             }
         }
@@ -111,7 +111,7 @@ impl SourceTask {
         let Some(epoch) = self.worker.wanted_epoch(progress) else { return Ok(()) };
         let ahead = if planted("positions-after-barrier") { Some(self.source.read().await?) } else { None };
         let (positions, whole) = (self.source.positions(), self.source.positions_are_whole());
-        let mut read = Reached { positions, whole, ..Reached::default() };
+        let mut read = SourceProgress { positions, whole, ..SourceProgress::default() };
         if let Some(events) = &self.events {
             events.fill(&mut read.positions);
             read.idle = events.idle_splits();
@@ -136,14 +136,14 @@ impl SourceTask {
         if let Err(error) = self.source.committed(epoch, &positions).await {
             tracing::warn!(source = %self.info.name, %epoch, %error, "upstream did not take the acknowledgement");
         }
-        self.worker.shared.tell(Report::Acknowledged { task: self.worker.id, epoch });
+        self.worker.shared.report(Report::Acknowledged { task: self.worker.id, epoch });
     }
 
     /// Waits, but not longer than until the control loop speaks.
-    async fn rest(&mut self, delay: Duration) {
+    async fn pause(&mut self, delay: Duration) {
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
-            () = self.worker.told() => {}
+            () = self.worker.progress_changed() => {}
         }
     }
 
@@ -175,7 +175,7 @@ impl SourceTask {
                 }
                 self.advance().await?;
                 self.worker.end(whole).await?;
-                self.worker.shared.tell(Report::SourceEnded { task: self.worker.id, whole });
+                self.worker.shared.report(Report::SourceEnded { task: self.worker.id, whole });
                 Ok(())
             }
         }
@@ -253,7 +253,7 @@ impl SourceTask {
         }
         let (watermark, idle) = events.watermark(now_us, self.quiet);
         self.worker.advance(watermark).await?;
-        self.worker.rest(idle).await
+        self.worker.set_idle(idle).await
     }
 
     fn locate(&self, error: Error) -> Error {

@@ -3,7 +3,7 @@
 use conveyor_model::{Result, RowCounters, Watermark};
 use futures::FutureExt;
 
-use super::worker::{Reached, Worker};
+use super::worker::{SourceProgress, Worker};
 use crate::edge::inlet_set::{Arrival, InletSet};
 
 /// A task with inlets.
@@ -30,12 +30,12 @@ impl StageTask {
             if self.worker.has_ended() {
                 // No barrier comes any more from upstream, so the control loop's word stands for it.
                 if let Some(epoch) = self.worker.wanted_epoch(&progress) {
-                    self.worker.barrier(epoch, Reached::default()).await?;
+                    self.worker.barrier(epoch, SourceProgress::default()).await?;
                 }
-                self.worker.told().await;
+                self.worker.progress_changed().await;
                 continue;
             }
-            self.rest().await?;
+            self.pause().await?;
             match self.next().await? {
                 Some(arrival) => {
                     self.take(arrival).await?;
@@ -61,11 +61,11 @@ impl StageTask {
         tokio::select! {
             biased;
             arrival = self.inlets.next() => arrival.map(Some),
-            () = self.worker.told() => Ok(None),
+            () = self.worker.progress_changed() => Ok(None),
         }
     }
 
-    async fn rest(&mut self) -> Result<()> {
+    async fn pause(&mut self) -> Result<()> {
         if let Some(delay) = self.worker.delay() {
             self.worker.flush().await?;
             tokio::time::sleep(delay).await;
@@ -82,15 +82,15 @@ impl StageTask {
                 self.worker.count(RowCounters { rows_in: batch.num_rows() as u64, ..RowCounters::default() });
                 self.worker.rows(batch).await
             }
-            Arrival::Barrier(epoch) => self.worker.barrier(epoch, Reached::default()).await,
+            Arrival::Barrier(epoch) => self.worker.barrier(epoch, SourceProgress::default()).await,
             Arrival::Watermark(Watermark::MAX) => {
                 // Told to the chain at the end, together with what the steps hold back.
                 self.whole = true;
                 Ok(())
             }
             Arrival::Watermark(watermark) => self.worker.advance(watermark).await,
-            Arrival::Idle => self.worker.rest(true).await,
-            Arrival::Awake => self.worker.rest(false).await,
+            Arrival::Idle => self.worker.set_idle(true).await,
+            Arrival::Awake => self.worker.set_idle(false).await,
             Arrival::End => self.worker.end(self.whole).await,
         }
     }

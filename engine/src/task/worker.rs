@@ -14,17 +14,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Shared;
-use super::dead::DeadBox;
-use super::keeper::{Keeper, Share, Shelf};
-use super::patience::{Failure, Refusals};
-use super::shares::{Shares, add_codes};
+use super::dead_letters::DeadLetterOutput;
 use super::sink::Output;
+use super::sink_retry::{Failure, Refusals};
+use super::uncommitted::{UncommittedTotals, add_codes};
+use super::uploader::{PendingAck, StateUploader, UploadQueue};
+use crate::batch_size::BatchSizer;
 use crate::chain::{Chain, Flow};
 use crate::coalesce::Coalescer;
 use crate::edge::fan_out::Sent;
 use crate::failpoints::{self, pass};
 use crate::metrics::NodeMetrics;
-use crate::pace::Pace;
 use crate::restore::Run;
 
 /// How long rows wait for others before a sink that wants many at once.
@@ -37,16 +37,16 @@ pub(crate) struct Worker {
     pub(crate) shared: Arc<Shared>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) metrics: Arc<NodeMetrics>,
-    pub(crate) dead: DeadBox,
+    pub(crate) dead: DeadLetterOutput,
     chain: Chain,
     coalescer: Coalescer,
     /// Rows that its sink wants at once, and until when those that are held wait for more.
     gathers: usize,
     gathers_until: Option<Instant>,
     /// How long the output takes for rows.
-    pace: Pace,
+    batch_size: BatchSizer,
     output: Output,
-    shares: Shares,
+    shares: UncommittedTotals,
     /// The last one before the end of event time.
     watermark: Watermark,
     /// Its input holds back no watermark.
@@ -60,7 +60,7 @@ pub(crate) struct Worker {
     /// Parts of states that its steps go on from, until the keeper has them.
     runs: BTreeMap<String, Vec<Run>>,
     /// Keeps the states of its steps.
-    keeper: Option<Shelf>,
+    uploader: Option<UploadQueue>,
 }
 
 /// The parts of a worker.
@@ -69,7 +69,7 @@ pub(crate) struct Parts {
     pub(crate) name: Arc<str>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) metrics: Arc<NodeMetrics>,
-    pub(crate) dead: DeadBox,
+    pub(crate) dead: DeadLetterOutput,
     pub(crate) chain: Chain,
     /// Parts of states that its steps go on from.
     pub(crate) runs: BTreeMap<String, Vec<Run>>,
@@ -85,7 +85,7 @@ impl Worker {
         // Rows that pass no step have the size that their source or the task before gave them.
         let target = if chain.is_empty() { 0 } else { shared.config.coalesce_rows };
         let gathers = if let Output::Sink(sink) = &output { sink.sink.gathers() } else { 0 };
-        let pace = Pace::new(target, shared.drain_time);
+        let batch_size = BatchSizer::new(target, shared.drain_time);
         metrics.watermark(id, floor);
         Self {
             id,
@@ -98,9 +98,9 @@ impl Worker {
             coalescer: Coalescer::new(target.max(gathers)),
             gathers,
             gathers_until: None,
-            pace,
+            batch_size,
             output,
-            shares: Shares::default(),
+            shares: UncommittedTotals::default(),
             watermark: floor,
             idle: false,
             held_mark: None,
@@ -108,7 +108,7 @@ impl Worker {
             passed: Epoch(0),
             refusals: Refusals::default(),
             runs,
-            keeper: None,
+            uploader: None,
         }
     }
 
@@ -118,7 +118,7 @@ impl Worker {
     }
 
     /// Waits until the control loop says something new. Cancel-safe.
-    pub(crate) async fn told(&mut self) {
+    pub(crate) async fn progress_changed(&mut self) {
         // An error means that the control loop is gone: this task is about to be cancelled.
         if self.progress.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -193,13 +193,13 @@ impl Worker {
     /// # Errors
     /// What a step, an edge, the sink or the dead letters report.
     pub(crate) async fn rows(&mut self, batch: Batch) -> Result<()> {
-        self.tell_drain();
+        self.notify_drain();
         let mut flow = Flow::default();
         self.chain.on_batch(batch, &mut flow).await?;
         self.carry(flow).await?;
         // What was too much at once comes in parts, each gone before the next is made.
         let mut flow = Flow::default();
-        while self.chain.go_on(&mut flow).await? {
+        while self.chain.resume(&mut flow).await? {
             self.carry(std::mem::take(&mut flow)).await?;
         }
         Ok(())
@@ -220,14 +220,14 @@ impl Worker {
         self.chain.on_watermark(watermark, &mut flow).await?;
         self.carry(flow).await?;
         self.held_mark = Some(watermark);
-        if self.coalescer.is_empty() { self.send_mark().await } else { Ok(()) }
+        if self.coalescer.is_empty() { self.send_watermark().await } else { Ok(()) }
     }
 
     /// Says whether the input holds back a watermark; it does not while it is idle.
     ///
     /// # Errors
     /// As for `rows`.
-    pub(crate) async fn rest(&mut self, idle: bool) -> Result<()> {
+    pub(crate) async fn set_idle(&mut self, idle: bool) -> Result<()> {
         if idle != std::mem::replace(&mut self.idle, idle) {
             self.shared.touch();
             self.metrics.rests(self.id, idle);
@@ -235,7 +235,7 @@ impl Worker {
         if idle {
             self.flush().await?;
         }
-        self.output.rest(idle).await
+        self.output.set_idle(idle).await
     }
 
     /// Sends on what is held back.
@@ -246,7 +246,7 @@ impl Worker {
         let mut ready = Vec::new();
         self.coalescer.flush(&mut ready)?;
         self.deliver(ready).await?;
-        self.send_mark().await
+        self.send_watermark().await
     }
 
     /// Ends the task's output: steps give out the rows that they hold back, after a drain too, since nobody may start the pipeline again.
@@ -264,7 +264,7 @@ impl Worker {
             self.chain.on_watermark(Watermark::MAX, &mut passed).await?;
             self.carry(passed).await?;
         }
-        self.tell_drain();
+        self.notify_drain();
         let mut rest = Flow::default();
         self.chain.on_end(&mut rest).await?;
         self.carry(rest).await?;
@@ -276,7 +276,7 @@ impl Worker {
         self.output.control(Frame::End).await
     }
 
-    fn tell_drain(&mut self) {
+    fn notify_drain(&mut self) {
         if self.progress.borrow().drain {
             self.chain.operators().for_each(|(_, operator)| operator.on_drain());
         }
@@ -294,7 +294,7 @@ impl Worker {
             self.coalescer.push(batch, &mut ready)?;
         }
         self.deliver(ready).await?;
-        if self.coalescer.is_empty() { self.send_mark().await } else { Ok(()) }
+        if self.coalescer.is_empty() { self.send_watermark().await } else { Ok(()) }
     }
 
     async fn deliver(&mut self, batches: Vec<Batch>) -> Result<()> {
@@ -302,8 +302,8 @@ impl Worker {
             let (rows, began_us) = (batch.num_rows(), self.shared.now_us());
             let sent = self.output.send(batch).await?;
             self.gathers_until = None;
-            if self.pace.took(rows, self.shared.now_us().saturating_sub(began_us)) {
-                self.coalescer.aim(self.pace.rows().max(self.gathers));
+            if self.batch_size.took(rows, self.shared.now_us().saturating_sub(began_us)) {
+                self.coalescer.aim(self.batch_size.rows().max(self.gathers));
             }
             let Sent { rows: rows_out, filtered, copies: expanded, .. } = sent;
             // An edge filters by its condition alone.
@@ -315,13 +315,13 @@ impl Worker {
             delta.bytes = self.output.take_bytes();
             self.count(delta);
             if self.output.wants_epoch() {
-                self.shared.tell(Report::Full);
+                self.shared.report(Report::Full);
             }
         }
         Ok(())
     }
 
-    async fn send_mark(&mut self) -> Result<()> {
+    async fn send_watermark(&mut self) -> Result<()> {
         match self.held_mark.take() {
             Some(watermark) => self.output.control(Frame::Watermark(watermark)).await,
             None => Ok(()),
@@ -332,21 +332,21 @@ impl Worker {
     ///
     /// # Errors
     /// What stops the pipeline. What a later epoch can mend is told to the control loop as refused instead, a few times.
-    pub(crate) async fn barrier(&mut self, epoch: Epoch, read: Reached) -> Result<()> {
+    pub(crate) async fn barrier(&mut self, epoch: Epoch, read: SourceProgress) -> Result<()> {
         self.passed = epoch;
         pass(failpoints::BARRIER)?;
         // Not marked as seen, hence the clone: the task's own loop has to look at it too.
-        let progress = word_of(self.progress.clone(), epoch).await;
+        let progress = progress_for(self.progress.clone(), epoch).await;
         self.forget(&progress);
         self.flush().await?;
         if !self.ended {
             self.output.control(Frame::Barrier(epoch)).await?;
         }
-        if let Err(Failure { error, for_good }) = self.stage(epoch).await {
-            if for_good || self.refusals.one_more(self.shared.now_us()) {
+        if let Err(Failure { error, fatal }) = self.stage(epoch).await {
+            if fatal || self.refusals.record(self.shared.now_us()) {
                 return Err(error);
             }
-            self.shared.tell(Report::Refused { epoch, task: self.id, why: error.to_string() });
+            self.shared.report(Report::Refused { epoch, task: self.id, why: error.to_string() });
             return Ok(());
         }
         self.refusals.none();
@@ -365,15 +365,15 @@ impl Worker {
             idle: Some(Idle { task: self.idle, splits: read.idle }),
             finished: self.ended,
         };
-        let share = Share { epoch, ack, sent: share.sent, codes: share.codes };
+        let share = PendingAck { epoch, ack, sent: share.sent, codes: share.codes };
         if states.is_empty() || planted("ack-before-state") {
             return share.acknowledge(&self.shared);
         }
         // Rows go on while the state is written down and travels; the ack follows when it has arrived.
-        let keeper = self.keeper.get_or_insert_with(|| {
-            Keeper::start(&self.shared, (self.id, self.name.clone()), std::mem::take(&mut self.runs))
+        let uploader = self.uploader.get_or_insert_with(|| {
+            StateUploader::start(&self.shared, (self.id, self.name.clone()), std::mem::take(&mut self.runs))
         });
-        if keeper.send((share, states)).is_err() {
+        if uploader.send((share, states)).is_err() {
             tracing::debug!("the control work has ended before a task");
         }
         Ok(())
@@ -401,7 +401,7 @@ impl Worker {
 
 /// How far a source task had come at a barrier; nothing of others.
 #[derive(Debug, Default)]
-pub(crate) struct Reached {
+pub(crate) struct SourceProgress {
     /// Positions of its splits.
     pub(crate) positions: Positions,
     /// Nothing is missing in them.
@@ -412,7 +412,7 @@ pub(crate) struct Reached {
 
 /// The control loop's word of an epoch. From another process a barrier may come before it, and what became of the epoch
 /// before stands in it: without it a task would acknowledge once more what is committed.
-async fn word_of(mut progress: watch::Receiver<Progress>, epoch: Epoch) -> Progress {
+async fn progress_for(mut progress: watch::Receiver<Progress>, epoch: Epoch) -> Progress {
     let known = |p: &Progress| p.inject.max(p.aborted).max(p.committed) >= epoch;
     let found = progress.wait_for(known).await.map(|p| p.clone());
     match found {

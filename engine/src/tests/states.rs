@@ -41,7 +41,7 @@ fn named(world: &World) -> BTreeMap<(u32, String), String> {
 }
 
 /// Whether the committed epoch rests on parts that were joined.
-fn has_joined(world: &World) -> bool {
+fn has_compacted(world: &World) -> bool {
     world.log.0.lock().committed.is_some() && named(world).values().any(|key| key.contains("#j"))
 }
 
@@ -61,7 +61,7 @@ async fn run_until(world: &World, plan: &Plan, rows: u64, and: fn(&World) -> boo
 async fn each_key_passes_once_whatever_is_joined_deleted_and_stopped() {
     let world = World::new(4, IDS, 2);
     let mut most = 0;
-    run_until(&world, &unique(2), 1, has_joined).await;
+    run_until(&world, &unique(2), 1, has_compacted).await;
     for (parallelism, rows) in [(2, 1000), (2, 1000), (3, 1000), (3, 1000), (1, 1000)] {
         run_until(&world, &unique(parallelism), rows, |_| true).await;
         let named = named(&world);

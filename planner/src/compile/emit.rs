@@ -17,8 +17,8 @@ use super::optimize::Optimized;
 use super::order::keys;
 use super::output::{TypeError, output};
 use super::{Catalog, Options};
-use crate::form::newer;
 use crate::graph::Graph;
+use crate::plan_format::newer;
 use crate::steps::operation;
 
 /// Builds the plan.
@@ -132,8 +132,8 @@ impl Emitter<'_> {
         let vertex = &self.flow[v];
         let input = match (&vertex.kind, self.starts[v]) {
             (Kind::Source(source), _) => self.source(v, *source),
-            (_, true) => self.begin(v),
-            (_, false) => self.go_on(v),
+            (_, true) => self.start_node(v),
+            (_, false) => self.fuse(v),
         };
         let schema = match &vertex.kind {
             Kind::Op(op) => self.op(v, op, input)?,
@@ -199,7 +199,7 @@ impl Emitter<'_> {
     }
 
     /// Begins a node with an edge from every input. Returns the schema of what comes in.
-    fn begin(&mut self, v: usize) -> SchemaRef {
+    fn start_node(&mut self, v: usize) -> SchemaRef {
         let vertex = &self.flow[v];
         let output = match vertex.kind {
             Kind::Sink(sink) => NodeOutput::Sink(Box::new(self.sink(sink))),
@@ -247,7 +247,7 @@ impl Emitter<'_> {
 
     /// Goes on in the node of the vertex before. Behind a filter, columns that nobody needs any more are left out at
     /// once, so that they are not gathered.
-    fn go_on(&mut self, v: usize) -> SchemaRef {
+    fn fuse(&mut self, v: usize) -> SchemaRef {
         let from = self.flow[v].inputs[0].from;
         self.node_of.push(self.node_of[from]);
         let columns = self.wanted(v, from);

@@ -52,7 +52,7 @@ pub(crate) fn lower(step: &dyn Definition, cx: &mut Context<'_>) -> Option<Op> {
         Ok(schema) if matches!(op, Op::Project { .. }) => cx.after.schema = schema,
         Ok(schema) => cx.after = cx.after.with(schema),
         Err(error) => {
-            if cx.diags.errors() == before && cx.rows.is_sure() {
+            if cx.diags.errors() == before && cx.rows.is_complete() {
                 cx.diags.error(error.code, cx.at, error.message);
             }
             return None;

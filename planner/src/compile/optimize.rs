@@ -21,9 +21,9 @@ pub(crate) struct Optimized {
 
 /// All rewrites, in an order in which each finds what the one before made possible.
 pub(crate) fn optimize(flow: Vec<Vertex>, graph: &Graph, catalog: &Catalog) -> Optimized {
-    let flow = without_passes(flow);
-    let flow = once(flow);
-    let mut flow = only_used(flow);
+    let flow = remove_passes(flow);
+    let flow = merge_equal(flow);
+    let mut flow = remove_unused(flow);
     let mut predicates = BTreeMap::new();
     for v in 0..flow.len() {
         if let Kind::Source(source) = flow[v].kind {
@@ -31,44 +31,44 @@ pub(crate) fn optimize(flow: Vec<Vertex>, graph: &Graph, catalog: &Catalog) -> O
             predicates.insert(source, predicate);
         }
     }
-    let flow = only_used(without_passes(flow));
+    let flow = remove_unused(remove_passes(flow));
     Optimized { flow, predicates }
 }
 
 /// Leaves out vertices that hand all rows of one input on.
-fn without_passes(mut flow: Vec<Vertex>) -> Vec<Vertex> {
-    let mut stands_for: Vec<usize> = (0..flow.len()).collect();
+fn remove_passes(mut flow: Vec<Vertex>) -> Vec<Vertex> {
+    let mut replacement: Vec<usize> = (0..flow.len()).collect();
     for v in 0..flow.len() {
         for port in &mut flow[v].inputs {
-            port.from = stands_for[port.from];
+            port.from = replacement[port.from];
         }
         if let (Kind::Pass, [Port { from, when: None }]) = (&flow[v].kind, flow[v].inputs.as_slice()) {
-            stands_for[v] = *from;
+            replacement[v] = *from;
         }
     }
-    only_used(flow)
+    remove_unused(flow)
 }
 
 /// Equal steps over equal inputs become one, if they are shareable.
-fn once(mut flow: Vec<Vertex>) -> Vec<Vertex> {
-    let mut stands_for: Vec<usize> = (0..flow.len()).collect();
+fn merge_equal(mut flow: Vec<Vertex>) -> Vec<Vertex> {
+    let mut replacement: Vec<usize> = (0..flow.len()).collect();
     let mut seen: BTreeMap<(String, Vec<Port>, u32), usize> = BTreeMap::new();
     for v in 0..flow.len() {
         for port in &mut flow[v].inputs {
-            port.from = stands_for[port.from];
+            port.from = replacement[port.from];
         }
         let what = match &flow[v].kind {
             Kind::Op(op) if op.properties().shareable => format!("{op:?}"),
             Kind::Op(_) | Kind::Source(_) | Kind::Sink(_) => continue,
             Kind::Pass => "pass".to_owned(),
         };
-        stands_for[v] = *seen.entry((what, flow[v].inputs.clone(), flow[v].parallelism)).or_insert(v);
+        replacement[v] = *seen.entry((what, flow[v].inputs.clone(), flow[v].parallelism)).or_insert(v);
     }
     flow
 }
 
 /// Vertices whose rows get to a sink, numbered anew.
-fn only_used(flow: Vec<Vertex>) -> Vec<Vertex> {
+fn remove_unused(flow: Vec<Vertex>) -> Vec<Vertex> {
     let mut used = vec![false; flow.len()];
     for v in (0..flow.len()).rev() {
         used[v] |= matches!(flow[v].kind, Kind::Sink(_));

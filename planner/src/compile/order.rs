@@ -27,7 +27,7 @@ fn needs_one_reader(graph: &Graph, catalog: &Catalog, source: usize) -> bool {
 
 /// Gives the steps on the way to such sinks as many subtasks as what is before them has: each subtask then hands its rows on to one of the
 /// next, and none overtakes another.
-pub(crate) fn keep(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
+pub(crate) fn preserve(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
     let mut ordered = vec![false; flow.len()];
     for v in (0..flow.len()).rev() {
         if let Kind::Sink(sink) = flow[v].kind {

@@ -18,27 +18,27 @@ pub(crate) struct Rows {
     /// Whether `schema` and `doubtful` are all columns; if not, nothing is reported as unknown.
     pub(crate) known: bool,
     /// Columns that exist, but whose type is not known because of an earlier mistake.
-    pub(crate) doubtful: BTreeSet<String>,
+    pub(crate) untyped: BTreeSet<String>,
 }
 
 impl Rows {
     pub(crate) fn of(schema: SchemaRef) -> Self {
-        Self { schema, known: true, doubtful: BTreeSet::new() }
+        Self { schema, known: true, untyped: BTreeSet::new() }
     }
 
     pub(crate) fn unknown() -> Self {
-        Self { schema: Arc::new(Schema::empty()), known: false, doubtful: BTreeSet::new() }
+        Self { schema: Arc::new(Schema::empty()), known: false, untyped: BTreeSet::new() }
     }
 
     /// Whether every column and its type is known.
-    pub(crate) fn is_sure(&self) -> bool {
-        self.known && self.doubtful.is_empty()
+    pub(crate) fn is_complete(&self) -> bool {
+        self.known && self.untyped.is_empty()
     }
 
     /// The same rows with another schema, keeping the doubts about columns that it does not have.
     pub(crate) fn with(&self, schema: SchemaRef) -> Self {
-        let doubtful = self.doubtful.iter().filter(|d| schema.field_with_name(d).is_err()).cloned().collect();
-        Self { schema, known: self.known, doubtful }
+        let untyped = self.untyped.iter().filter(|d| schema.field_with_name(d).is_err()).cloned().collect();
+        Self { schema, known: self.known, untyped }
     }
 
     /// The type of a column; reports it where it does not exist.
@@ -46,7 +46,7 @@ impl Rows {
         if let Ok(field) = self.schema.field_with_name(&name.value) {
             return Some(field.data_type().clone());
         }
-        if self.known && !self.doubtful.contains(&name.value) {
+        if self.known && !self.untyped.contains(&name.value) {
             let names = self.schema.fields().iter().map(|f| f.name().as_str());
             let message = format!("there is no column `{}` here", name.value);
             diags.error_help("unknown-column", &name.at, message, did_you_mean(&name.value, names));
@@ -57,17 +57,17 @@ impl Rows {
     /// Types an expression; reports what is wrong with it unless that follows from an earlier mistake.
     pub(crate) fn expr(&self, sql: &Located<String>, diags: &mut Diagnostics) -> Option<Expr> {
         let expr = Expr::compile(&sql.value, &self.schema);
-        self.report_doubts(expr, Expr::doubt, sql, diags)
+        self.report_lints(expr, Expr::doubt, sql, diags)
     }
 
     /// Types a condition.
     pub(crate) fn condition(&self, sql: &Located<String>, diags: &mut Diagnostics) -> Option<Expr> {
         let expr = Expr::compile_boolean(&sql.value, &self.schema);
-        self.report_doubts(expr, Expr::doubt, sql, diags)
+        self.report_lints(expr, Expr::doubt, sql, diags)
     }
 
     /// As `report`; also refuses what can hardly mean what was written. Plans that are stored may have it, and run.
-    pub(crate) fn report_doubts<T>(
+    pub(crate) fn report_lints<T>(
         &self,
         result: Result<T, ExprError>,
         doubt: impl Fn(&T) -> Option<&ExprError>,
@@ -117,17 +117,17 @@ impl Rows {
         if ["syntax", "unknown-column"].contains(&error.code)
             && let Some((name, first)) = self.bare_name(&sql.value)
         {
-            let mended =
+            let fixed =
                 std::iter::successors(Some(first), |sql| self.bare_name(sql).map(|(_, next)| next)).last();
-            let mended = mended.unwrap_or_default();
+            let fixed = fixed.unwrap_or_default();
             let message =
                 format!("`{name}` is no plain word, so that the column's name needs double quotes here");
-            let line = diags.files().rewritten(&sql.at, &sql.value, &mended).unwrap_or(mended);
+            let line = diags.files().rewritten(&sql.at, &sql.value, &fixed).unwrap_or(fixed);
             diags.error_help("unquoted-column", &sql.at, message, format!("write `{line}`"));
             return None;
         }
         let follows =
-            error.code != "syntax" && (!self.known || self.doubtful.iter().any(|d| mentions(&sql.value, d)));
+            error.code != "syntax" && (!self.known || self.untyped.iter().any(|d| mentions(&sql.value, d)));
         if !follows {
             let at = place(diags, sql, error.offset);
             diags.error_help(error.code, &at, error.message, error.help);

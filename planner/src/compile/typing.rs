@@ -12,7 +12,7 @@ use super::flow::{Kind, Port, Vertex, both};
 use super::lower::{Context, lower};
 use super::output::{normal, output};
 use super::rows::Rows;
-use super::unite::{Origin, unite};
+use super::union::{Origin, unite};
 use super::{Catalog, Options};
 use crate::diagnostic::{At, Diagnostics, Located};
 use crate::graph::{From, Graph, GraphSink, GraphStep, Input};
@@ -60,7 +60,7 @@ pub(crate) fn build(
 }
 
 /// A source or step that has been typed.
-struct Done {
+struct Typed {
     vertex: usize,
     rows: Rows,
     event_times: Vec<Option<String>>,
@@ -75,14 +75,14 @@ struct Typing<'a> {
     notes: &'a mut Vec<String>,
     parallelism: u32,
     flow: Vec<Vertex>,
-    at: HashMap<From, Done>,
+    at: HashMap<From, Typed>,
     ids: BTreeSet<String>,
     /// What sinks make that nobody else can make beside them, and which.
     made: BTreeMap<String, String>,
 }
 
 /// Rows of all inputs as one.
-struct United {
+struct Union {
     ports: Vec<Port>,
     rows: Rows,
     event_times: Vec<Option<String>>,
@@ -136,8 +136,8 @@ impl Typing<'_> {
         };
         if let Some(found) = self.catalog.sources.get(&name) {
             self.notes.extend(found.notes.iter().map(|n| format!("{name}: {n}")));
-            self.twice(&found.schema, &name, &def.declared_at);
-            self.deep(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
+            self.check_duplicates(&found.schema, &name, &def.declared_at);
+            self.check_depth(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
         }
         for warning in self.catalog.warnings.get(&name).into_iter().flatten() {
             let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
@@ -162,18 +162,18 @@ impl Typing<'_> {
         let parallelism = def.parallelism.unwrap_or(self.parallelism);
         let vertex = self.push(name, Kind::Source(i), Vec::new(), rows.schema.clone(), parallelism);
         let event_times = vec![def.event_time.as_ref().map(|e| e.value.column.clone())];
-        self.at.insert(From::Source(i), Done { vertex, rows, event_times, ordered: false });
+        self.at.insert(From::Source(i), Typed { vertex, rows, event_times, ordered: false });
     }
 
     /// Refuses a column that nests deeper than what is stored of it could be read again.
-    fn deep(&mut self, schema: &SchemaRef, at: &At) {
+    fn check_depth(&mut self, schema: &SchemaRef, at: &At) {
         if let Some(why) = nested::too_deep(schema) {
             let help = "keep its inner part as text, or take the column apart";
             self.diags.error_help("too-deep", at, why, help.to_owned());
         }
     }
 
-    fn twice(&mut self, schema: &SchemaRef, name: &str, at: &At) {
+    fn check_duplicates(&mut self, schema: &SchemaRef, name: &str, at: &At) {
         let mut seen = BTreeSet::new();
         if let Some(field) = schema.fields().iter().find(|f| !seen.insert(f.name())) {
             let message = format!("the source `{name}` has two columns called `{}`", field.name());
@@ -187,27 +187,27 @@ impl Typing<'_> {
     }
 
     /// Brings the inputs to one schema, with steps of their own where they differ.
-    fn unite(&mut self, inputs: &[Input], at: &At, user: &str) -> United {
+    fn unite(&mut self, inputs: &[Input], at: &At, user: &str) -> Union {
         let mut origins = Vec::new();
         let mut ports = Vec::new();
         let mut event_times = Vec::new();
         let mut ordered = !inputs.is_empty();
         for input in inputs {
-            let Some(done) = self.at.get(&input.from) else { continue };
-            let name = self.flow[done.vertex].id.clone();
-            origins.push(Origin { name, rows: done.rows.clone() });
-            ports.push(Port { from: done.vertex, when: input.when.as_ref().map(|w| w.value.clone()) });
-            event_times.extend(done.event_times.iter().cloned());
-            ordered &= done.ordered;
+            let Some(typed) = self.at.get(&input.from) else { continue };
+            let name = self.flow[typed.vertex].id.clone();
+            origins.push(Origin { name, rows: typed.rows.clone() });
+            ports.push(Port { from: typed.vertex, when: input.when.as_ref().map(|w| w.value.clone()) });
+            event_times.extend(typed.event_times.iter().cloned());
+            ordered &= typed.ordered;
         }
         if origins.len() < inputs.len() {
             // An input in a circle, which has been reported.
-            return United { ports, rows: Rows::unknown(), event_times, ordered };
+            return Union { ports, rows: Rows::unknown(), event_times, ordered };
         }
         let (rows, adapt) = unite(&origins, at, self.diags, self.notes);
         event_times.sort();
         event_times.dedup();
-        if rows.is_sure() {
+        if rows.is_complete() {
             for ((port, ops), origin) in ports.iter_mut().zip(adapt).zip(&origins) {
                 let mut schema = origin.rows.schema.clone();
                 for op in ops {
@@ -222,13 +222,13 @@ impl Typing<'_> {
         }
         // Several inputs that are each in order are not in order together.
         ordered &= inputs.len() == 1;
-        United { ports, rows, event_times, ordered }
+        Union { ports, rows, event_times, ordered }
     }
 
     fn step(&mut self, i: usize, step: &GraphStep) {
         let kind = step.kind.replace('_', "-");
         let user = step.name.as_ref().unwrap_or(&kind);
-        let United { ports, rows, event_times, ordered } = self.unite(&step.inputs, &step.at, user);
+        let Union { ports, rows, event_times, ordered } = self.unite(&step.inputs, &step.at, user);
         let id = match &step.name {
             Some(name) => format!("{}{name}", step.scope),
             None => {
@@ -251,18 +251,18 @@ impl Typing<'_> {
         let op = lower(&*step.body, &mut cx);
         let Context { after, ordered, .. } = cx;
         if nested::too_deep(&rows.schema).is_none() {
-            self.deep(&after.schema, &step.at);
+            self.check_depth(&after.schema, &step.at);
         }
         let parallelism = if ordered { 1 } else { self.parallelism };
         let kind = op.map_or(Kind::Pass, Kind::Op);
         let vertex = self.push(id, kind, ports, after.schema.clone(), parallelism);
-        self.at.insert(From::Step(i), Done { vertex, rows: after, event_times, ordered });
+        self.at.insert(From::Step(i), Typed { vertex, rows: after, event_times, ordered });
     }
 
     fn sink(&mut self, i: usize, sink: &GraphSink) {
         let def = &sink.def;
         self.otherwise(sink);
-        let United { mut ports, rows, ordered, .. } = self.unite(&sink.inputs, &def.name.at, &def.name.value);
+        let Union { mut ports, rows, ordered, .. } = self.unite(&sink.inputs, &def.name.at, &def.name.value);
         if let Some(when) = &def.when {
             rows.condition(when, self.diags);
             for port in &mut ports {
@@ -272,11 +272,11 @@ impl Typing<'_> {
         if let Some(connector) = &def.connector
             && let Some(found) = self.catalog.registry.sinks.get(connector.name.as_str())
         {
-            if rows.is_sure() {
+            if rows.is_complete() {
                 match found.check(&connector.config, &rows.schema, self.graph.mode) {
                     Ok(()) => {
                         let product = found.product(&connector.config, &rows.schema, self.graph.mode);
-                        self.meet(product, &def.name.value, connector);
+                        self.check_targets(product, &def.name.value, connector);
                     }
                     Err(error) => {
                         let help = error.help_text().map(str::to_owned);
@@ -305,14 +305,14 @@ impl Typing<'_> {
             return;
         }
         for input in &sink.inputs {
-            if let (Some(when), Some(done)) = (&input.when, self.at.get(&input.from)) {
-                done.rows.condition(when, self.diags);
+            if let (Some(when), Some(typed)) = (&input.when, self.at.get(&input.from)) {
+                typed.rows.condition(when, self.diags);
             }
         }
     }
 
     /// Looks whether other sinks make what this one makes, or sources read it.
-    fn meet(&mut self, product: Option<Product>, sink: &str, connector: &ConnectorDef) {
+    fn check_targets(&mut self, product: Option<Product>, sink: &str, connector: &ConnectorDef) {
         let Some(Product { name, only }) = product else { return };
         let kind = connector.name.as_str();
         let reads = |c: &ConnectorDef| {

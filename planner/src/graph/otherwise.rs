@@ -13,7 +13,7 @@ enum Coverage<'a> {
 }
 
 /// Gives each sink with `otherwise` its conditions, one for each place that it takes rows from.
-pub(super) fn write_out(sinks: &mut [GraphSink], steps: &[GraphStep], diags: &mut Diagnostics) {
+pub(super) fn expand(sinks: &mut [GraphSink], steps: &[GraphStep], diags: &mut Diagnostics) {
     let mut written = Vec::new();
     for (i, sink) in sinks.iter().enumerate() {
         let Some(at) = &sink.def.otherwise else { continue };

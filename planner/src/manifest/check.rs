@@ -4,7 +4,7 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::units::{duration_ms, size_bytes};
 use serde_json::{Map, Value as Json};
 
-use super::other_tools::elsewhere;
+use super::other_tools::suggest_connector;
 use super::shape::{Forms, Role, Shape, Table};
 use super::tables::STEP;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
@@ -197,7 +197,8 @@ impl Checker<'_> {
                 .filter(has)
                 .find(named)
                 .or_else(|| known.iter().find(has).filter(|_| !known.iter().any(|s| named(&s))));
-            let help = match (elsewhere(&entry.key, &known), conveyor_expr::nearest(&entry.key, keys)) {
+            let help = match (suggest_connector(&entry.key, &known), conveyor_expr::nearest(&entry.key, keys))
+            {
                 _ if setting_of.is_some() => {
                     let connector = setting_of.map_or("", |spec| spec.name);
                     format!(

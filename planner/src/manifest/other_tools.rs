@@ -3,7 +3,7 @@
 use conveyor_model::connector::ConnectorSpec;
 
 /// What to write for a connector that is not among the `known` ones.
-pub(super) fn elsewhere(name: &str, known: &[&ConnectorSpec]) -> Option<String> {
+pub(super) fn suggest_connector(name: &str, known: &[&ConnectorSpec]) -> Option<String> {
     const PLACES: &[&str] = &["s3", "gcs", "gs", "azure", "az", "abfs", "minio", "folder"];
     const FORMATS: &[&str] = &["csv", "json", "ndjson", "parquet", "avro", "arrow", "ipc"];
     let name = name.to_lowercase();

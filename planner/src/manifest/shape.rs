@@ -84,7 +84,7 @@ pub(crate) const fn key(name: &'static str, shape: Shape, doc: &'static str) -> 
     Key { name, shape, required: false, doc }
 }
 
-pub(crate) const fn must(name: &'static str, shape: Shape, doc: &'static str) -> Key {
+pub(crate) const fn required(name: &'static str, shape: Shape, doc: &'static str) -> Key {
     Key { name, shape, required: true, doc }
 }
 

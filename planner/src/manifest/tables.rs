@@ -1,6 +1,6 @@
 //! The tables of all manifest kinds. Each step has its own in [`crate::steps`].
 
-use super::shape::{Forms, Key, Role, Shape, Table, key, must, of_store};
+use super::shape::{Forms, Key, Role, Shape, Table, key, of_store, required};
 use crate::steps;
 
 /// The one apiVersion.
@@ -19,7 +19,7 @@ const PARALLELISM: Shape = Shape::Integer { min: 1, max: MAX_PARALLELISM };
 pub(crate) static METADATA: Table = Table {
     connector: None,
     fields: &[
-        must("name", Shape::Name, "Name, unique among the objects of its kind in the namespace."),
+        required("name", Shape::Name, "Name, unique among the objects of its kind in the namespace."),
         key("namespace", Shape::Name, "Namespace; `default` when absent."),
         key("labels", Shape::Map(&Shape::Text), "Labels, to choose objects by."),
         key("annotations", Shape::Map(&Shape::Text), "Notes that mean nothing to the planner."),
@@ -38,7 +38,7 @@ static RETRY: Table = Table {
 static EVENT_TIME: Table = Table {
     connector: None,
     fields: &[
-        must("column", Shape::Text, "A timestamp or date column."),
+        required("column", Shape::Text, "A timestamp or date column."),
         key(
             "allowedLateness",
             Shape::Duration,
@@ -105,7 +105,7 @@ pub(crate) static LOOKUP: Table = Table {
 
 pub(crate) static TRANSFORM: Table = Table {
     connector: None,
-    fields: &[must("steps", Shape::List(&STEP_FORM), "Steps, one after the other.")],
+    fields: &[required("steps", Shape::List(&STEP_FORM), "Steps, one after the other.")],
 };
 
 static CHECKPOINT: Table = Table {
@@ -116,7 +116,7 @@ static CHECKPOINT: Table = Table {
 static MERGE: Table = Table {
     connector: None,
     fields: &[
-        must(
+        required(
             "strategy",
             Shape::OneOf(&["arrival", "event_time"]),
             "`arrival`: rows of several sources as they come; `event_time`: in order of event time.",

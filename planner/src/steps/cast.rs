@@ -29,7 +29,7 @@ impl Definition for Written {
         let mut casts = Vec::new();
         for (name, to) in &self.0 {
             let Some(from) = cx.column(name) else {
-                cx.after.doubtful.remove(&name.value);
+                cx.after.untyped.remove(&name.value);
                 continue;
             };
             // The expression engine is asked, so that what is planned is what will run.

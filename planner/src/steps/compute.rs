@@ -27,11 +27,11 @@ impl Definition for Written {
         for (name, sql) in &self.0 {
             match cx.rows.expr(sql, cx.diags) {
                 Some(_) => {
-                    cx.after.doubtful.remove(&name.value);
+                    cx.after.untyped.remove(&name.value);
                     good.push(NamedExpr { name: name.value.clone(), expr: sql.value.clone() });
                 }
                 None => {
-                    cx.after.doubtful.insert(name.value.clone());
+                    cx.after.untyped.insert(name.value.clone());
                 }
             }
         }

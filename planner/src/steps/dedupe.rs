@@ -16,8 +16,12 @@ const DEFAULT_MAX_KEYS: u64 = 10_000_000;
 static DEDUPE: Table = Table {
     connector: None,
     fields: &[
-        must("key", NAMES, "Key columns."),
-        must("within", Shape::Duration, "Rows with an equal key this close in event time are duplicates."),
+        required("key", NAMES, "Key columns."),
+        required(
+            "within",
+            Shape::Duration,
+            "Rows with an equal key this close in event time are duplicates.",
+        ),
         key("eventTime", Shape::Text, "Event-time column; the source's by default."),
         key(
             "maxKeys",

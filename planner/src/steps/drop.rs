@@ -21,7 +21,7 @@ impl Definition for Written {
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         for name in &self.0 {
             cx.column(name);
-            cx.after.doubtful.remove(&name.value);
+            cx.after.untyped.remove(&name.value);
         }
         let dropped: HashSet<&String> = self.0.iter().map(|c| &c.value).collect();
         let kept = cx.rows.schema.fields().iter().filter(|f| !dropped.contains(f.name()));

@@ -18,7 +18,7 @@ static LOOKUP_STEP: Table = Table {
         key("table", Shape::Name, "Name of a Lookup object; or a connector in its place."),
         key("schema", TYPES, "With a connector: types of columns."),
         key("refresh", Shape::Duration, "With a connector: how often the table is loaded again."),
-        must(
+        required(
             "on",
             Shape::Either(Forms {
                 scalar: Some(&Shape::Text),
@@ -120,7 +120,7 @@ impl Definition for Written {
                 cx.column(row);
             }
             match &self.select {
-                Some(select) => cx.after.doubtful.extend(select.iter().map(|(_, new)| new.clone())),
+                Some(select) => cx.after.untyped.extend(select.iter().map(|(_, new)| new.clone())),
                 None => cx.after = Rows::unknown(),
             }
             return None;
@@ -148,7 +148,7 @@ impl Definition for Written {
             }
         };
         if cx.diags.errors() > before {
-            cx.after.doubtful.extend(select.iter().map(|(new, _)| new.clone()));
+            cx.after.untyped.extend(select.iter().map(|(new, _)| new.clone()));
             return None;
         }
         Some(Op::Lookup(LookupStep {

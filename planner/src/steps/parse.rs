@@ -10,9 +10,9 @@ pub(super) const KIND: StepKind =
 static PARSE: Table = Table {
     connector: None,
     fields: &[
-        must("column", Shape::Text, "The text column."),
-        must("format", Shape::OneOf(&["json", "csv", "regex", "key_value"]), "How it is written."),
-        must("fields", TYPES, "Columns that come out, with their types."),
+        required("column", Shape::Text, "The text column."),
+        required("format", Shape::OneOf(&["json", "csv", "regex", "key_value"]), "How it is written."),
+        required("fields", TYPES, "Columns that come out, with their types."),
         key("pattern", Shape::Text, "Regular expression with named groups; for `regex`."),
         key("delimiter", Shape::Text, "Between fields; `,` by default for `csv`, a space for `key_value`."),
         key("separator", Shape::Text, "Between key and value; `=` by default; for `key_value`."),
@@ -72,7 +72,7 @@ impl Definition for Written {
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         let Self(parse, at) = self;
         if cx.column(&Located { value: parse.column.clone(), at: at.clone() }).is_none() {
-            cx.after.doubtful.extend(parse.fields.iter().map(|f| f.name().clone()));
+            cx.after.untyped.extend(parse.fields.iter().map(|f| f.name().clone()));
             return None;
         }
         Some(Op::Parse(parse.clone()))

@@ -19,7 +19,7 @@ pub(crate) use crate::manifest::check::Checker;
 pub(crate) use crate::manifest::read::{
     boolean, duration, fields, integer, key_of, located, names, number, pairs, picks, text, word,
 };
-pub(crate) use crate::manifest::shape::{Forms, Shape, Table, key, must};
+pub(crate) use crate::manifest::shape::{Forms, Shape, Table, key, required};
 pub(crate) use crate::manifest::tables::{NAMES, PICK, TYPES};
 pub(crate) use crate::types::type_name;
 pub(crate) use crate::yaml::Node;

@@ -11,7 +11,7 @@ pub(super) const KIND: StepKind = StepKind::fixed::<RateLimit>(key(
 static RATE_LIMIT: Table = Table {
     connector: None,
     fields: &[
-        must(
+        required(
             "rowsPerSecond",
             Shape::Number { min: 0.001, max: 1e12 },
             "Rows per second, for the whole step.",

@@ -23,8 +23,8 @@ impl Definition for Written {
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         for (old, new) in &self.0 {
             if cx.column(old).is_none() {
-                cx.after.doubtful.remove(&old.value);
-                cx.after.doubtful.insert(new.value.clone());
+                cx.after.untyped.remove(&old.value);
+                cx.after.untyped.insert(new.value.clone());
             }
         }
         // Of two new names for one column the first counts.

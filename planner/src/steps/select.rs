@@ -23,12 +23,12 @@ impl Definition for Written {
 
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         let mut columns = Vec::new();
-        cx.after.doubtful.clear();
+        cx.after.untyped.clear();
         for (new, old) in &self.0 {
             match cx.column(old) {
                 Some(_) => columns.push((new.value.clone(), old.value.clone())),
                 None => {
-                    cx.after.doubtful.insert(new.value.clone());
+                    cx.after.untyped.insert(new.value.clone());
                 }
             }
         }

@@ -25,7 +25,7 @@ impl Definition for Written {
 
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         let select = Select::compile(&self.0.value, &cx.rows.schema);
-        if cx.rows.report_doubts(select, Select::doubt, &self.0, cx.diags).is_none() {
+        if cx.rows.report_lints(select, Select::doubt, &self.0, cx.diags).is_none() {
             cx.after = Rows::unknown();
             return None;
         }

@@ -11,14 +11,14 @@ static RULE: Table = Table {
     connector: None,
     fields: &[
         key("name", Shape::Text, "Name of the rule; the condition by default."),
-        must("rule", Shape::Sql, "Boolean SQL; false breaks the rule, null does not."),
+        required("rule", Shape::Sql, "Boolean SQL; false breaks the rule, null does not."),
     ],
 };
 
 static VALIDATE: Table = Table {
     connector: None,
     fields: &[
-        must(
+        required(
             "rules",
             Shape::Either(Forms {
                 scalar: None,

@@ -100,7 +100,7 @@ async fn each_key_is_asked_for_once_until_its_answer_is_too_old() {
         lookups: &tables,
         secrets: &OneKey,
         clock: clock.clone(),
-        room: crate::state::Room::default(),
+        room: crate::state::MemoryBudget::default(),
     };
     let operator = build(&step(Op::Lookup(lookup()), &input, &output), &context).unwrap();
     let mut chain = crate::chain::Chain::new([(crate::testing::info("lookup"), operator)]);

@@ -76,7 +76,7 @@ fn a_projection_behind_a_filter_is_done_with_it() {
         lookups: &tables,
         secrets: &OneKey,
         clock,
-        room: crate::state::Room::default(),
+        room: crate::state::MemoryBudget::default(),
     };
     let mut chain = super::super::build_chain(&steps, &context).unwrap();
     assert_eq!(chain.len(), 1);
@@ -335,7 +335,7 @@ fn columns_that_are_too_much_at_once_are_made_in_parts() {
         for batch in std::mem::take(&mut flow).batches {
             positions.extend((0..batch.num_rows()).map(|row| batch.origin().get(row).position));
         }
-        if !block_on(chain.go_on(&mut flow)).unwrap() {
+        if !block_on(chain.resume(&mut flow)).unwrap() {
             break;
         }
     }

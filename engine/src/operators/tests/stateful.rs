@@ -212,7 +212,7 @@ fn the_bucket_makes_the_task_wait_for_what_it_owes() {
         lookups: &tables,
         secrets: &OneKey,
         clock: clock.clone(),
-        room: crate::state::Room::default(),
+        room: crate::state::MemoryBudget::default(),
     };
     let mut operator = build(&step, &context).unwrap();
     let mut out = Emitter::default();
@@ -254,7 +254,7 @@ fn restarted(
             let (newest, older) = parts.split_last().unwrap();
             operator.restore(std::slice::from_ref(newest)).unwrap();
             older.iter().rev().for_each(|part| operator.restore_part(part).unwrap());
-            operator.is_saved();
+            operator.mark_clean();
         }
         None => {
             parts.clear();

@@ -14,7 +14,7 @@ pub(crate) const KIND: StepKind = StepKind::extension::<Written, Planned>(key(
 static SETTINGS: Table = Table {
     connector: None,
     fields: &[
-        must("column", Shape::Text, "An `int64` column."),
+        required("column", Shape::Text, "An `int64` column."),
         key("max", Shape::Integer { min: 0, max: i64::MAX }, "The largest value; 100 by default."),
     ],
 };

@@ -7,7 +7,7 @@ const FIRST_ROWS: usize = 256;
 
 /// Follows how long rows take, and says how many of them make a batch.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct BatchSizer {
     /// Time that a batch is to take, in microseconds.
     aim_us: f64,
     rows: usize,
@@ -15,7 +15,7 @@ pub(crate) struct Pace {
     us_per_row: Option<f64>,
 }
 
-impl Pace {
+impl BatchSizer {
     /// Batches of at most `most` rows, which are to take a quarter of `drain_time`.
     pub(crate) fn new(most: usize, drain_time: Duration) -> Self {
         Self {
@@ -51,12 +51,12 @@ mod tests {
 
     /// Rows of a batch after a hundred of them, when each row takes so long and a batch so much beside them.
     fn settled(us_per_row: f64, us_per_batch: u64) -> usize {
-        let mut pace = Pace::new(8192, Duration::from_secs(1));
+        let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1));
         for _ in 0..100 {
-            let rows = pace.rows();
-            pace.took(rows, us_per_batch + (rows as f64 * us_per_row) as u64);
+            let rows = batch_size.rows();
+            batch_size.took(rows, us_per_batch + (rows as f64 * us_per_row) as u64);
         }
-        pace.rows()
+        batch_size.rows()
     }
 
     #[test]
@@ -70,11 +70,11 @@ mod tests {
 
     #[test]
     fn one_slow_batch_is_soon_forgotten() {
-        let mut pace = Pace::new(8192, Duration::from_secs(1));
-        (0..10).for_each(|_| _ = pace.took(pace.rows(), 1000));
-        pace.took(8192, 5_000_000);
-        assert!(pace.rows() < 1000);
-        (0..10).for_each(|_| _ = pace.took(pace.rows(), 1000));
-        assert_eq!(pace.rows(), 8192);
+        let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1));
+        (0..10).for_each(|_| _ = batch_size.took(batch_size.rows(), 1000));
+        batch_size.took(8192, 5_000_000);
+        assert!(batch_size.rows() < 1000);
+        (0..10).for_each(|_| _ = batch_size.took(batch_size.rows(), 1000));
+        assert_eq!(batch_size.rows(), 8192);
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn unite(
         let mut rows = first.rows.clone();
         for origin in origins {
             rows.known &= origin.rows.known;
-            rows.doubtful.extend(origin.rows.doubtful.iter().cloned());
+            rows.untyped.extend(origin.rows.untyped.iter().cloned());
         }
         return (rows, none());
     }
@@ -40,7 +40,7 @@ pub(crate) fn unite(
     let mut places: HashMap<&str, usize> = HashMap::new();
     let mut rows = Rows { known: origins.iter().all(|o| o.rows.known), ..first.rows.clone() };
     for origin in origins {
-        rows.doubtful.extend(origin.rows.doubtful.iter().cloned());
+        rows.untyped.extend(origin.rows.untyped.iter().cloned());
         for field in origin.rows.schema.fields() {
             let Some(have) = places.get(field.name().as_str()).map(|place| &mut common[*place]) else {
                 places.insert(field.name(), common.len());
@@ -75,23 +75,23 @@ pub(crate) fn unite(
                     );
                     let help = "cast one of them before they meet, or declare the same type in both schemas";
                     diags.error_help("schema-conflict", at, message, help.to_owned());
-                    rows.doubtful.insert(field.name().clone());
+                    rows.untyped.insert(field.name().clone());
                 }
             }
         }
     }
     disjoint(origins, &common, at, diags);
-    common.retain(|(name, ..)| !rows.doubtful.contains(name));
+    common.retain(|(name, ..)| !rows.untyped.contains(name));
     let fields: Vec<_> = common.iter().map(|(name, kind, _)| column(name, kind.clone())).collect();
     let columns: Vec<Columns<'_>> = origins.iter().map(|o| Columns::of(&o.rows.schema)).collect();
-    let fields: Vec<_> = fields.into_iter().map(|field| meant(&columns, field)).collect();
+    let fields: Vec<_> = fields.into_iter().map(|field| with_common_metadata(&columns, field)).collect();
     rows.schema = Arc::new(Schema::new(fields));
     let adapt = origins.iter().map(|o| adapt(o, &rows.schema, notes)).collect();
     (rows, adapt)
 }
 
 /// A common column with what its text means, if that is the same in all origins that have it.
-fn meant(origins: &[Columns<'_>], common: FieldRef) -> FieldRef {
+fn with_common_metadata(origins: &[Columns<'_>], common: FieldRef) -> FieldRef {
     let mut found = origins.iter().filter_map(|columns| columns.get(common.name()));
     let Some(first) = found.next() else { return common };
     let same = first.data_type() == common.data_type() && found.all(|f| f.metadata() == first.metadata());
@@ -100,7 +100,7 @@ fn meant(origins: &[Columns<'_>], common: FieldRef) -> FieldRef {
 
 /// Origins that have nothing in common are a mistake far more often than a wish.
 fn disjoint(origins: &[Origin], common: &[(String, DataType, &str)], at: &At, diags: &mut Diagnostics) {
-    let sure: Vec<_> = origins.iter().filter(|o| o.rows.is_sure()).collect();
+    let sure: Vec<_> = origins.iter().filter(|o| o.rows.is_complete()).collect();
     let columns: Vec<Columns<'_>> = sure.iter().map(|o| Columns::of(&o.rows.schema)).collect();
     if sure.len() < 2 || common.iter().any(|(name, ..)| columns.iter().all(|c| c.has(name))) {
         return;

@@ -11,7 +11,7 @@ use conveyor_model::{TaskId, Watermark};
 
 /// Watermarks of all tasks of a plan, and what was idle.
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct StartWatermarks {
     tasks: BTreeMap<TaskId, Mark>,
     idle: BTreeMap<String, BTreeSet<String>>,
 }
@@ -19,12 +19,12 @@ pub(crate) struct Marks {
 /// A watermark, and whether it holds back that of the next tasks.
 type Mark = (Watermark, bool);
 
-fn joined(marks: impl Iterator<Item = Mark>) -> Mark {
+fn combined(marks: impl Iterator<Item = Mark>) -> Mark {
     let marks: Vec<Mark> = marks.collect();
     (Watermark::of_all(marks.iter().copied()), marks.iter().any(|(_, holds)| *holds))
 }
 
-impl Marks {
+impl StartWatermarks {
     /// What the tasks of `plan` take up of a manifest, less the sources in `forgotten`.
     pub(crate) fn of(manifest: &Manifest, plan: &Plan, forgotten: &BTreeSet<String>) -> Self {
         let mut all = Self::default();
@@ -39,7 +39,7 @@ impl Marks {
                 .tasks
                 .iter()
                 .filter(of_node)
-                .map(|t| Saved { ack: &t.ack, rests: rests(&t.ack, node, plan.mode, newest) })
+                .map(|t| Saved { ack: &t.ack, is_idle: is_idle(&t.ack, node, plan.mode, newest) })
                 .collect();
             all.idle.insert(node.name.clone(), saved.iter().flat_map(Saved::idle_splits).collect());
             for subtask in 0..node.parallelism {
@@ -55,7 +55,7 @@ impl Marks {
         let own = match same.filter(|_| saved.len() == node.parallelism as usize) {
             Some(same) => same.mark(),
             None if saved.is_empty() => (Watermark::MIN, true),
-            None => joined(saved.iter().map(Saved::mark)),
+            None => combined(saved.iter().map(Saved::mark)),
         };
         if matches!(node.input, NodeInput::Source(_)) {
             return own;
@@ -67,7 +67,7 @@ impl Marks {
             };
             subtasks.filter_map(|subtask| self.tasks.get(&TaskId { node: edge.from, subtask }).copied())
         });
-        let (watermark, holds) = joined(senders);
+        let (watermark, holds) = combined(senders);
         (own.0.max(watermark), holds)
     }
 
@@ -85,18 +85,18 @@ impl Marks {
 /// What a task had acknowledged.
 struct Saved<'a> {
     ack: &'a TaskAck,
-    rests: bool,
+    is_idle: bool,
 }
 
 impl Saved<'_> {
     fn mark(&self) -> Mark {
-        (self.ack.watermark.unwrap_or(Watermark::MIN), !self.rests && !self.ack.finished)
+        (self.ack.watermark.unwrap_or(Watermark::MIN), !self.is_idle && !self.ack.finished)
     }
 
     fn idle_splits(&self) -> Vec<String> {
         match &self.ack.idle {
             Some(idle) => idle.splits.iter().cloned().collect(),
-            None if self.rests => self.ack.positions.keys().cloned().collect(),
+            None if self.is_idle => self.ack.positions.keys().cloned().collect(),
             None => Vec::new(),
         }
     }
@@ -104,7 +104,7 @@ impl Saved<'_> {
 
 /// Whether a source task was idle. Older manifests do not say so, and the watermark may have stood still because of that: then it is one
 /// that had no rows in the epoch, and has no open split or lies further behind than its idle timeout.
-fn rests(ack: &TaskAck, node: &Node, mode: Mode, newest: Watermark) -> bool {
+fn is_idle(ack: &TaskAck, node: &Node, mode: Mode, newest: Watermark) -> bool {
     if let Some(idle) = &ack.idle {
         return idle.task;
     }
@@ -182,7 +182,7 @@ mod tests {
 
     /// Watermarks of all tasks, in plan order.
     fn marks(manifest: &Manifest, plan: &Plan) -> Vec<i64> {
-        let marks = Marks::of(manifest, plan, &BTreeSet::new());
+        let marks = StartWatermarks::of(manifest, plan, &BTreeSet::new());
         marks.tasks.values().map(|(watermark, _)| watermark.0).collect()
     }
 
@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(marks(&empty, &chain()), [9_000_000, NONE, 9_000_000, 9_000_000, 9_000_000]);
         let idle = saved(ack("src", 0, Some(9_000_000), 5), ack("src", 1, Some(70), 0), Some(70));
         assert_eq!(marks(&idle, &chain()), [9_000_000, 70, 9_000_000, 9_000_000, 9_000_000]);
-        let quiet = Marks::of(&idle, &chain(), &BTreeSet::new()).idle_splits("src");
+        let quiet = StartWatermarks::of(&idle, &chain(), &BTreeSet::new()).idle_splits("src");
         assert_eq!(quiet, BTreeSet::from(["s1".to_owned()]));
         let near = saved(ack("src", 0, Some(900_000), 5), ack("src", 1, Some(70), 0), Some(70));
         assert_eq!(

@@ -10,17 +10,17 @@ use conveyor_model::progress::Report;
 use conveyor_model::{Batch, Epoch, Error, Result};
 
 use super::Shared;
-use super::shares::add_codes;
+use super::uncommitted::add_codes;
+use crate::error_ratio::{FailureCount, Record, record, records};
 use crate::event_time::times;
 use crate::metrics::NodeMetrics;
 use crate::operator::{Failed, StepInfo};
-use crate::ratio::{Record, Share, record, records};
 
 /// Characters of a row that an error shows.
 const SHOWN: usize = 500;
 
 /// Takes the failed rows of one task.
-pub(crate) struct DeadBox {
+pub(crate) struct DeadLetterOutput {
     writer: Box<dyn DeadLetters>,
     shared: Arc<Shared>,
     metrics: Arc<NodeMetrics>,
@@ -28,7 +28,7 @@ pub(crate) struct DeadBox {
     codes: BTreeMap<String, u64>,
 }
 
-impl DeadBox {
+impl DeadLetterOutput {
     /// Joins a writer with what watches it.
     pub(crate) fn new(writer: Box<dyn DeadLetters>, shared: Arc<Shared>, metrics: Arc<NodeMetrics>) -> Self {
         Self { writer, shared, metrics, codes: BTreeMap::new() }
@@ -93,7 +93,8 @@ impl DeadBox {
 
     /// Stops the pipeline, after one more epoch that has these rows, if too many fail.
     fn watch(&self, step: &StepInfo, failed: impl Iterator<Item = Record>, sample: &str) {
-        let Some(Share { failed, rows, about }) = self.shared.ratio.failed(failed, self.shared.now_us())
+        let Some(FailureCount { failed, rows, about }) =
+            self.shared.ratio.failed(failed, self.shared.now_us())
         else {
             return;
         };
@@ -104,7 +105,7 @@ impl DeadBox {
         );
         let help =
             "has the data changed? Look at the dead letters, then fix the manifest or raise dlq.maxRatio";
-        self.shared.tell(Report::Ratio(Error::runtime("dlq-ratio", what).at(&step.name).help(help)));
+        self.shared.report(Report::Ratio(Error::runtime("dlq-ratio", what).at(&step.name).help(help)));
     }
 
     /// Closes what holds rows.

@@ -24,14 +24,14 @@ static HASH: LazyLock<RandomState> = LazyLock::new(|| RandomState::with_seeds(3,
 
 /// Counts rows and those that fail, by second.
 #[derive(Debug)]
-pub(crate) struct Ratio {
+pub(crate) struct ErrorRatio {
     max: f64,
     window: Mutex<Window>,
 }
 
 /// Rows of the last minute.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Share {
+pub(crate) struct FailureCount {
     /// Those that failed.
     pub(crate) failed: u64,
     /// All.
@@ -65,7 +65,7 @@ fn of_split(split: u64, rows: &RowIds) -> impl Iterator<Item = Record> + '_ {
     (0..rows.len()).map(move |row| HASH.hash_one((split, place(row))))
 }
 
-impl Ratio {
+impl ErrorRatio {
     /// A monitor that trips above `max` (0 to 1).
     pub(crate) fn new(max: f64) -> Self {
         Self { max, window: Mutex::default() }
@@ -101,7 +101,7 @@ impl Ratio {
     }
 
     /// Rows became dead letters. Returns the window's rows when the share of those that failed is above the limit.
-    pub(crate) fn failed(&self, records: impl Iterator<Item = Record>, now_us: u64) -> Option<Share> {
+    pub(crate) fn failed(&self, records: impl Iterator<Item = Record>, now_us: u64) -> Option<FailureCount> {
         if self.is_off() {
             return None;
         }
@@ -113,12 +113,12 @@ impl Ratio {
         }
         let Window { read, arrived, failed, .. } = &*window;
         let about = arrived.thinned > 0 || failed.thinned > 0;
-        let share = Share { failed: failed.count(), rows: read.sum + arrived.count(), about };
+        let share = FailureCount { failed: failed.count(), rows: read.sum + arrived.count(), about };
         (share.rows >= MIN_ROWS && share.failed as f64 > self.max * share.rows as f64).then_some(share)
     }
 }
 
-impl Ratio {
+impl ErrorRatio {
     /// Rows that have failed since the start; none is counted where all may.
     pub(crate) fn ever_failed(&self) -> u64 {
         self.window.lock().ever_failed.count()
@@ -219,27 +219,27 @@ mod tests {
         Origin::new("s".into(), of.into(), RowIds::Range { start: 0, len })
     }
 
-    fn failed(ratio: &Ratio, origin: &Origin, now_us: u64) -> Option<(u64, u64)> {
+    fn failed(ratio: &ErrorRatio, origin: &Origin, now_us: u64) -> Option<(u64, u64)> {
         ratio.failed(records(origin), now_us).map(|share| (share.failed, share.rows))
     }
 
     #[test]
     fn trips_above_the_share_and_only_with_enough_rows() {
-        let ratio = Ratio::new(0.05);
+        let ratio = ErrorRatio::new(0.05);
         ratio.read("s", "a", 500, 0);
         assert_eq!(failed(&ratio, &rows("a", 400), 0), None, "too few rows to judge by");
-        let ratio = Ratio::new(0.05);
+        let ratio = ErrorRatio::new(0.05);
         ratio.read("s", "a", 1000, 0);
         assert_eq!(failed(&ratio, &rows("a", 50), 1), None);
         assert_eq!(failed(&ratio, &rows("a", 51), 2), Some((51, 1000)));
-        let ratio = Ratio::new(1.0);
+        let ratio = ErrorRatio::new(1.0);
         ratio.read("s", "a", 1000, 0);
         assert_eq!(failed(&ratio, &rows("a", 2000), 1), None, "all may fail");
     }
 
     #[test]
     fn forgets_what_is_older_than_a_minute() {
-        let ratio = Ratio::new(0.05);
+        let ratio = ErrorRatio::new(0.05);
         ratio.read("s", "a", 2000, 0);
         assert_eq!(failed(&ratio, &rows("a", 90), 0), None);
         ratio.read("s", "a", 2000, 59_000_000);
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_record_counts_once_however_often_it_fails_or_arrives() {
-        let ratio = Ratio::new(0.05);
+        let ratio = ErrorRatio::new(0.05);
         ratio.read("s", "a", 1000, 0);
         let listed = RowIds::Listed { at: vec![7, 7, 7].into(), sub: Some(vec![0, 1, 2].into()) };
         let exploded = Origin::new("s".into(), "a".into(), listed);
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn many_records_are_counted_about_in_bounded_memory() {
-        let ratio = Ratio::new(0.5);
+        let ratio = ErrorRatio::new(0.5);
         ratio.arrived(&rows("a", 3_000_000), 0);
         let share = ratio.failed(records(&rows("a", 2_000_000)), 0).unwrap();
         assert!(share.about);

@@ -15,7 +15,7 @@ use crate::types::type_name;
 /// are new come behind the others. `connector` says which settings a look at the data adds to those that are written.
 pub fn keep(plan: &Plan, connector: &dyn SourceConnector, request: &DiscoverRequest, found: &mut Examined) {
     if let Some(before) = same_source(plan, connector, request) {
-        keep_of(before, found);
+        pin_types(before, found);
     }
 }
 
@@ -71,7 +71,7 @@ fn same_source<'a>(
         .filter(|before| is_same(before, request, connector.inferred_settings()))
 }
 
-fn keep_of(before: &SourcePlan, found: &mut Examined) {
+fn pin_types(before: &SourcePlan, found: &mut Examined) {
     let now = found.discovered.schema.clone();
     let (had, has) = (Columns::of(&before.full_schema), Columns::of(&now));
     for field in before.full_schema.fields() {
@@ -158,7 +158,7 @@ mod tests {
             notes: Vec::new(),
         };
         let mut found = Examined { discovered, config: json!({"path": "in"}), warnings: Vec::new() };
-        keep_of(&before, &mut found);
+        pin_types(&before, &mut found);
         let wanted = [("id", DataType::Int64), ("price", DataType::Int64), ("note", DataType::Utf8View)];
         assert_eq!(found.discovered.schema, schema(&wanted));
         assert_eq!(found.config, before.config);

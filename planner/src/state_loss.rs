@@ -20,11 +20,11 @@ impl PlanDiff {
         for state in self.states.iter_mut().filter(|s| s.verdict == StateVerdict::Drop) {
             match state.of {
                 ObjectKind::Source => {
-                    if let Some(reason) = again(state, (old, new), totals, registry) {
+                    if let Some(reason) = reread_reason(state, (old, new), totals, registry) {
                         state.reason = reason;
                     }
                 }
-                ObjectKind::Step => match held(&state.name, old, totals) {
+                ObjectKind::Step => match held_rows(&state.name, old, totals) {
                     // Another kind of step with this id could not read the saved state.
                     Some(0)
                         if keyword(new, &state.name).is_none_or(|s| Some(s) == keyword(old, &state.name)) =>
@@ -42,7 +42,7 @@ impl PlanDiff {
 }
 
 /// What it means for rows that a source has lost its positions, if `new` reads it again: under its name, or under another one.
-fn again(
+fn reread_reason(
     lost: &StateChange,
     (old, new): (&Plan, &Plan),
     totals: &BTreeMap<String, RowCounters>,
@@ -75,7 +75,7 @@ fn keyword<'p>(plan: &'p Plan, id: &str) -> Option<&'p str> {
 }
 
 /// Rows that a step holds: those that entered its node and have not left it. `None` for a step that never holds rows.
-fn held(id: &str, old: &Plan, totals: &BTreeMap<String, RowCounters>) -> Option<u64> {
+fn held_rows(id: &str, old: &Plan, totals: &BTreeMap<String, RowCounters>) -> Option<u64> {
     let node = old
         .nodes
         .iter()

@@ -8,7 +8,7 @@ const BACK: usize = 20;
 
 /// A line as it was probably meant.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Mended {
+pub(super) struct Fix {
     /// From 1.
     pub(super) line: usize,
     /// What is wrong with it, for a sentence.
@@ -18,10 +18,10 @@ pub(super) struct Mended {
 }
 
 /// The first correction with which the text can be read beyond this line, counted from 1.
-pub(super) fn mend(text: &str, line: usize) -> Option<Mended> {
+pub(super) fn suggest_fix(text: &str, line: usize) -> Option<Fix> {
     let lines: Vec<&str> = text.lines().collect();
     let at = (0..line.min(lines.len())).rev().find(|&i| !lines[i].trim().is_empty())?;
-    let fits = |mended: &Mended| {
+    let fits = |mended: &Fix| {
         let mut whole = lines.clone();
         whole[mended.line - 1] = &mended.text;
         reads_beyond(&whole.join("\n"), line)
@@ -40,11 +40,11 @@ fn reads_beyond(text: &str, line: usize) -> bool {
     true
 }
 
-fn candidates(lines: &[&str], at: usize) -> Vec<Mended> {
+fn candidates(lines: &[&str], at: usize) -> Vec<Fix> {
     let before =
         (0..at).rev().find(|&i| !lines[i].trim().is_empty() && !lines[i].trim_start().starts_with('#'));
     let mut found = Vec::new();
-    let mut add = |line: usize, why: String, text: String| found.push(Mended { line: line + 1, why, text });
+    let mut add = |line: usize, why: String, text: String| found.push(Fix { line: line + 1, why, text });
     for line in std::iter::once(at).chain(before) {
         let text = lines[line];
         if let Some(spaced) = without_tabs(text, before.map_or(0, |i| indent(lines[i]))) {
@@ -247,7 +247,7 @@ mod tests {
             ("steps:\n- filter:\n  id > 1\nsink: a\n", 3, "    id > 1"),
         ] {
             let error = Parser::new_from_str(text).find_map(Result::err).expect("it is not YAML");
-            let mended = mend(text, error.marker().line());
+            let mended = suggest_fix(text, error.marker().line());
             assert_eq!(
                 mended.as_ref().map(|m| (m.line, m.text.as_str())),
                 Some((line, meant)),

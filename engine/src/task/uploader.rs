@@ -21,7 +21,7 @@ use super::Shared;
 use crate::failpoints::{self, pass};
 use crate::operator::StateCopy;
 use crate::restore::{Run, part_key};
-use crate::state::{Changes, Join, Joiner, Next, oldest_to_join};
+use crate::state::{Changes, Compaction, Compactor, Next, oldest_to_compact};
 
 /// Runs of one step beside the newest before some are joined.
 const RUNS: usize = 8;
@@ -35,17 +35,17 @@ pub(crate) enum State {
 }
 
 /// Takes a task's epochs in their order, each with the states of its steps.
-pub(super) type Shelf = mpsc::UnboundedSender<(Share, Vec<(String, State)>)>;
+pub(super) type UploadQueue = mpsc::UnboundedSender<(PendingAck, Vec<(String, State)>)>;
 
 /// A task's part of an epoch, as far as it is known before its states are stored.
-pub(crate) struct Share {
+pub(crate) struct PendingAck {
     pub(crate) epoch: Epoch,
     pub(crate) ack: TaskAck,
     pub(crate) sent: Vec<(usize, u64)>,
     pub(crate) codes: BTreeMap<String, u64>,
 }
 
-impl Share {
+impl PendingAck {
     /// Acknowledges the epoch.
     ///
     /// # Errors
@@ -53,20 +53,20 @@ impl Share {
     pub(crate) fn acknowledge(self, shared: &Shared) -> Result<()> {
         pass(failpoints::ACK_BEFORE)?;
         let Self { epoch, ack, sent, codes } = self;
-        shared.tell(Report::Ack { epoch, ack: Box::new(ack), sent, codes });
+        shared.report(Report::Ack { epoch, ack: Box::new(ack), sent, codes });
         Ok(())
     }
 }
 
 /// Keeps the states of one task.
-pub(crate) struct Keeper {
+pub(crate) struct StateUploader {
     store: Store,
-    steps: BTreeMap<String, Parts>,
-    joins: JoinSet<Joined>,
+    steps: BTreeMap<String, StepRuns>,
+    compactions: JoinSet<Compacted>,
 }
 
 /// The end of a join: its step, how many runs it stands for, from the oldest of them on, and what was made of them.
-struct Joined {
+struct Compacted {
     step: String,
     first: u64,
     runs: usize,
@@ -76,23 +76,23 @@ struct Joined {
 
 /// The parts that a step's state is made of.
 #[derive(Default)]
-struct Parts {
+struct StepRuns {
     /// The oldest first.
-    runs: VecDeque<Numbered>,
+    runs: VecDeque<NumberedRun>,
     /// Changes that are not stored yet, the oldest first.
-    waiting: VecDeque<Writing>,
+    waiting: VecDeque<PendingUpload>,
     next_number: u64,
-    joining: bool,
-    joiner: Option<Joiner>,
+    compacting: bool,
+    compactor: Option<Compactor>,
 }
 
-struct Numbered {
+struct NumberedRun {
     number: u64,
     run: Run,
 }
 
 /// Changes on their way to the store.
-struct Writing {
+struct PendingUpload {
     /// Gone while an object is made of them.
     changes: Option<Changes>,
     /// An object that the store has not taken yet, and whether it is the last one.
@@ -100,45 +100,45 @@ struct Writing {
     run: Run,
 }
 
-impl Keeper {
+impl StateUploader {
     /// Keeps the states of `task`; `runs` are those that its steps go on from. Returns the way to it.
     pub(crate) fn start(
         shared: &Arc<Shared>,
         (task, name): (TaskId, Arc<str>),
         runs: BTreeMap<String, Vec<Run>>,
-    ) -> Shelf {
-        let (sender, shares) = mpsc::unbounded_channel();
+    ) -> UploadQueue {
+        let (sender, queue) = mpsc::unbounded_channel();
         let store = Store { shared: shared.clone(), task, name, compute: Handle::current() };
-        let steps = runs.into_iter().map(|(step, runs)| (step, Parts::of(runs))).collect();
-        let keeper = Self { store, steps, joins: JoinSet::new() };
-        shared.control.spawn(keeper.run(shares));
+        let steps = runs.into_iter().map(|(step, runs)| (step, StepRuns::of(runs))).collect();
+        let uploader = Self { store, steps, compactions: JoinSet::new() };
+        shared.control.spawn(uploader.run(queue));
         sender
     }
 
-    async fn run(mut self, mut shares: mpsc::UnboundedReceiver<(Share, Vec<(String, State)>)>) {
-        while let Some((mut share, states)) = shares.recv().await {
-            let (mut whole, shared) = (self.sort(states), self.store.shared.clone());
+    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<(PendingAck, Vec<(String, State)>)>) {
+        while let Some((mut pending, states)) = queue.recv().await {
+            let (mut whole, shared) = (self.enqueue(states), self.store.shared.clone());
             // The control loop asks for one epoch after the other: those that others wait behind were given up.
-            while let Ok((newer, states)) = shares.try_recv() {
-                (share, whole) = (newer, self.sort(states));
+            while let Ok((newer, states)) = queue.try_recv() {
+                (pending, whole) = (newer, self.enqueue(states));
             }
-            let (epoch, task) = (share.epoch, self.store.task);
-            let done = match self.keep(&mut share.ack, whole).await {
-                Ok(()) => share.acknowledge(&shared),
+            let (epoch, task) = (pending.epoch, self.store.task);
+            let done = match self.upload(&mut pending.ack, whole).await {
+                Ok(()) => pending.acknowledge(&shared),
                 Err(error) => Err(error),
             };
             match done {
-                Ok(()) => self.begin_joins(),
+                Ok(()) => self.start_compactions(),
                 Err(error) if error.kind() == Kind::Unavailable => {
-                    shared.tell(Report::Refused { epoch, task, why: error.to_string() });
+                    shared.report(Report::Refused { epoch, task, why: error.to_string() });
                 }
-                Err(error) => shared.tell(Report::Failed(error)),
+                Err(error) => shared.report(Report::Failed(error)),
             }
         }
     }
 
     /// Notes changes behind those of before; returns the states that are written as a whole.
-    fn sort(&mut self, states: Vec<(String, State)>) -> Vec<(String, StateCopy)> {
+    fn enqueue(&mut self, states: Vec<(String, State)>) -> Vec<(String, StateCopy)> {
         let mut whole = Vec::new();
         for (step, state) in states {
             match state {
@@ -150,11 +150,11 @@ impl Keeper {
     }
 
     /// Stores all that is there, and names it in the ack.
-    async fn keep(&mut self, ack: &mut TaskAck, whole: Vec<(String, StateCopy)>) -> Result<()> {
+    async fn upload(&mut self, ack: &mut TaskAck, whole: Vec<(String, StateCopy)>) -> Result<()> {
         pass(failpoints::STATE_BEFORE)?;
-        self.take_joined()?;
+        self.apply_compactions()?;
         for (step, state) in whole {
-            let bytes = self.store.work(move || state.write()).await?;
+            let bytes = self.store.compute(move || state.write()).await?;
             ack.state.insert(step.clone(), self.store.put(&step, bytes).await?);
         }
         for (step, parts) in &mut self.steps {
@@ -171,12 +171,12 @@ impl Keeper {
     }
 
     /// Puts what was joined in the place of what it was made of.
-    fn take_joined(&mut self) -> Result<()> {
-        while let Some(ended) = self.joins.try_join_next() {
-            let joined = ended.map_err(stopped)?;
-            let parts = self.steps.entry(joined.step).or_default();
-            parts.joining = false;
-            let objects = match joined.made {
+    fn apply_compactions(&mut self) -> Result<()> {
+        while let Some(ended) = self.compactions.try_join_next() {
+            let compacted = ended.map_err(stopped)?;
+            let parts = self.steps.entry(compacted.step).or_default();
+            parts.compacting = false;
+            let objects = match compacted.made {
                 Ok(objects) => objects,
                 Err(error) if error.kind() == Kind::Unavailable => {
                     tracing::warn!(%error, "parts of a state could not be joined; they will be tried again");
@@ -184,40 +184,41 @@ impl Keeper {
                 }
                 Err(error) => return Err(error),
             };
-            let at = parts.runs.iter().position(|run| run.number == joined.first);
+            let at = parts.runs.iter().position(|run| run.number == compacted.first);
             let at = at.expect("only a join takes runs away, and there is one at a time");
-            parts.runs.drain(at..at + joined.runs);
+            parts.runs.drain(at..at + compacted.runs);
             if !objects.is_empty() {
-                let run = Run { size: joined.size, objects };
-                parts.runs.insert(at, Numbered { number: joined.first, run });
+                let run = Run { size: compacted.size, objects };
+                parts.runs.insert(at, NumberedRun { number: compacted.first, run });
             }
         }
         Ok(())
     }
 
     /// Begins to join runs where there are many.
-    fn begin_joins(&mut self) {
-        for (step, parts) in self.steps.iter_mut().filter(|(_, parts)| !parts.joining) {
+    fn start_compactions(&mut self) {
+        for (step, parts) in self.steps.iter_mut().filter(|(_, parts)| !parts.compacting) {
             let older = parts.runs.len().saturating_sub(1);
             let sizes: Vec<u64> = parts.runs.iter().take(older).map(|run| run.run.size).collect();
-            let (Some(oldest), Some(joiner)) = (oldest_to_join(&sizes, RUNS), parts.joiner.clone()) else {
+            let (Some(oldest), Some(compactor)) = (oldest_to_compact(&sizes, RUNS), parts.compactor.clone())
+            else {
                 continue;
             };
-            parts.joining = true;
+            parts.compacting = true;
             let size = sizes[oldest..].iter().sum();
             let first = parts.runs[oldest].number;
             let newest_first = parts.runs.range(oldest..older).rev().map(|run| run.run.objects.clone());
-            let join = joiner.join(newest_first, oldest == 0);
+            let compaction = compactor.compact(newest_first, oldest == 0);
             let (store, step, runs) = (self.store.clone(), step.clone(), older - oldest);
-            self.joins.spawn(async move {
-                let made = store.join(join, &series(&step, 'j', size)).await;
-                Joined { step, first, runs, size, made }
+            self.compactions.spawn(async move {
+                let made = store.compact(compaction, &series(&step, 'j', size)).await;
+                Compacted { step, first, runs, size, made }
             });
         }
     }
 }
 
-impl Parts {
+impl StepRuns {
     fn of(runs: Vec<Run>) -> Self {
         let mut parts = Self::default();
         runs.into_iter().for_each(|run| parts.add(run));
@@ -225,22 +226,22 @@ impl Parts {
     }
 
     fn add(&mut self, run: Run) {
-        self.runs.push_back(Numbered { number: self.next_number, run });
+        self.runs.push_back(NumberedRun { number: self.next_number, run });
         self.next_number += 1;
     }
 
     fn note(&mut self, changes: Changes) {
-        self.joiner = Some(changes.joiner());
+        self.compactor = Some(changes.compactor());
         let run = Run { size: changes.size(), objects: Vec::new() };
-        self.waiting.push_back(Writing { changes: Some(changes), made: None, run });
+        self.waiting.push_back(PendingUpload { changes: Some(changes), made: None, run });
     }
 
     /// Stores the changes that wait. What the store does not take waits on.
     async fn store(&mut self, step: &str, store: &Store) -> Result<()> {
-        while let Some(writing) = self.waiting.front_mut() {
-            let series = series(step, 'n', writing.run.size);
-            while !writing.store(&series, store).await? {}
-            if let Some(Writing { run, .. }) = self.waiting.pop_front() {
+        while let Some(upload) = self.waiting.front_mut() {
+            let series = series(step, 'n', upload.run.size);
+            while !upload.store(&series, store).await? {}
+            if let Some(PendingUpload { run, .. }) = self.waiting.pop_front() {
                 self.add(run);
             }
         }
@@ -248,7 +249,7 @@ impl Parts {
     }
 }
 
-impl Writing {
+impl PendingUpload {
     /// Stores the next object; returns whether it was the last one.
     async fn store(&mut self, series: &str, store: &Store) -> Result<bool> {
         let (bytes, last) = match &self.made {
@@ -258,7 +259,7 @@ impl Writing {
                     return Err(Error::runtime("state-lost", "changes of a state are gone"));
                 };
                 let (changes, made) = store
-                    .work(move || {
+                    .compute(move || {
                         let made = changes.next_object()?;
                         Ok((changes, made))
                     })
@@ -295,7 +296,10 @@ struct Store {
 
 impl Store {
     /// Does what takes long where rows are worked on.
-    async fn work<T: Send + 'static>(&self, what: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    async fn compute<T: Send + 'static>(
+        &self,
+        what: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         self.compute.spawn(async { what() }).await.map_err(stopped)?.map_err(|e| e.at(&self.name))
     }
 
@@ -321,20 +325,22 @@ impl Store {
     }
 
     /// Joins parts, an object at a time.
-    async fn join(&self, mut join: Join, series: &str) -> Result<Vec<StateRef>> {
-        pass(failpoints::JOIN_BEFORE)?;
+    async fn compact(&self, mut compaction: Compaction, series: &str) -> Result<Vec<StateRef>> {
+        pass(failpoints::COMPACT_BEFORE)?;
         let mut made = Vec::new();
         loop {
             let next;
-            (join, next) = self.work(move || join.go_on().map(|next| (join, next))).await?;
+            (compaction, next) =
+                self.compute(move || compaction.resume().map(|next| (compaction, next))).await?;
             match next {
                 Next::Read(input, object) => {
                     let bytes = self.get(&object).await?;
-                    join = self.work(move || join.give(input, &bytes).map(|()| join)).await?;
+                    compaction =
+                        self.compute(move || compaction.feed(input, &bytes).map(|()| compaction)).await?;
                 }
                 Next::Write(bytes) => {
                     made.push(self.put(series, bytes).await?);
-                    pass(failpoints::JOIN_WRITTEN)?;
+                    pass(failpoints::COMPACT_WRITTEN)?;
                 }
                 Next::Done => break,
             }

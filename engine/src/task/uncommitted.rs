@@ -9,7 +9,7 @@ use conveyor_model::{Epoch, RowCounters};
 
 /// A task's part of one epoch, or of several together.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Share {
+pub(crate) struct EpochTotals {
     /// Rows and bytes.
     pub(crate) counters: RowCounters,
     /// Objects staged by the sink.
@@ -24,8 +24,8 @@ pub(crate) struct Share {
     pub(crate) codes: BTreeMap<String, u64>,
 }
 
-impl Share {
-    fn add(&mut self, other: &Share) {
+impl EpochTotals {
+    fn add(&mut self, other: &EpochTotals) {
         self.counters.add(&other.counters);
         self.staged.extend(other.staged.iter().cloned());
         self.dead_letters.extend(other.dead_letters.iter().cloned());
@@ -54,17 +54,17 @@ pub(crate) fn add_codes(sum: &mut BTreeMap<String, u64>, more: &BTreeMap<String,
 
 /// Shares of the epochs that are not known to be committed, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Shares {
+pub(crate) struct UncommittedTotals {
     /// Since the last barrier.
-    pub(crate) open: Share,
-    closed: VecDeque<(Epoch, Share)>,
+    pub(crate) open: EpochTotals,
+    closed: VecDeque<(Epoch, EpochTotals)>,
 }
 
-impl Shares {
+impl UncommittedTotals {
     /// Ends the open share at the barrier of `epoch` and returns the sum since the last committed epoch.
-    pub(crate) fn close(&mut self, epoch: Epoch) -> Share {
+    pub(crate) fn close(&mut self, epoch: Epoch) -> EpochTotals {
         self.closed.push_back((epoch, std::mem::take(&mut self.open)));
-        let mut sum = Share::default();
+        let mut sum = EpochTotals::default();
         self.closed.iter().for_each(|(_, share)| sum.add(share));
         sum
     }
@@ -83,23 +83,23 @@ impl Shares {
 mod tests {
     use super::*;
 
-    fn rows(shares: &mut Shares, n: u64) {
-        shares.open.counters.rows_in += n;
-        shares.open.uncommitted += n;
-        shares.open.sent = vec![(3, n)];
+    fn rows(epochs: &mut UncommittedTotals, n: u64) {
+        epochs.open.counters.rows_in += n;
+        epochs.open.uncommitted += n;
+        epochs.open.sent = vec![(3, n)];
     }
 
     #[test]
     fn an_aborted_epoch_merges_into_the_next_and_a_committed_one_is_forgotten() {
-        let mut shares = Shares::default();
-        rows(&mut shares, 5);
-        assert_eq!(shares.close(Epoch(1)).counters.rows_in, 5);
-        rows(&mut shares, 7);
-        let both = shares.close(Epoch(2));
+        let mut epochs = UncommittedTotals::default();
+        rows(&mut epochs, 5);
+        assert_eq!(epochs.close(Epoch(1)).counters.rows_in, 5);
+        rows(&mut epochs, 7);
+        let both = epochs.close(Epoch(2));
         assert_eq!((both.counters.rows_in, both.sent), (12, vec![(3, 12)]));
-        assert_eq!(shares.forget(Epoch(2)), 12);
-        rows(&mut shares, 1);
-        assert_eq!(shares.close(Epoch(4)).counters.rows_in, 1);
-        assert_eq!(shares.forget(Epoch(3)), 0);
+        assert_eq!(epochs.forget(Epoch(2)), 12);
+        rows(&mut epochs, 1);
+        assert_eq!(epochs.close(Epoch(4)).counters.rows_in, 1);
+        assert_eq!(epochs.forget(Epoch(3)), 0);
     }
 }

@@ -19,22 +19,22 @@ const UNANSWERED: (u32, Duration) = (10, Duration::from_secs(30 * 60));
 pub(crate) struct Failure {
     pub(crate) error: Error,
     /// No later epoch mends it: what the task holds is lost.
-    pub(crate) for_good: bool,
+    pub(crate) fatal: bool,
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self { for_good: error.kind() != Kind::Unavailable, error }
+        Self { fatal: error.kind() != Kind::Unavailable, error }
     }
 }
 
 /// Tries of one call to a sink.
-pub(crate) struct Tries {
+pub(crate) struct Attempts {
     backoff: Backoff,
     first: Option<Error>,
 }
 
-impl Tries {
+impl Attempts {
     /// Before the first one.
     pub(crate) fn new(retry: Retry) -> Self {
         Self { backoff: Backoff::new(retry), first: None }
@@ -46,7 +46,7 @@ impl Tries {
     /// If there is none. A sink that has lost rows in an outage says so from then on: the outage is what a person has to know.
     pub(crate) fn after(&mut self, error: Error) -> Result<Duration, Failure> {
         if error.kind() != Kind::Unavailable {
-            return Err(Failure { error: self.first.take().unwrap_or(error), for_good: true });
+            return Err(Failure { error: self.first.take().unwrap_or(error), fatal: true });
         }
         self.first.get_or_insert_with(|| again(&error));
         Ok(self.backoff.after(error)?)
@@ -82,7 +82,7 @@ impl Refusals {
     }
 
     /// It has not. Returns whether there were enough.
-    pub(crate) fn one_more(&mut self, now_us: u64) -> bool {
+    pub(crate) fn record(&mut self, now_us: u64) -> bool {
         let (count, since_us) = self.0.get_or_insert((0, now_us));
         *count += 1;
         *count >= REFUSED.0 && now_us.saturating_sub(*since_us) >= REFUSED.1.as_micros() as u64
@@ -93,7 +93,7 @@ impl Refusals {
 ///
 /// # Errors
 /// `Unavailable` if one epoch after the other is given up meanwhile.
-pub(crate) async fn answered<T>(
+pub(crate) async fn with_deadline<T>(
     progress: &watch::Receiver<Progress>,
     answer: impl Future<Output = T>,
 ) -> Result<T, Failure> {
@@ -101,18 +101,18 @@ pub(crate) async fn answered<T>(
     tokio::select! {
         biased;
         answer = answer => Ok(answer),
-        () = too_long(progress.clone()) => {
+        () = deadline(progress.clone()) => {
             let (epochs, time) = UNANSWERED;
             let minutes = time.as_secs() / 60;
             let what = format!("the sink has not answered for {minutes} minutes, in which {epochs} epochs were given up");
             let error = Error::new(Kind::Unavailable, "sink-silent", what)
                 .help("look at the target; the pipeline goes on from its committed epoch when it is started again");
-            Err(Failure { error, for_good: true })
+            Err(Failure { error, fatal: true })
         }
     }
 }
 
-async fn too_long(mut progress: watch::Receiver<Progress>) {
+async fn deadline(mut progress: watch::Receiver<Progress>) {
     let (epochs, time) = UNANSWERED;
     let given_up = async {
         let mut last = progress.borrow().aborted;

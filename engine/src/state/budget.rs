@@ -10,65 +10,66 @@ const STEP: u64 = 64 << 10;
 
 /// Room for keys. Clones are the same room.
 #[derive(Debug, Clone)]
-pub struct Room(Arc<Budget>);
+pub struct MemoryBudget(Arc<Pool>);
 
 #[derive(Debug)]
-struct Budget {
+struct Pool {
     memory_bytes: u64,
     folder: PathBuf,
     states: AtomicU64,
     used: AtomicU64,
 }
 
-impl Room {
+impl MemoryBudget {
     /// So many bytes of memory; what is beyond goes into files in `folder`.
     pub fn new(memory_bytes: u64, folder: PathBuf) -> Self {
-        Self(Arc::new(Budget { memory_bytes, folder, states: AtomicU64::new(0), used: AtomicU64::new(0) }))
+        Self(Arc::new(Pool { memory_bytes, folder, states: AtomicU64::new(0), used: AtomicU64::new(0) }))
     }
 
     /// The share of one more state.
-    pub(super) fn share(self) -> Share {
+    pub(super) fn reserve(self) -> Reservation {
         self.0.states.fetch_add(1, Relaxed);
-        Share { budget: self.0, told: 0 }
+        Reservation { budget: self.0, reported: 0 }
     }
 }
 
-impl Default for Room {
+impl Default for MemoryBudget {
     fn default() -> Self {
         Self::new(1 << 30, std::env::temp_dir())
     }
 }
 
 /// What one state takes of a room.
-pub(super) struct Share {
-    budget: Arc<Budget>,
-    told: u64,
+pub(super) struct Reservation {
+    budget: Arc<Pool>,
+    reported: u64,
 }
 
-impl Share {
+impl Reservation {
     pub(super) fn folder(&self) -> PathBuf {
         self.budget.folder.clone()
     }
 
     /// Notes how much the state has.
-    pub(super) fn note(&mut self, bytes: u64) {
-        if bytes.abs_diff(self.told) >= STEP {
-            self.budget.used.fetch_add(bytes.wrapping_sub(self.told), Relaxed);
-            self.told = bytes;
+    pub(super) fn update(&mut self, bytes: u64) {
+        if bytes.abs_diff(self.reported) >= STEP {
+            self.budget.used.fetch_add(bytes.wrapping_sub(self.reported), Relaxed);
+            self.reported = bytes;
         }
     }
 
     /// Whether a state of this size has to move keys to disk: the room is full, and it has more than an equal part.
     pub(super) fn is_exceeded(&mut self, bytes: u64) -> bool {
-        self.note(bytes);
-        let Budget { memory_bytes, states, used, .. } = &*self.budget;
-        used.load(Relaxed) - self.told + bytes > *memory_bytes && bytes > memory_bytes / states.load(Relaxed)
+        self.update(bytes);
+        let Pool { memory_bytes, states, used, .. } = &*self.budget;
+        used.load(Relaxed) - self.reported + bytes > *memory_bytes
+            && bytes > memory_bytes / states.load(Relaxed)
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.told, Relaxed);
+        self.budget.used.fetch_sub(self.reported, Relaxed);
         self.budget.states.fetch_sub(1, Relaxed);
     }
 }
@@ -79,8 +80,8 @@ mod tests {
 
     #[test]
     fn states_share_one_bound_and_the_largest_gives_way() {
-        let room = Room::new(100 * STEP, PathBuf::new());
-        let (mut large, mut small) = (room.clone().share(), room.share());
+        let budget = MemoryBudget::new(100 * STEP, PathBuf::new());
+        let (mut large, mut small) = (budget.clone().reserve(), budget.reserve());
         assert!(!large.is_exceeded(90 * STEP), "it may have what the other leaves");
         assert!(!small.is_exceeded(20 * STEP));
         assert!(large.is_exceeded(90 * STEP) && !large.is_exceeded(80 * STEP));

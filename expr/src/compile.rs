@@ -22,7 +22,7 @@ use datafusion_sql::sqlparser::ast;
 use crate::error::ExprError;
 use crate::functions::{CONFIG, Functions, check_stable, parser_options};
 use crate::numbers::Numbers;
-use crate::{bounded, fence, meant, mend, pattern};
+use crate::{bounded, fence, lints, pattern, workarounds};
 
 /// An expression ready to run.
 pub(crate) struct Compiled {
@@ -41,7 +41,7 @@ pub(crate) struct Compiled {
     pub(crate) nullable: bool,
     /// Bytes of the largest constant.
     pub(crate) constant: u64,
-    /// A comparison that few people mean, see [`meant::doubt`].
+    /// A comparison that few people mean, see [`lints::doubt`].
     pub(crate) doubt: Option<ExprError>,
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn settled(
     let schema = Arc::new(df_schema(&narrow, sql)?);
     let mut refused = None;
     let walked = planned.apply(|node| {
-        refused = meant::check(node, &schema).err();
+        refused = lints::check(node, &schema).err();
         Ok(if refused.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
     walked.map_err(plan_error)?;
@@ -79,7 +79,7 @@ pub(crate) fn settled(
         Some(error) => Err(error),
         None => {
             let settled = numbers.settle(planned.clone(), &schema);
-            settled.map_err(|e| meant::doubt(&planned, &schema, sql).unwrap_or_else(|| plan_error(e)))
+            settled.map_err(|e| lints::doubt(&planned, &schema, sql).unwrap_or_else(|| plan_error(e)))
         }
     }
 }
@@ -133,17 +133,17 @@ pub(crate) fn finish(
     let context =
         SimplifyContext::builder().with_schema(Arc::clone(&whole)).with_config_options(Arc::clone(&CONFIG));
     let simplifier = ExprSimplifier::new(context.build());
-    let doubt = meant::doubt(&logical, &whole, sql);
+    let doubt = lints::doubt(&logical, &whole, sql);
     // Where it does not even work, the doubt says why.
     let plan_error = |e: DataFusionError| doubt.clone().unwrap_or_else(|| plan_error(e));
     let logical = simplifier.coerce(logical, &whole).map_err(plan_error)?;
-    let logical = mend::mend(logical, &whole).map_err(plan_error)?;
+    let logical = workarounds::rewrite(logical, &whole).map_err(plan_error)?;
     let logical = bounded::bound(logical, &whole).map_err(plan_error)?;
     bounded::check(&logical)?;
     let logical = fold_integers(logical).map_err(plan_error)?;
     let logical = canonical(logical, &whole, boolean).map_err(plan_error)?;
     let simplify = || {
-        let logical = mend::patterns(logical, &simplifier)?;
+        let logical = workarounds::patterns(logical, &simplifier)?;
         if boolean { simplify_parts(logical, &simplifier) } else { simplifier.simplify(logical) }
     };
     let logical = bounded::constants(simplify).and_then(fence::removed).map_err(plan_error)?;

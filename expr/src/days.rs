@@ -11,7 +11,7 @@ use crate::guard::Rule;
 /// Nanoseconds of a day.
 pub(crate) const DAY: i64 = 86_400_000_000_000;
 
-/// Checks such an interval where it is computed. One that is written down is refused when it is planned, see [`crate::meant`].
+/// Checks such an interval where it is computed. One that is written down is refused when it is planned, see [`crate::lints`].
 pub(crate) fn checked(mut node: Logical, schema: &DFSchema) -> Logical {
     let is = |expr: &Logical, kind: DataType| expr.get_type(schema).is_ok_and(|found| found == kind);
     if matches!(node, Logical::BinaryExpr(_))

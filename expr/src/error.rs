@@ -204,7 +204,7 @@ fn syntax(message: &str, sql: &str) -> ExprError {
         Some((at, numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     });
     let wrong = |message: &str| ExprError {
-        help: crate::slips::advice(sql),
+        help: crate::hints::advice(sql),
         ..ExprError::new("syntax", first_line(message))
     };
     match place {

@@ -6,7 +6,7 @@ use datafusion_common::ScalarValue;
 use datafusion_expr::{Expr as Logical, Operator, binary_expr, lit};
 
 /// Most digits that any type holds.
-const MOST_DIGITS: u8 = 76;
+const MAX_DIGITS: u8 = 76;
 
 /// The value of a number's text: `0.digits * 10^point`.
 #[derive(Debug, Clone, PartialEq)]
@@ -129,7 +129,7 @@ impl Number {
         if self.digits.is_empty() {
             return Some((i256::ZERO, true));
         }
-        if wanted > usize::from(MOST_DIGITS) {
+        if wanted > usize::from(MAX_DIGITS) {
             return None;
         }
         let kept = &self.digits[..wanted.min(self.digits.len())];

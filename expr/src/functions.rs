@@ -15,7 +15,7 @@ use datafusion_functions_nested as functions_nested;
 use datafusion_functions_window as functions_window;
 use datafusion_sql::planner::ParserOptions;
 
-use crate::elsewhere;
+use crate::equivalents;
 use crate::error::{ExprError, nearest};
 use crate::parse::offset_of_word;
 use crate::times::Types;
@@ -111,7 +111,7 @@ impl Functions {
         // The map's order is random: of equally near names always the same is told.
         let mut names: Vec<_> = names.collect();
         names.sort_unstable();
-        Some(match (elsewhere::function(&name), nearest(&name, names)) {
+        Some(match (equivalents::function(&name), nearest(&name, names)) {
             (Some(form), _) => error.help(format!("write {form}")),
             (None, Some(near)) => error.help(format!("did you mean `{near}`?")),
             (None, None) => error.help(format!("{REFERENCE} lists the functions")),

@@ -114,7 +114,7 @@ impl Settling<'_> {
             // What it is depends on the node around it.
             return Ok(Transformed::no(node));
         }
-        let node = match times::mend(node, |expr| self.type_of(expr)) {
+        let node = match times::rewrite(node, |expr| self.type_of(expr)) {
             Logical::BinaryExpr(BinaryExpr { left, op, right }) if compares(op) => {
                 self.compare(*left, op, *right)
             }

@@ -61,7 +61,7 @@ pub(crate) fn expression(sql: &str) -> Result<ast::Expr, ExprError> {
     if let Some(at) = tokens.iter().find(|t| is_keyword(t, &[Keyword::SELECT, Keyword::WITH])) {
         return Err(ExprError::new("subquery", "an expression looks at one row and cannot hold a query")
             .at(offset(sql, at))
-            .help(crate::slips::advice(sql).unwrap_or_else(|| "use a lookup for other tables".to_owned())));
+            .help(crate::hints::advice(sql).unwrap_or_else(|| "use a lookup for other tables".to_owned())));
     }
     let built = DFParserBuilder::new(tokens).with_recursion_limit(PARSER_LEVELS).build();
     let parsed = built.and_then(|mut parser| parser.parse_into_expr());
@@ -104,7 +104,7 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
         .help("use a lookup table instead of long lists"));
     }
     let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize_with_location().map_err(|e| {
-        let help = crate::slips::advice(sql);
+        let help = crate::hints::advice(sql);
         ExprError { help, ..ExprError::new("syntax", e.message) }.at(offset_of(
             sql,
             e.location.line,

@@ -43,7 +43,7 @@ impl TypePlanner for Types {
 }
 
 /// Brings one node into a form that holds for all times. That may change its type, so that it comes before types are brought together.
-pub(crate) fn mend(node: Logical, type_of: impl Fn(&Logical) -> DataType) -> Logical {
+pub(crate) fn rewrite(node: Logical, type_of: impl Fn(&Logical) -> DataType) -> Logical {
     match node {
         Logical::ScalarFunction(ScalarFunction { func, mut args }) if args.len() == 1 => {
             let Some(unit) = read_as(func.name()) else { return called(func, args) };

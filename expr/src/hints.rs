@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 /// Patterns over the text outside of quotes, and what to do.
-const SLIPS: &[(&str, &str)] = &[
+const HINTS: &[(&str, &str)] = &[
     ("[‘’“”„`´]", "write plain single quotes around text: 'JFK'"),
     (r"(?i)^\s*(where|filter|if)\b", "write the condition alone, as `distance > 100`"),
     (r";\s*$", "leave out the semicolon"),
@@ -33,7 +33,7 @@ pub(crate) fn advice(sql: &str) -> Option<String> {
         let compiled = |(pattern, help): &(&str, &'static str)| {
             (Regex::new(pattern).expect("a pattern that is written here"), *help)
         };
-        SLIPS.iter().map(compiled).collect()
+        HINTS.iter().map(compiled).collect()
     });
     if sql.matches('\'').count() % 2 == 1 {
         return Some(

@@ -37,7 +37,7 @@ const OVER_ELEMENTS: &[&str] = &[
 ];
 
 /// Mends an expression whose parts have their types, before it is simplified.
-pub(crate) fn mend(logical: Logical, schema: &DFSchema) -> Result<Logical> {
+pub(crate) fn rewrite(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     let one = |node| {
         let node = cast(ordered(sets_apart(maps::keyed(node, schema)?), schema)?, schema)?;
         Ok(Transformed::yes(lists::by_row(digits::checked(days::checked(node, schema), schema))))
@@ -130,7 +130,7 @@ pub(crate) fn patterns(logical: Logical, simplifier: &ExprSimplifier) -> Result<
         let constant = simplifier.simplify(pattern.clone())?;
         Ok::<_, datafusion_common::DataFusionError>(text(&constant) == Some(".*"))
     };
-    let mend = |node: Logical| {
+    let rewrite = |node: Logical| {
         let (matched, pattern) = match &node {
             Logical::BinaryExpr(binary)
                 if matches!(binary.op, Operator::RegexMatch | Operator::RegexIMatch) =>
@@ -151,7 +151,7 @@ pub(crate) fn patterns(logical: Logical, simplifier: &ExprSimplifier) -> Result<
         }
         Ok(Transformed::yes(always(matched.clone())))
     };
-    logical.transform_up(mend).data()
+    logical.transform_up(rewrite).data()
 }
 
 /// The text of a constant.

@@ -312,10 +312,7 @@ impl ClusterStatus {
     pub fn tag(&self) -> u64 {
         let text: String =
             self.routers.iter().map(|r| format!("{} {} {}\n", r.id, r.address, r.role)).collect();
-        let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-        });
-        hash % 10_000_000_000_000_000
+        conveyor_model::hash::fnv1a(text) % 10_000_000_000_000_000
     }
 }
 

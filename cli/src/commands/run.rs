@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_engine::state::Room;
+use conveyor_engine::state::MemoryBudget;
 use conveyor_engine::{Config, Metrics, Shutdown, Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
@@ -59,7 +59,7 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
         }
         accepted.push(Accepted::check(&node, registry, compiled.plan.clone(), args).await?);
     }
-    let room = Room::new(Machine::here().memory().bytes / 4, node.scratch());
+    let room = MemoryBudget::new(Machine::here().memory().bytes / 4, node.scratch());
     // From here on something changes: nothing is refused any more.
     for one in accepted {
         let (plan, version, outputs) = one.register(&node, global.quiet).await?;
@@ -97,7 +97,7 @@ struct PipelineRun {
     plan: Arc<Plan>,
     version: u64,
     metrics: Arc<Metrics>,
-    room: Room,
+    room: MemoryBudget,
     /// Outputs of the last run of which something is gone.
     outputs: Vec<Output>,
     destinations: String,

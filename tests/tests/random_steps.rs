@@ -1,7 +1,7 @@
 //! Random chains of steps over random rows, each run with one subtask and with three, from several formats and with batches of
 //! different sizes: the same rows, and the same rows among the dead letters, as DuckDB says.
 //!
-//! `STEPS_CASES=10000 STEPS_SEED=7 cargo test -p conveyor-tests --test random_steps -- --nocapture` runs more of them, and
+//! `STEPS_CASES=10000 STEPS_SEED=7 cargo test -p conveyor-tests --test it random_steps:: -- --nocapture` runs more of them, and
 //! `STEPS_FIRST=123 STEPS_CASES=1` the one of that number again.
 
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! `docs/reference` is what the program prints of itself, and its examples do what it says.
 //!
-//! After a change `REFERENCE_UPDATE=1 cargo test -p conveyor-tests --test reference` prints the pages anew, and the review sees the diff.
+//! After a change `REFERENCE_UPDATE=1 cargo test -p conveyor-tests --test it reference::` prints the pages anew, and the review sees the diff.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ fn the_reference_is_what_the_code_says() {
             .expect("a line differs");
         panic!(
             "docs/reference/{name}:{line} says\n  {old}\nand the code says\n  {new}\nPrint the pages anew: REFERENCE_UPDATE=1 cargo test -p \
-             conveyor-tests --test reference"
+             conveyor-tests --test it reference::"
         );
     }
 }

@@ -1,5 +1,5 @@
 //! The style that a machine can check. Limits that the tree does not keep yet stand in `tests/tidy-allow.txt`, which may
-//! only shrink: `TIDY_UPDATE=1 cargo test -p conveyor-tests --test tidy` writes it anew, and the review sees the diff.
+//! only shrink: `TIDY_UPDATE=1 cargo test -p conveyor-tests --test it tidy::` writes it anew, and the review sees the diff.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -75,6 +75,20 @@ fn files_and_functions_are_short() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn every_test_file_is_part_of_the_test_program() {
+    let folder = root().join("tests").join("tests");
+    let main = read(&folder.join("main.rs"));
+    for entry in std::fs::read_dir(folder).expect("the tests can be listed") {
+        let path = entry.expect("an entry").path();
+        let name = path.file_stem().unwrap_or_default().to_string_lossy();
+        assert!(
+            name == "main" || main.contains(&format!("mod {name};")),
+            "add `mod {name};` to tests/tests/main.rs"
+        );
+    }
 }
 
 #[test]

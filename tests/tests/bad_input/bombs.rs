@@ -11,7 +11,7 @@ use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 
-use crate::case::{Case, MARGIN_MIB, refused};
+use crate::bad_input::case::{Case, MARGIN_MIB, refused};
 
 /// Peak memory of a run over a good file, in MiB.
 fn usual_mib() -> u64 {

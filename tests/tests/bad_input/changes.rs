@@ -6,7 +6,7 @@ use std::process::Stdio;
 use conveyor_tests::binary;
 use conveyor_tests::kill::{now, wait_until};
 
-use crate::case::{Case, PATIENCE};
+use crate::bad_input::case::{Case, PATIENCE};
 
 /// Reads a large file into a slow sink, does something to it once the first rows are out, and gives what the run said.
 fn disturbed(disturb: impl Fn(&Path)) -> (Option<i32>, String) {

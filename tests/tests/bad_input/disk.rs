@@ -6,7 +6,7 @@ use std::process::Command;
 use conveyor_tests::binary;
 use conveyor_tests::bounded;
 
-use crate::case::{Case, PATIENCE, refused};
+use crate::bad_input::case::{Case, PATIENCE, refused};
 
 /// Two runs of a pipeline with `mount` on a disk of its own of so many KiB, the first with a file in the way that leaves `free`
 /// KiB, the second without it.

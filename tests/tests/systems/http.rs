@@ -8,7 +8,7 @@ mod sink;
 
 use serde_json::Value;
 
-use crate::rig::Rig;
+use crate::systems::rig::Rig;
 
 /// A sink that [`written`] reads.
 const TO_FILES: &str = "sink: {name: out, file: {path: out, format: ndjson}}";

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::rig::{PATIENCE, Rig};
+use crate::systems::rig::{PATIENCE, Rig};
 
 /// A request or an answer.
 #[derive(Debug, Clone, Default)]

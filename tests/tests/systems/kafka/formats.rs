@@ -4,7 +4,7 @@ use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::{Value, json};
 
 use super::{Peer, assert_says, await_numbers, broker, cases, codes, copy, job, record, rig, run_cases};
-use crate::rig::MANIFEST;
+use crate::systems::rig::MANIFEST;
 
 struct Servers {
     peer: Peer,

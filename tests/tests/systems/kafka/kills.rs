@@ -4,7 +4,7 @@ use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::json;
 
 use super::{NUMBERS, Peer, SETTINGS, broker, copy};
-use crate::rig::{Form, Rig, Sizes, Turn, assert_each_once};
+use crate::systems::rig::{Form, Rig, Sizes, Turn, assert_each_once};
 
 fn start(form: Form, peer: &Peer, topic: &str, delivery: &str) -> Rig {
     peer.create(topic, 5);

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::sink::Driven;
 use super::{Peer, SETTINGS, cases, run_cases, runtime};
-use crate::rig::assert_each_once;
+use crate::systems::rig::assert_each_once;
 
 const PRODUCE: u8 = 0;
 const INIT_PRODUCER_ID: u8 = 22;

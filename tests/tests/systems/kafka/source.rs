@@ -7,7 +7,7 @@ use super::{
     NUMBERS, Peer, assert_says, await_numbers, broker, cases, codes, copy, job, record, rig, run_cases,
     runtime,
 };
-use crate::rig::{MANIFEST, assert_each_once};
+use crate::systems::rig::{MANIFEST, assert_each_once};
 
 #[test]
 fn topics_are_read() {

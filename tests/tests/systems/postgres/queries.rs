@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::database::{Database, QUICK};
 use super::reading::Reading;
-use crate::rig::{Form, MANIFEST, Rig};
+use crate::systems::rig::{Form, MANIFEST, Rig};
 
 #[test]
 fn ties_and_late_commits_are_read_once() {
@@ -34,7 +34,7 @@ fn ties_and_late_commits_are_read_once() {
     let mut rows = reading.take(11_000).unwrap();
     reading.interrupt();
     rows.extend([reading.rest(), reading.rest()].concat());
-    crate::rig::assert_each_once(rows.iter().map(|id| id.parse().unwrap()), 13_000);
+    crate::systems::rig::assert_each_once(rows.iter().map(|id| id.parse().unwrap()), 13_000);
 
     let mut once = Reading::new(db.settings(json!({"query": "SELECT id FROM t ORDER BY id"})), &["id"]);
     once.take(1).unwrap();

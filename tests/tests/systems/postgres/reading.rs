@@ -13,7 +13,7 @@ use conveyor_tests::kill::now;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::rig::PATIENCE;
+use crate::systems::rig::PATIENCE;
 
 /// A runtime whose tasks go on while the test does something else.
 pub(super) fn runtime() -> Runtime {

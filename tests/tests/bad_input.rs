@@ -10,7 +10,7 @@ use std::io::Write as _;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::case::{Case, MARGIN_MIB, kept, refused};
+use crate::bad_input::case::{Case, MARGIN_MIB, kept, refused};
 
 /// Bytes of a good file of this format, written by the file sink.
 fn good_file(format: &str) -> Vec<u8> {

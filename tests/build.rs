@@ -1,4 +1,4 @@
-//! Lets libraries that look for `getrandom` while they run find the one of `simulate`.
+//! Exports `simulate`'s `getrandom`, so that libraries that look it up at run time find it.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -1,4 +1,4 @@
-//! The REST API of a cluster: any router that answers, problems as errors.
+//! The REST client: uses any router that responds, and converts problem documents to errors.
 
 mod routes;
 
@@ -22,27 +22,27 @@ use tokio::time::timeout;
 pub use self::routes::{Action, ChangeOptions, Typed};
 use crate::views::Finding;
 
-/// Time for an answer.
+/// Response timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
-/// Time for a router to answer a question while there are others to ask: one that stands still or is cut off gives no answer.
+/// Timeout for a read while other routers remain to try: a stalled or partitioned one never responds.
 const FAILOVER_AFTER: Duration = Duration::from_secs(5);
-/// Longest answer, in bytes.
+/// Maximum response size, in bytes.
 const MAX_ANSWER: usize = 64 << 20;
-/// Pages of a list that are read at most.
+/// Maximum pages read of a list.
 const MAX_PAGES: usize = 10_000;
 
-/// Code of an answer that is no HTTP.
+/// Error code for a response that is not HTTP.
 const NOT_HTTP: &str = "answer-not-http";
-/// How an alert of TLS begins.
+/// The first bytes of a TLS alert.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
-/// How a cluster is reached.
+/// Settings for connecting to a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Target {
-    /// `http://host:port` or `https://host:port` of routers; any of them answers for all.
+    /// `http://host:port` or `https://host:port` of routers; any of them can serve a request.
     pub endpoints: Vec<String>,
-    /// Certificate of the authority that the routers' certificates come from, PEM.
+    /// The CA certificate for the routers' certificates, PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
     /// File with a bearer token.
@@ -59,20 +59,20 @@ pub struct Client {
     failover_after: Duration,
 }
 
-/// What a router answered.
+/// A router's response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reply {
-    /// The document; null where there is none.
+    /// The JSON body; null if there is none.
     pub body: Value,
-    /// The version of what was answered, where it has one.
+    /// The version of the returned object, if it has one.
     pub version: Option<u64>,
 }
 
 impl Client {
-    /// A client of the cluster; nothing is reached yet.
+    /// Creates a client without connecting.
     ///
     /// # Errors
-    /// `BadInput` for an endpoint that is no URL, for a file that cannot be read, and where `http://` and `https://` are mixed.
+    /// `BadInput` for an invalid URL, an unreadable file, or a mix of `http://` and `https://`.
     pub fn new(target: &Target) -> Result<Self> {
         Self::with_schemes(target, ["http", "https"])
     }
@@ -85,7 +85,7 @@ impl Client {
         Self::with_schemes(target, ["grpc", "grpc+tls"])
     }
 
-    /// A client of endpoints with the first scheme, or with the second and TLS.
+    /// A client for endpoints that use the first scheme, or the second with TLS.
     fn with_schemes(target: &Target, schemes: [&str; 2]) -> Result<Self> {
         let mut endpoints = Vec::new();
         let mut secure = None;
@@ -132,7 +132,7 @@ impl Client {
         Ok(Self { dialer: Dialer::new(tls), endpoints, token, failover_after: FAILOVER_AFTER })
     }
 
-    /// `host:port` of what it is a client of.
+    /// The `host:port` of each endpoint.
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints
     }
@@ -142,12 +142,12 @@ impl Client {
         &self.dialer
     }
 
-    /// The bearer token, where one was given.
+    /// The bearer token, if one was given.
     pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
 
-    /// A document.
+    /// Fetches a JSON document.
     ///
     /// # Errors
     /// As [`Client::send`].
@@ -179,11 +179,11 @@ impl Client {
         Err(Error::runtime("answer-strange", format!("the list {path} has no end")))
     }
 
-    /// Sends a request to the first router that can be reached. A request that changes something is sent to another router only
-    /// if the first one cannot have had it.
+    /// Sends a request to the first reachable router. A mutating request is retried on another router only if
+    /// the first cannot have received it.
     ///
     /// # Errors
-    /// `Unavailable` if no router answers; else what the router says is wrong, with its code.
+    /// `Unavailable` if no router responds; otherwise the router's error, with its code.
     pub async fn send(
         &self,
         method: Method,
@@ -194,10 +194,10 @@ impl Client {
         self.try_all(method, path, body, if_match).await.map_err(Error::from)
     }
 
-    /// The same with manifests in the body.
+    /// Sends a request with manifests in the body.
     ///
     /// # Errors
-    /// What is wrong with them, at its place; else as [`Client::send`].
+    /// The manifests' errors, with their locations; otherwise as [`Client::send`].
     pub async fn send_manifest<M: ManifestOrigin>(
         &self,
         method: Method,
@@ -253,7 +253,7 @@ impl Client {
         Err(self.diagnose(refused, last).await)
     }
 
-    /// The same error; where a plain request has met TLS, with what to do about it.
+    /// Adds a hint to the error if a plaintext request reached a TLS port.
     async fn explain_tls(&self, endpoint: &str, error: Error) -> Error {
         if self.dialer.is_tls() || error.code() != NOT_HTTP || !self.answers_in_tls(endpoint).await {
             return error;
@@ -263,7 +263,7 @@ impl Client {
         )
     }
 
-    /// Whether a process answers plain text with an alert of TLS.
+    /// Whether a process responds to plaintext with a TLS alert.
     async fn answers_in_tls(&self, endpoint: &str) -> bool {
         let asked = async {
             let dialed = self.dialer.dial(endpoint, &Expect::Role(Role::Router), Protocol::Http1).await;
@@ -276,7 +276,7 @@ impl Client {
         timeout(self.failover_after, asked).await.ok().flatten() == Some(true)
     }
 
-    /// Why no router could do it: asks each how it stands.
+    /// Explains why no router could serve the request, by asking each for its status.
     async fn diagnose(&self, refused: Option<Rejection>, last: Option<Error>) -> Rejection {
         let stand = join_all(self.endpoints.iter().map(|endpoint| self.is_ready(endpoint))).await;
         let of = |answers: bool| {
@@ -300,7 +300,7 @@ impl Client {
             };
             return refused.or(last.map(Rejection::from)).unwrap_or_else(|| passing().into());
         }
-        // It has heard so from the leader, which none of these routers is or knows.
+        // It learned this from the leader, which is none of these routers and unknown to them.
         if let Some(removed) = refused.filter(|refused| refused.error.code() == "router-removed") {
             return removed;
         }
@@ -313,7 +313,7 @@ impl Client {
         .into()
     }
 
-    /// Whether a router can serve; nothing if it does not answer.
+    /// Whether a router is ready; `None` if it does not respond.
     async fn is_ready(&self, endpoint: &str) -> Option<bool> {
         let asked = async {
             let connection =

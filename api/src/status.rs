@@ -23,10 +23,10 @@ pub struct PipelineSummary<P = Phase> {
     /// Where it stands.
     #[schema(value_type = views::Phase)]
     pub phase: P,
-    /// Why, where there is something to say.
+    /// The reason for the phase, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// How often it was started.
+    /// The current incarnation, which increases with every start.
     pub incarnation: u64,
     /// Newest committed epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,7 +34,7 @@ pub struct PipelineSummary<P = Phase> {
     /// Event time up to which everything is committed, microseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watermark_us: Option<i64>,
-    /// Seconds by which that is behind the time of now.
+    /// Seconds by which the watermark lags behind the current time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watermark_lag_seconds: Option<f64>,
     /// Sidecars that run it now.
@@ -48,7 +48,7 @@ impl<P> PipelineSummary<P> {
     }
 }
 
-/// All that is known of a pipeline.
+/// The detailed status of a pipeline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(bound = "")]
@@ -59,31 +59,31 @@ pub struct PipelineStatus<P = Phase> {
     pub summary: PipelineSummary<P>,
     /// SHA-256 of the plan in hex.
     pub plan_sha256: String,
-    /// The epoch between its begin and its commit.
+    /// The epoch that has begun but is not yet committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending_epoch: Option<u64>,
-    /// Epochs given up in a row.
+    /// Consecutive aborted epochs.
     pub epochs_failed: u32,
     /// Which task runs where.
     pub tasks: Vec<PlacedTask>,
-    /// What the leader sees of it.
+    /// Live status from the leader.
     #[serde(flatten)]
     pub live: Live,
 }
 
-/// What the leader sees of a pipeline that runs.
+/// The leader's live view of a running pipeline.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Live {
-    /// Failures in a row since its last commit; of a pipeline that has failed for good, one at least.
+    /// Consecutive failures since the last commit; at least 1 for a permanently failed pipeline.
     pub failures: u32,
-    /// The last one under this leader and this version of the plan, also if it has committed since.
+    /// The last failure under this leader and plan version, even if the pipeline has committed since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<String>,
-    /// Epochs since this leader drives it.
+    /// Epoch statistics under this leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epochs: Option<EpochStatus>,
-    /// Counters by node, since this incarnation's start. Where no tasks run: of all epochs that are committed.
+    /// Counters by node since this incarnation started or, if no tasks are running, of all committed epochs.
     pub nodes: Vec<NodeStatus>,
     /// Counters by edge since this incarnation's start.
     pub edges: Vec<EdgeStatus>,
@@ -109,26 +109,26 @@ pub struct PlacedTask {
 pub struct EpochStatus {
     /// Committed under this leader.
     pub commits: u64,
-    /// Given up under this leader.
+    /// Aborted under this leader.
     pub failures: u64,
     /// Seconds since the last commit, or since the start where there was none since.
     pub age_seconds: f64,
     /// Seconds from the barrier to the commit of the last one.
     pub last_duration_seconds: f64,
-    /// The same of all that were committed under this leader, together.
+    /// Total duration of all epochs committed under this leader, in seconds.
     pub duration_seconds: f64,
-    /// These epochs by how long they took, the shortest first.
+    /// A histogram of their durations, shortest first.
     pub durations: Vec<DurationBucket>,
 }
 
-/// Epochs that took about as long.
+/// One bucket of the epoch duration histogram.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DurationBucket {
-    /// Longest time of this bucket in seconds. The last bucket has none: it holds what took longer than the one before.
+    /// The bucket's upper bound in seconds. Absent for the last bucket, which is unbounded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at_most_seconds: Option<f64>,
-    /// Epochs that took so long and did not fit into the bucket before.
+    /// Number of epochs in this bucket (not cumulative).
     pub epochs: u64,
 }
 
@@ -141,48 +141,48 @@ pub struct NodeStatus {
     /// Rows and bytes.
     #[schema(value_type = views::RowCounters)]
     pub counters: RowCounters,
-    /// Least watermark of its subtasks, microseconds since 1970.
+    /// Minimum watermark of its subtasks, in microseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watermark_us: Option<i64>,
     /// Dead letters by code.
     pub rejected: BTreeMap<String, u64>,
     /// A source that has found nothing more to read.
     pub idle: bool,
-    /// What a source cannot read and has set aside, while it goes on with all else. Left out where there is nothing of the kind.
+    /// Unreadable input that a source has skipped. Omitted if there is none.
     #[serde(default, skip_serializing_if = "SetAsideStatus::is_none")]
     pub set_aside: SetAsideStatus,
-    /// What keeps a source or sink from getting on, such as a server that is away. Left out while it gets on.
+    /// Why a source or sink is stalled, such as an unreachable server. Omitted while it makes progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<WaitStatus>,
 }
 
-/// A wait for a system outside.
+/// A wait for an external system.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WaitStatus {
-    /// Why, as a sentence.
+    /// The reason, as a sentence.
     pub reason: String,
-    /// For how long.
+    /// Its duration so far.
     pub seconds: f64,
 }
 
-/// Parts of a source's data that cannot be read and hold up nothing else, such as stray files in a watched folder.
+/// Unreadable input that a source skips without blocking the rest, such as stray files in a watched folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SetAsideStatus {
     /// How many.
     pub count: u64,
-    /// The newest of them.
+    /// The most recently skipped items.
     pub newest: Vec<SetAsideFile>,
 }
 
-/// One of them.
+/// A skipped item.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SetAsideFile {
-    /// What it is: the URL of a file.
+    /// The URL of the file.
     pub name: String,
-    /// Why it is not read.
+    /// Why it was skipped.
     pub reason: String,
 }
 
@@ -206,9 +206,9 @@ pub struct EdgeStatus {
     pub batches: u64,
     /// Credit left, in bytes.
     pub credits_available: u64,
-    /// Credit granted and not yet given back, in bytes.
+    /// Credit granted and not yet refunded, in bytes.
     pub window_bytes: u64,
-    /// Seconds that senders waited for credit, all together: the edge with most is the slow one.
+    /// Backpressure: total seconds that senders waited for credit. The edge with the most is the slow one.
     pub starved_seconds: f64,
     /// Tasks that send on it.
     #[serde(default)]
@@ -221,13 +221,13 @@ pub struct EdgeStatus {
 pub struct SidecarStatus {
     /// Its id.
     pub id: String,
-    /// Which start of the process.
+    /// A random id that changes with every start of the process.
     pub boot: String,
     /// `host:port` of its Arrow Flight service.
     pub endpoint: String,
     /// Version of conveyor that it runs.
     pub version: String,
-    /// Newest version of stored forms that it can read.
+    /// Newest stored format version that it can read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_version: Option<u32>,
     /// Labels.
@@ -244,21 +244,21 @@ pub struct SidecarStatus {
     pub memory_bytes: u64,
     /// Resident memory of its process, in bytes.
     pub resident_bytes: u64,
-    /// It has a stream to the leader now.
+    /// Whether it is connected to the leader.
     pub attached: bool,
-    /// It takes nothing new and wants to go.
+    /// Whether it is shutting down and takes no new tasks.
     pub draining: bool,
     /// Milliseconds until its lease ends.
     pub lease_ms: u64,
-    /// Tasks that it was given.
+    /// Number of tasks assigned to it.
     pub tasks: u32,
     /// Pipelines that it runs, as `namespace/name`.
     pub pipelines: Vec<String>,
-    /// Services found on the ports beside it.
+    /// Services discovered on its host.
     pub services: Vec<ServiceStatus>,
 }
 
-/// A service beside a sidecar.
+/// A service on a sidecar's host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceStatus {
@@ -276,7 +276,7 @@ pub struct ServiceStatus {
 pub struct ClusterStatus {
     /// Name of the cluster.
     pub cluster: String,
-    /// The router that says so.
+    /// The router that reports this status.
     pub node: u64,
     /// Its term.
     pub term: u64,
@@ -292,15 +292,15 @@ pub struct ClusterStatus {
     /// Last entry in its snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_entry: Option<u64>,
-    /// Version of what the routers write into their log. It rises once all of them know the next one; from then on none of them can be
-    /// given back an earlier version of the program.
+    /// The log's format version. It is raised once all routers support the next one; after that, none of them
+    /// can be downgraded.
     #[serde(default = "first_log_version")]
     pub log_version: u32,
-    /// While a change of who votes is being made: the routers that vote after it. Until then it takes a majority of them as well as of those
-    /// before.
+    /// During a change of voters, the new voters. Until it completes, commits need a majority of both the old
+    /// and the new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_voters: Option<Vec<u64>>,
-    /// Seconds since this router got anything agreed, where it leads, somebody waits, and it takes too long.
+    /// Seconds since this leader last committed anything, if proposals have been pending for too long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standstill_seconds: Option<u64>,
     /// All routers.
@@ -308,7 +308,7 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// A number that differs where other routers take part, or in another role (FNV-1a, cut to what fits in an ETag).
+    /// A fingerprint of the routers and their roles (FNV-1a, truncated to fit in an ETag).
     pub fn tag(&self) -> u64 {
         let text: String =
             self.routers.iter().map(|r| format!("{} {} {}\n", r.id, r.address, r.role)).collect();
@@ -316,7 +316,7 @@ impl ClusterStatus {
     }
 }
 
-/// What routers of the first release write, who do not say so.
+/// The version of first-release routers, which do not report one.
 fn first_log_version() -> u32 {
     1
 }
@@ -340,18 +340,18 @@ pub struct RouterStatus {
     /// Entries of the leader's log that it is not known to have yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_entries: Option<u64>,
-    /// Whether it answers the leader.
+    /// Whether it responds to the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answers: Option<bool>,
-    /// Seconds since it last did, where it does not; at most since this leader leads.
+    /// If it does not, the seconds since it last did, counted from this leader's election at the earliest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_seconds: Option<u64>,
-    /// Newest version of the log that it can read, as far as it has told the leader.
+    /// Newest log version that it can read, as reported to the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_version: Option<u32>,
 }
 
-/// Something that has happened to a pipeline.
+/// An entry in a pipeline's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(bound = "")]
@@ -384,7 +384,7 @@ pub struct VersionEntry {
     pub at_us: i64,
 }
 
-/// What the log remembers of a pipeline, oldest first.
+/// A pipeline's history, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(bound = "")]
@@ -402,7 +402,7 @@ pub struct History<W = What, P = Phase> {
 pub struct LogLine {
     /// When, microseconds since 1970.
     pub at_us: i64,
-    /// Who says it: `router 1` or a sidecar's name.
+    /// The process that logged it: `router 1` or a sidecar's name.
     pub process: String,
     /// `error`, `warn` or `info`.
     pub level: String,
@@ -412,11 +412,11 @@ pub struct LogLine {
     /// Name of the node in the plan that it is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<String>,
-    /// What it says.
+    /// The message.
     pub text: String,
 }
 
-/// Which lines are wanted.
+/// A filter for log lines.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LineFilter {
     /// Those about this pipeline, `namespace/name`.
@@ -427,7 +427,7 @@ pub struct LineFilter {
     pub process: Option<String>,
     /// Those later than this, microseconds since 1970.
     pub after_us: Option<i64>,
-    /// At most so many, the newest.
+    /// Maximum number of lines; the newest are returned.
     pub limit: usize,
 }
 
@@ -442,13 +442,13 @@ impl LineFilter {
     }
 }
 
-/// What came of a restore.
+/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Restored {
     /// Pipelines with a plan, as `namespace/name`.
     pub pipelines: Vec<String>,
-    /// Those that were not wanted. Their numbers are kept, so that none is given again.
+    /// Pipelines that were excluded. Their counters are kept, so that no number is reused.
     pub left_out: Vec<String>,
     /// Name of the backup in the histories: the start of its SHA-256.
     pub backup: String,

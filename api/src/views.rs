@@ -4,22 +4,22 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
-/// Largest whole number that every reader of JSON takes as it is.
+/// The largest integer that every JSON parser represents exactly.
 pub const MAX_NUMBER: u64 = (1 << 53) - 1;
 
-/// Where a pipeline stands.
+/// A pipeline's lifecycle phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// Planned, not started.
     Pending,
-    /// Tasks run.
+    /// Tasks are running.
     Running,
-    /// Paused by a person or by the dead-letter ratio.
+    /// Paused by a user or by the dead-letter ratio limit.
     Paused,
-    /// Sources have stopped; what is in flight is finished.
+    /// Sources have stopped; rows in flight are being finished.
     Draining,
-    /// Runs, but epochs keep failing.
+    /// Running, but epochs keep failing.
     Degraded,
     /// Stopped by an error.
     Failed,
@@ -41,13 +41,13 @@ pub struct Page<T> {
 /// Kinds of objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObjectKind {
-    /// What rows are read from.
+    /// Sources, which rows are read from.
     Source,
-    /// What happens to them.
+    /// Steps, which transform rows.
     Step,
-    /// Tables that steps ask.
+    /// Lookup tables, which steps query.
     Lookup,
-    /// What they are written to.
+    /// Sinks, which rows are written to.
     Sink,
 }
 
@@ -80,7 +80,7 @@ pub struct Changes<A = ChangeAction, V = Verdict> {
     /// Changed objects.
     #[schema(value_type = Vec<ObjectChange>)]
     pub objects: Vec<ObjectChange<A>>,
-    /// What becomes of state.
+    /// What happens to a piece of state.
     #[schema(value_type = Vec<StateChange>)]
     pub state: Vec<StateChange<V>>,
     /// What would be lost, a sentence each; applied only with `acceptStateLoss`.
@@ -115,11 +115,11 @@ pub struct ObjectChange<A = ChangeAction> {
 pub enum ChangeAction {
     /// It is new.
     Add,
-    /// It goes on with other settings.
+    /// Its settings change.
     Change,
-    /// It goes.
+    /// It is removed.
     Destroy,
-    /// Another one takes its name.
+    /// A different object takes its name.
     Replace,
 }
 
@@ -137,12 +137,12 @@ pub struct FieldChange {
     pub after: Option<serde_json::Value>,
 }
 
-/// What becomes of one piece of state.
+/// The effect of a change on one piece of state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(bound = "")]
 pub struct StateChange<V = Verdict> {
-    /// Whose: a source, a step or a sink.
+    /// The kind of its owner: a source, a step or a sink.
     pub kind: String,
     /// Its name.
     pub name: String,
@@ -155,7 +155,7 @@ pub struct StateChange<V = Verdict> {
     pub reason: String,
 }
 
-/// What becomes of state.
+/// What happens to a piece of state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -163,13 +163,13 @@ pub enum Verdict {
     Keep,
     /// Used under new settings.
     Migrate,
-    /// Begun anew.
+    /// Started afresh.
     Rebuild,
     /// Lost.
     Drop,
 }
 
-/// Something that is wrong with a manifest, or worth a look.
+/// An error or warning about a manifest.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
@@ -183,7 +183,7 @@ pub struct Finding {
     pub line: u64,
     /// Column in characters, from 1.
     pub column: u64,
-    /// How many characters it is about.
+    /// Length of the affected text, in characters.
     pub length: u64,
     /// The line, without secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -195,11 +195,11 @@ pub struct Finding {
     pub help: Option<String>,
 }
 
-/// What a dry run found.
+/// The result of a dry run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DryRun {
-    /// Each pipeline of the manifest, at the version that it has.
+    /// Each pipeline of the manifest, at its current version.
     pub pipelines: Vec<AppliedPipeline>,
 }
 
@@ -223,18 +223,18 @@ pub struct ApplyBody {
         example = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: orders}\nspec:\n  mode: job\n  source: {name: in, generator: {rows: 1000}}\n  sink: {name: out, blackhole: {}}\n"
     )]
     pub manifest: String,
-    /// Goes on although state would be lost.
+    /// Proceed even if state would be lost.
     #[serde(default)]
     pub accept_state_loss: bool,
-    /// Forgets progress and begins anew. What sinks have published stays.
+    /// Discard all progress and start over. Published output stays.
     #[serde(default)]
     pub reset: bool,
-    /// Refused unless the manifest makes a plan with this `planSha256`, as `POST /v1/plan` has given it.
+    /// If set, the manifest must compile to a plan with this `planSha256`, as returned by `POST /v1/plan`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan_sha256: Option<String>,
 }
 
-/// Where to go back to.
+/// A rollback request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RollbackBody {
@@ -242,10 +242,10 @@ pub struct RollbackBody {
     #[schema(minimum = 1, maximum = 9007199254740991u64, example = 1)]
     #[serde(deserialize_with = "whole")]
     pub version: u64,
-    /// Goes on although state would be lost.
+    /// Proceed even if state would be lost.
     #[serde(default)]
     pub accept_state_loss: bool,
-    /// Forgets progress and begins anew. What sinks have published stays.
+    /// Discard all progress and start over. Published output stays.
     #[serde(default)]
     pub reset: bool,
 }
@@ -263,18 +263,18 @@ pub struct AppliedPipeline<P = conveyor_model::log::Phase, A = ChangeAction, V =
     pub version: u64,
     /// Version of the plan that the changes start from, 0 for none.
     pub from_version: u64,
-    /// Where the pipeline stands; absent where there is none.
+    /// The pipeline's phase; absent if it does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Phase>)]
     pub phase: Option<P>,
-    /// SHA-256 in hex of what the manifest makes of it now.
+    /// SHA-256 in hex of the plan that the manifest compiles to.
     pub plan_sha256: String,
     /// What changed.
     #[schema(value_type = Changes)]
     pub changes: Changes<A, V>,
-    /// The typed plan, for people.
+    /// The typed plan as text.
     pub explanation: String,
-    /// The same, with what each step changes in place of whole schemas. Routers of the first release do not say it.
+    /// The same, with each step's column changes instead of whole schemas. First-release routers omit it.
     #[serde(default)]
     pub summary: String,
     /// Warnings about the manifest.
@@ -292,19 +292,19 @@ pub struct PlanDocument {
     pub plan: serde_json::Value,
     /// Object store of the cluster: a folder or a URL.
     pub store: String,
-    /// Where its dead letters lie: a folder or a URL.
+    /// The location of its dead letters: a folder or a URL.
     pub dead_letters: String,
     /// Manifest of the newest committed epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub committed: Option<ObjectName>,
-    /// The last epoch before the pipeline began anew; absent if it never did.
+    /// The last epoch before the pipeline was reset; absent if it never was.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forgotten: Option<u64>,
-    /// What tells the pipeline from others of its name in other clusters; its dead letters name it. Absent until it has started, and while
-    /// routers of the first release take part.
+    /// An id that distinguishes the pipeline from namesakes in other clusters and is recorded in its dead
+    /// letters. Absent until it has started, and while the cluster has routers of the first release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<String>,
-    /// The folder from which the router takes relative paths. Routers of the first release do not say it.
+    /// The folder against which the router resolves relative paths. Not sent by routers of the first release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
 }
@@ -340,11 +340,12 @@ pub struct DeadLetterCount {
     pub node: String,
     /// Why, as a stable code.
     pub code: String,
-    /// How many rows since the pipeline's tasks were started last; in all committed epochs if none run.
+    /// Number of rows since the pipeline's tasks last started or, if none are running, in all committed
+    /// epochs.
     pub rows: u64,
 }
 
-/// What an entry of the history is about.
+/// The kind of a history entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
@@ -352,9 +353,9 @@ pub enum What {
     Plan,
     /// A new incarnation.
     Start,
-    /// Another phase, or another reason for it.
+    /// The phase or its reason changed.
     Phase,
-    /// Progress was forgotten.
+    /// Progress was discarded.
     Reset,
     /// It came from a backup.
     Restore,
@@ -364,24 +365,24 @@ pub enum What {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RowCounters {
-    /// Rows taken in.
+    /// Rows read or received.
     pub rows_in: u64,
-    /// Rows handed on, or written by a sink.
+    /// Rows emitted, or written by a sink.
     pub rows_out: u64,
     /// Rows that became dead letters here.
     pub dead_letters: u64,
     /// Rows dropped on purpose.
     pub filtered: u64,
-    /// Rows added by steps that make several of one.
+    /// Rows added by steps that turn one row into several.
     pub expanded: u64,
-    /// Bytes read from or written to the world outside.
+    /// Bytes read from or written to external systems.
     pub bytes: u64,
-    /// Those of `filtered` that no step or sink wanted. Left out where there are none.
+    /// The subset of `filtered` that matched no step or sink. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmatched: Option<u64>,
 }
 
-/// A router that is to take part.
+/// A router to add.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RouterBody {

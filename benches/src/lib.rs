@@ -1,4 +1,4 @@
-//! Made-up events for the measurements: the same bytes for the same seed, on every machine.
+//! Synthetic events for benchmarks: the same bytes for the same seed, on every machine.
 
 use std::io::Write;
 
@@ -15,11 +15,11 @@ const PAGES: [&str; 5] = ["home", "search", "cart", "product/index", "account/se
 const WORDS: [&str; 10] =
     ["slow", "query", "retry", "mobile", "beta", "wide", "campaign", "returning", "visitor", "checkout"];
 
-/// Writes newline-delimited JSON with the fields id, ts, user_id, event, amount, country, url and note until at least
-/// `bytes` are written. With `bad_every`, one line in so many has an amount that is no number. Returns the rows.
+/// Writes NDJSON with the fields id, ts, user_id, event, amount, country, url and note until at least `bytes`
+/// are written. With `bad_every`, every nth line has a non-numeric amount. Returns the row count.
 ///
 /// # Errors
-/// When the output does not take the bytes.
+/// When writing fails.
 pub fn events(out: &mut impl Write, bytes: u64, seed: u64, bad_every: Option<u64>) -> Result<u64> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let (mut rows, mut written) = (0u64, 0u64);
@@ -64,7 +64,7 @@ fn event(line: &mut Vec<u8>, id: u64, bad: bool, random: &mut ChaCha8Rng) -> Res
 /// Writes the lookup table: `user_id,name,plan,city`, one row for each user.
 ///
 /// # Errors
-/// When the output does not take the bytes.
+/// When writing fails.
 pub fn users(out: &mut impl Write) -> Result<()> {
     writeln!(out, "user_id,name,plan,city")?;
     for user in 0..USERS {

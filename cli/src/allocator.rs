@@ -1,16 +1,16 @@
-//! The program's allocator. It ends with a sentence where memory runs out between two looks of `machine/watch.rs`.
+//! The global allocator. It exits with a clear message if memory runs out between two checks of the watchdog.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::io::Write as _;
 
 use mimalloc::MiMalloc;
 
-/// A larger request may come from a damaged file, and its caller may be ready for a refusal.
+/// A larger request may come from a corrupt file, and its caller may handle the failure.
 const ORDINARY_BYTES: usize = 512 << 20;
-/// A block of this size gets huge pages: in small ones, the page faults for a long record cost more than reading it.
+/// Blocks of this size get huge pages: otherwise the page faults for a long record cost more than reading it.
 #[cfg(target_os = "linux")]
 const LARGE_BYTES: usize = 8 << 20;
-/// Fixed, because nothing can be allocated for it.
+/// A constant, because nothing can be allocated to format it.
 const SHORT: &str = "error: there is too little memory: the system gives no more [memory-short]; raise `ulimit -d` or `ulimit -v`, or lower \
                      `--parallelism`; a pipeline goes on from its last committed epoch when it is run again\n";
 
@@ -25,7 +25,7 @@ fn granted(memory: *mut u8, bytes: usize) -> *mut u8 {
     memory
 }
 
-/// Asks for huge pages within a large block, or takes that back before small blocks get its place. The system may refuse.
+/// Requests huge pages for a large block, or undoes that before small blocks reuse it. The OS may refuse.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "the standard library has no `madvise`")]
 #[inline]
@@ -34,7 +34,7 @@ fn advise(memory: *mut u8, bytes: usize, huge: bool) {
     if bytes >= LARGE_BYTES && !memory.is_null() {
         let before = memory.align_offset(PAGE);
         let advice = if huge { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
-        // SAFETY: the range lies within the block, and neither advice changes what it holds.
+        // SAFETY: the range is within the block, and neither advice changes its content.
         unsafe { libc::madvise(memory.add(before).cast(), (bytes - before) / PAGE * PAGE, advice) };
     }
 }
@@ -44,13 +44,13 @@ fn advise(_memory: *mut u8, _bytes: usize, _huge: bool) {}
 
 #[cold]
 fn end() -> ! {
-    // The lock is kept, so that only one thread says it.
+    // Keep the lock, so that only one thread prints the message.
     let mut out = std::io::stderr().lock();
     drop(out.write_all(SHORT.as_bytes()));
     std::process::exit(1)
 }
 
-// SAFETY: each call goes to mimalloc with the arguments that it came with, and nothing unwinds.
+// SAFETY: each call is forwarded to mimalloc with its arguments unchanged, and nothing unwinds.
 #[allow(unsafe_code, reason = "stable Rust has no other way to learn of a failed allocation")]
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -78,7 +78,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs itself once more, under a limit, and there asks for memory until there is none.
+    /// Re-runs itself under a memory limit, and allocates there until memory runs out.
     #[test]
     fn a_refused_allocation_ends_with_a_sentence() {
         if std::env::var_os("CONVEYOR_TEST_GREEDY").is_some() {

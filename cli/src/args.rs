@@ -40,27 +40,27 @@ pub use self::store::{StoreSetting, place};
 #[derive(Debug, Parser)]
 #[command(name = "conveyorctl", version)]
 pub struct Args {
-    /// Options of all commands.
+    /// Options for all commands.
     #[command(flatten)]
     pub global: Global,
-    /// The verb.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// Options of all commands.
+/// Options for all commands.
 #[derive(Debug, Clone, ClapArgs)]
 pub struct Global {
     /// More messages on standard error (-v: info of all parts, -vv: debug). `CONVEYOR_LOG`, or else `RUST_LOG`, takes a filter.
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
-    /// Only errors on standard error.
+    /// Prints only errors on standard error.
     #[arg(short, long, global = true)]
     pub quiet: bool,
-    /// Log lines as JSON.
+    /// Writes log lines as JSON.
     #[arg(long, global = true)]
     pub log_json: bool,
-    /// No colours; the environment variable NO_COLOR does the same.
+    /// Disables colours, as the environment variable NO_COLOR does.
     #[arg(long, global = true)]
     pub no_color: bool,
 }
@@ -71,22 +71,22 @@ pub struct Files {
     /// A manifest file, a folder of them, or `-` for standard input. May be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE|DIR|-", required_unless_present = "named")]
     pub files: Vec<PathBuf>,
-    /// The same without `-f`.
+    /// Manifests, as with `-f`.
     #[arg(value_name = "MANIFEST")]
     pub named: Vec<PathBuf>,
-    /// Only the pipeline of this name.
+    /// Only the pipeline with this name.
     #[arg(long, value_name = "NAME")]
     pub pipeline: Option<String>,
-    /// Only pipelines of this namespace; with `--pipeline`, `default` by default.
+    /// Only pipelines in this namespace. With `--pipeline` it defaults to `default`.
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Subtasks a node where the manifest does not say; the number of processors by default.
+    /// Subtasks per node, unless the manifest sets it. Defaults to the number of processors.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub parallelism: Option<u32>,
 }
 
 impl Files {
-    /// All that were named, with `-f` or without.
+    /// All manifest paths, given with or without `-f`.
     pub fn all(&self) -> Vec<PathBuf> {
         self.files.iter().chain(&self.named).cloned().collect()
     }
@@ -95,27 +95,27 @@ impl Files {
 /// Where this process keeps its log, manifests and state.
 #[derive(Debug, Clone, ClapArgs)]
 pub struct DataDir {
-    /// What was given as a flag.
+    /// The options that were given as flags.
     #[command(flatten)]
     pub flags: Flags,
-    /// Directory of the log and, unless `--store` is given, of epochs' manifests and state.
+    /// Directory for the log and, unless `--store` is given, for checkpoints and state.
     #[arg(long, env = "DATA_DIR", default_value = DataDir::USUAL, value_name = "DIR")]
     pub data_dir: PathBuf,
     /// Object store for manifests, state and dead letters: a directory or `s3://`, `gs://`, `az://`.
     #[arg(long, env = "CONVEYOR_STORE", value_name = "URL")]
     pub store: Option<String>,
-    /// How the object store is reached, `KEY=VALUE`, separated by commas: the settings that manifests have for object stores. What is not
-    /// said comes from the environment.
+    /// Object store settings, the same as in manifests: `KEY=VALUE`, separated by commas. Others are taken
+    /// from the environment.
     #[arg(long, env = "CONVEYOR_STORE_SETTINGS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_store_setting)]
     pub store_settings: Vec<StoreSetting>,
 }
 
 impl DataDir {
-    /// The directory where none is named.
+    /// The default directory.
     pub const USUAL: &str = ".conveyor";
 }
 
-/// The verbs.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Writes a folder with a small example pipeline and its data.
@@ -129,13 +129,13 @@ pub enum Command {
     /// Runs pipelines in this process until they end, or until Ctrl-C drains them.
     #[command(override_usage = "conveyorctl run -f <FILE|DIR|->... [OPTIONS]")]
     Run(RunArgs),
-    /// Checks manifests and reports every mistake at once.
+    /// Checks manifests and reports all errors at once.
     #[command(override_usage = "conveyorctl validate -f <FILE|DIR|->... [OPTIONS]")]
     Validate(ValidateArgs),
     /// Shows what would run: columns, pushed-down work, memory, and what happens to state.
     #[command(override_usage = "conveyorctl plan -f <FILE|DIR|->... [OPTIONS]")]
     Plan(PlanArgs),
-    /// Tries the connection of every source, lookup and sink, and leaves nothing behind.
+    /// Tests the connection of every source, lookup and sink, and leaves nothing behind.
     #[command(override_usage = "conveyorctl doctor -f <FILE|DIR|->... [OPTIONS]")]
     Doctor(DoctorArgs),
     /// Draws a pipeline.
@@ -145,7 +145,7 @@ pub enum Command {
     Graph(GraphArgs),
     /// Prints the JSON Schema of the manifests.
     Schema {
-        /// Writes the manual's pages on connectors, steps and objects into this folder instead.
+        /// Writes the reference pages for connectors, steps and objects to this folder instead.
         #[arg(long, value_name = "DIR")]
         pages: Option<PathBuf>,
     },
@@ -154,7 +154,7 @@ pub enum Command {
     Dlq(DlqCommand),
     /// Lists pipelines and their state, or their sources, transforms, lookups or sinks.
     Get(GetArgs),
-    /// Makes certificates, keys and tokens for a cluster.
+    /// Creates certificates, keys and tokens for a cluster.
     Certs(CertsArgs),
     /// Creates or changes pipelines.
     #[command(
@@ -163,11 +163,11 @@ pub enum Command {
     Apply(ApplyArgs),
     /// Shows the status, tasks, rows, edges and failures of a pipeline.
     Describe(OnePipelineArgs),
-    /// Drains and deletes a pipeline. Published output stays.
+    /// Drains and deletes a pipeline. Published output is kept.
     Delete(DeleteArgs),
     /// Drains a pipeline and keeps it stopped until it is resumed.
     Pause(PhaseArgs),
-    /// Lets a pipeline run again.
+    /// Resumes a paused pipeline.
     Resume(PhaseArgs),
     /// Lets a pipeline finish what it has read, then stops it.
     Drain(PhaseArgs),
@@ -175,22 +175,22 @@ pub enum Command {
     History(OnePipelineArgs),
     /// Makes an older plan of a pipeline the newest one.
     Rollback(RollbackArgs),
-    /// Shows recent log lines, also of one pipeline, step or process.
+    /// Shows recent log lines, optionally for one pipeline, step or process.
     Logs(LogsArgs),
-    /// Shows how far pipelines are behind, and which edge is slow.
+    /// Shows how far behind pipelines are, and which edge is slow.
     Top(TopArgs),
-    /// Shows the rows that pass on an edge of a pipeline, also of a `run`.
+    /// Shows the rows on an edge of a pipeline, in a cluster or a `run`.
     Tap(TapArgs),
-    /// Shows routers and sidecars, adds and removes routers.
+    /// Shows routers and sidecars, and adds or removes routers.
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Saves, lists and restores the control state.
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Names clusters, and chooses the one that commands use.
+    /// Manages named clusters, and selects the one that commands use.
     #[command(subcommand)]
     Context(ContextCommand),
-    /// Prints a document of the REST API.
+    /// Prints a response of the REST API.
     Api(ApiArgs),
     /// Runs a router: a process that controls a cluster.
     Router(RouterArgs),
@@ -199,7 +199,7 @@ pub enum Command {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Runs a sidecar: a process that moves the rows of a cluster.
+    /// Runs a sidecar: a process that moves a cluster's rows.
     Sidecar(SidecarArgs),
     /// Writes manual pages, one for each command.
     #[command(hide = true)]
@@ -208,7 +208,7 @@ pub enum Command {
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
-    /// Lists the crash points that this build can be told to die at.
+    /// Lists the crash points of this build.
     #[command(hide = true)]
     Failpoints,
 }
@@ -228,32 +228,33 @@ pub struct RunArgs {
     /// Serves Prometheus metrics on this address (loopback only, unless `--insecure`).
     #[arg(long, env = "METRICS_ADDRESS", value_name = "ADDR")]
     pub metrics: Option<SocketAddr>,
-    /// Serves Arrow Flight on this address: clients watch edges and feed `flight` sources. With such a source 127.0.0.1:7070 by
-    /// default.
+    /// Serves Arrow Flight on this address, for clients that watch edges or feed `flight` sources. Defaults
+    /// to 127.0.0.1:7070 if there is such a source.
     #[arg(long, env = "FLIGHT_ADDRESS", value_name = "ADDR")]
     pub flight: Option<SocketAddr>,
     /// Certificates, for Arrow Flight.
     #[command(flatten)]
     pub tls: TlsArgs,
-    /// File of the tokens that Arrow Flight clients show.
+    /// File of the tokens accepted from Arrow Flight clients.
     #[arg(long, env = "TOKENS_FILE", value_name = "FILE")]
     pub tokens: Option<PathBuf>,
-    /// Allows addresses that are not loopback, without TLS and tokens.
+    /// Allows non-loopback addresses without TLS and tokens.
     #[arg(long, env = "INSECURE")]
     pub insecure: bool,
     /// Drains a streaming pipeline once no source has had rows for this long, as Ctrl-C would.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub drain_when_idle: Option<Duration>,
-    /// Goes on with a changed manifest although the named state is lost.
+    /// Continues with a changed manifest even though the reported state is lost.
     #[arg(long)]
     pub accept_state_loss: bool,
-    /// Forgets positions and state and starts from the beginning. What sinks have published stays.
+    /// Discards positions and state and starts from the beginning. Published output is kept.
     #[arg(long)]
     pub reset: bool,
-    /// For a data directory from a backup: goes on from the newest epoch that the store has, where no other process runs the pipelines any more.
+    /// For a data directory restored from a backup: resumes from the newest checkpoint in the store. No other
+    /// process may still be running the pipelines.
     #[arg(long, conflicts_with = "reset")]
     pub restored: bool,
-    /// Form of the closing summary: text goes to standard error, the others to standard output.
+    /// Format of the final summary: text goes to standard error, the others to standard output.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -261,13 +262,14 @@ pub struct RunArgs {
 /// `get`.
 #[derive(Debug, ClapArgs)]
 pub struct GetArgs {
-    /// Only this pipeline, `name` or `namespace/name`; or `pipelines`, `sources`, `transforms`, `lookups` or `sinks`, and then maybe a name.
+    /// A pipeline, `name` or `namespace/name`; or `pipelines`, `sources`, `transforms`, `lookups` or `sinks`,
+    /// optionally followed by a name.
     #[arg(value_name = "KIND|PIPELINE", num_args = 0..=2)]
     pub what: Vec<String>,
-    /// Only pipelines of this namespace.
+    /// Only pipelines in this namespace.
     #[arg(short, long, value_name = "NAME", conflicts_with = "all_namespaces")]
     pub namespace: Option<String>,
-    /// Those of all namespaces, as without it.
+    /// Lists all namespaces, which is the default.
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
     /// Data directory.
@@ -276,10 +278,11 @@ pub struct GetArgs {
     /// Which cluster, instead of a data directory.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Goes on, and shows each pipeline again whose phase, plan or reason has changed. JSON is one document a line then.
+    /// Keeps running, and shows a pipeline again when its phase, plan or reason changes. JSON is then one
+    /// document per line.
     #[arg(short, long)]
     pub watch: bool,
-    /// Form of the list.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -289,12 +292,12 @@ pub struct GetArgs {
 pub enum Listed {
     /// Pipelines.
     Pipelines,
-    /// What pipelines are made of.
+    /// The components of pipelines.
     Parts(conveyor_api::views::ObjectKind),
 }
 
 impl GetArgs {
-    /// What is to be listed, by the words that other tools have for it too.
+    /// What to list, also accepting the names that other tools use.
     pub fn kind(&self) -> Option<Listed> {
         use conveyor_api::views::ObjectKind as Kind;
         Some(match self.what.first()?.as_str() {
@@ -307,13 +310,13 @@ impl GetArgs {
         })
     }
 
-    /// The name that is asked for.
+    /// The requested name.
     pub fn name(&self) -> Option<&str> {
         let at = usize::from(self.kind().is_some());
         self.what.get(at).map(String::as_str)
     }
 
-    /// Whether this pipeline is wanted.
+    /// Whether this pipeline is selected.
     pub fn means(&self, id: &conveyor_model::PipelineId) -> bool {
         match (self.one(), &self.namespace) {
             (Some(one), _) => one == *id,
@@ -321,7 +324,7 @@ impl GetArgs {
         }
     }
 
-    /// The one pipeline that is wanted, where one is named.
+    /// The selected pipeline, if one is named.
     pub fn one(&self) -> Option<conveyor_model::PipelineId> {
         let namespace = self.namespace.as_deref().unwrap_or(NAMESPACE);
         self.name().map(|name| pipeline_id(name, namespace))
@@ -334,44 +337,44 @@ pub struct CertsArgs {
     /// The folder for `ca.crt`, `ca.key`, `router-1.crt`, `router-1.key` …, `tokens` and `admin.token` …
     #[arg(long, value_name = "DIR")]
     pub out: PathBuf,
-    /// Routers, called `1` to N.
+    /// Number of routers, named `1` to N.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(0..=1000))]
     pub routers: u32,
-    /// Sidecars, called `sidecar-1` to `sidecar-N`.
+    /// Number of sidecars, named `sidecar-1` to `sidecar-N`.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u32).range(0..=1000))]
     pub sidecars: u32,
-    /// A sidecar of another name. May be repeated.
+    /// An additional sidecar with this name. May be repeated.
     #[arg(long, value_name = "NAME")]
     pub sidecar: Vec<String>,
-    /// A client that shows a certificate. May be repeated.
+    /// A client to issue a certificate for. May be repeated.
     #[arg(long, value_name = "NAME")]
     pub client: Vec<String>,
-    /// A host name or address at which routers and sidecars are reached, besides localhost. May be repeated.
+    /// A host name or address of routers and sidecars, in addition to localhost. May be repeated.
     #[arg(long, value_name = "NAME")]
     pub host: Vec<String>,
-    /// Days for which the certificates hold; the authority holds for ten years.
+    /// Days for which the certificates are valid. The CA is valid for ten years.
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     pub days: u32,
-    /// Makes new certificates under the existing authority, and keeps the tokens.
+    /// Issues new certificates from the existing CA, and keeps the tokens.
     #[arg(long, conflicts_with = "force")]
     pub renew: bool,
-    /// Overwrites what is there, the authority and the tokens as well.
+    /// Overwrites existing files, including the CA and the tokens.
     #[arg(long)]
     pub force: bool,
-    /// Does nothing where there is an authority already.
+    /// Does nothing if a CA already exists.
     #[arg(long, conflicts_with_all = ["force", "renew"])]
     pub if_missing: bool,
 }
 
-/// The namespace of a pipeline that is named without one.
+/// The default namespace.
 pub const NAMESPACE: &str = conveyor_router::manifests::NAMESPACE;
 
-/// Form of what goes to standard output.
+/// Format of standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON document; stable.
+    /// One JSON document, in a stable format.
     Json,
     /// One JSON object a line.
     Ndjson,

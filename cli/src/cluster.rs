@@ -1,4 +1,4 @@
-//! `conveyorctl` as a client of a cluster: which cluster is meant, and its REST API.
+//! `conveyorctl` as a cluster client: selects the cluster and calls its REST API.
 
 pub mod context;
 

@@ -1,4 +1,4 @@
-//! One module a verb.
+//! The subcommands, one module each.
 
 mod api;
 mod apply;
@@ -80,7 +80,7 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
     }
 }
 
-/// A client of the cluster that is meant.
+/// A client for the selected cluster.
 fn client(args: &ClusterArgs) -> Result<Client> {
     let target = contexts::target(args)?.ok_or_else(|| {
         Error::bad_input("no-cluster", "no cluster is named")
@@ -89,10 +89,10 @@ fn client(args: &ClusterArgs) -> Result<Client> {
     Client::new(&target)
 }
 
-/// How a loss of state is agreed to.
+/// The hint on how to accept a loss of state.
 const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name; else --accept-state-loss goes on without that, and --reset starts from the beginning";
 
-/// The same error; where a router asks for consent, with the flags that give it.
+/// Adds the relevant flags to an error in which a router asks for consent.
 fn with_flags(error: Error) -> Error {
     if error.code() == "state-would-be-lost" { error.help(LOSS_FLAGS) } else { error }
 }

@@ -1,9 +1,9 @@
-//! Crash points: a build with the feature `failpoints` can be told to die at a named place in the code.
+//! Crash points: a build with the feature `failpoints` can be made to die at a named place in the code.
 //!
 //! `CONVEYOR_CRASH_AT=name:3` aborts the process, as `kill -9` would, the third time that it passes `name`.
-//! `CONVEYOR_STOP_FILE=FILE` makes it stop (`SIGSTOP`) where the file says, so that a test can do something at that very moment: its
-//! line `name:3` is read again whenever it changes, and counts from then on. The process takes the file with it, so that of several
-//! processes which are told by one file only the first one stops.
+//! `CONVEYOR_STOP_FILE=FILE` suspends it (`SIGSTOP`) at the point named in the file, so that a test can act
+//! at that moment. The file's line `name:3` is reread whenever it changes, and counts from then. The process
+//! removes the file when it stops, so only the first of several processes that share the file stops.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub fn names() -> Vec<&'static str> {
     .concat()
 }
 
-/// `CONVEYOR_SNAPSHOT_EVERY=16` lets a short run come by the crash points of snapshots.
+/// `CONVEYOR_SNAPSHOT_EVERY=16` lets a short run reach the crash points of snapshots.
 fn snapshot_every() -> Option<u64> {
     let asked = std::env::var("CONVEYOR_SNAPSHOT_EVERY").ok().filter(|_| cfg!(feature = "failpoints"))?;
     asked.parse().ok()
@@ -54,7 +54,7 @@ pub fn router_log_settings() -> conveyor_raft::Settings {
     settings
 }
 
-/// `CONVEYOR_LOG_VERSION=1` makes a router or a sidecar one that knows only the first version of stored forms, as others see it.
+/// `CONVEYOR_LOG_VERSION=1` makes a router or sidecar appear to support only version 1 of stored formats.
 pub fn log_version() -> Option<u32> {
     std::env::var("CONVEYOR_LOG_VERSION").ok().filter(|_| cfg!(feature = "failpoints"))?.parse().ok()
 }
@@ -98,7 +98,7 @@ fn arm(name: &str, callback: impl Fn() + Send + Sync + 'static) {
     }
 }
 
-/// What a stop file said last, and how often that point was passed since.
+/// The stop file's last content, and how often that point has been passed since.
 #[derive(Default)]
 struct StopState {
     line: String,
@@ -119,7 +119,7 @@ fn arm_stop_file(file: &Path) {
 
 /// Whether this is the pass at which the file wants the process to stop.
 fn should_stop(state: &Mutex<StopState>, file: &Path, name: &str) -> bool {
-    // A file that is not there, or not whole yet, tells nothing.
+    // A missing or incomplete file is ignored.
     let line = std::fs::read_to_string(file).unwrap_or_default();
     let mut state = state.lock();
     if state.line != line {
@@ -137,11 +137,11 @@ fn should_stop(state: &Mutex<StopState>, file: &Path, name: &str) -> bool {
 /// Whether this process takes the file before any other does.
 fn claim(file: &Path, line: &str) -> bool {
     let taken = file.with_extension(std::process::id().to_string());
-    // It may have been replaced since it was read: then it speaks of another moment, and is put back.
+    // If it was replaced since it was read, it refers to another moment and is put back.
     let ours = std::fs::rename(file, &taken).is_ok();
     let same = ours && std::fs::read_to_string(&taken).is_ok_and(|text| text == line);
     if ours && !same {
-        // Without it nobody stops, and whoever wrote it sees that the moment does not come.
+        // If this fails no process stops, which the test that wrote the file will notice.
         drop(std::fs::rename(&taken, file));
     }
     same

@@ -1,4 +1,4 @@
-//! The whole program but its connectors: reads settings, runs one command, turns its outcome into an exit code.
+//! The whole program except its connectors: reads settings, runs one command, and returns an exit code.
 
 use std::process::ExitCode;
 
@@ -8,13 +8,13 @@ use crate::machine::{self, Machine};
 use crate::output::talk;
 use crate::{commands, crash, exit, logging, settings};
 
-/// `conveyorctl` with these connectors, for a `main` that does nothing else: every command knows them, also as a router or a sidecar of a
-/// cluster. It takes the process's arguments, and is called once.
+/// Runs `conveyorctl` with these connectors, which are available to every command, including `router` and
+/// `sidecar`. It parses the process's arguments. Call it once, from an otherwise empty `main`.
 pub fn main(registry: Registry) -> ExitCode {
     machine::spare(&Machine::here());
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // The runtime knows no other way to say that it has no thread.
+        // A panic is the runtime's only way to report that it cannot start a thread.
         if panic.to_string().contains("can't spawn") {
             let error = machine::no_thread(&Machine::here(), "the runtime cannot start one more", 0, 0);
             std::process::exit(i32::from(exit::report(&error)));

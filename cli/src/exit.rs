@@ -4,16 +4,16 @@ use conveyor_model::Error;
 
 use crate::output::talk;
 
-/// All went well.
+/// Success.
 pub const OK: u8 = 0;
 /// `plan --detailed-exitcode` found changes.
 pub const CHANGES: u8 = 2;
 /// Bad input or usage.
 pub const BAD_INPUT: u8 = 2;
-/// A system outside cannot be reached.
+/// An external system is unreachable.
 pub const UNREACHABLE: u8 = 3;
 
-/// Prints an error for a person and returns its exit code.
+/// Prints an error for the user and returns its exit code.
 pub fn report(error: &Error) -> u8 {
     talk(format_args!("error: {error}"));
     error.kind().exit_code()

@@ -21,12 +21,12 @@ use crate::cluster::{Client, Target, context};
 use crate::node::Node;
 use crate::output::talk;
 
-/// What was damaged and is passed over: each is named once, when it is found.
+/// Corrupt files that were skipped. Each is reported once, when it is found.
 #[derive(Debug, Clone, Default)]
 pub struct PassedOver(Arc<Mutex<BTreeSet<String>>>);
 
 impl PassedOver {
-    /// The same reader, which passes over what is damaged.
+    /// Makes a reader skip corrupt files and record them here.
     pub fn watch(&self, reader: DeadLetterReader) -> DeadLetterReader {
         let named = self.0.clone();
         reader.passing_over(Arc::new(move |error| {
@@ -37,7 +37,7 @@ impl PassedOver {
         }))
     }
 
-    /// Fails if something was passed over: what was shown or done is not all.
+    /// Fails if anything was skipped, since the result is then incomplete.
     ///
     /// # Errors
     /// `dead-letters-unread`.
@@ -55,11 +55,11 @@ impl PassedOver {
     }
 }
 
-/// The cluster whose dead letters are meant. None where none is named, and where a flag names a data directory with a log but no flag a
-/// cluster: what the directory holds is meant then, whatever cluster is the usual one.
+/// The cluster whose dead letters are selected. `None` if there is none, or if flags name a data directory
+/// with a log but no cluster: the directory then takes precedence over the default cluster.
 ///
 /// # Errors
-/// As [`context::target`].
+/// If the cluster's context cannot be resolved.
 pub fn cluster_of(cluster: &ClusterArgs, data: &DataDir) -> Result<Option<Target>> {
     if data.flags.has("data_dir") && data.data_dir.join("log").is_dir() && !context::is_named(cluster) {
         return Ok(None);
@@ -67,7 +67,7 @@ pub fn cluster_of(cluster: &ClusterArgs, data: &DataDir) -> Result<Option<Target
     context::target(cluster)
 }
 
-/// Where the dead letters lie that the arguments mean.
+/// The dead-letter locations that the arguments select.
 ///
 /// # Errors
 /// If the data directory or the pipeline is unknown.
@@ -121,7 +121,7 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
     }
 }
 
-/// Where the dead letters of a cluster's pipelines lie, as its routers say.
+/// The dead-letter locations of a cluster's pipelines, according to its routers.
 async fn of_cluster(
     client: &Client,
     wanted: Option<PipelineId>,

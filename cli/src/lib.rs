@@ -1,6 +1,6 @@
-//! `conveyorctl` as a library: [`main`] is the program for any set of connectors. A thin client of the other crates, one module a verb.
+//! `conveyorctl` as a library: [`main`] runs it with any connectors. A thin layer over the other crates.
 
-// The macros panic where nobody reads what is written; `output` does not.
+// The print macros panic on a closed pipe; `output` does not.
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 
 pub mod args;

@@ -1,4 +1,4 @@
-//! Log lines on standard error, and the last of them in memory.
+//! Logging to standard error, with recent lines kept in memory.
 
 mod journal_layer;
 
@@ -15,7 +15,7 @@ use journal_layer::JournalLayer;
 
 /// Sets up log lines once for the process. `CONVEYOR_LOG`, or else `RUST_LOG`, wins over the flags.
 pub fn init(global: &Global) {
-    // The client of Kafka calls each closed connection an error; its connector says what matters.
+    // The Kafka client logs every closed connection as an error; the connector reports what matters.
     let default = match (global.quiet, global.verbose) {
         (true, _) => "error,krafka=off",
         (false, 0) => "warn,conveyor=info,conveyor_cli=info,krafka=off",
@@ -33,7 +33,7 @@ pub fn init(global: &Global) {
     tracing_subscriber::registry().with(filter).with(lines).with(JournalLayer(journal())).init();
 }
 
-/// What this process says, as other processes may ask for it.
+/// This process's recent log lines, which other processes may request.
 pub fn journal() -> Arc<Journal> {
     static JOURNAL: OnceLock<Arc<Journal>> = OnceLock::new();
     JOURNAL.get_or_init(Arc::default).clone()

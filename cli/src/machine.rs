@@ -1,4 +1,4 @@
-//! What this process may use: memory and processor time, as the machine, its control group (version 1 and 2) and its limits allow.
+//! The memory and CPU available to this process, given the machine, its cgroup (v1 or v2) and its limits.
 
 mod need;
 mod watch;
@@ -8,22 +8,22 @@ use std::path::{Path, PathBuf};
 pub use self::need::{need, warning};
 pub use self::watch::{check_threads, no_thread, spare, watch};
 
-/// Where a test puts its own `proc` and `sys`.
+/// Lets a test substitute its own `proc` and `sys`.
 const ROOT: &str = "CONVEYOR_MACHINE_ROOT";
 
-/// Memory of which a pipeline's tasks take about half, for each of its subtasks.
+/// Memory assumed per subtask of a pipeline; its tasks use about half of it.
 const MEMORY_OF_SUBTASK: u64 = 48 << 20;
 
-/// A bound, and what sets it.
+/// A limit, and what imposes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bound {
     /// Bytes.
     pub bytes: u64,
-    /// For people: what to change.
+    /// What the user can change to raise it.
     pub by: String,
 }
 
-/// Tells of the machine by its files.
+/// Reads a machine's limits from its system files.
 #[derive(Debug, Clone)]
 pub struct Machine {
     root: PathBuf,
@@ -35,7 +35,7 @@ impl Machine {
         Self::at(std::env::var_os(ROOT).map_or_else(|| PathBuf::from("/"), PathBuf::from))
     }
 
-    /// One whose files lie elsewhere.
+    /// A machine whose system files are under `root`.
     pub fn at(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into() }
     }
@@ -44,7 +44,7 @@ impl Machine {
         std::fs::read_to_string(self.root.join(path)).ok()
     }
 
-    /// Memory that this process may hold; 1 GiB where the system does not say.
+    /// Memory available to this process; 1 GiB if the system does not report it.
     pub fn memory(&self) -> Bound {
         let machine = Bound { bytes: self.installed().unwrap_or(1 << 30), by: "the machine".to_owned() };
         let others = [
@@ -72,14 +72,14 @@ impl Machine {
         Some(Bound { bytes, by: format!("the limit `{by}`") })
     }
 
-    /// The lowest limit of the control group and of those around it.
+    /// The lowest limit of the cgroup and its ancestors.
     pub fn group_memory(&self) -> Option<Bound> {
         let least = |folders: Vec<PathBuf>, file: &str| {
             let limits = folders.iter().filter_map(|folder| {
                 let path = folder.join(file);
                 let bytes = std::fs::read_to_string(&path).ok()?.trim().parse::<u64>().ok()?;
                 let shown = Path::new("/").join(path.strip_prefix(&self.root).unwrap_or(&path));
-                // Version 1 has a number near the largest one for no limit.
+                // Version 1 reports no limit as a number near the maximum.
                 (bytes < 1 << 60)
                     .then(|| Bound { bytes, by: format!("the control group ({})", shown.display()) })
             });
@@ -89,7 +89,7 @@ impl Machine {
         second.or_else(|| least(self.groups("memory"), "memory.limit_in_bytes"))
     }
 
-    /// Processors that the control group gives time for, and the machine has.
+    /// Processors available, given the machine and the cgroup's CPU quota.
     pub fn cores(&self) -> usize {
         let there = std::thread::available_parallelism().map_or(1, usize::from);
         let numbers =
@@ -109,13 +109,13 @@ impl Machine {
         given.map_or(there, |given| given.min(there))
     }
 
-    /// Subtasks of a node where that is not set: one for each processor, unless there is too little memory for that.
+    /// Default subtasks per node: one per processor, unless there is too little memory for that.
     pub fn parallelism(&self) -> u32 {
         let fit = (self.memory().bytes / MEMORY_OF_SUBTASK).max(1);
         u32::try_from(fit).unwrap_or(u32::MAX).min(u32::try_from(self.cores()).unwrap_or(u32::MAX))
     }
 
-    /// Folders of the process's control group and of those around it, innermost first. `controller` is empty for version 2.
+    /// Folders of the process's cgroup and its ancestors, innermost first. `controller` is empty for v2.
     fn groups(&self, controller: &str) -> Vec<PathBuf> {
         let said = self.read("proc/self/cgroup").unwrap_or_default();
         let group = said.lines().find_map(|line| {
@@ -132,7 +132,7 @@ impl Machine {
         let Some(mount) = mounts.iter().map(|name| base.join(name)).find(|folder| folder.is_dir()) else {
             return Vec::new();
         };
-        // In a container the group may lie under a path that is not to be seen: what is mounted is its own then.
+        // In a container the group's path may not be visible; the mount is then the group itself.
         let inner = Some(mount.join(&path)).filter(|folder| folder.is_dir()).unwrap_or_else(|| mount.clone());
         inner.ancestors().take_while(|folder| folder.starts_with(&mount)).map(Path::to_owned).collect()
     }

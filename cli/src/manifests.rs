@@ -19,18 +19,18 @@ use crate::args::{Files, NAMESPACE};
 use crate::machine::{self, Machine};
 use crate::output::talk;
 
-/// Largest manifest file, in bytes. It may hold many documents; the planner's limit for each of them is lower.
+/// Maximum manifest file size in bytes. The planner has a lower limit for each document in it.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// Reads, discovers and compiles.
 ///
 /// # Errors
-/// All mistakes of all documents at once, or the first file that cannot be read.
+/// All errors in all documents, or the first file that cannot be read.
 pub async fn load(files: &Files, registry: &Registry, look_outside: bool) -> Result<Loaded, Failure> {
     load_on(files, registry, look_outside, Known::default()).await
 }
 
-/// The same for pipelines that go on.
+/// Like [`load`], for pipelines that are being resumed.
 ///
 /// # Errors
 /// As [`load`].
@@ -55,20 +55,20 @@ pub async fn load_on(
     conveyor_router::manifests::compile(&documents, &selection, registry).await
 }
 
-/// Manifests as they are sent to a cluster: one text, which knows where its parts come from.
+/// Manifests as sent to a cluster: one text, with a map back to the source files.
 #[derive(Debug)]
 pub struct Bundle {
     /// All documents.
     pub text: String,
-    /// Names of files, the line of the text that each part begins at, and the line of the file, both from 1.
+    /// For each part: the file name, and its first line in the text and in the file, both from 1.
     parts: Vec<(String, usize, usize)>,
 }
 
 impl Bundle {
-    /// What goes between two documents.
+    /// The document separator.
     const BETWEEN: &str = "\n---\n";
 
-    /// One text for all parts.
+    /// Concatenates all parts.
     pub fn of<'a>(all: impl IntoIterator<Item = &'a ManifestText>) -> Self {
         let (mut text, mut parts) = (String::new(), Vec::new());
         for part in all {
@@ -81,7 +81,7 @@ impl Bundle {
         Self { text, parts }
     }
 
-    /// What a router has found in it, at its place in the file.
+    /// Maps a router's finding back to its location in the source file.
     pub fn diagnostic(&self, found: Finding) -> Diagnostic {
         let line = usize::try_from(found.line).unwrap_or(usize::MAX);
         let part = self.parts.iter().rev().find(|(_, first, _)| *first <= line);
@@ -101,7 +101,7 @@ impl Bundle {
         }
     }
 
-    /// The warnings in a router's answer, less what whoever started this program knows.
+    /// The warnings in a router's response, minus those that the user already knows.
     pub fn relevant_warnings(&self, found: &[Finding]) -> Vec<Diagnostic> {
         let here = std::env::current_dir().unwrap_or_default();
         let new = |one: &&Finding| !conveyor_router::folders::is_known_in(&here, &one.code, &one.message);
@@ -134,10 +134,10 @@ pub fn show_warnings(all: &[Diagnostic]) {
     texts.iter().for_each(|text| talk(format_args!("{text}\n")));
 }
 
-/// Manifests without a mistake, as far as that can be said without a look at their sources.
+/// Manifests that passed all checks that need no access to their sources.
 #[derive(Debug)]
 pub struct Checked {
-    /// The pipelines that are meant, each with the documents that it needs.
+    /// The selected pipelines, each with the documents that it needs.
     pub pipelines: BTreeMap<PipelineId, Vec<ManifestText>>,
     /// Warnings about objects that no pipeline needs.
     pub unused: Vec<Diagnostic>,
@@ -146,7 +146,7 @@ pub struct Checked {
 /// Reads and checks manifests that are to be sent to a cluster.
 ///
 /// # Errors
-/// All mistakes of all documents at once, or the first file that cannot be read.
+/// All errors in all documents, or the first file that cannot be read.
 pub fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
     let checked = check(&read_documents(&files.all())?, registry)?;
     let meant = |id: &PipelineId| {
@@ -163,10 +163,10 @@ pub fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
     Ok(Checked { pipelines, ..checked })
 }
 
-/// The same of documents that are read already, with all their pipelines.
+/// Checks documents that are already loaded, with all their pipelines.
 ///
 /// # Errors
-/// All mistakes of all documents at once.
+/// All errors in all documents.
 pub fn check(documents: &[Document], registry: &Registry) -> Result<Checked, Failure> {
     let parsed = conveyor_planner::parse(documents, registry);
     let mistakes: Vec<_> = parsed.diagnostics.into_iter().filter(|d| d.severity == Severity::Error).collect();
@@ -254,7 +254,7 @@ fn read(reader: impl Read, name: &str) -> Result<Document> {
     Ok(Document { name: name.to_string(), text })
 }
 
-/// What PowerShell and some editors on Windows save: UTF-16 with a mark before it.
+/// Decodes UTF-16 with a byte order mark, as PowerShell and some Windows editors save it.
 fn from_utf16(bytes: &[u8]) -> Option<Vec<u8>> {
     let (mark, rest) = bytes.split_first_chunk::<2>()?;
     let unit: fn([u8; 2]) -> u16 = match mark {

@@ -12,14 +12,13 @@ pub use conveyor_control::letters::readable;
 pub use self::stream::Rows;
 use crate::args::Format;
 
-/// Writes a line of talk to standard error. Where nobody reads it any more, nothing is said.
+/// Writes a message line to standard error, ignoring a closed pipe.
 pub fn talk(text: impl std::fmt::Display) {
     // One write, so that the lines of several threads stay whole.
     drop(std::io::stderr().write_all(format!("{text}\n").as_bytes()));
 }
 
-/// Writes help, or what is wrong with the command line, in colours where they are seen and wanted. A reader that has gone away is no
-/// failure.
+/// Writes help or a usage error, in colour if supported and enabled. A closed pipe is not an error.
 pub fn help(text: &clap::builder::StyledStr, is_error: bool, line: &[std::ffi::OsString]) {
     let terminal = if is_error { std::io::stderr().is_terminal() } else { std::io::stdout().is_terminal() };
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
@@ -34,7 +33,7 @@ pub fn help(text: &clap::builder::StyledStr, is_error: bool, line: &[std::ffi::O
     drop(written);
 }
 
-/// Writes a line to standard output. A reader that has gone away (`| head`) ends the program quietly.
+/// Writes a line to standard output. A closed pipe (`| head`) ends the program quietly.
 ///
 /// # Errors
 /// For any other failure to write.
@@ -59,7 +58,7 @@ pub fn json(value: &serde_json::Value) -> Result<()> {
     line(&format!("{value:#}"))
 }
 
-/// Writes documents as one JSON array, or as one object a line.
+/// Writes documents as one JSON array, or as one object per line.
 ///
 /// # Errors
 /// If standard output cannot be written.
@@ -70,7 +69,7 @@ pub fn documents(all: Vec<serde_json::Value>, format: Format) -> Result<()> {
     json(&serde_json::Value::Array(all))
 }
 
-/// Writes a table without lines, for people.
+/// Writes a borderless, human-readable table.
 ///
 /// # Errors
 /// If standard output cannot be written.
@@ -81,16 +80,16 @@ pub fn table<const N: usize>(
     Listing::new(*header).show(rows)
 }
 
-/// A table that grows: the header comes once, and later rows stand below the columns of the first.
+/// A table printed incrementally: the header once, and later rows aligned with the first ones.
 #[derive(Debug)]
 pub struct Listing<const N: usize> {
     header: [&'static str; N],
-    /// Widths of the columns so far; none before the first rows.
+    /// Column widths so far; empty before the first rows.
     widths: Vec<u16>,
 }
 
 impl<const N: usize> Listing<N> {
-    /// Nothing is written yet.
+    /// Creates it without writing anything.
     pub fn new(header: [&'static str; N]) -> Self {
         Self { header, widths: Vec::new() }
     }
@@ -114,7 +113,7 @@ impl<const N: usize> Listing<N> {
             column.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(*width)));
         }
         let shown = table.trim_fmt();
-        // With the space at both sides of a cell.
+        // Including the padding on both sides of a cell.
         let widths = table.column_max_content_widths().into_iter().map(|width| width.saturating_add(2));
         let before = self.widths.iter().copied().chain(std::iter::repeat(0));
         self.widths = widths.zip(before).map(|(now, before)| now.max(before)).collect();
@@ -138,7 +137,7 @@ pub fn span(seconds: f64) -> String {
     }
 }
 
-/// Writes rows as a table, as one JSON array, or as one object a line.
+/// Writes rows as a table, as one JSON array, or as one object per line.
 ///
 /// # Errors
 /// If a column cannot be shown or standard output cannot be written.

@@ -1,4 +1,4 @@
-//! Tries of the real connections of pipelines, from this machine: every source, lookup and sink, all at the same time.
+//! Tests the connections of pipelines from this machine: every source, lookup and sink, concurrently.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 use crate::manifests::{Failure, Loaded};
 use crate::output::{self, talk};
 
-/// Time for one system to answer.
+/// Timeout for one system.
 const WITHIN: Duration = Duration::from_secs(30);
 
-/// What a try has shown.
+/// The result of one connection test.
 pub struct Tried {
-    /// Of which pipeline.
+    /// The pipeline that it belongs to.
     pub pipeline: PipelineId,
     /// `source`, `lookup` or `sink`.
     pub role: &'static str,
@@ -68,7 +68,7 @@ fn sinks<'a>(plan: &'a Plan, registry: &'a Registry) -> impl Iterator<Item = Box
     })
 }
 
-/// `work` gives `None` where the process has no such connector.
+/// `work` returns `None` if the process has no such connector.
 fn one<'a>(
     plan: &'a Plan,
     role: &'static str,
@@ -94,7 +94,7 @@ fn one<'a>(
     })
 }
 
-/// One line for people: `ok    sink out (file): out may be listed and written`.
+/// One line of text output: `ok    sink out (file): out may be listed and written`.
 pub fn line(tried: &Tried) -> String {
     let Tried { role, name, connector, result, .. } = tried;
     match result {
@@ -106,7 +106,7 @@ pub fn line(tried: &Tried) -> String {
     }
 }
 
-/// The same as a document.
+/// The result as a JSON document.
 pub fn document(tried: &Tried) -> Value {
     let mut document = json!({
         "namespace": tried.pipeline.namespace,
@@ -126,10 +126,10 @@ pub fn document(tried: &Tried) -> Value {
     document
 }
 
-/// Shows the lines of all tries.
+/// Prints one line per result.
 ///
 /// # Errors
-/// When standard output takes no more.
+/// When standard output cannot be written.
 pub fn show(all: &[Tried]) -> Result<()> {
     let mut of = None;
     for tried in all {
@@ -142,7 +142,7 @@ pub fn show(all: &[Tried]) -> Result<()> {
     Ok(())
 }
 
-/// Says what fails, each with its cause and what to do, and gives back the first as the outcome.
+/// Reports each failure with its cause and suggested fix, and returns the first.
 ///
 /// # Errors
 /// The first connection that fails.

@@ -1,14 +1,14 @@
-//! What the processes of a cluster have in common.
+//! Code shared by the router and sidecar processes.
 
 use conveyor_model::Result;
 use tokio_util::sync::CancellationToken;
 
 use crate::signals::Signals;
 
-/// Two tokens: the first SIGTERM or Ctrl-C cancels one, the second the other.
+/// Two tokens: the first SIGTERM or Ctrl-C cancels one, and the second cancels the other.
 ///
 /// # Errors
-/// If signals cannot be caught: the process could not be drained.
+/// If signal handlers cannot be installed, since the process could then not be drained.
 pub fn drain_then_stop() -> Result<(CancellationToken, CancellationToken)> {
     let mut signals = Signals::catch()?;
     let (drain, stop) = (CancellationToken::new(), CancellationToken::new());

@@ -1,4 +1,4 @@
-//! The live lines of a run: one a source and sink and one for the whole on a terminal, plain log lines otherwise.
+//! Progress of a run: on a terminal, a live line per source and sink plus a total; otherwise log lines.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, OnceLock};
@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use crate::args::Global;
 use crate::summary::human;
 
-/// Time between two looks on a terminal.
+/// Redraw interval on a terminal.
 const REDRAW: Duration = Duration::from_millis(250);
-/// Time between two log lines elsewhere.
+/// Interval between log lines otherwise.
 const LOG: Duration = Duration::from_secs(10);
 
 /// Characters of a node's name that are shown.
@@ -24,7 +24,7 @@ const NAME: usize = 12;
 /// The bars of this process; log lines are written above them.
 static BARS: OnceLock<MultiProgress> = OnceLock::new();
 
-/// A writer for log lines that does not tear the live lines apart.
+/// A writer for log lines that does not corrupt the progress display.
 pub fn stderr_writer() -> impl Write {
     struct Above(Vec<u8>);
     impl Write for Above {
@@ -49,14 +49,14 @@ pub fn stderr_writer() -> impl Write {
     Above(Vec::new())
 }
 
-/// Live lines that are being shown.
+/// A running progress display.
 pub struct Shown {
     end: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl Shown {
-    /// Takes the lines away.
+    /// Removes the display.
     pub async fn finish(self) {
         self.end.cancel();
         if let Err(error) = self.task.await {
@@ -106,7 +106,7 @@ async fn lines(mut views: Vec<View>, end: CancellationToken) {
     }
 }
 
-/// One pipeline as it is looked at again and again.
+/// The display state of one pipeline.
 struct View {
     id: PipelineId,
     metrics: Arc<Metrics>,
@@ -118,7 +118,7 @@ impl View {
         Self { id, metrics, last: None }
     }
 
-    /// One line a source and sink, and one for the pipeline.
+    /// One line per source and sink, and one for the pipeline.
     fn sample(&mut self) -> Vec<String> {
         let now = SystemTick::now();
         let snapshot = self.metrics.snapshot();
@@ -150,7 +150,7 @@ impl View {
     }
 }
 
-/// Where the clock of the display is read; rates only, nothing depends on it.
+/// The display's clock. It is used only for rates.
 struct SystemTick;
 
 impl SystemTick {
@@ -160,7 +160,7 @@ impl SystemTick {
     }
 }
 
-/// The beginning of a long name.
+/// Truncates a long name.
 fn truncate(name: &str) -> String {
     match name.char_indices().nth(NAME) {
         Some(_) => name.chars().take(NAME - 1).chain(['…']).collect(),
@@ -183,7 +183,7 @@ fn node_line(node: &NodeSnapshot, before: Option<&NodeSnapshot>, seconds: f64) -
         line.push_str(&format!(" {:>3.0}%", 100.0 * read as f64 / total as f64));
     }
     if let Some(watermark) = node.watermark {
-        // To the second, so that it has a place on a terminal of 80 columns; the bytes behind it need not.
+        // Whole seconds, so that it fits an 80-column terminal; the byte count after it need not.
         let text = watermark.to_string();
         line.push_str(&format!(" at {}", text.split_once('.').map_or(text.as_str(), |(seconds, _)| seconds)));
     }
@@ -194,7 +194,7 @@ fn node_line(node: &NodeSnapshot, before: Option<&NodeSnapshot>, seconds: f64) -
     line
 }
 
-/// The edge whose senders waited most for credit since the last look, if that was a tenth of the time or more.
+/// The edge with the most backpressure since the last sample, if senders waited at least a tenth of the time.
 fn slowest_edge<'a>(now: &'a Snapshot, before: Option<&Snapshot>, seconds: f64) -> Option<(&'a str, f64)> {
     let before = before.filter(|_| seconds > 0.0)?;
     let shares = now

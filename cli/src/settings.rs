@@ -1,7 +1,7 @@
-//! Settings of processes: by flag, by environment, by file, in this order of precedence.
+//! Process settings, from flags, the environment and a file, in that order of precedence.
 //!
-//! A setting is an option that has a variable of the environment. What a settings file says becomes the option's default, so that
-//! whatever else is said wins, and every value goes through the option's own parser.
+//! A setting is an option with an environment variable. A value from the settings file becomes the option's
+//! default, so that any other source overrides it, and every value goes through the option's own parser.
 
 mod table;
 
@@ -18,7 +18,7 @@ use crate::output::{self, talk};
 
 pub use table::table;
 
-/// The verbs that read a settings file.
+/// The commands that read a settings file.
 const VERBS: [&str; 3] = ["router", "sidecar", "run"];
 
 /// The option that names the settings file.
@@ -33,10 +33,10 @@ enum EarlyExit {
     Settings(Failure),
 }
 
-/// The command line with the environment and the settings file. What is wrong is shown.
+/// Parses the command line, environment and settings file, printing any error.
 ///
 /// # Errors
-/// The exit code, also where help was asked for.
+/// The exit code, also if help was requested.
 pub fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, u8> {
     let line: Vec<OsString> = line.into_iter().collect();
     resolve(&line).map_err(|refused| match refused {
@@ -59,7 +59,7 @@ fn resolve(line: &[OsString]) -> Result<Args, EarlyExit> {
         command = with_file(command, verb, &path).map_err(EarlyExit::Settings)?;
     }
     let matches = match command.clone().try_get_matches_from(line) {
-        // `describe pipeline NAME`, as `get` has it and other tools do.
+        // Accept `describe pipeline NAME`, as `get` and other tools do.
         Err(error) => match without_kind(line).map(|line| command.try_get_matches_from(line)) {
             Some(Ok(matches)) => matches,
             _ => return Err(EarlyExit::Usage(error)),
@@ -69,7 +69,7 @@ fn resolve(line: &[OsString]) -> Result<Args, EarlyExit> {
     Args::from_arg_matches(&matches).map_err(EarlyExit::Usage)
 }
 
-/// The verbs that are about one pipeline.
+/// The commands that take one pipeline.
 const ABOUT_PIPELINES: [&str; 10] =
     ["delete", "describe", "drain", "graph", "history", "logs", "pause", "resume", "rollback", "tap"];
 
@@ -80,7 +80,7 @@ fn without_kind(line: &[OsString]) -> Option<Vec<OsString>> {
     Some([&line[..kind], &line[kind + 1..]].concat())
 }
 
-/// The verb and the settings file that it is to read, as far as the rest of the line can be understood.
+/// The command and its settings file, as far as the rest of the line can be parsed.
 fn settings_file(line: &[OsString]) -> Option<(&'static str, PathBuf)> {
     let matches = Args::command().ignore_errors(true).try_get_matches_from(line).ok()?;
     let (verb, of) = matches.subcommand()?;
@@ -88,7 +88,7 @@ fn settings_file(line: &[OsString]) -> Option<(&'static str, PathBuf)> {
     of.get_one::<PathBuf>(FILE).map(|path| (verb, path.clone()))
 }
 
-/// The command with the file's settings as defaults of a verb's options.
+/// Applies the file's settings as defaults of a subcommand's options.
 fn with_file(mut command: Command, verb: &str, path: &Path) -> Result<Command, Failure> {
     let text = read(path)?;
     let options = command.find_subcommand(verb).map(settings_of).unwrap_or_default();
@@ -100,11 +100,11 @@ fn with_file(mut command: Command, verb: &str, path: &Path) -> Result<Command, F
     for setting in all {
         let Some(option) = option(&setting.name) else { continue };
         let id = option.get_id().clone();
-        // Read once at the start: what the command line keeps of it lives as long as the process.
+        // Read once at startup, so what the parser keeps can live as long as the process.
         let values: Vec<&'static str> = setting.values.into_iter().map(|v| &*v.leak()).collect();
         command = command.mut_subcommand(verb, |of| {
             of.mut_arg(id, |option| {
-                // A list is handed over in one piece: the option splits it, as it splits a variable's value.
+                // A list is passed as one value, which the option splits as it does an environment variable.
                 let option = option.required(false);
                 if values.len() == 1 {
                     option.default_value(values[0])
@@ -131,7 +131,7 @@ fn read(path: &Path) -> Result<String, Error> {
     std::fs::read_to_string(path).map_err(unreadable)
 }
 
-/// The options of a verb that are settings.
+/// The options of a command that are settings.
 fn settings_of(verb: &Command) -> Vec<Arg> {
     verb.get_arguments().filter(|o| o.get_env().is_some() && o.get_id() != FILE).cloned().collect()
 }
@@ -152,7 +152,7 @@ fn key(option: &Arg) -> String {
     key
 }
 
-/// Whether an option takes these values.
+/// Whether an option accepts these values.
 fn check_value(option: &Arg, setting: &Setting) -> Result<(), String> {
     let name = &setting.name;
     if matches!(option.get_action(), ArgAction::SetTrue) {

@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM for processes that run until they are told to end.
+//! Ctrl-C and SIGTERM handling for long-running processes.
 
 use std::time::Duration;
 
@@ -7,27 +7,27 @@ use futures::FutureExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Signals that come within this time are one: `timeout` and supervisors tell a process and then its whole group.
+/// Signals within this time count as one: `timeout` and supervisors signal a process, then its group.
 const MOMENT: Duration = Duration::from_millis(250);
 
-/// Ctrl-C and SIGTERM as they come.
+/// A stream of Ctrl-C and SIGTERM signals.
 pub struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
 }
 
 impl Signals {
-    /// From now on signals wait here.
+    /// Installs the handlers, after which signals are queued here.
     ///
     /// # Errors
-    /// If they cannot be caught: Ctrl-C ends the process at once.
+    /// If they cannot be installed; Ctrl-C then ends the process at once.
     pub fn catch() -> Result<Self> {
         let caught =
             |kind| signal(kind).map_err(|e| Error::runtime("signals", "signals cannot be caught").because(e));
         Ok(Self { interrupt: caught(SignalKind::interrupt())?, terminate: caught(SignalKind::terminate())? })
     }
 
-    /// Waits for the next one. Cancel-safe: a signal that came meanwhile is kept for the next call.
+    /// Waits for the next signal. Cancel-safe: one that arrives in between is kept for the next call.
     pub async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -35,7 +35,7 @@ impl Signals {
         }
     }
 
-    /// Waits for one that is not the last one told again.
+    /// Waits for a signal that is not a duplicate of the last one.
     pub async fn another(&mut self) {
         tokio::time::sleep(MOMENT).await;
         while self.next().now_or_never().is_some() {}
@@ -43,7 +43,7 @@ impl Signals {
     }
 }
 
-/// A token that is cancelled by the first Ctrl-C or SIGTERM. Another one ends the process at once, as it would without us.
+/// A token that the first Ctrl-C or SIGTERM cancels. A second one ends the process at once, as by default.
 pub fn shutdown() -> CancellationToken {
     let token = CancellationToken::new();
     match Signals::catch() {

@@ -1,4 +1,4 @@
-//! What a run says at its end.
+//! The summary printed at the end of a run.
 
 use conveyor_engine::{COUNTED_EXACTLY, NodeSnapshot, NodeSummary, Summary};
 use conveyor_model::connector::Registry;
@@ -7,7 +7,7 @@ use conveyor_model::source::SetAside;
 use conveyor_model::{Error, PipelineId, RowCounters};
 use serde_json::json;
 
-/// The closing summary for people, several lines.
+/// The human-readable summary, in several lines.
 pub fn text(plan: &Plan, summary: &Summary) -> String {
     let pipeline = &plan.pipeline;
     let how = match (summary.finished, summary.drained) {
@@ -53,7 +53,7 @@ pub fn destinations(plan: &Plan, registry: &Registry) -> String {
     plan.nodes.iter().filter_map(line).collect()
 }
 
-/// Which rows no sink has taken, and by which conditions.
+/// Describes the rows that no sink accepted, and the conditions involved.
 fn unmatched(plan: &Plan, node: &NodeSummary) -> String {
     let from = plan.nodes.iter().find(|n| n.name == node.name).map(|n| n.id);
     let edges = plan.edges.iter().filter(|edge| Some(edge.from) == from);
@@ -67,7 +67,7 @@ fn unmatched(plan: &Plan, node: &NodeSummary) -> String {
     )
 }
 
-/// What sources could not read and have set aside, a line each; nothing if there was none.
+/// The files that sources skipped as unreadable, one per line; `None` if there were none.
 pub fn aside(nodes: &[NodeSnapshot]) -> Option<String> {
     let mut out = String::new();
     for node in nodes.iter().filter(|node| node.aside.count > 0) {
@@ -78,8 +78,8 @@ pub fn aside(nodes: &[NodeSnapshot]) -> Option<String> {
     (!out.is_empty()).then_some(out)
 }
 
-/// Why a job that has ended has failed nevertheless: more rows became dead letters than the pipeline allows. While it runs, that is
-/// looked at over a minute and only for so many rows; here the whole run counts, however small it is.
+/// The error for a finished job whose share of dead letters exceeds the limit. While running, that is checked
+/// per minute and above a minimum row count; here the whole run counts, however small.
 pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
     let read: u64 = of_kind(summary, "source").map(|n| n.counters.rows_in).sum();
     let failed = summary.failed_rows;
@@ -202,7 +202,7 @@ mod tests {
         assert!(too_many_failed(&ended, 0.1).is_none());
     }
 
-    /// A pipeline with two sinks that leave some rows to nobody.
+    /// A pipeline with two sinks, where some rows match neither.
     fn plan() -> Plan {
         let text = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: p}\nspec:\n  mode: job\n  source: {name: in, generator: {rows: 8}}\n  \
                     sinks: [{name: out, when: id < 3, blackhole: {}}, {name: large, when: id > 6, blackhole: {}}]\n";

@@ -32,7 +32,7 @@ macro_rules! connectors {
             pub use ::$name;
         )*
 
-        /// All connectors that this build has.
+        /// All connectors in this build.
         pub fn registry() -> Registry {
             #[allow(unused_mut, reason = "a build may have no connector")]
             let mut registry = Registry::default();
@@ -65,5 +65,5 @@ pub fn failpoints() -> Vec<&'static str> {
     Vec::new()
 }
 
-/// The connector of records whose replay was begun by the first release, which did not write its name down.
+/// The connector assumed for replays started by the first release, which did not record its name.
 pub const REPLAYED_AT_FIRST: &str = "file";

@@ -23,14 +23,14 @@ pub use self::count::{Count, count};
 pub use self::purge::Purge;
 pub use self::sql::query;
 
-/// Which lives of a pipeline are meant.
+/// Selects lives of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lives {
     /// All.
     All,
     /// Only dead letters that name no life.
     Unnamed,
-    /// Those whose ids begin so.
+    /// Those whose ids start with this prefix.
     Named(String),
 }
 
@@ -47,7 +47,7 @@ impl FromStr for Lives {
 }
 
 impl Lives {
-    /// Whether this life is meant; `life` is empty for what names none.
+    /// Whether this life is selected; `life` is empty for dead letters without one.
     pub fn mean(&self, life: &str) -> bool {
         match self {
             Self::All => true,
@@ -57,17 +57,17 @@ impl Lives {
     }
 }
 
-/// One place with dead letters.
+/// One location of dead letters.
 pub struct Place {
-    /// The pipeline asked for; `None` means all that lie there.
+    /// The requested pipeline; `None` means all that are stored there.
     pub pipeline: Option<PipelineId>,
-    /// The namespace asked for.
+    /// The requested namespace.
     pub namespace: Option<String>,
-    /// The lives asked for.
+    /// The requested lives.
     pub lives: Lives,
-    /// Reads them.
+    /// The reader for this location.
     pub reader: DeadLetterReader,
-    /// What of them is the pipeline's own, of this log; unknown without a log.
+    /// The eras that belong to the pipeline in this log; unknown without a log.
     pub own: Option<Vec<Era>>,
 }
 
@@ -78,15 +78,15 @@ pub fn of_pipeline(id: &PipelineId, pipeline: &PipelineId) -> bool {
     id.namespace == pipeline.namespace && replay
 }
 
-/// How the letters of several pipelines stand.
+/// The replay status of several pipelines' dead letters.
 #[derive(Debug)]
 pub struct Standings(Vec<(PipelineId, Standing)>);
 
 impl Standings {
-    /// For each letter of a file whether it waits for a replay.
+    /// For each dead letter in a file, whether it awaits replay.
     ///
     /// # Errors
-    /// Never for letters that were read whole.
+    /// Never for dead letters read with all columns.
     pub fn open(&self, file: &DeadLetterFile, letters: &RecordBatch) -> Result<BooleanArray> {
         match self.0.iter().find(|(id, _)| of_pipeline(&file.pipeline, id)) {
             Some((_, standing)) => standing.open(file, letters),
@@ -106,7 +106,7 @@ impl Place {
         Ok(files)
     }
 
-    /// Which letters of these files wait for a replay.
+    /// Which dead letters in these files await replay.
     ///
     /// # Errors
     /// If a record of a replay or a file is damaged.
@@ -125,7 +125,7 @@ impl Place {
         Ok(Standings(all))
     }
 
-    /// Whether dead letters of this life of `id` are meant.
+    /// Whether dead letters of this life of `id` are selected.
     pub fn holds(&self, id: &PipelineId, life: &str) -> bool {
         self.pipeline.as_ref().is_none_or(|p| of_pipeline(id, p))
             && self.namespace.as_ref().is_none_or(|n| *n == id.namespace)
@@ -133,7 +133,7 @@ impl Place {
     }
 }
 
-/// What a life is called where letters of several are shown: those of this log need no id.
+/// A life's display name when several are shown. This log's own needs no id.
 pub fn life_name(life: &str, own: Option<&[Era]>) -> String {
     const SHOWN: usize = 8;
     match life {
@@ -143,7 +143,8 @@ pub fn life_name(life: &str, own: Option<&[Era]>) -> String {
     }
 }
 
-/// The eras of all lives of a pipeline that have letters here: the `own` ones as its log knows them, with all letters that name no life.
+/// The eras of all of a pipeline's lives with dead letters here, including those without a life. The `own`
+/// ones are as its log knows them.
 ///
 /// # Errors
 /// If the place cannot be listed.
@@ -193,7 +194,7 @@ pub async fn select(
     Ok(false)
 }
 
-/// Where a cluster keeps what belongs to a pipeline.
+/// Where a cluster stores a pipeline's data.
 #[derive(Debug, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStorage {
@@ -203,12 +204,12 @@ pub struct ClusterStorage {
     pub dead_letters: String,
     /// Manifest of the newest committed epoch.
     pub committed: Option<ManifestRef>,
-    /// The last epoch before the pipeline began anew.
+    /// The last epoch before the pipeline was reset.
     pub forgotten: Option<u64>,
-    /// Id of the pipeline's life; routers of the first release do not say it.
+    /// Id of the pipeline's life. First-release routers do not report it.
     #[serde(default)]
     pub life: Option<String>,
-    /// The folder from which the cluster takes relative paths; routers of the first release do not say it.
+    /// The base folder of the cluster's relative paths. First-release routers do not report it.
     #[serde(default)]
     pub folder: Option<std::path::PathBuf>,
     /// The plan.
@@ -217,11 +218,11 @@ pub struct ClusterStorage {
 }
 
 impl ClusterStorage {
-    /// The dead letters with the settings by which the plan reaches them, apart from its keys: they may be secrets of the cluster, and whoever
-    /// reads has keys of their own.
+    /// The dead-letter location with the plan's settings, minus credentials: those may be cluster secrets,
+    /// and the reader has its own.
     ///
     /// # Errors
-    /// `settings-invalid` for settings that are none of an object store.
+    /// `settings-invalid` for invalid object store settings.
     pub fn place(&self) -> Result<conveyor_store::Place> {
         let said = &self.plan["dlq"]["store"];
         let options =
@@ -229,13 +230,13 @@ impl ClusterStorage {
         Ok(conveyor_store::Place { location: self.dead_letters.clone(), options })
     }
 
-    /// The dead letters that are the pipeline's own. Sidecars of the first release name no life in theirs.
+    /// The pipeline's own dead letters. First-release sidecars record no life in theirs.
     pub fn own(&self) -> Vec<Era> {
         let life = Life { id: self.life.clone().unwrap_or_default(), began: Incarnation(u64::MAX) };
         Era::own(&life, Epoch(self.forgotten.unwrap_or(0)))
     }
 
-    /// As the routers say.
+    /// Fetches this from the routers.
     ///
     /// # Errors
     /// `unknown-pipeline`, or if no router answers.
@@ -253,7 +254,7 @@ impl Condition {
     /// Compiles the condition; without one, every dead letter is picked.
     ///
     /// # Errors
-    /// If it is no boolean SQL over the columns of dead letters.
+    /// If it is not a boolean SQL expression over the dead-letter columns.
     pub fn new(sql: Option<&str>) -> Result<Self> {
         let compile = |sql: &str| {
             Expr::compile_boolean(sql, &schema::schema()).map_err(|e| {

@@ -32,21 +32,21 @@ pub trait DataDirectory: Sync {
     }
 }
 
-/// What is known of pipelines that go on.
+/// The stored state of pipelines that are being resumed.
 #[derive(Debug, Default)]
 pub struct Known {
-    /// Plans of before: inferred columns keep the types that they have there.
+    /// Previous plans, whose inferred column types are kept.
     pub plans: BTreeMap<PipelineId, Plan>,
-    /// Plans of jobs that take new types: their columns keep their order.
+    /// Plans of jobs whose types are inferred again; only their column order is kept.
     pub ended: BTreeMap<PipelineId, Plan>,
-    /// Where their sources go on.
+    /// The positions from which their sources resume.
     pub positions: BTreeMap<PipelineId, Positions>,
 }
 
 /// A pipeline with its state and its current plan, or why that cannot be read.
 pub type StoredPipeline = (PipelineId, PipelineState, Result<Plan>);
 
-/// What lies in one data directory.
+/// The content of one data directory.
 pub struct Node {
     /// The log.
     pub log: Arc<dyn Log>,
@@ -74,13 +74,13 @@ impl Node {
         Ok(Self { log: Arc::new(log), store: Arc::new(store), folder: data.folder().to_owned(), place })
     }
 
-    /// Where the process may keep what memory has no room for. Nothing is left there.
+    /// The folder for spilling to disk. Nothing is left there.
     pub fn scratch(&self) -> PathBuf {
         self.folder.join("scratch")
     }
 
-    /// Looks at the data directory if there is one, as it is at this moment: also beside a process that uses it, and
-    /// without a change to it. The log takes no commands.
+    /// Opens a read-only snapshot of the data directory, if it exists, even while another process uses it.
+    /// The log accepts no commands.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -95,10 +95,10 @@ impl Node {
         Ok(Some(Self { log: Arc::new(log), store: Arc::new(store), folder: data.folder().to_owned(), place }))
     }
 
-    /// Where a plan's dead letters lie.
+    /// Where a plan's dead letters are stored.
     ///
     /// # Errors
-    /// `settings-invalid` for settings that are none of an object store.
+    /// `settings-invalid` for invalid object store settings.
     pub fn dlq_place(data: &impl DataDirectory, plan: &Plan) -> Result<Place> {
         conveyor_store::dlq::place(&data.store_place()?, plan)
     }
@@ -107,7 +107,7 @@ impl Node {
         conveyor_store::dlq::place(&self.place, plan)
     }
 
-    /// Where dead letters lie unless a plan says otherwise.
+    /// The default location of dead letters.
     ///
     /// # Errors
     /// As [`Node::dlq_place`].
@@ -116,8 +116,8 @@ impl Node {
         Ok(Place { location: conveyor_store::dlq::usual_location(&store.location), ..store })
     }
 
-    /// The pipelines of a data directory with their states and current plans; `None` if there is no such directory. A plan that cannot
-    /// be read hides none of the others.
+    /// A data directory's pipelines with their states and current plans; `None` if it does not exist. An
+    /// unreadable plan does not hide the others.
     ///
     /// # Errors
     /// As for `view`.
@@ -133,7 +133,7 @@ impl Node {
         Ok(Some(plans))
     }
 
-    /// What the next run goes on from. What is wrong with the directory is said when it is opened.
+    /// The state that the next run resumes from. Problems with the directory are reported when it is opened.
     pub async fn continued(data: &impl DataDirectory, registry: &Registry) -> Known {
         let mut positions = BTreeMap::new();
         let plans = Self::plans(data).await.ok().flatten().unwrap_or_default();
@@ -148,8 +148,8 @@ impl Node {
         let mut known = Known { positions, ..Known::default() };
         for (id, state, plan) in plans {
             let (Some(_), Ok(plan)) = (state.committed, plan) else { continue };
-            // A job that has ended begins anew, with the types of all files that are there then, unless its output says which types its
-            // columns have.
+            // A finished job infers its types again from the files that exist then, unless its output records
+            // the column types.
             match state.phase == Phase::Finished && !writes_types(&plan, registry) {
                 true => known.ended.insert(id, plan),
                 false => known.plans.insert(id, plan),
@@ -167,8 +167,8 @@ impl Node {
         Ok(self.components_with(dlq, registry))
     }
 
-    /// As `components`, for a replay: `tried` says how often each letter has been replayed, this time included, and `life` which life of
-    /// the pipeline they are of.
+    /// Like `components`, for a replay. `tried` counts each dead letter's replays, including this one, and
+    /// `life` is the life that they belong to.
     ///
     /// # Errors
     /// As for `components`.
@@ -200,7 +200,7 @@ impl Node {
         }
     }
 
-    /// The plan under which the committed epoch of a pipeline was made, if that is another version than `version`.
+    /// The plan of a pipeline's committed epoch, if its version is not `version`.
     ///
     /// # Errors
     /// If the log, the epoch's manifest or the plan cannot be read.
@@ -228,8 +228,8 @@ impl Node {
         Ok((state, plan))
     }
 
-    /// The same for a pipeline that is to get the plan `new`. One whose object is lost or damaged is made anew from the same manifest, and
-    /// not needed for a reset.
+    /// The same for a pipeline that is about to get the plan `new`. A lost or corrupt plan is rebuilt from
+    /// the same manifest, and is not needed for a reset.
     ///
     /// # Errors
     /// As for `current`.
@@ -287,7 +287,7 @@ fn letter_id(operator: &str, row: &RowRef) -> LetterId {
     }
 }
 
-/// Whether what a pipeline writes says which types its columns have.
+/// Whether a pipeline's output records its column types.
 fn writes_types(plan: &Plan, registry: &Registry) -> bool {
     plan.nodes.iter().any(|node| match &node.output {
         NodeOutput::Sink(sink) => registry

@@ -1,14 +1,14 @@
-//! How large a batch may be, so that the barrier behind it does not wait for long.
+//! Adaptive batch sizing, so that a barrier never waits long for the batch ahead of it.
 
 use std::time::Duration;
 
 /// Rows of the first batch, when nothing is known yet.
 const FIRST_ROWS: usize = 256;
 
-/// Follows how long rows take, and says how many of them make a batch.
+/// Tracks the processing time per row and derives a batch size.
 #[derive(Debug)]
 pub(crate) struct BatchSizer {
-    /// Time that a batch is to take, in microseconds.
+    /// Target time per batch, in microseconds.
     aim_us: f64,
     rows: usize,
     most: usize,
@@ -16,7 +16,7 @@ pub(crate) struct BatchSizer {
 }
 
 impl BatchSizer {
-    /// Batches of at most `most` rows, which are to take a quarter of `drain_time`.
+    /// Limits batches to `most` rows and targets a quarter of `drain_time` for each.
     pub(crate) fn new(most: usize, drain_time: Duration) -> Self {
         Self {
             aim_us: drain_time.as_micros() as f64 / 4.0,
@@ -31,7 +31,7 @@ impl BatchSizer {
         self.rows
     }
 
-    /// So many rows have taken so long. Returns whether the next batch has another size.
+    /// Records that `rows` took `us` microseconds. Returns whether the batch size changed.
     pub(crate) fn took(&mut self, rows: usize, us: u64) -> bool {
         if rows == 0 {
             return false;
@@ -49,7 +49,7 @@ impl BatchSizer {
 mod tests {
     use super::*;
 
-    /// Rows of a batch after a hundred of them, when each row takes so long and a batch so much beside them.
+    /// The batch size after 100 batches with these per-row and per-batch times.
     fn settled(us_per_row: f64, us_per_batch: u64) -> usize {
         let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1));
         for _ in 0..100 {

@@ -1,4 +1,4 @@
-//! Makes the tasks of a plan: opens sources and sinks, builds chains, joins them by channels.
+//! Builds a plan's tasks: opens sources and sinks, builds operator chains, and connects them with channels.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,7 +33,6 @@ use crate::task::source::SourceTask;
 use crate::task::stage::StageTask;
 use crate::task::worker::{Parts, Worker};
 
-/// A task that is ready to run.
 pub(crate) enum Task {
     /// Reads a source.
     Source(Box<SourceTask>),
@@ -41,7 +40,6 @@ pub(crate) enum Task {
     Stage(Box<StageTask>),
 }
 
-/// What tasks are built from.
 pub(crate) struct Builder<'a> {
     pub(crate) shared: Arc<Shared>,
     pub(crate) components: &'a EngineComponents,
@@ -51,7 +49,7 @@ pub(crate) struct Builder<'a> {
     pub(crate) restored: &'a StartState,
 }
 
-/// Both ends of a channel, as far as they are here.
+/// The ends of a channel that are in this process.
 type Ends = (Option<Box<dyn Outlet>>, Option<Box<dyn Inlet>>);
 
 /// A receiving end with the name of its channel.
@@ -103,7 +101,7 @@ impl Builder<'_> {
         Ok(all)
     }
 
-    /// Both ends of a channel, as far as they are here.
+    /// The ends of a channel that are in this process.
     async fn channel(
         &self,
         index: usize,
@@ -140,7 +138,8 @@ impl Builder<'_> {
                 (Some(self.exchange()?.outlet(spec, peer).await?), None)
             }
             (false, true) => {
-                // The sender's process tells of the channel's credit: whoever adds up what all tell would have it twice.
+                // Only the sender's process reports the channel's credit; otherwise sums over processes would
+                // count it twice.
                 let unread = Arc::<ChannelMetrics>::default();
                 (None, Some(self.exchange()?.inlet(ChannelSpec { meter: unread, ..spec }).await?))
             }
@@ -248,7 +247,7 @@ impl Builder<'_> {
         })
     }
 
-    /// The steps of a task with what they remember, and the parts that they go on from.
+    /// Builds a task's operator chain and restores its state; also returns the stored runs it resumes from.
     async fn chain(&self, node: &Node, id: TaskId) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
         let context = BuildContext {
             subtask: id.subtask,
@@ -303,7 +302,7 @@ impl Builder<'_> {
             }
         };
         opened.set_waiting(waits.place());
-        // The node's name is not the sink's where a source or a step has that one.
+        // The node is not named after the sink if a source or step already has that name.
         let waiting = waits.place();
         let info = StepInfo { id: node.name.as_str().into(), name: sink.name.as_str().into() };
         let progress = self.shared.progress.clone();

@@ -1,4 +1,4 @@
-//! The fused steps of one task, one after the other without a channel between them.
+//! Operator chaining: the fused steps of one task, run in sequence without channels between them.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use conveyor_model::{Batch, Error, Result, Watermark};
 use crate::operator::{Emitter, Failed, Operator, StepInfo};
 use crate::task::uploader::State;
 
-/// What came out of a chain.
+/// The output of a chain.
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
     /// Rows that passed all steps, in order.
@@ -30,14 +30,13 @@ struct Link {
 #[derive(Default)]
 pub(crate) struct Chain {
     links: Vec<Link>,
-    /// Rows within the chain, with the step that is to take them; the next ones stand last.
+    /// Stack of batches still inside the chain, each with the index of its next step.
     under_way: Vec<(usize, Batch)>,
-    /// A step could not take its rows at once.
+    /// A step had to split its input.
     divided: bool,
 }
 
 impl Chain {
-    /// A chain of these operators.
     pub(crate) fn new(operators: impl IntoIterator<Item = (StepInfo, Box<dyn Operator>)>) -> Self {
         let links = operators.into_iter().map(|(info, operator)| Link { info, operator }).collect();
         Self { links, under_way: Vec::new(), divided: false }
@@ -48,17 +47,17 @@ impl Chain {
         self.links.is_empty()
     }
 
-    /// Sends a batch through all steps. What comes out may be more than should stand in memory at once: then this
-    /// returns early, and [`Chain::go_on`] is to be called, when the rows of `flow` are gone, until it has nothing left.
+    /// Runs a batch through all steps. Returns early if the output is too large to hold in memory; the caller
+    /// then consumes `flow` and calls [`Chain::go_on`] until nothing is left.
     ///
     /// # Errors
-    /// What a step reports, with its name.
+    /// A step's error, with the step's name.
     pub(crate) async fn on_batch(&mut self, batch: Batch, flow: &mut Flow) -> Result<()> {
         self.under_way.push((0, batch));
         self.work(flow).await
     }
 
-    /// Goes on with rows that are still within the chain; false if there are none.
+    /// Resumes processing rows still inside the chain; returns false if there are none.
     ///
     /// # Errors
     /// As for `on_batch`.
@@ -69,7 +68,7 @@ impl Chain {
         self.work(flow).await.map(|()| true)
     }
 
-    /// Takes the rows under way through the chain, the first ones as far as they go before the others.
+    /// Processes pending batches depth-first.
     async fn work(&mut self, flow: &mut Flow) -> Result<()> {
         let mut bytes = 0;
         while let Some((at, batch)) = self.under_way.pop() {
@@ -101,7 +100,7 @@ impl Chain {
         Ok(())
     }
 
-    /// Puts what a step gave out before the next one.
+    /// Queues a step's output for the next step.
     fn pass_on(&mut self, at: usize, mut out: Emitter, flow: &mut Flow) {
         let (filtered, expanded) = out.take_counts();
         flow.filtered += filtered;
@@ -111,7 +110,7 @@ impl Chain {
         self.under_way.extend(out.take_batches().into_iter().rev().map(|batch| (at + 1, batch)));
     }
 
-    /// Tells all steps of a watermark, first to last: what one gives out passes the later ones before they hear of it.
+    /// Passes a watermark to each step in order. Rows that one emits reach later steps first.
     ///
     /// # Errors
     /// As for `on_batch`.
@@ -119,7 +118,7 @@ impl Chain {
         self.for_each_operator(flow, |operator, out| operator.on_watermark(watermark, out)).await
     }
 
-    /// Tells all steps that nothing follows.
+    /// Signals the end of input to all steps.
     ///
     /// # Errors
     /// As for `on_batch`.
@@ -142,7 +141,7 @@ impl Chain {
         Ok(())
     }
 
-    /// The states of the stateful steps, by step id; `in_parts` says that changes are enough where a step knows them.
+    /// Snapshots the stateful steps, by step id. `in_parts` allows incremental snapshots where supported.
     pub(crate) fn snapshot(&mut self, in_parts: bool) -> Vec<(String, State)> {
         let state = |link: &mut Link| {
             let changes = if in_parts { link.operator.changes() } else { None };
@@ -152,7 +151,7 @@ impl Chain {
         self.links.iter_mut().filter_map(state).collect()
     }
 
-    /// The operators with their steps, to be given back their states.
+    /// The operators with their steps, for restoring state.
     pub(crate) fn operators(&mut self) -> impl Iterator<Item = (&StepInfo, &mut Box<dyn Operator>)> {
         self.links.iter_mut().map(|link| (&link.info, &mut link.operator))
     }

@@ -1,13 +1,13 @@
-//! Joins small batches before they go on: after a selective filter the cost of a batch would exceed that of its rows.
+//! Coalesces small batches: after a selective filter, per-batch overhead would exceed the cost of the rows.
 
 use conveyor_model::{Batch, Error, Result};
 
 use crate::compact::compact;
 
-/// Most bytes of small batches held at once.
+/// Maximum bytes of small batches buffered.
 const MAX_HELD_BYTES: u64 = 4 << 20;
 
-/// Holds small batches until they make a whole one. Keeps the order of rows.
+/// Buffers small batches until they fill a large one. Preserves row order.
 #[derive(Debug)]
 pub(crate) struct Coalescer {
     target_rows: usize,
@@ -17,27 +17,26 @@ pub(crate) struct Coalescer {
 }
 
 impl Coalescer {
-    /// Aims at `target_rows` a batch; 0 or 1 hands every batch on as it is.
+    /// Targets `target_rows` per batch; 0 or 1 disables coalescing.
     pub(crate) fn new(target_rows: usize) -> Self {
         Self { target_rows, held: Vec::new(), rows: 0, bytes: 0 }
     }
 
-    /// Aims at `target_rows` from now on, unless it hands on every batch as it is.
+    /// Changes the target size, unless coalescing is disabled.
     pub(crate) fn aim(&mut self, target_rows: usize) {
         if self.target_rows > 1 {
             self.target_rows = target_rows.max(2);
         }
     }
 
-    /// Whether nothing is held.
     pub(crate) fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
 
-    /// Takes a batch; what is ready to go on is put into `out`.
+    /// Adds a batch, and appends any completed batches to `out`.
     ///
     /// # Errors
-    /// If batches of different schemas meet: an operator broke its word.
+    /// If the batches have different schemas, which is a bug in an operator.
     pub(crate) fn push(&mut self, batch: Batch, out: &mut Vec<Batch>) -> Result<()> {
         if batch.is_empty() {
             return Ok(());

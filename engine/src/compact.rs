@@ -1,12 +1,12 @@
-//! What a batch keeps in memory beyond its own rows, and how to let go of it.
+//! Compaction of batches that retain much more memory than their rows need.
 //!
-//! A string view points into the buffer that it was read from. A few rows left over by a filter would keep whole input
-//! buffers alive, far beyond the credits that they were charged, so such rows are copied before they are queued.
+//! A string view points into the buffer it was read from. A few rows left by a filter would keep whole input
+//! buffers alive, far beyond the credit charged for them, so such rows are copied before they are queued.
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use conveyor_model::credit::{self, Held};
 
-/// Kept bytes that are not worth a copy.
+/// Excess bytes that are not worth a copy.
 const SLACK_BYTES: usize = 4096;
 /// How many times its own bytes a batch may keep alive.
 const SLACK_FACTOR: usize = 4;

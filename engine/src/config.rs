@@ -1,4 +1,4 @@
-//! What a run is made of: parts that are handed in, settings, and how it is told to stop.
+//! The inputs and result of a run: injected components, settings, shutdown signals and the summary.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,31 +17,31 @@ use tokio_util::sync::CancellationToken;
 
 use crate::state::MemoryBudget;
 
-/// The parts of the world that a member touches.
+/// The external dependencies of a member.
 #[derive(Clone)]
 pub struct EngineComponents {
     /// Connectors by name.
     pub registry: Registry,
-    /// Where epochs' manifests lie.
+    /// Storage for epoch manifests.
     pub manifests: Arc<dyn Manifests>,
-    /// Where operators' state lies.
+    /// Storage for operator state.
     pub state: Arc<dyn StateStore>,
     /// Where dead letters go.
     pub dlq: Arc<dyn DeadLetterQueue>,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Secrets.
     pub secrets: Arc<dyn Secrets>,
-    /// An epoch of another pipeline: while this one has no epoch of its own, its `dedupe` steps know the keys that those
-    /// of the same id knew there. A replay of dead letters starts so.
+    /// An epoch of another pipeline that seeds the keys of `dedupe` steps with the same id, until this
+    /// pipeline commits its own epoch. Used by dead-letter replay.
     pub seed: Option<Arc<Manifest>>,
-    /// The plan of before, where the epoch to start from was committed under another version than the one that runs.
+    /// The previous plan, if the epoch to resume from was committed under a different plan version.
     pub before: Option<PreviousPlan>,
     /// Edges to other processes; none where all tasks run in this one.
     pub exchange: Option<Arc<dyn Exchange>>,
 }
 
-/// A plan that ran before, and what is still owed to its targets.
+/// An earlier plan whose committed output may still need publishing.
 #[derive(Clone)]
 pub struct PreviousPlan {
     /// The plan.
@@ -55,17 +55,17 @@ pub struct PreviousPlan {
 pub struct Config {
     /// Threads for data tasks.
     pub worker_threads: usize,
-    /// An epoch that takes longer is given up; its rows go into the next one.
+    /// An epoch that takes longer is aborted; its rows carry over to the next one.
     pub epoch_timeout: Option<Duration>,
-    /// Committed manifests that are kept.
+    /// Number of committed manifests to retain.
     pub keep_manifests: usize,
-    /// Rows to aim at in one batch.
+    /// Target number of rows per batch.
     pub batch_rows: usize,
-    /// Batches of less than half as many rows are joined before they are sent on or written.
+    /// Batches with fewer than half this many rows are coalesced before they are sent or written.
     pub coalesce_rows: usize,
     /// Bytes read since the last commit above which sources wait for the next one.
     pub max_uncommitted_bytes: u64,
-    /// Room for what steps remember by key; the same for all members of a process.
+    /// Memory budget for keyed state, shared by all members of a process.
     pub room: MemoryBudget,
 }
 
@@ -83,16 +83,16 @@ impl Default for Config {
     }
 }
 
-/// How a run is told to stop.
+/// Shutdown signals for a run.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown {
     /// Sources stop, one last epoch commits, the run ends.
     pub drain: CancellationToken,
-    /// The run ends at once; what is not committed is read again next time.
+    /// The run ends immediately; uncommitted rows are read again next time.
     pub stop: CancellationToken,
 }
 
-/// What a run has done.
+/// The result of a run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Summary {
     /// Every source has ended and all its rows are committed.
@@ -105,14 +105,14 @@ pub struct Summary {
     pub nodes: Vec<NodeSummary>,
     /// Dead letters committed by this run, by code.
     pub dead_letters_by_code: BTreeMap<String, u64>,
-    /// Rows that have failed in this run, each once, however many dead letters it has: exactly up to [`COUNTED_EXACTLY`](crate::COUNTED_EXACTLY),
-    /// about beyond that. 0 where `dlq.maxRatio` lets all fail.
+    /// Distinct rows that failed in this run: exact up to [`COUNTED_EXACTLY`](crate::COUNTED_EXACTLY),
+    /// estimated beyond that. 0 if `dlq.maxRatio` allows all rows to fail.
     pub failed_rows: u64,
     /// Time from start to end.
     pub elapsed: Duration,
 }
 
-/// What one node has done.
+/// One node's row counts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeSummary {
     /// Name in the plan.

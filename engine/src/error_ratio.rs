@@ -1,8 +1,8 @@
-//! The share of rows that become dead letters over a sliding minute: a changed schema must not divert everything in
-//! silence.
+//! Monitors the fraction of rows that fail in a sliding one-minute window, so that a schema change cannot
+//! silently divert everything to the dead letters.
 //!
-//! A row is a record of a source here, whatever became of it on the way: one that fails on two branches, or in three of the rows that a
-//! step has made of it, has failed once.
+//! It counts source records: one that fails on two branches, or in three rows that a step expanded it into,
+//! has failed once.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;
@@ -13,11 +13,10 @@ use conveyor_model::{Origin, RowRef};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
-/// Length of the window.
 const WINDOW_SECONDS: u64 = 60;
-/// Below this many rows in the window nothing is said.
+/// The limit is not enforced below this many rows in the window.
 pub(crate) const MIN_ROWS: u64 = 1000;
-/// Rows that failed are counted one by one up to so many; where there are more, some of them stand for all.
+/// Failed rows are counted exactly up to this number, and estimated by sampling beyond it.
 pub const COUNTED_EXACTLY: usize = 65_536;
 
 static HASH: LazyLock<RandomState> = LazyLock::new(|| RandomState::with_seeds(3, 1, 4, 1));
@@ -29,14 +28,14 @@ pub(crate) struct ErrorRatio {
     window: Mutex<Window>,
 }
 
-/// Rows of the last minute.
+/// Row counts of the last minute.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct FailureCount {
     /// Those that failed.
     pub(crate) failed: u64,
     /// All.
     pub(crate) rows: u64,
-    /// Whether there were too many to count each.
+    /// Whether `failed` is an estimate.
     pub(crate) about: bool,
 }
 
@@ -71,12 +70,12 @@ impl ErrorRatio {
         Self { max, window: Mutex::default() }
     }
 
-    /// No share is too much.
+    /// Whether the limit is disabled.
     fn is_off(&self) -> bool {
         self.max >= 1.0
     }
 
-    /// A source here took in rows of a split.
+    /// Records rows read by a local source.
     pub(crate) fn read(&self, source: &str, of: &str, rows: u64, now_us: u64) {
         if !self.is_off() {
             let mut window = self.window.lock();
@@ -86,7 +85,7 @@ impl ErrorRatio {
         }
     }
 
-    /// Rows came from another process. Those that were read here have been counted.
+    /// Records rows received from another process, except those that were read, and so counted, here.
     pub(crate) fn arrived(&self, origin: &Origin, now_us: u64) {
         if !self.is_off() {
             let mut window = self.window.lock();
@@ -100,7 +99,7 @@ impl ErrorRatio {
         }
     }
 
-    /// Rows became dead letters. Returns the window's rows when the share of those that failed is above the limit.
+    /// Records failed rows. Returns the window's counts if the failure ratio exceeds the limit.
     pub(crate) fn failed(&self, records: impl Iterator<Item = Record>, now_us: u64) -> Option<FailureCount> {
         if self.is_off() {
             return None;
@@ -119,7 +118,7 @@ impl ErrorRatio {
 }
 
 impl ErrorRatio {
-    /// Rows that have failed since the start; none is counted where all may.
+    /// Rows that have failed since the start; 0 if the limit is disabled.
     pub(crate) fn ever_failed(&self) -> u64 {
         self.window.lock().ever_failed.count()
     }
@@ -127,19 +126,19 @@ impl ErrorRatio {
 
 #[derive(Debug, Default)]
 struct Window {
-    /// Rows that sources here took in.
+    /// Rows read by local sources.
     read: Rows,
     /// Splits that they read, with the second when they last did.
     here: HashMap<u64, u64, RandomState>,
     arrived: Records,
     failed: Records,
-    /// Nothing is forgotten here.
+    /// Never expires.
     ever_failed: Records,
     second: u64,
 }
 
 impl Window {
-    /// Forgets what is older than the window; returns the second that it is.
+    /// Expires entries older than the window and returns the current second.
     fn advance(&mut self, now_us: u64) -> u64 {
         let second = now_us / 1_000_000;
         if second > self.second {
@@ -177,12 +176,12 @@ impl Rows {
     }
 }
 
-/// Different records, with the second when each was first seen. When there are too many, every second one is dropped, and so are those that
-/// come later and would have been: by their identity, so that what is left is a fair sample.
+/// Distinct records, with the second when each was first seen. When there are too many, the sampling rate is
+/// halved, for later records too. Sampling is by record identity, so it is unbiased.
 #[derive(Debug, Default)]
 struct Records {
     seen: HashMap<Record, u64, RandomState>,
-    /// How often that was.
+    /// How many times the sampling rate was halved.
     thinned: u32,
 }
 

@@ -1,7 +1,7 @@
-//! Event time at a source: which rows are late, and the watermark of its splits.
+//! Event time at a source: late-row detection and per-split watermarks.
 //!
-//! A row is late if its event time is before the watermark that its split had just before the row: the running maximum
-//! of the split's event times less the allowed lateness. That depends on the order of rows in the split alone, not on
+//! A row is late if its event time is before its split's watermark just before the row: the split's running
+//! maximum event time minus the allowed lateness. This depends only on the order of rows in the split, not on
 //! batches or subtasks.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,11 +44,11 @@ pub(crate) fn times(rows: &RecordBatch, column: &str) -> Result<arrow::array::Ti
 pub(crate) struct EventTimes {
     settings: EventTime,
     splits: BTreeMap<Arc<str>, Split>,
-    /// Splits may come for as long as the source runs.
+    /// New splits may appear at any time.
     endless: bool,
-    /// When rows came last, of whatever split.
+    /// When any split last had rows.
     last_rows_us: u64,
-    /// The source has found nothing to read since the run began: what was idle before has nothing new.
+    /// The source has reported no data at least once in this run, so previously idle splits are still idle.
     looked: bool,
     watermark: Watermark,
 }
@@ -57,10 +57,10 @@ pub(crate) struct EventTimes {
 struct Split {
     max_us: Option<i64>,
     last_rows_us: u64,
-    /// It was idle when the run began, and has had no rows since.
+    /// It was idle when the run began and has had no rows since.
     rested: bool,
     done: bool,
-    /// As of the last look.
+    /// As of the last check.
     idle: bool,
 }
 
@@ -72,8 +72,8 @@ impl Split {
 }
 
 impl EventTimes {
-    /// Starts from restored positions, of which the splits in `idle` had had no rows for a while; `floor` is the watermark that the
-    /// task had committed.
+    /// Starts from restored positions. `idle` lists the splits that were idle; `floor` is the task's
+    /// committed watermark.
     pub(crate) fn new(
         settings: EventTime,
         (restored, idle): (&Positions, &BTreeSet<String>),
@@ -102,7 +102,7 @@ impl EventTimes {
         i64::try_from(self.settings.allowed_lateness_ms).unwrap_or(i64::MAX).saturating_mul(1000)
     }
 
-    /// Takes note of rows of one split; returns which of them are late, or `None` when none is.
+    /// Records rows of one split and returns which are late, or `None` if none is.
     ///
     /// # Errors
     /// If the event-time column is missing or has another type.
@@ -122,7 +122,7 @@ impl EventTimes {
             idle: false,
         });
         (state.last_rows_us, state.rested) = (now_us, false);
-        // It holds the others back until the source says, at the next look, that nothing follows.
+        // The split holds back the watermark until the source next reports it as done.
         state.done = false;
         self.last_rows_us = now_us;
         let mut max = state.max_us;
@@ -149,24 +149,24 @@ impl EventTimes {
         Ok(late.map(|mut bits| BooleanArray::new(bits.finish(), None)))
     }
 
-    /// Takes over which splits the source says are done, and forgets what this subtask does not read.
+    /// Updates which splits are done, and drops those that this subtask does not read.
     pub(crate) fn sync(&mut self, positions: &Positions, now_us: u64) {
         self.splits.retain(|id, _| positions.contains_key(id.as_ref()));
         for (id, state) in positions {
             let split =
                 self.splits.entry(Arc::from(id.as_str())).or_insert_with(|| Split::new(state, now_us));
             split.done = state.done;
-            // A source that remembers many files in one position knows their newest event time from earlier epochs.
+            // A position that covers many files carries their maximum event time from earlier epochs.
             split.max_us = split.max_us.max(state.event_time_max_us);
         }
     }
 
-    /// Nothing follows in any split.
+    /// Marks all splits as done.
     pub(crate) fn end(&mut self) {
         self.splits.values_mut().for_each(|split| split.done = true);
     }
 
-    /// Notes the maxima in the positions that go into a manifest.
+    /// Writes the maximum event times into the positions for a manifest.
     pub(crate) fn fill(&self, positions: &mut Positions) {
         for (id, state) in positions {
             if let Some(split) = self.splits.get(id.as_str()) {
@@ -175,13 +175,14 @@ impl EventTimes {
         }
     }
 
-    /// The source itself says how far event time has come, in splits without rows as well.
+    /// Applies a source-provided watermark, which also covers splits without rows.
     pub(crate) fn reach(&mut self, time_us: i64) {
         self.watermark = self.watermark.max(Watermark(time_us.saturating_sub(self.lateness_us())));
     }
 
-    /// The watermark over all splits; never goes back. `quiet` says that the source has found nothing to read. The flag says that the
-    /// subtask holds nobody back then: all its open splits are idle, or there is none and one may never come.
+    /// The watermark over all splits; never decreases. `quiet` means that the source found nothing to read.
+    /// The flag says that the subtask is then idle: all open splits are idle, or there is none and one may
+    /// never come.
     pub(crate) fn watermark(&mut self, now_us: u64, quiet: bool) -> (Watermark, bool) {
         let lateness = self.lateness_us();
         let idle_after = self.settings.idle_timeout_ms.map(|ms| ms.saturating_mul(1000));
@@ -201,7 +202,7 @@ impl EventTimes {
         (self.watermark, quiet && !holds && (open || self.endless || idle(self.last_rows_us)))
     }
 
-    /// Open splits that were idle at the last look.
+    /// Open splits that were idle at the last check.
     pub(crate) fn idle_splits(&self) -> BTreeSet<String> {
         self.splits.iter().filter(|(_, s)| s.idle).map(|(id, _)| id.to_string()).collect()
     }

@@ -1,6 +1,7 @@
-//! Runs a plan: tasks of sources, operators and sinks, joined by edges in credits, cut into epochs that commit.
+//! Runs a plan: source, operator and sink tasks, connected by edges with backpressure and checkpointed in
+//! epochs.
 //!
-//! The engine knows contracts (`conveyor_model`) and expressions, and names of neither connectors nor stores.
+//! The engine depends on `conveyor_model` traits and expressions, but on no specific connector or store.
 
 mod batch_size;
 mod build;

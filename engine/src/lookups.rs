@@ -1,8 +1,8 @@
-//! Lookup tables: loaded before a pipeline starts, refreshed in the background, read without waiting.
+//! Lookup tables: loaded before a pipeline starts, refreshed in the background, and read without blocking.
 //!
-//! A step asks once for an *index* over a table: a value that it builds itself from the table's rows (a hash map, say).
-//! On a refresh every index is built anew off the hot path; then all of them change at once, and a step sees the new
-//! version at its next batch. A refresh that fails keeps the old table.
+//! A step registers an *index* over a table: a value, such as a hash map, that it builds from the table's
+//! rows. A refresh rebuilds every index off the hot path and then swaps them all at once; a step sees the new
+//! version at its next batch. A failed refresh keeps the old table.
 
 mod keyed;
 
@@ -23,10 +23,10 @@ use tokio_util::sync::CancellationToken;
 
 pub use keyed::Keyed;
 
-/// One version of a table with what a step made of it.
+/// One version of a table, with a step's index over it.
 #[derive(Debug)]
 pub struct Indexed<I> {
-    /// Grows with every refresh, from 1.
+    /// Starts at 1 and increases with every refresh.
     pub version: u64,
     /// The whole table in one batch: the columns that are used.
     pub rows: RecordBatch,
@@ -34,7 +34,7 @@ pub struct Indexed<I> {
     pub index: I,
 }
 
-/// Gives the newest version of an index.
+/// A handle to the newest version of an index.
 #[derive(Debug)]
 pub struct IndexHandle<I>(Arc<RwLock<Arc<Indexed<I>>>>);
 
@@ -45,24 +45,24 @@ impl<I> Clone for IndexHandle<I> {
 }
 
 impl<I> IndexHandle<I> {
-    /// An index of rows that no refresher keeps.
+    /// Creates an index that is not refreshed in the background.
     pub(crate) fn new(rows: RecordBatch, index: I) -> Self {
         Self(Arc::new(RwLock::new(Arc::new(Indexed { version: 1, rows, index }))))
     }
 
-    /// Puts other rows in place of those that are there.
+    /// Replaces the rows and the index.
     pub(crate) fn set(&self, rows: RecordBatch, index: I) {
         let version = self.current().version + 1;
         *self.0.write() = Arc::new(Indexed { version, rows, index });
     }
 
-    /// The newest version; ask once a batch.
+    /// The newest version. Call it once per batch.
     pub fn current(&self) -> Arc<Indexed<I>> {
         self.0.read().clone()
     }
 }
 
-/// Builds an index of the next version and gives back the change to it, so that all indexes of a table change together.
+/// Builds the next version of an index and returns the swap, so that all indexes of a table change together.
 trait Rebuild: Send + Sync {
     fn rebuild(&self, version: u64, rows: &RecordBatch) -> Result<Box<dyn FnOnce() + Send>>;
     fn as_any(&self) -> &dyn Any;
@@ -123,7 +123,7 @@ impl Table {
 #[derive(Clone, Default)]
 pub struct LookupTables {
     tables: BTreeMap<String, Arc<Table>>,
-    /// Those that are asked by key, by name and key columns. They have no rows in `tables`.
+    /// Tables queried by key, by name and key columns. They have no rows in `tables`.
     keyed: BTreeMap<(String, Vec<String>), Keyed>,
 }
 
@@ -134,10 +134,10 @@ impl LookupTables {
         Self { tables, keyed: BTreeMap::new() }
     }
 
-    /// Opens the tables for these steps: loads them, unless their connector answers by the keys of all steps that use them.
+    /// Opens these steps' tables. A table is loaded unless its connector can query it by all used keys.
     ///
     /// # Errors
-    /// What the connector reports, with the table's name.
+    /// The connector's error, with the table's name.
     pub async fn open<'a>(
         lookups: &BTreeMap<String, LookupPlan>,
         steps: impl IntoIterator<Item = &'a LookupStep>,
@@ -161,12 +161,12 @@ impl LookupTables {
         Ok(all)
     }
 
-    /// Whether the table is here with its rows.
+    /// Whether the table is loaded.
     pub fn has(&self, table: &str) -> bool {
         self.tables.contains_key(table) && !self.keyed.keys().any(|(name, _)| name == table)
     }
 
-    /// The way to ask a table by the keys of this step, where it is not loaded.
+    /// The client for querying a table by this step's keys, if the table is not loaded.
     pub(crate) fn keyed(&self, step: &LookupStep) -> Option<Keyed> {
         self.keyed.get(&(step.table.clone(), keys_of(step))).cloned()
     }
@@ -179,8 +179,8 @@ impl LookupTables {
         Ok(self.table(table)?.state.lock().rows.clone())
     }
 
-    /// An index over a table. Subtasks that ask with the same `key` (what the index is over, in words) and the same
-    /// type share one.
+    /// Builds an index over a table. Subtasks that pass the same `key` (a description of the index) and type
+    /// share one.
     ///
     /// # Errors
     /// If the plan has no such table, or `build` fails on its rows.
@@ -202,10 +202,10 @@ impl LookupTables {
         Ok(IndexHandle(current))
     }
 
-    /// Puts new rows in a table's place: what a refresh does.
+    /// Replaces a table's rows, as a refresh does.
     ///
     /// # Errors
-    /// If the plan has no such table or an index cannot be built; the old rows stay then.
+    /// If the plan has no such table or an index cannot be built; the old rows are then kept.
     pub fn replace(&self, table: &str, rows: RecordBatch) -> Result<u64> {
         self.table(table)?.replace(rows)
     }
@@ -252,12 +252,12 @@ impl LookupTables {
     }
 }
 
-/// The table's columns that a step looks for.
+/// The table's key columns for a step.
 fn keys_of(step: &LookupStep) -> Vec<String> {
     step.on.iter().map(|(_, column)| column.clone()).collect()
 }
 
-/// The table by each of these keys; nothing if its connector does not answer by one of them.
+/// Opens the table for queries by each of these keys; returns nothing if the connector does not support one.
 async fn open_keyed(
     registry: &Registry,
     name: &str,
@@ -275,7 +275,7 @@ async fn open_keyed(
     Ok(all)
 }
 
-/// A table's connector, and what it is asked for.
+/// A table's connector and its request.
 fn asked<'r>(
     registry: &'r Registry,
     name: &str,

@@ -1,5 +1,5 @@
-//! A member: what one process runs of an incarnation. It recovers, waits for the others, runs its tasks, and publishes what
-//! is committed where that is its part.
+//! A member: one process's share of an incarnation. It recovers, waits for the other members, runs its tasks,
+//! and publishes committed epochs to the targets assigned to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,19 +54,19 @@ pub struct Portion {
     pub publishes: BTreeSet<String>,
     /// Whether it publishes the pipeline's dead letters.
     pub publishes_dead_letters: bool,
-    /// What tells the pipeline from those of the same name in other logs.
+    /// Distinguishes the pipeline from those with the same name in other logs.
     pub life: Life,
     /// Random id of this start, empty where the log has none.
     pub start: String,
-    /// All targets have the epoch that it starts from: nothing is to be published again, wherever the output is by now.
+    /// All targets have the starting epoch, so nothing is republished, even if the output has moved.
     pub settled: bool,
-    /// The newest version of stored forms that all know who may read what it leaves: state, ledgers, staged objects. See
+    /// The newest format version supported by all readers of its state, ledgers and staged objects. See
     /// [`conveyor_model::level`].
     pub level: u32,
 }
 
 impl Portion {
-    /// The part of a process that runs everything.
+    /// The assignment for a process that runs the whole pipeline.
     pub fn whole(plan: &Arc<Plan>, plan_version: u64, start: &Start) -> Self {
         Self {
             plan: plan.clone(),
@@ -89,28 +89,28 @@ impl Portion {
 }
 
 impl Portion {
-    /// This start, as stores and targets know it.
+    /// This start's identity for stores and targets.
     pub(crate) fn holder(&self) -> Holder {
         Holder { life: self.life.id.clone(), incarnation: self.incarnation, start: self.start.clone() }
     }
 }
 
-/// Where a member works, and how it is talked to.
+/// A member's runtime and control channels.
 pub struct Place {
     /// Where data tasks run.
     pub compute: tokio::runtime::Handle,
-    /// The control loop's word: the newest value counts.
+    /// Updates from the control loop; only the newest value matters.
     pub progress: watch::Receiver<Progress>,
-    /// The control loop's ear.
+    /// Reports to the control loop.
     pub reports: mpsc::UnboundedSender<Report>,
-    /// Ends the member at once.
+    /// Stops the member immediately.
     pub stop: CancellationToken,
 }
 
-/// Works until it is told to stop. What goes wrong is reported as [`Report::Failed`]; after that the member does nothing
-/// more. When this returns, its tasks have ended.
+/// Runs until it is stopped. An error is reported as [`Report::Failed`], after which the member does nothing
+/// more. All its tasks have ended when this returns.
 ///
-/// Called within a tokio runtime, which does the control work.
+/// Must be called within a tokio runtime, which does the control work.
 pub async fn work(
     part: Portion,
     components: EngineComponents,
@@ -204,9 +204,9 @@ impl Member {
         self.components.manifests.read(&self.part.plan.pipeline, &committed.manifest).await.map(Some)
     }
 
-    /// Publishes the epoch that we start from, if it is owed, under the plan that it was committed under. Where that is another one
-    /// than ours, no publisher of ours is opened yet: sinks of before, on whichever member, may write to the same targets until all
-    /// have recovered.
+    /// Publishes the starting epoch, if still pending, under the plan that committed it. If that is not the
+    /// current plan, our own publisher is not opened yet: the old sinks, on any member, may write to the same
+    /// targets until all members have recovered.
     async fn recover(&self, manifest: Option<&Manifest>) -> Result<Option<Publisher>> {
         let (part, components) = (&self.part, &self.components);
         if let (Some(manifest), Some(before)) = (manifest, &components.before) {
@@ -223,7 +223,7 @@ impl Member {
         Ok(Some(publisher))
     }
 
-    /// Opens what publishes, and refuses targets that are ahead of us.
+    /// Opens the publisher, rejecting targets whose ledger is ahead of the log.
     async fn publisher(&self) -> Result<Publisher> {
         let (part, components) = (&self.part, &self.components);
         let dlq = part.publishes_dead_letters.then(|| components.dlq.clone());
@@ -305,7 +305,7 @@ impl Member {
     }
 }
 
-/// A member at work.
+/// A running member.
 struct MemberTasks {
     shared: Arc<Shared>,
     tasks: Tasks,
@@ -314,7 +314,7 @@ struct MemberTasks {
 }
 
 impl MemberTasks {
-    /// Hands on the control loop's word, until something fails or the member is stopped.
+    /// Forwards control loop updates until something fails or the member is stopped.
     async fn watch(
         &mut self,
         progress: &mut watch::Receiver<Progress>,
@@ -332,7 +332,7 @@ impl MemberTasks {
                     let next = progress.borrow_and_update().clone();
                     if next.inject > injected {
                         injected = next.inject;
-                        // What changes from here on may miss the barrier, and is told anew.
+                        // Changes from here on may miss the barrier, so they must be reported again.
                         self.shared.changed.store(false, Relaxed);
                     }
                     self.inner.send_replace(next);
@@ -350,7 +350,8 @@ impl Drop for MemberTasks {
     }
 }
 
-/// Waits until the control loop says so; for ever once it is gone, since the member is about to be stopped then. Cancel-safe.
+/// Waits for a progress condition. Never returns once the control loop is gone, as a stop follows.
+/// Cancel-safe.
 async fn wait_for(
     progress: &mut watch::Receiver<Progress>,
     enough: impl FnMut(&Progress) -> bool,
@@ -361,14 +362,14 @@ async fn wait_for(
     }
 }
 
-/// Waits for news, for ever if there will be none. Cancel-safe.
+/// Waits for an update; never returns if the sender is gone. Cancel-safe.
 async fn changed(progress: &mut watch::Receiver<Progress>) {
     if progress.changed().await.is_err() {
         std::future::pending().await
     }
 }
 
-/// Waits for the publisher's failure, for ever if there is none at work. Cancel-safe.
+/// Waits for the publisher to fail; never returns if none is running. Cancel-safe.
 async fn joined(publishing: &mut Option<JoinHandle<Result<()>>>) -> Result<()> {
     match publishing {
         Some(handle) => handle.await.unwrap_or_else(|e| {

@@ -1,4 +1,4 @@
-//! What a running pipeline tells of itself: counters that tasks raise and anyone may read at any time.
+//! Metrics of a running pipeline: counters that tasks update and that can be read at any time.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -24,7 +24,7 @@ pub struct Metrics {
     nodes: Vec<Arc<NodeMetrics>>,
     edges: Vec<EdgeMetrics>,
     epoch: Arc<EpochMetrics>,
-    /// Of the member that counts here.
+    /// The failure monitor of the member that reports here.
     ratio: OnceLock<Arc<ErrorRatio>>,
     now_us: AtomicU64,
 }
@@ -54,7 +54,7 @@ impl Metrics {
         }
     }
 
-    /// Everything as it is now.
+    /// The current values.
     pub fn snapshot(&self) -> Snapshot {
         let now_us = self.now_us.load(Relaxed);
         let nodes: Vec<NodeSnapshot> = self.nodes.iter().map(|n| n.snapshot()).collect();
@@ -67,27 +67,27 @@ impl Metrics {
         }
     }
 
-    /// Brings ages up to date, in microseconds of the monotonic clock: nothing here reads one.
+    /// Sets the monotonic time, in microseconds, from which ages are computed. Metrics read no clock.
     pub fn set_now(&self, now_us: u64) {
         self.now_us.store(now_us, Relaxed);
     }
 
-    /// Takes the clock by which nodes wait.
+    /// Sets the clock that times the nodes' waits.
     pub(crate) fn set_clock(&self, clock: &Arc<dyn Clock>) {
         self.nodes.iter().for_each(|node| node.waits.set_clock(clock));
     }
 
-    /// What the node of this name waits for. A plan of before may have had nodes that are no more.
+    /// The waits of the named node, which may exist only in an earlier plan.
     pub(crate) fn waits(&self, node: &str) -> Waits {
         self.nodes.iter().find(|n| n.name == node).map_or_else(Waits::default, |node| node.waits.clone())
     }
 
-    /// Takes the monitor that knows which rows have failed.
+    /// Sets the monitor that counts failed rows.
     pub(crate) fn count_failed_by(&self, ratio: &Arc<ErrorRatio>) {
         self.ratio.get_or_init(|| ratio.clone());
     }
 
-    /// Rows that have failed, each once.
+    /// Number of distinct failed rows.
     pub(crate) fn failed_rows(&self) -> u64 {
         self.ratio.get().map_or(0, |ratio| ratio.ever_failed())
     }
@@ -121,12 +121,12 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Rows that all sources have taken in.
+    /// Total rows read by all sources.
     pub fn source_rows(&self) -> u64 {
         self.nodes.iter().filter(|n| n.kind == "source").map(|n| n.counters.rows_in).sum()
     }
 
-    /// Whether every source has looked and found nothing more to read.
+    /// Whether every source has found nothing more to read.
     pub fn sources_idle(&self) -> bool {
         self.nodes.iter().filter(|n| n.kind == "source").all(|n| n.idle)
     }
@@ -137,7 +137,7 @@ impl Snapshot {
 pub struct NodeSnapshot {
     /// Name in the plan.
     pub name: String,
-    /// What a source cannot read and has set aside.
+    /// Unreadable input that a source has skipped.
     pub aside: SetAside,
     /// `source`, `stage` or `sink`.
     pub kind: &'static str,
@@ -145,17 +145,17 @@ pub struct NodeSnapshot {
     pub counters: RowCounters,
     /// Watermark of its subtasks in this process.
     pub watermark: Option<Watermark>,
-    /// Bytes that a source is to read in all, where known.
+    /// Total bytes that a source has to read, if known.
     pub bytes_total: Option<u64>,
     /// Bytes of those that it has read.
     pub bytes_read: Option<u64>,
     /// Dead letters by code.
     pub rejected: BTreeMap<String, u64>,
-    /// A source of which every subtask has found nothing more to read when it last looked.
+    /// For a source: the last read of every subtask found no data.
     pub idle: bool,
     /// Whether any of its subtasks runs in this process.
     pub here: bool,
-    /// What keeps a source or sink from getting on: of several reasons the oldest.
+    /// Why a source or sink is stalled; the oldest reason if there are several.
     pub waits: Option<Wait>,
 }
 
@@ -174,11 +174,10 @@ pub struct EdgeSnapshot {
     pub credits_available: u64,
     /// Credit granted and not yet refunded, over all channels: what is left and what is in flight.
     pub window: u64,
-    /// Seconds that senders waited for credit, summed over channels: the edge with most is the slow one.
+    /// Backpressure: seconds spent waiting for credit, summed over channels. The slowest edge has the most.
     pub starved_seconds: f64,
 }
 
-/// Counters of one node.
 #[derive(Debug)]
 pub(crate) struct NodeMetrics {
     name: String,
@@ -198,7 +197,7 @@ pub(crate) struct NodeMetrics {
 #[derive(Debug)]
 struct SubtaskMetrics {
     watermark: AtomicI64,
-    /// It holds back no watermark.
+    /// It is idle and does not hold back the watermark.
     rests: AtomicBool,
     total: AtomicU64,
     read: AtomicU64,
@@ -235,12 +234,11 @@ impl NodeMetrics {
         }
     }
 
-    /// A subtask runs in this process.
+    /// Records that a subtask runs in this process.
     pub(crate) fn begin(&self, task: TaskId) {
         self.subtasks[task.subtask as usize].here.store(true, Relaxed);
     }
 
-    /// What its parts wait for.
     pub(crate) fn waits(&self) -> &Waits {
         &self.waits
     }
@@ -278,12 +276,12 @@ impl NodeMetrics {
         subtask.read.store(read, Relaxed);
     }
 
-    /// What a source subtask has set aside.
+    /// Records the input that a source subtask has skipped.
     pub(crate) fn aside(&self, task: TaskId, aside: &SetAside) {
         self.subtasks[task.subtask as usize].aside.lock().clone_from(aside);
     }
 
-    /// Says whether a source subtask's last look found nothing.
+    /// Records whether a source subtask's last read found no data.
     pub(crate) fn idle(&self, task: TaskId, idle: bool) {
         self.subtasks[task.subtask as usize].idle.store(idle, Relaxed);
     }
@@ -347,7 +345,6 @@ impl EdgeMetrics {
     }
 }
 
-/// Counters of one channel.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelMetrics {
     rows: AtomicU64,
@@ -356,7 +353,7 @@ pub(crate) struct ChannelMetrics {
     available: AtomicU64,
     in_flight: AtomicU64,
     starved_us: AtomicU64,
-    /// Start of the wait under way plus one, 0 for none.
+    /// Start of the current wait plus one; 0 for none.
     waiting_since: AtomicU64,
 }
 

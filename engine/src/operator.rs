@@ -1,7 +1,7 @@
-//! The seam between the runtime and the operators: what an operator is given, and what it may do with it.
+//! The interface between the runtime and the operators.
 //!
-//! An operator is synchronous and vectorized and never waits. The runtime owns channels, barriers and dead letters; an
-//! operator only says which rows go on, which fail and which are dropped on purpose.
+//! An operator is synchronous and vectorized and never blocks. The runtime owns channels, barriers and dead
+//! letters; an operator only decides which rows are emitted, which fail and which are filtered out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,34 +15,34 @@ use futures::future::BoxFuture;
 use crate::lookups::LookupTables;
 use crate::state::{Changes, MemoryBudget};
 
-/// A state as it was at a barrier, to be written down beside the rows that come next.
+/// A state snapshot taken at a barrier, to be serialized while processing continues.
 pub struct StateCopy(Box<dyn FnOnce() -> Result<Bytes> + Send>);
 
 impl StateCopy {
-    /// A state that `write` writes down.
+    /// A snapshot that `write` serializes.
     pub fn new(write: impl FnOnce() -> Result<Bytes> + Send + 'static) -> Self {
         Self(Box::new(write))
     }
 
-    /// Writes it down.
+    /// Serializes the snapshot.
     ///
     /// # Errors
-    /// When that is not possible.
+    /// If serialization fails.
     pub fn write(self) -> Result<Bytes> {
         (self.0)()
     }
 }
 
-/// What has to be there before an operator can take rows.
+/// Asynchronous work that must complete before an operator can process a batch.
 pub type Fetch = BoxFuture<'static, Result<()>>;
 
-/// One step of a chain, at work in one subtask.
+/// One step of a chain, running in one subtask.
 ///
-/// For every batch, `rows in + expanded = rows emitted + rows failed + filtered` must hold, summed over the life of the
-/// operator; what an operator holds back it must give out at the latest in [`Operator::on_end`].
+/// Over the operator's lifetime, `rows in + expanded = rows emitted + rows failed + filtered` must hold.
+/// Buffered rows must be emitted in [`Operator::on_end`] at the latest.
 pub trait Operator: Send {
-    /// What has to be fetched before the operator can take these rows: the one thing that rows wait for. Asked once more when it is there,
-    /// until there is nothing.
+    /// Returns a fetch that must complete before this batch is processed; an operator has no other way to
+    /// wait. Called again after each fetch until it returns `None`.
     ///
     /// # Errors
     /// As for `on_batch`.
@@ -50,10 +50,10 @@ pub trait Operator: Send {
         Ok(None)
     }
 
-    /// Takes rows. Synchronous, vectorized, never waits.
+    /// Processes a batch. Synchronous and vectorized; never blocks.
     ///
     /// # Errors
-    /// What no dead letter can stand for: the pipeline stops.
+    /// Failures that cannot become dead letters. They stop the pipeline.
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()>;
 
     /// Event time has advanced; called before the watermark itself is forwarded.
@@ -64,11 +64,11 @@ pub trait Operator: Send {
         Ok(())
     }
 
-    /// The pipeline drains: what still comes was on its way or held back. May be said more than once.
+    /// The pipeline is draining: remaining rows were already in flight or buffered. May be repeated.
     fn on_drain(&mut self) {}
 
-    /// Nothing follows in this run: gives out what is held back. After a drain the state is saved behind this, and the next run goes on
-    /// from it.
+    /// End of input for this run: emits buffered rows. After a drain, the state is saved after this call and
+    /// the next run resumes from it.
     ///
     /// # Errors
     /// As for `on_batch`.
@@ -76,27 +76,27 @@ pub trait Operator: Send {
         Ok(())
     }
 
-    /// The state as it is now, `None` for a stateless operator. Rows wait for this: what can be done later belongs into
+    /// Snapshots the state; `None` for a stateless operator. This blocks processing, so defer what you can to
     /// [`StateCopy`].
     fn snapshot(&mut self) -> Option<StateCopy> {
         None
     }
 
-    /// What has changed of the state since the last call, `None` for an operator whose state is written as a whole each time.
+    /// The changes since the last call; `None` if only full snapshots are supported.
     fn changes(&mut self) -> Option<Changes> {
         None
     }
 
-    /// Takes the snapshots of all earlier subtasks; the operator keeps the keys that belong to its own subtask. Of a state in parts this is the newest
-    /// one, which has the facts.
+    /// Restores from the snapshots of all previous subtasks, keeping this subtask's keys. For incremental
+    /// state each is the newest part, which carries the metadata.
     ///
     /// # Errors
-    /// `Corrupt` or `BadInput` when a snapshot cannot be read or has another form.
+    /// `Corrupt` or `BadInput` if a snapshot is unreadable or has a different format.
     fn restore(&mut self, _snapshots: &[Bytes]) -> Result<()> {
         Ok(())
     }
 
-    /// Takes another part of a state, each older than the one before.
+    /// Restores a further part of incremental state. Parts arrive newest first.
     ///
     /// # Errors
     /// As for `restore`.
@@ -104,7 +104,7 @@ pub trait Operator: Send {
         Ok(())
     }
 
-    /// All that was restored is in parts that go on being used: only what changes from here on is a change.
+    /// Marks the restored state as clean: its parts stay in use, so only later changes need saving.
     fn mark_clean(&mut self) {
         #[allow(deprecated, reason = "operators may implement either name")]
         self.is_saved();
@@ -114,31 +114,31 @@ pub trait Operator: Send {
     #[deprecated(note = "use `mark_clean`")]
     fn is_saved(&mut self) {}
 
-    /// How long the task is to wait before it takes the next batch; barriers are served meanwhile.
+    /// How long the task should wait before the next batch. Barriers are still handled meanwhile.
     fn delay(&self) -> Option<Duration> {
         None
     }
 }
 
-/// Stable id and name of a step: state and dead letters are found by the id.
+/// A step's stable id, which identifies its state and dead letters, and its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StepInfo {
     /// Stable id.
     pub id: Arc<str>,
-    /// Name shown to people.
+    /// Display name.
     pub name: Arc<str>,
 }
 
-/// Failing rows of one step's input; one error a row.
+/// Failed rows of a step's input, with one error per row.
 #[derive(Debug, Clone)]
 pub struct Failed {
-    /// The failing rows alone.
+    /// Only the failed rows.
     pub rows: Batch,
     /// `errors.len() == rows.num_rows()`.
     pub errors: Vec<RowError>,
 }
 
-/// Takes what an operator makes of its input.
+/// Collects an operator's output.
 #[derive(Debug, Default)]
 pub struct Emitter {
     batches: Vec<Batch>,
@@ -149,17 +149,17 @@ pub struct Emitter {
 }
 
 impl Emitter {
-    /// Hands rows on. Empty batches are left out.
+    /// Emits rows. Empty batches are dropped.
     pub fn emit(&mut self, batch: Batch) {
         if !batch.is_empty() {
             self.batches.push(batch);
         }
     }
 
-    /// Gives up rows of the step's input, with one error a row.
+    /// Fails rows of the step's input, with one error per row.
     ///
     /// # Panics
-    /// If the two differ in length: the operator has lost track of its rows.
+    /// If the lengths differ, which is a bug in the operator.
     pub fn fail(&mut self, rows: Batch, errors: Vec<RowError>) {
         assert_eq!(rows.num_rows(), errors.len(), "every failing row needs one error");
         if !errors.is_empty() {
@@ -167,8 +167,8 @@ impl Emitter {
         }
     }
 
-    /// Gives the whole input back, untouched, to be handed in again in two halves: what it would make is too much at
-    /// once. Nothing else may have been said of its rows.
+    /// Returns the whole input unprocessed, to be retried in two halves because its output would be too
+    /// large. None of its rows may have been emitted, failed or counted.
     pub fn give_back(&mut self, batch: Batch) {
         self.given_back = Some(batch);
     }
@@ -178,7 +178,7 @@ impl Emitter {
         self.filtered += rows;
     }
 
-    /// Counts rows added by making several of one: `k` rows of one row add `k - 1`.
+    /// Counts rows added by expansion: turning one row into `k` adds `k - 1`.
     pub fn expanded(&mut self, rows: u64) {
         self.expanded += rows;
     }
@@ -204,7 +204,7 @@ impl Emitter {
     }
 }
 
-/// What operators are built with.
+/// The context for building operators.
 #[derive(Clone)]
 pub struct BuildContext<'a> {
     /// This subtask's number.
@@ -213,10 +213,10 @@ pub struct BuildContext<'a> {
     pub parallelism: u32,
     /// The lookup tables, loaded.
     pub lookups: &'a LookupTables,
-    /// Turns references into secrets.
+    /// Resolves secret references.
     pub secrets: &'a dyn Secrets,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Room for what each step remembers by key.
+    /// Memory budget for keyed state.
     pub room: MemoryBudget,
 }

@@ -1,5 +1,5 @@
-//! Operators: one kind of step, one file. All are synchronous and vectorized; [`build`] makes one from its step,
-//! [`build_chain`] a row of them, with a filter and the projection behind it as one.
+//! Operators, one file per kind of step. All are synchronous and vectorized. [`build`] creates one from its
+//! step; [`build_chain`] creates a sequence, fusing each filter with a following projection.
 
 mod cast;
 mod compute;
@@ -41,8 +41,8 @@ const EXTENSIONS: &[(&str, Build)] = &[
 /// Builds the operator of a step.
 ///
 /// # Errors
-/// `BadInput` if the step's expressions or settings do not fit its input; `plan-mismatch` if its output is not what the
-/// operator makes, which is a plan of another version.
+/// `BadInput` if the step's expressions or settings do not fit its input; `plan-mismatch` if the planned
+/// output differs from the operator's, as with a plan from another version.
 pub fn build(step: &Step, context: &BuildContext<'_>) -> Result<Box<dyn Operator>> {
     Ok(match &step.op {
         Op::Filter { expr } => Box::new(filter::Filter::new(step, expr)?),
@@ -77,8 +77,8 @@ pub fn build(step: &Step, context: &BuildContext<'_>) -> Result<Box<dyn Operator
 
 /// Builds the operators of a node's steps, in order.
 ///
-/// A filter and the projection that follows it become one operator under the filter's id (a projection fails no row and
-/// has no state), so that columns which nobody wants are not gathered.
+/// A filter and a following projection are fused under the filter's id (a projection is stateless and fails
+/// no rows), so that unused columns are never copied.
 ///
 /// # Errors
 /// As for [`build`].
@@ -100,7 +100,7 @@ pub fn build_chain(steps: &[Step], context: &BuildContext<'_>) -> Result<Vec<(St
     Ok(chain)
 }
 
-/// An expression of the plan that does not compile: with the step that has it.
+/// The error for a step's expression that does not compile.
 fn compile_error(step: &Step, error: ExprError) -> Error {
     let made = Error::bad_input(error.code, error.message).at(&step.name);
     match error.help {
@@ -109,7 +109,7 @@ fn compile_error(step: &Step, error: ExprError) -> Error {
     }
 }
 
-/// A plan that this operator cannot follow.
+/// The error for a plan that this operator cannot execute.
 fn plan_error(step: &Step, message: impl Into<String>) -> Error {
     Error::runtime("plan-mismatch", message).at(&step.name).help("make the plan again with this version")
 }

@@ -1,15 +1,15 @@
-//! What a key is, and which subtask it belongs to.
+//! Hash partitioning: key encoding, and the assignment of keys to subtasks.
 //!
-//! Keys are equal where SQL calls their values equal: minus zero is zero, and all NaN are one ([`conveyor_model::floats`]). Beyond that
-//! null is a value like others.
+//! Keys are equal when SQL considers their values equal: -0.0 equals 0.0 and all NaNs are equal
+//! ([`conveyor_model::floats`]). In addition, null is treated as an ordinary value.
 //!
-//! The hash is taken over the row encoding of the key, so that a restart, another process and an operator's own state
-//! agree on it: the same columns of the same types give the same number on every machine and in every version.
+//! The hash covers the key's row encoding, so restarts, other processes and operator state all agree on it:
+//! the same values of the same types hash alike on every machine and in every version.
 //!
-//! The function is fixed here, in full, for that reason: a library's may change with its version or with the processor.
-//! A key's length and then its bytes, taken as little-endian words of 8 with zeros behind the last, are folded in with
-//! `h = fold((h ^ word) * K)`, where `fold` is the upper half of the 128-bit product xor the lower, and the result goes
-//! through the finalizer of MurmurHash3.
+//! The function is defined here because a library's hash may vary by version or processor. The key's length
+//! and then its bytes, as zero-padded little-endian 8-byte words, are mixed in with `h = fold((h ^ word) *
+//! K)`, where `fold` xors the halves of the 128-bit product. The result goes through the MurmurHash3
+//! finalizer.
 
 use std::sync::Arc;
 
@@ -27,13 +27,13 @@ pub fn hash_key(key: &[u8]) -> u64 {
         hash = fold(hash ^ u64::from_le_bytes(*word));
     }
     if !rest.is_empty() {
-        // Not through a buffer: loading what was just stored in smaller parts stalls the processor.
+        // Avoid a buffer here: a wide load after narrow stores stalls the processor.
         hash = fold(hash ^ rest.iter().rfold(0, |last, byte| last << 8 | u64::from(*byte)));
     }
     finish(hash)
 }
 
-/// Digits of pi, as good as any that nobody has chosen.
+/// Digits of pi, as an arbitrary constant.
 const SEED: u64 = 0x243f_6a88_85a3_08d3;
 const K: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -90,10 +90,10 @@ impl KeyEncoder {
         self.encode_columns(&columns)
     }
 
-    /// The keys that these columns hold, which are the key columns in their order.
+    /// Encodes keys given as the key columns, in order.
     ///
     /// # Errors
-    /// If they are of other types.
+    /// If they have other types.
     pub fn encode_columns(&self, columns: &[ArrayRef]) -> Result<Rows> {
         let columns: Vec<ArrayRef> = columns.iter().map(canonical).collect();
         self.converter
@@ -101,7 +101,7 @@ impl KeyEncoder {
             .map_err(|e| Error::runtime("key-encode", "the key columns cannot be encoded").because(e))
     }
 
-    /// What makes columns of encoded keys again.
+    /// The converter that decodes keys back into columns.
     pub fn converter(&self) -> &Arc<RowConverter> {
         &self.converter
     }

@@ -1,4 +1,4 @@
-//! What follows a commit: dead letters and sinks make the epoch visible, in order, as often as it takes.
+//! Publishes committed epochs to the dead-letter queue and the sinks, in order and with retries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use crate::member::Portion;
 use crate::metrics::Metrics;
 use crate::staging::Rows;
 
-/// Applies committed epochs to the targets that are this member's part.
+/// Applies committed epochs to the targets assigned to this member.
 pub(crate) struct Publisher {
-    /// Only where it is this member's part.
+    /// Only if this member publishes the dead letters.
     dlq: Option<Arc<dyn DeadLetterQueue>>,
     incarnation: Incarnation,
     life: Life,
-    /// Files of dead letters may be joined: all processes find letters in joined files.
+    /// Dead-letter files may be compacted, because all processes can read compacted files.
     joins: bool,
     /// The last epoch before the pipeline was reset.
     since: Epoch,
-    /// What older incarnations left among the staged dead letters was deleted.
+    /// Staged dead letters left by older incarnations have been deleted.
     swept: bool,
     sinks: Vec<Target>,
 }
@@ -44,12 +44,11 @@ struct Target {
 }
 
 impl Target {
-    /// Delays between tries of one call.
     fn backoff(&self) -> Backoff {
         Backoff::new(self.retry).told(self.waits.place())
     }
 
-    /// Applies this sink's part of a committed epoch, as often as it takes.
+    /// Applies this sink's part of a committed epoch, with retries.
     async fn publish(&mut self, manifest: &Manifest) -> Result<()> {
         let staged: Vec<StagedRef> = manifest
             .tasks
@@ -112,11 +111,11 @@ pub(crate) fn context(
 }
 
 impl Publisher {
-    /// Opens the committers of the sinks of the nodes `share` of a plan, which need not be the one that the member runs; `dlq` is
-    /// there if the dead letters are its part, too.
+    /// Opens committers for the sink nodes `share` of a plan, which need not be the running one. `dlq` is set
+    /// if this member also publishes the dead letters.
     ///
     /// # Errors
-    /// When a target cannot be reached even after retries.
+    /// If a target is unreachable even after retries.
     pub(crate) async fn open(
         plan: &Plan,
         share: &BTreeSet<String>,
@@ -154,7 +153,6 @@ impl Publisher {
         Ok(Self { dlq, incarnation: part.incarnation, life, joins, since, swept: false, sinks: targets })
     }
 
-    /// Whether nothing is this member's part.
     pub(crate) fn has_nothing_to_do(&self) -> bool {
         self.dlq.is_none() && self.sinks.is_empty()
     }
@@ -197,7 +195,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// Takes the targets for this start, before anything is written to them.
+    /// Claims the targets for this start, before anything is written to them.
     ///
     /// # Errors
     /// `Fenced` if one of them belongs to a pipeline of another log.
@@ -214,10 +212,10 @@ impl Publisher {
         Ok(())
     }
 
-    /// The same for targets that have a ledger, tried once.
+    /// Claims only the targets that have a ledger, without retries.
     ///
     /// # Errors
-    /// What the first target reports that does not answer, or that belongs to others.
+    /// The error of the first target that is unreachable or has another owner.
     pub(crate) async fn claim_known(&mut self, by: &Holder) -> Result<()> {
         for target in self.sinks.iter_mut().filter(|_| !by.life.is_empty()) {
             if target.committer.ledger().await?.is_some() {
@@ -242,7 +240,7 @@ impl Publisher {
             }
             pass(failpoints::PUBLISH_DEAD_LETTERS_AFTER)?;
         }
-        // Side by side: a target that is slow or away holds up none of the others.
+        // Concurrently, so that a slow or unavailable target does not delay the others.
         try_join_all(self.sinks.iter_mut().map(|target| target.publish(manifest))).await?;
         self.sweep(manifest).await;
         if let Some(dlq) = self.dlq.as_ref().filter(|_| self.joins && !dead.is_empty())
@@ -253,9 +251,9 @@ impl Publisher {
         pass(failpoints::PUBLISHED)
     }
 
-    /// Deletes dead letters that were staged and never committed. Epochs are committed and published in order: once one of
-    /// this incarnation is published, none of an older one is waited for, and the last epoch of all leaves nothing of our
-    /// own to wait for either.
+    /// Deletes dead letters that were staged but never committed. Epochs are published in order, so once one
+    /// of this incarnation is published no older incarnation's is pending; after the final epoch, none of our
+    /// own is either.
     async fn sweep(&mut self, manifest: &Manifest) {
         let ours = manifest.incarnation == self.incarnation;
         let Some(dlq) = self.dlq.as_ref().filter(|_| ours && (!self.swept || manifest.finished)) else {

@@ -1,4 +1,4 @@
-//! What every node gets back from the committed epoch.
+//! Restores positions, watermarks and operator state from the committed epoch.
 
 use std::collections::BTreeMap;
 
@@ -16,22 +16,22 @@ use crate::staging::is_rows;
 use crate::start_watermarks::StartWatermarks;
 use crate::state::is_part;
 
-/// Some of the changes of a step's state, in objects that are sorted by key.
+/// A sorted run of state changes, stored as one or more objects.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
-    /// Bytes of its records in memory, about.
+    /// Approximate in-memory size of its records.
     pub(crate) size: u64,
     /// In the order of their keys.
     pub(crate) objects: Vec<StateRef>,
 }
 
-/// The key in an ack of a part of a step's state: which run, counted from the newest one, and which object of it. The last object of the newest run has the
-/// step's own id, as a state has that is one object.
+/// The ack key of a state object, from its run (counted from the newest) and its index in the run. The last
+/// object of the newest run uses the plain step id, as a full snapshot does.
 pub(crate) fn part_key(step: &str, age: usize, number: usize) -> String {
     format!("{step}#{age:06}.{number:06}")
 }
 
-/// What [`part_key`] was made of.
+/// The inverse of [`part_key`].
 fn parse_part(key: &str) -> Option<(&str, usize)> {
     let (step, place) = key.rsplit_once('#')?;
     let (age, number) = place.split_once('.')?;
@@ -39,11 +39,11 @@ fn parse_part(key: &str) -> Option<(&str, usize)> {
     (is_number(age) && is_number(number)).then_some((step, age.parse().ok()?))
 }
 
-/// What one subtask has left of a step's state.
+/// One subtask's saved state for a step.
 #[derive(Debug)]
 struct Saved {
     subtask: u32,
-    /// How many subtasks there were; 0 where it is another pipeline's.
+    /// The parallelism at the time; 0 if the state is from another pipeline.
     of: u32,
     head: (StateRef, Bytes),
     /// All other objects, by the age of their run and in order.
@@ -72,14 +72,14 @@ impl Saved {
     fn runs(&self) -> Vec<Run> {
         let mut runs = self.parts.clone();
         runs.entry(0).or_default().push(self.head.0.clone());
-        // Compressed, they are about half as long.
+        // Compression roughly halves their size.
         let run =
             |objects: Vec<StateRef>| Run { size: 2 * objects.iter().map(|o| o.bytes).sum::<u64>(), objects };
         runs.into_values().rev().map(run).collect()
     }
 }
 
-/// What nodes and steps get back.
+/// The state to restore.
 #[derive(Debug, Default)]
 pub(crate) struct StartState {
     positions: BTreeMap<String, Positions>,
@@ -95,7 +95,7 @@ pub(crate) fn steps_here(part: &Portion) -> impl Iterator<Item = &Step> {
 }
 
 impl StartState {
-    /// Reads the state that a manifest refers to and this member needs, less what its version of the plan leaves behind.
+    /// Reads the state that this member needs from a manifest, except what its plan version discards.
     ///
     /// # Errors
     /// `Corrupt` if a state object is damaged.
@@ -134,8 +134,8 @@ impl StartState {
         Ok(all)
     }
 
-    /// Takes the keys that the `dedupe` steps of another pipeline's epoch knew. Nothing else of it: rows that a step holds
-    /// back, positions and watermarks are that pipeline's own.
+    /// Seeds `dedupe` keys from another pipeline's epoch. Its buffered rows, positions and watermarks are not
+    /// copied.
     async fn seed(&mut self, part: &Portion, components: &EngineComponents) -> Result<()> {
         let Some(seed) = &components.seed else { return Ok(()) };
         let steps = steps_here(part).filter(|s| s.op.properties().seeds_replay);
@@ -153,11 +153,11 @@ impl StartState {
         self.positions.get(node).cloned().unwrap_or_default()
     }
 
-    /// Gives the steps of a subtask back what they remembered. Returns, by step, the runs that stay as they are: where there are as many subtasks as before, each
-    /// goes on from its own. In any other case a step's first state is written anew.
+    /// Restores a subtask's steps. Returns, by step, the stored runs that stay in use: with unchanged
+    /// parallelism each subtask keeps its own. Otherwise the first checkpoint rewrites the state.
     ///
     /// # Errors
-    /// `Corrupt` if an object is damaged; what a step reports.
+    /// `Corrupt` if an object is damaged, or the step's error.
     pub(crate) async fn give(
         &self,
         chain: &mut Chain,

@@ -19,14 +19,15 @@ use crate::runtime::Compute;
 /// How often ages in the metrics are brought up to date.
 const METRICS_EVERY: Duration = Duration::from_millis(100);
 
-/// Runs a plan: fences earlier starts, goes on from the committed epoch, commits and publishes epochs, and returns when
-/// the pipeline has finished, was drained or was stopped. A job that had finished before reads what is new since then.
+/// Runs a plan: fences earlier starts, resumes from the committed epoch, commits and publishes epochs, and
+/// returns when the pipeline has finished, drained or stopped. A finished job reads only what is new.
 ///
-/// Called within a multi-threaded tokio runtime, which does the control work; data tasks run on threads of their own.
+/// Must be called within a multi-threaded tokio runtime, which does the control work; data tasks get their
+/// own threads.
 ///
 /// # Errors
-/// The first thing that stops the pipeline, with its place. Nothing uncommitted is published, and the next run goes on
-/// from the committed epoch.
+/// The first fatal error, with its location. Nothing uncommitted is published, and the next run resumes from
+/// the committed epoch.
 pub async fn run(
     plan: Arc<Plan>,
     plan_version: u64,
@@ -129,7 +130,7 @@ impl Run {
         }
     }
 
-    /// What a run has committed that neither finished nor was drained.
+    /// The summary of a run that neither finished nor drained.
     fn summary(&self, started_us: u64, driver: &Driver) -> Summary {
         let now_us = self.components.clock.monotonic_us();
         self.metrics.set_now(now_us);

@@ -1,19 +1,19 @@
-//! The compute runtime: threads for data tasks alone, so that commits and credits never wait behind a busy kernel.
+//! The compute runtime: threads just for data tasks, so a busy kernel never delays commits or credits.
 
 use conveyor_model::{Error, Result};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Stack of a thread: writers and readers follow columns by recursion, and those may nest [`conveyor_model::nested::MAX_LEVELS`] deep.
+/// Stack size. Readers and writers recurse into columns up to [`conveyor_model::nested::MAX_LEVELS`] deep.
 pub const STACK: usize = 8 << 20;
 
-/// A runtime of its own that can be dropped within another one.
+/// A dedicated runtime that can be dropped from within another one.
 pub struct Compute(Option<Runtime>, Handle);
 
 impl Compute {
     /// Starts `threads` worker threads (at least one).
     ///
     /// # Errors
-    /// If the system gives no threads.
+    /// If threads cannot be spawned.
     pub fn start(threads: usize) -> Result<Self> {
         // A simulation has one thread.
         if conveyor_model::simulation::on() {

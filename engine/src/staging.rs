@@ -1,6 +1,7 @@
-//! Rows that sinks keep until their epoch is committed: objects in the store of operators' state.
+//! Stages sink rows in the state store until their epoch commits.
 //!
-//! An epoch's manifest names them as it names state, so that they stay for as long as it can be published, and are cleaned up with it.
+//! The epoch's manifest lists them like state objects, so they are retained while it can be published and are
+//! cleaned up with it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use conveyor_model::sink::Staging;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result, TaskId};
 
-/// How references to such rows begin; behind it stands the object as JSON.
+/// Prefix of a staged-rows reference; the object reference follows as JSON.
 const MARK: &str = "staged-rows:";
 
 /// Keeps the rows of one subtask of a sink.
@@ -28,13 +29,13 @@ pub(crate) struct Rows {
     pub(crate) task: TaskId,
 }
 
-/// The objects that staged rows lie in, as a manifest names them among the state of steps.
+/// The objects that hold staged rows, keyed for the manifest's state map.
 pub(crate) fn objects(staged: &[StagedRef]) -> BTreeMap<String, StateRef> {
     let all = staged.iter().filter_map(object);
     all.map(|object| (format!("{MARK}{}", object.key), object)).collect()
 }
 
-/// Whether a name among the state of steps means staged rows.
+/// Whether a key in the state map refers to staged rows.
 pub(crate) fn is_rows(step: &str) -> bool {
     step.starts_with(MARK)
 }
@@ -69,7 +70,7 @@ impl Staging for Rows {
     }
 }
 
-/// The columns stay where they are in `bytes`.
+/// Zero-copy: the columns point into `bytes`.
 fn read(mut bytes: Buffer) -> Result<Vec<RecordBatch>, ArrowError> {
     let (mut decoder, mut rows) = (StreamDecoder::new(), Vec::new());
     while let Some(batch) = decoder.decode(&mut bytes)? {

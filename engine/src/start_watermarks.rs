@@ -1,7 +1,7 @@
-//! From which watermark each task goes on after a restart.
+//! Restores each task's watermark after a restart.
 //!
-//! A task has the watermark that it had at the barrier. Where that is not known, as after an edit of the plan or with another number
-//! of subtasks, and where it stood still although its inputs had gone on, it has the one that its inputs had together.
+//! A task resumes with its watermark at the barrier. If that is unknown (after a plan edit or a change of
+//! parallelism) or lagged behind its inputs, the task gets the combined watermark of its inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub(crate) struct StartWatermarks {
     idle: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// A watermark, and whether it holds back that of the next tasks.
+/// A watermark, and whether it holds back downstream tasks.
 type Mark = (Watermark, bool);
 
 fn combined(marks: impl Iterator<Item = Mark>) -> Mark {
@@ -25,11 +25,11 @@ fn combined(marks: impl Iterator<Item = Mark>) -> Mark {
 }
 
 impl StartWatermarks {
-    /// What the tasks of `plan` take up of a manifest, less the sources in `forgotten`.
+    /// Restores the watermarks of `plan` from a manifest, except for the sources in `forgotten`.
     pub(crate) fn of(manifest: &Manifest, plan: &Plan, forgotten: &BTreeSet<String>) -> Self {
         let mut all = Self::default();
         if manifest.finished {
-            // What a job reads that had finished may be older than what it had read before.
+            // A finished job that runs again may read rows older than those it read before.
             return all;
         }
         let newest = manifest.tasks.iter().filter_map(|t| t.ack.watermark).max().unwrap_or(Watermark::MIN);
@@ -76,7 +76,7 @@ impl StartWatermarks {
         self.tasks.get(&task).map_or(Watermark::MIN, |(watermark, _)| *watermark)
     }
 
-    /// Open splits of a source that had had no rows for a while.
+    /// A source's open splits that were idle.
     pub(crate) fn idle_splits(&self, node: &str) -> BTreeSet<String> {
         self.idle.get(node).cloned().unwrap_or_default()
     }
@@ -102,8 +102,8 @@ impl Saved<'_> {
     }
 }
 
-/// Whether a source task was idle. Older manifests do not say so, and the watermark may have stood still because of that: then it is one
-/// that had no rows in the epoch, and has no open split or lies further behind than its idle timeout.
+/// Whether a source task was idle. Older manifests omit this, which could stall the watermark. There, a task
+/// is idle if it had no rows in the epoch and has no open split or lags by more than its idle timeout.
 fn is_idle(ack: &TaskAck, node: &Node, mode: Mode, newest: Watermark) -> bool {
     if let Some(idle) = &ack.idle {
         return idle.task;

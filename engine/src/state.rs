@@ -1,20 +1,20 @@
-//! Keyed state: what a step remembers by key, in memory as far as there is room and on disk beyond that.
+//! Keyed state: a step's key-value store, held in memory and spilled to disk beyond its budget.
 //!
-//! This is the seam that stateful steps are built on: `dedupe` is one, windows and joins are to be others.
+//! Stateful steps such as `dedupe` build on it.
 //!
 //! ```text
 //!   step ── get, put, remove ──► KeyedState ── log and table in memory ── runs on disk
 //!                                    │ changes, at a barrier
 //!                                    ▼
-//!              task::keeper ── a part of what has changed ──► object store ◄── old parts are joined
+//!                  uploader ── one part per checkpoint ──► object store ◄── old parts are compacted
 //! ```
 //!
-//! A checkpoint holds what has changed since the one before; the keeper (`task/keeper.rs`) knows which parts make up the whole. Of a key that
-//! stands in several parts the newest record counts, also one that says that it was removed.
+//! Checkpoints are incremental, and each task's uploader tracks which parts make up the whole state. If a key
+//! occurs in several parts the newest record wins, even if it is a tombstone.
 //!
-//! **What a value may expire by.** A step may let go of keys whose values are of no use any more ([`KeyedState::retain`], `Keep`) without removing them
-//! one by one. An older record of such a key may come back from disk or from a part. So a value may only expire if all that the key had
-//! before has expired, too, and the step has to look at that when it reads one.
+//! **Expiry.** A step may drop expired keys in bulk ([`KeyedState::retain`], `Keep`) without tombstones. An
+//! older record of such a key may then reappear from disk or from a part. So a value may expire only if all
+//! earlier values of its key have too, and the step must check for expiry when it reads.
 
 mod budget;
 mod disk;
@@ -43,16 +43,16 @@ use table::Table;
 
 use crate::partition::hash_key;
 
-/// Tables that the keys are spread over: what has to be done to one of them at once takes little time.
+/// Number of shards that keys are spread over, which keeps any operation on a whole shard short.
 pub const SHARDS: usize = 64;
-/// Keys that [`KeyedState::warm`] looks ahead.
+/// Number of keys that [`KeyedState::warm`] prefetches.
 pub const WARM_KEYS: usize = 64;
-/// The tables of a smaller state stay in the processor's cache.
+/// Below this size the tables fit in the CPU cache.
 const CACHED_BYTES: usize = 8 << 20;
-/// Files of one shard that are looked through for a key before some are joined.
+/// Number of files per shard above which some are compacted.
 const RUNS: usize = 6;
 
-/// Values by key, both bytes.
+/// A map from byte keys to byte values.
 pub struct KeyedState {
     shards: Vec<Shard>,
     memory: usize,
@@ -69,12 +69,12 @@ struct Shard {
 #[derive(Clone)]
 struct OnDisk {
     run: Arc<Run>,
-    /// A checkpoint has it.
+    /// Included in a checkpoint.
     saved: bool,
 }
 
 impl KeyedState {
-    /// No keys yet.
+    /// Creates an empty state.
     pub fn new(budget: MemoryBudget) -> Self {
         Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), memory: 0, budget: budget.reserve() }
     }
@@ -88,8 +88,8 @@ impl KeyedState {
         Ok(self.shards[shard_of(hash)].get(hash, key)?.flatten())
     }
 
-    /// Says which keys come next; the first [`WARM_KEYS`] count. Their cache misses then overlap, so that a large state is about as fast
-    /// as a small one.
+    /// Prefetches the first [`WARM_KEYS`] upcoming keys. Overlapping their cache misses makes a large state
+    /// about as fast as a small one.
     pub fn warm<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         if self.memory < CACHED_BYTES {
             return;
@@ -100,10 +100,10 @@ impl KeyedState {
         }
     }
 
-    /// Gives a key a value.
+    /// Sets a key's value.
     ///
     /// # Errors
-    /// If the disk does not take what memory has no room for.
+    /// If spilling to disk fails.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         self.write(hash_key(key), key, Some(value))
     }
@@ -116,7 +116,8 @@ impl KeyedState {
         self.write(hash_key(key), key, None)
     }
 
-    /// Takes a record of a checkpoint, unless the key has a newer one: parts are read from the newest to the oldest. Returns whether it was taken.
+    /// Loads a checkpointed record unless the key has a newer one; parts load newest first. Returns whether
+    /// it was used.
     ///
     /// # Errors
     /// As for [`KeyedState::put`].
@@ -137,12 +138,12 @@ impl KeyedState {
         if self.budget.is_exceeded(self.memory as u64) { self.spill() } else { Ok(()) }
     }
 
-    /// Bytes of memory that the keys take.
+    /// Memory used, in bytes.
     pub fn memory(&self) -> usize {
         self.memory
     }
 
-    /// Lets go of the keys of these shards, out of [`SHARDS`], whose value is not to be kept; `keep` is asked once for each key.
+    /// Drops the keys in these of the [`SHARDS`] whose value `keep` rejects. Tests each key once.
     ///
     /// # Errors
     /// If the disk cannot be read or written.
@@ -159,7 +160,7 @@ impl KeyedState {
             }
             let saved = runs.iter().all(|r| r.saved);
             let mut stays = |key: &[u8], value: Option<&[u8]>| {
-                // What memory knows is newer, and was asked for already.
+                // A record in memory is newer and has already been checked.
                 table.get(hash_key(key), key).is_none() && value.map_or(!saved, &mut *keep)
             };
             let compacted = Run::write(&folder, &mut Merge::new(readers(runs)?), &mut stays)?;
@@ -168,7 +169,7 @@ impl KeyedState {
         Ok(())
     }
 
-    /// All records, those that say that a key was removed among them, in no order.
+    /// Visits all records, including tombstones, in no particular order.
     ///
     /// # Errors
     /// If the disk cannot be read.
@@ -190,7 +191,7 @@ impl KeyedState {
         Ok(())
     }
 
-    /// Takes all that there is for saved.
+    /// Marks the whole state as saved.
     pub fn mark_clean(&mut self) {
         for shard in &mut self.shards {
             shard.table.mark_clean();
@@ -204,8 +205,8 @@ impl KeyedState {
         self.mark_clean();
     }
 
-    /// What has changed since the last call, or since [`KeyedState::save`], with facts that are no keys. What is not to be kept is left out,
-    /// also where parts are joined later.
+    /// The changes since the last call or [`KeyedState::save`], with metadata. Expired values are omitted,
+    /// both now and in later compactions.
     pub(crate) fn changes(
         &mut self,
         layout: &Arc<Layout>,
@@ -223,7 +224,7 @@ impl KeyedState {
         Changes::new(layout.clone(), facts, keep, pieces, runs)
     }
 
-    /// Brings the largest table to disk.
+    /// Spills the largest table to disk.
     fn spill(&mut self) -> Result<()> {
         let folder = Folder(self.budget.folder());
         let Some(shard) = self.shards.iter_mut().max_by_key(|shard| shard.table.size()) else {
@@ -249,7 +250,7 @@ fn readers(runs: &[OnDisk]) -> Result<Vec<Box<dyn Sorted>>> {
 }
 
 impl Shard {
-    /// What is known of a key: nothing, that it was removed, or its value.
+    /// Looks up a key: `None` if unknown, `Some(None)` for a tombstone.
     fn get(&self, hash: u64, key: &[u8]) -> Result<Option<Option<Cow<'_, [u8]>>>> {
         if let Some(record) = self.table.get(hash, key) {
             return Ok(Some(record.value.map(Cow::Borrowed)));
@@ -262,7 +263,8 @@ impl Shard {
         Ok(None)
     }
 
-    /// Joins files if there are many. Those that no checkpoint has wait until one has them, or it would get the others again.
+    /// Compacts files if there are many. Unsaved files wait for a checkpoint, which would otherwise re-upload
+    /// the rest.
     fn compact(&mut self, folder: &Folder) -> Result<()> {
         let fresh = self.runs.iter().take_while(|run| !run.saved).count();
         let sizes: Vec<u64> = self.runs[fresh..].iter().rev().map(|run| run.run.len()).collect();
@@ -275,9 +277,9 @@ impl Shard {
     }
 }
 
-/// Which of several parts, given by size from the oldest to the newest, are to be joined: all from this one on. None while there are at most
-/// `most`. Each byte is written anew a few times at most, since one part is joined with others only once they are not much smaller together; and
-/// what is left is each time larger than all that is newer, so that there are few.
+/// Size-tiered compaction: given part sizes, oldest first, returns the index from which to compact, or `None`
+/// for at most `most` parts. A part is included only once the newer ones together approach its size, so each
+/// byte is rewritten only a few times. Each remaining part exceeds all newer ones together, so there are few.
 pub(crate) fn oldest_to_compact(sizes: &[u64], most: usize) -> Option<usize> {
     if sizes.len() <= most {
         return None;

@@ -27,7 +27,6 @@ use tokio::sync::{mpsc, watch};
 use crate::config::Config;
 use crate::error_ratio::ErrorRatio;
 
-/// What all tasks of a member share.
 pub(crate) struct Shared {
     pub(crate) plan: Arc<Plan>,
     pub(crate) incarnation: Incarnation,
@@ -43,14 +42,14 @@ pub(crate) struct Shared {
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) ratio: Arc<ErrorRatio>,
     pub(crate) uncommitted: AtomicU64,
-    /// Something has happened since the last barrier that the next epoch would commit, and the control loop knows.
+    /// There is something for the next epoch to commit, and the control loop has been notified.
     pub(crate) changed: AtomicBool,
     /// Event-time column by source name.
     pub(crate) event_times: BTreeMap<String, String>,
 }
 
 impl Shared {
-    /// Tells the control loop. When it is gone, so is this task soon.
+    /// Reports to the control loop. If that is gone, this task is about to be cancelled.
     pub(crate) fn report(&self, report: Report) {
         if self.reports.send(report).is_err() {
             tracing::debug!("the control loop has ended before a task");
@@ -62,7 +61,7 @@ impl Shared {
         self.uncommitted.load(Relaxed) >= self.config.max_uncommitted_bytes
     }
 
-    /// Says that there is something for the next epoch: told once until the next barrier.
+    /// Reports that there is something to commit, at most once per barrier.
     pub(crate) fn touch(&self) {
         if !self.changed.load(Relaxed) && !self.changed.swap(true, Relaxed) {
             self.report(Report::Changed);

@@ -1,4 +1,4 @@
-//! The tasks of a member as it sees them: they end by an error, a panic, or because they were told to.
+//! Supervises a member's tasks, which end by error, panic or cancellation.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tracing::Instrument as _;
 
 use crate::build::Task;
 
-/// How long tasks may take to end once they are told to.
+/// Grace period for cancelled tasks.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// All tasks at work.
+/// All running tasks.
 pub(crate) struct Tasks {
     set: JoinSet<Result<()>>,
     names: HashMap<Id, String>,
@@ -24,7 +24,6 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Starts tasks on a runtime.
     pub(crate) fn spawn(tasks: Vec<(TaskId, Task)>, plan: &Plan, on: &Handle) -> Self {
         let mut all = Self { set: JoinSet::new(), names: HashMap::new(), cancel: CancellationToken::new() };
         for (id, task) in tasks {
@@ -32,7 +31,8 @@ impl Tasks {
             let node = &plan.node(id.node).name;
             let span =
                 tracing::error_span!("task", pipeline = %plan.pipeline, step = %node, subtask = id.subtask);
-            // A task that is cancelled is dropped where it waits: its incarnation is over, nothing of it counts.
+            // A cancelled task is dropped at its await point: its incarnation is over, so its work is
+            // discarded.
             let handle = all.set.spawn_on(
                 async move {
                     let ended = match task {
@@ -50,7 +50,7 @@ impl Tasks {
         all
     }
 
-    /// Waits for ever, or for the first task that fails; then ends the others and returns the cause. Cancel-safe.
+    /// Waits for the first task to fail, then stops the others and returns the cause. Cancel-safe.
     pub(crate) async fn failure(&mut self) -> Error {
         loop {
             let Some(joined) = self.set.join_next_with_id().await else {
@@ -62,7 +62,6 @@ impl Tasks {
         }
     }
 
-    /// Ends all tasks.
     pub(crate) async fn stop(&mut self) {
         self.cancel.cancel();
         let all = async { while self.set.join_next().await.is_some() {} };
@@ -72,7 +71,7 @@ impl Tasks {
         }
     }
 
-    /// A task that lost its neighbour is only the echo of what happened to the neighbour.
+    /// Finds the root cause: a task that lost its neighbour only reflects the neighbour's failure.
     async fn cause(&mut self, first: Error) -> Error {
         self.cancel.cancel();
         if first.code() != GONE {

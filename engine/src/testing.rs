@@ -1,4 +1,4 @@
-//! A world in memory for tests: a clock, a log, stores, sources and sinks that remember across runs.
+//! In-memory test doubles: a clock, a log, stores, sources and sinks that persist across runs.
 
 pub(crate) mod connectors;
 pub(crate) mod feeds;
@@ -60,7 +60,6 @@ pub(crate) fn numbers_at(source: &str, split: &str, ids: Range<i64>, time_us: fn
     Batch::new(batch, Origin::new(source.into(), split.into(), rows))
 }
 
-/// The ids of a batch.
 pub(crate) fn ids(batch: &Batch) -> Vec<i64> {
     batch.rows().column(0).as_primitive::<Int64Type>().values().to_vec()
 }
@@ -94,7 +93,6 @@ impl Operator for KeepEven {
     }
 }
 
-/// Doubles ids.
 pub(crate) struct Double;
 
 impl Operator for Double {

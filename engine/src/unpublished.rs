@@ -1,5 +1,5 @@
-//! What an earlier version of the plan has committed and may not have published yet. That is done under that version: the current one
-//! may have other sinks, or the same ones with other targets.
+//! Publishes an epoch that an earlier plan version committed but may not have published. This uses the
+//! earlier plan, since the current one may have different sinks or targets.
 
 use std::collections::BTreeSet;
 
@@ -43,8 +43,8 @@ pub(crate) async fn publish(
     }
 }
 
-/// Lets the targets of `before` to which sinks of now may go on writing note of what plan they are, where nothing is owed to them. They may
-/// be gone since, and then there is nothing to note.
+/// When nothing is pending, lets the targets of `before` that current sinks may keep writing to record their
+/// plan. Targets that no longer exist are ignored.
 pub(crate) async fn note(
     before: &PreviousPlan,
     part: &Portion,
@@ -67,7 +67,7 @@ pub(crate) async fn note(
     }
 }
 
-/// Nodes of `before` whose sinks are this member's: those that it publishes now, by the sink's name. The first member has the rest.
+/// This member's sink nodes in `before`: those it publishes now, by sink name. Member 0 takes the rest.
 fn share(before: &Plan, part: &Portion) -> BTreeSet<String> {
     let mine = |sink: &SinkPlan| match sinks(&part.plan).find(|(_, now)| now.name == sink.name) {
         Some((node, _)) => part.publishes.contains(&node.name),
@@ -76,8 +76,8 @@ fn share(before: &Plan, part: &Portion) -> BTreeSet<String> {
     sinks(before).filter(|(_, sink)| mine(sink)).map(|(node, _)| node.name.clone()).collect()
 }
 
-/// The plan of before with the settings of now, as new credentials, for sinks that still write the same target. `None` if all are the
-/// same.
+/// The previous plan with current settings, such as new credentials, for sinks whose target is unchanged.
+/// `None` if nothing differs.
 fn renewed(before: &Plan, now: &Plan, registry: &Registry) -> Option<Plan> {
     let mut plan = before.clone();
     let mut changed = false;

@@ -1,4 +1,4 @@
-//! Delays between tries of something that is unavailable.
+//! Retry backoff for unavailable systems.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind};
 
-/// Delays between tries of something that is unavailable: exponential, within the bounds of a [`Retry`].
+/// Exponential backoff within the limits of a [`Retry`] policy.
 #[derive(Debug)]
 pub struct Backoff {
     policy: RetryPolicy,
@@ -17,7 +17,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Before the first try.
+    /// Creates a backoff for this policy.
     pub fn new(retry: Retry) -> Self {
         let policy =
             RetryPolicy::new(Duration::from_millis(retry.base_ms), Duration::from_millis(retry.max_ms));
@@ -29,21 +29,21 @@ impl Backoff {
         }
     }
 
-    /// As long as it takes.
+    /// A backoff that retries indefinitely.
     pub fn patient() -> Self {
         Self::new(Retry { max_retries: u32::MAX, base_ms: 100, max_ms: 5_000 })
     }
 
-    /// Tells there why it waits, until something works.
+    /// Reports the reason for each wait to `waiting`, until an attempt succeeds.
     #[must_use]
     pub fn told(self, waiting: Waiting) -> Self {
         Self { waiting: Some(waiting), ..self }
     }
 
-    /// How long to wait before the next try.
+    /// The delay before the next attempt.
     ///
     /// # Errors
-    /// The error again when there is no next try: it is of another kind than `Unavailable`, or there were enough.
+    /// Returns the error itself if it is not `Unavailable` or the retries are exhausted.
     pub fn after(&mut self, error: Error) -> Result<Duration, Error> {
         if error.kind() != Kind::Unavailable || self.tries >= self.max_retries {
             return Err(error);
@@ -56,7 +56,7 @@ impl Backoff {
         Ok(self.policy.delay(self.tries - 1))
     }
 
-    /// Something worked: the next failure starts over.
+    /// Resets the backoff after a success.
     pub fn reset(&mut self) {
         self.tries = 0;
         if let Some(waiting) = &self.waiting {

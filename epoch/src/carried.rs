@@ -1,5 +1,5 @@
-//! Restored splits of sources whose positions are not whole: the first release did not ask for those that a subtask has not opened yet.
-//! Its sidecars, and connectors that were written for it, leave them out, and would read them again.
+//! Carries restored splits forward for sources whose positions are incomplete. Sidecars and connectors of the
+//! first release omit splits that a subtask has not opened yet, which would otherwise be read again.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::start::Start;
 pub(crate) struct Carried(BTreeMap<String, Positions>);
 
 impl Carried {
-    /// Those of the committed epoch, less what `version` of the plan leaves behind.
+    /// The committed epoch's positions, except those that plan `version` discards.
     pub(crate) fn new(start: &Start, plan: &Plan, version: u64) -> Self {
         let mut all: BTreeMap<String, Positions> = BTreeMap::new();
         let Some(manifest) = &start.manifest else { return Self(all) };
@@ -26,8 +26,8 @@ impl Carried {
         Self(all)
     }
 
-    /// Gives the first subtask of each such source what none of its subtasks names. Where all say that their positions are whole, they
-    /// are the only truth.
+    /// Adds the splits that no subtask reports to the source's first subtask. If all subtasks report complete
+    /// positions, nothing is added.
     pub(crate) fn complete(&self, plan: &Plan, acks: &mut [TaskAck]) {
         for node in plan.nodes.iter().filter(|n| matches!(n.input, NodeInput::Source(_))) {
             let mut of_node: Vec<&mut TaskAck> = acks.iter_mut().filter(|a| a.task.node == node.id).collect();
@@ -41,7 +41,7 @@ impl Carried {
                         .extend(left.into_iter().map(|(split, state)| (split.clone(), state.clone())));
                 }
             }
-            // Only the control loop has to know it.
+            // The flag is only for the control loop.
             of_node.iter_mut().for_each(|ack| ack.whole = false);
         }
     }

@@ -1,7 +1,7 @@
-//! The conservation law, checked before every commit: no row is lost or made up, in a node or on an edge.
+//! Row conservation, checked before every commit: no node or edge loses or invents rows.
 //!
-//! Each row has one end: it went out, is a dead letter, or was dropped on purpose. One that fails on a branch while others take it has become
-//! two there, one for the dead letter and one that goes on, and is counted as such.
+//! Every row is emitted, becomes a dead letter, or is filtered out. A row that fails on one branch but
+//! continues on another counts as two.
 
 use std::collections::BTreeMap;
 

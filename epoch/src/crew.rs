@@ -1,4 +1,4 @@
-//! Who works on an incarnation: its members, and what is expected of them.
+//! The members of an incarnation, and their progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ use conveyor_model::{Epoch, TaskId};
 pub struct Crew {
     /// How many there are.
     pub members: u32,
-    /// Those that publish committed epochs: the committers of sinks and the dead letters are theirs.
+    /// The members that publish committed epochs to sinks or to the dead-letter queue.
     pub publishers: BTreeSet<Member>,
-    /// They run already: the control loop takes over from another one.
+    /// They are already running: this control loop is taking over from another.
     pub running: bool,
 }
 
@@ -25,7 +25,7 @@ pub fn tasks(plan: &Plan) -> impl Iterator<Item = (TaskId, bool)> + '_ {
     })
 }
 
-/// What the members have said so far.
+/// What the members have reported so far.
 #[derive(Debug)]
 pub(crate) struct Roll {
     recovered: BTreeSet<Member>,
@@ -35,7 +35,6 @@ pub(crate) struct Roll {
 }
 
 impl Roll {
-    /// Nothing said yet; `committed` is what was committed before.
     pub(crate) fn new(crew: &Crew) -> Self {
         let all: BTreeSet<Member> = if crew.running { (0..crew.members).collect() } else { BTreeSet::new() };
         Self {
@@ -55,7 +54,7 @@ impl Roll {
         self.running.insert(member);
     }
 
-    /// Whether a publisher of ours is further than before.
+    /// Records a published epoch; returns whether one of our publishers advanced.
     pub(crate) fn publish(&mut self, member: Member, epoch: Epoch) -> bool {
         match self.published.get_mut(&member) {
             Some(newest) if *newest < epoch => {

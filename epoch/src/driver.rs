@@ -25,15 +25,15 @@ use crate::metrics::EpochMetrics;
 use crate::start::{self, Start};
 use crate::{End, EpochComponents, GONE, Settings};
 
-/// How long a member that lost its neighbour waits to be told why.
+/// How long to wait for the root cause after a member reports a lost neighbour.
 const ECHO_WITHIN: Duration = Duration::from_secs(1);
 
 /// The members' end of a control loop.
 #[derive(Clone)]
 pub struct Handle {
-    /// What the members have to know: the newest value counts.
+    /// Updates for the members; only the newest value matters.
     pub progress: watch::Receiver<Progress>,
-    /// What the members say. A report that holds still may be repeated.
+    /// Reports from the members. A report that is still valid may be repeated.
     pub reports: mpsc::UnboundedSender<Report>,
 }
 
@@ -50,10 +50,10 @@ pub struct Driver {
     roll: Roll,
     progress: watch::Sender<Progress>,
     reports: mpsc::UnboundedReceiver<Report>,
-    /// Reports that came while one of another kind was waited for.
+    /// Reports received while waiting for one of another kind.
     backlog: VecDeque<Report>,
     committed: Option<Committed>,
-    /// The last epoch before the pipeline began anew.
+    /// The last epoch before the pipeline was reset.
     forgotten: Option<Epoch>,
     /// Begun by an earlier control loop of this incarnation.
     pending: Option<Epoch>,
@@ -68,18 +68,18 @@ pub struct Driver {
     state: State,
 }
 
-/// What changes from report to report.
+/// State that reports update.
 #[derive(Default)]
 struct State {
     /// Source tasks that have not ended.
     reading: BTreeSet<TaskId>,
     /// All source tasks.
     sources: BTreeSet<TaskId>,
-    /// Source tasks that have told upstream of an epoch.
+    /// The epoch that each source task has acknowledged upstream.
     acknowledged: BTreeMap<TaskId, Epoch>,
     /// A source was stopped before its end.
     cut_short: bool,
-    /// Something has happened that the next epoch would commit.
+    /// There is something for the next epoch to commit.
     changed: bool,
     /// Rows sent by edge, from the acks of the epoch under way.
     sent: BTreeMap<TaskId, Vec<(usize, u64)>>,
@@ -166,11 +166,11 @@ impl Driver {
         self.state.epochs
     }
 
-    /// Waits until all members have recovered and run, then drives epochs until everything has ended. Dropping the future is
-    /// how an incarnation is left at once.
+    /// Waits until all members have recovered and are running, then drives epochs to the end. Drop the future
+    /// to abandon the incarnation immediately.
     ///
     /// # Errors
-    /// The first thing that stops the pipeline.
+    /// The first fatal error.
     pub async fn drive(&mut self, drain: CancellationToken) -> Result<End> {
         self.assemble(&drain).await?;
         if let Some(pending) = self.pending.take() {
@@ -191,7 +191,7 @@ impl Driver {
                 biased;
                 report = self.reports.recv() => self.on_report(there(report)).await?,
                 () = drain.cancelled(), if !draining => self.drain(),
-                // An epoch without anything new would write a manifest and a log entry to say so.
+                // Skip empty epochs, which would still write a manifest and a log entry.
                 _ = ticks.tick(), if self.state.changed && self.coordinator.is_idle() => {
                     self.feed(Event::Due).await?;
                 }
@@ -210,7 +210,7 @@ impl Driver {
         })
     }
 
-    /// Waits for the members: nobody starts before everybody has recovered, and no epoch begins before everybody runs.
+    /// Startup barrier: no member starts until all have recovered, and no epoch begins until all are running.
     async fn assemble(&mut self, drain: &CancellationToken) -> Result<()> {
         while !self.roll.are_running() {
             if self.roll.have_recovered() && !self.progress.borrow().start {
@@ -235,7 +235,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Takes a report while something is waited for: what changes no epoch at once, the rest when its time comes.
+    /// Handles a report during a wait: immediately if it affects no epoch, otherwise by queueing it.
     async fn note(&mut self, report: Report) -> Result<()> {
         match report {
             Report::Published { member, epoch } => self.published(member, epoch).await,
@@ -283,7 +283,7 @@ impl Driver {
         }
     }
 
-    /// A member that lost its neighbour is only the echo of what happened there, which another member may still tell.
+    /// Finds the root cause. A lost neighbour is only a symptom, and another member may yet report why.
     async fn cause(&mut self, first: Error) -> Error {
         if first.code() != GONE {
             return first;
@@ -312,7 +312,7 @@ impl Driver {
         }
     }
 
-    /// Gives the coordinator an event and does what it decides, and what it decides on that, until it is content.
+    /// Feeds an event to the coordinator and executes its actions, repeating with their results.
     async fn feed(&mut self, event: Event) -> Result<()> {
         let mut todo: VecDeque<Action> = self.coordinator.on(event).into();
         while let Some(action) = todo.pop_front() {
@@ -329,7 +329,7 @@ impl Driver {
     async fn execute(&mut self, action: Action) -> Result<Option<Event>> {
         match action {
             Action::Begin => {
-                // What changes from here on may miss the barrier, and calls for another epoch.
+                // Changes from here on may miss the barrier and need another epoch.
                 self.state.changed = false;
                 self.begin().await.map(Some)
             }
@@ -351,7 +351,7 @@ impl Driver {
                 self.abort(epoch, &why).await?;
                 Ok(Some(Event::Aborted(epoch)))
             }
-            // The commit itself has told the members.
+            // The commit has already notified the members.
             Action::Publish(_) => Ok(None),
             Action::Degrade(why) => {
                 // The log itself goes back to `Running` with the next commit.
@@ -371,7 +371,7 @@ impl Driver {
         let command =
             Command::BeginEpoch { pipeline: self.plan.pipeline.clone(), incarnation: self.incarnation };
         let epoch = match self.propose(command).await? {
-            // Pending already under our own token: an answer to an earlier try was lost.
+            // Already pending under our own token: the response to an earlier attempt was lost.
             Outcome::Begun(epoch) | Outcome::Refused(Refusal::EpochPending(epoch)) => epoch,
             other => return Err(refused("a new epoch", &other)),
         };
@@ -397,7 +397,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Proposes a command, as long as it takes. Callers cope with an answer that was lost.
+    /// Proposes a command, retrying indefinitely. Callers must tolerate a lost response.
     async fn propose(&mut self, command: Command) -> Result<Outcome> {
         let mut backoff = Backoff::patient();
         loop {
@@ -440,7 +440,7 @@ impl Driver {
     }
 }
 
-/// A report from the queue. When no member holds its end any more, all of them have gone without a word.
+/// Unwraps a received report. A closed queue means that all members have vanished.
 fn there(report: Option<Report>) -> Report {
     report.unwrap_or_else(|| {
         Report::Failed(Error::runtime("members-gone", "all members of the incarnation are gone"))

@@ -23,10 +23,10 @@ pub(crate) const MANIFEST_AFTER: &str = "epoch-manifest-after";
 pub(crate) const COMMIT_AFTER: &str = "epoch-committed-not-published";
 pub(crate) const CLEANED_UP: &str = "epoch-clean-up-after";
 
-/// Passes a crash point. Armed with `return`, it answers as a system that is down.
+/// Passes a crash point. When armed with `return`, it fails like an unavailable system.
 ///
 /// # Errors
-/// `Unavailable`, only when armed so.
+/// `Unavailable`, only when armed that way.
 #[cfg(feature = "failpoints")]
 pub fn pass(name: &'static str) -> Result<()> {
     use conveyor_model::{Error, Kind};

@@ -1,5 +1,5 @@
-//! Whose objects lie in the store under a pipeline's name. Names and numbers begin anew in each log, so that another log would take
-//! this one's epochs for old ones of its own, and delete them.
+//! Tracks which log owns the objects stored under a pipeline's name. Names and numbers restart in each log,
+//! so another log would mistake this one's epochs for its own old ones and delete them.
 
 use conveyor_model::life::Holder;
 use conveyor_model::log::PipelineState;
@@ -9,17 +9,18 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 /// Code of the error that refuses a pipeline of another log.
 const TAKEN: &str = "store-taken";
 
-/// Whether the log with this state has made the start `newest`, or has gone on from it.
+/// Whether the log with this state made the start `newest` or descends from it.
 fn is_ours(newest: &Holder, state: &PipelineState) -> bool {
     let known = (newest.incarnation == state.incarnation && newest.start == state.start)
         || newest.incarnation < state.incarnation;
     newest.life == state.life && known
 }
 
-/// Refuses a pipeline whose objects in the store are another log's, before anything is written. `state` is what its own log says.
+/// Rejects a pipeline whose stored objects belong to another log, before anything is written. `state` is from
+/// its own log.
 ///
 /// # Errors
-/// `Fenced` with code `store-taken`; what the store reports.
+/// `Fenced` with code `store-taken`, or the store's error.
 pub async fn check_holder(
     manifests: &dyn Manifests,
     pipeline: &PipelineId,
@@ -31,10 +32,10 @@ pub async fn check_holder(
     }
 }
 
-/// Takes the pipeline's objects for the start that `state` knows as the newest. A log without lives takes nothing.
+/// Claims the pipeline's objects for the newest start in `state`. A log without life ids claims nothing.
 ///
 /// # Errors
-/// As for [`check_holder`], if another log was faster.
+/// As for [`check_holder`], if another log won the race.
 pub(crate) async fn hold(
     manifests: &dyn Manifests,
     pipeline: &PipelineId,

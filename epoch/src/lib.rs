@@ -1,7 +1,7 @@
-//! The life of a pipeline's epochs, from begin to clean-up: one control loop, for `run` and for the routers.
+//! The control loop that drives a pipeline's epochs from begin to clean-up, shared by `run` and the routers.
 //!
-//! It knows the log, the manifests and what members report; where the members run is not its affair. Which order things
-//! have is fixed in `docs/adr/0001-one-commit-point.md`.
+//! It works with the log, the manifests and member reports, and does not know where members run. The order of
+//! operations is specified in `docs/adr/0001-one-commit-point.md`.
 
 mod backoff;
 mod carried;
@@ -32,41 +32,41 @@ pub use hold::check_holder;
 pub use metrics::{Durations, EpochMetrics, EpochSnapshot};
 pub use start::{Start, read};
 
-/// Why a pipeline has finished.
+/// The reason recorded for a finished pipeline.
 pub const FINISHED: &str = "all rows are committed and published";
 
-/// Code of a task's or a member's error when its neighbour is gone: only the echo of what happened to the neighbour.
+/// The error code of a task or member that lost its neighbour: a symptom of the neighbour's failure.
 pub const GONE: &str = "edge-closed";
 
-/// How an incarnation ended, short of an error.
+/// How an incarnation ended without an error.
 #[derive(Debug)]
 pub enum End {
     /// All sources have ended and everything is committed and published.
     Finished,
-    /// The sources were told to stop; everything that they had read is committed and published.
+    /// The sources were stopped; everything that they had read is committed and published.
     Drained,
     /// As `Drained`, because too many rows fail.
     Paused(Error),
 }
 
-/// The parts of the world that the control loop touches.
+/// The external dependencies of the control loop.
 #[derive(Clone)]
 pub struct EpochComponents {
-    /// What is agreed.
+    /// The replicated log.
     pub log: Arc<dyn Log>,
-    /// Where epochs' manifests lie.
+    /// Storage for epoch manifests.
     pub manifests: Arc<dyn Manifests>,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
 }
 
 /// Settings of the control loop.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// An epoch that takes longer is given up; its rows go into the next one. `None` follows the pipeline's checkpoint
-    /// interval, see [`Settings::timeout`].
+    /// An epoch that takes longer is aborted and its rows carry over. `None` derives it from the checkpoint
+    /// interval; see [`Settings::timeout`].
     pub epoch_timeout: Option<Duration>,
-    /// Committed manifests that are kept.
+    /// Number of committed manifests to retain.
     pub keep_manifests: usize,
 }
 
@@ -76,14 +76,14 @@ impl Default for Settings {
     }
 }
 
-/// Least time that an epoch gets where nothing else is set: barriers and uploads wait for whatever is slow.
+/// Minimum default epoch timeout, since barriers and uploads wait for the slowest component.
 const LEAST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Checkpoint intervals after which an epoch is given up, where they are longer than that.
+/// Default epoch timeout in checkpoint intervals, if that is longer.
 const TIMEOUT_INTERVALS: u32 = 10;
 
 impl Settings {
-    /// Time that an epoch of a pipeline with this checkpoint interval gets: what is set, or else ten intervals, a minute at
-    /// least. A process that hangs without losing its lease holds the pipeline up for so long.
+    /// The epoch timeout for this checkpoint interval: the configured value, or ten intervals but at least a
+    /// minute. A process that hangs without losing its lease stalls the pipeline for this long.
     pub fn timeout(&self, interval: Duration) -> Duration {
         self.epoch_timeout.unwrap_or_else(|| LEAST_TIMEOUT.max(interval.saturating_mul(TIMEOUT_INTERVALS)))
     }

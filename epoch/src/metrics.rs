@@ -1,8 +1,8 @@
-//! Counters of a pipeline's epochs, that anyone may read at any time.
+//! Metrics of a pipeline's epochs, readable at any time.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Longest times of the buckets that durations are counted in, in seconds. There is one bucket more, for what took longer.
+/// Upper bounds of the duration histogram's buckets, in seconds. One more bucket holds the overflow.
 const BOUNDS: [f64; 13] = [0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 60.0, 300.0];
 
 /// Counters of epochs.
@@ -28,19 +28,19 @@ pub struct EpochSnapshot {
     pub age_seconds: f64,
     /// Seconds from the barrier to the commit of the last one.
     pub last_duration_seconds: f64,
-    /// The same of all epochs committed by this process.
+    /// The same duration for all epochs committed by this process.
     pub durations: Durations,
-    /// Epochs given up.
+    /// Aborted epochs.
     pub failures: u64,
 }
 
 /// How long epochs took, as a histogram.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Durations {
-    /// All together, in seconds.
+    /// The sum of all durations, in seconds.
     pub seconds: f64,
-    /// Longest time of each bucket in seconds, and the epochs that took as long at most and did not fit into the bucket before.
-    /// The last bucket has all that took longer: its time is `f64::MAX`.
+    /// Each bucket's upper bound in seconds, and its non-cumulative count of epochs. The last bucket's bound
+    /// is `f64::MAX`.
     pub buckets: Vec<(f64, u64)>,
 }
 
@@ -65,7 +65,7 @@ impl EpochMetrics {
         self.failures.fetch_add(1, Relaxed);
     }
 
-    /// Everything as it is at `now_us` of the monotonic clock.
+    /// The values at monotonic time `now_us`.
     pub fn snapshot(&self, now_us: u64) -> EpochSnapshot {
         EpochSnapshot {
             committed: self.committed.load(Relaxed),

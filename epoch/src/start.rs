@@ -15,7 +15,7 @@ use crate::hold::{check_holder, hold};
 pub struct Start {
     /// Our fencing token.
     pub incarnation: Incarnation,
-    /// The plan, as the log names it.
+    /// The log's reference to the plan.
     pub plan: Option<ManifestRef>,
     /// The committed epoch, if there is one.
     pub committed: Option<Committed>,
@@ -27,7 +27,7 @@ pub struct Start {
     pub manifest: Option<Manifest>,
     /// An epoch that another control loop of this incarnation began and did not end.
     pub pending: Option<Epoch>,
-    /// What tells the pipeline from those of the same name in other logs.
+    /// Distinguishes the pipeline from those with the same name in other logs.
     pub life: Life,
     /// Random id of this start, empty where the log has none.
     pub id: String,
@@ -36,11 +36,13 @@ pub struct Start {
 }
 
 impl Start {
-    /// Fences everybody else and reads the committed epoch. `assignment` says who runs what, opaque here.
+    /// Fences all earlier incarnations and reads the committed epoch. `assignment` is the task placement,
+    /// opaque here.
     ///
     /// # Errors
-    /// `BadInput` if the log does not know the pipeline; `Fenced` if another plan version is current or another start
-    /// comes in between; `Fenced` with code `store-taken` if the store has it from another log; `Corrupt` if the manifest is damaged.
+    /// `BadInput` if the log does not know the pipeline; `Fenced` if another plan version is current, another
+    /// start intervenes, or (code `store-taken`) the stored objects belong to another log; `Corrupt` if the
+    /// manifest is damaged.
     pub async fn fence(
         plan: &Plan,
         version: u64,
@@ -50,7 +52,7 @@ impl Start {
         Self::fence_because(plan, version, components, assignment, "").await
     }
 
-    /// The same with the reason for the new start, which the pipeline's history keeps.
+    /// Like `fence`, with a reason for the pipeline's history.
     ///
     /// # Errors
     /// As for [`Start::fence`].
@@ -65,11 +67,11 @@ impl Start {
         check_holder(components.manifests.as_ref(), &plan.pipeline, &state).await?;
         let mut manifest = load(plan, &state, components).await?;
         let incarnation = new_incarnation(plan, &state, components, assignment, reason).await?;
-        // Which life the pipeline has is the log's word: it may have one already, or take none yet.
+        // The log decides the life id: it may already have one, or not accept one yet.
         let now = read(components.log.as_ref(), &plan.pipeline).await?;
         if now.incarnation == incarnation {
             hold(components.manifests.as_ref(), &plan.pipeline, &now).await?;
-            // Until the fence the incarnation before could still commit.
+            // The previous incarnation could still commit until it was fenced.
             if now.committed != state.committed {
                 state = PipelineState { plan: state.plan, ..now.clone() };
                 manifest = load(plan, &state, components).await?;

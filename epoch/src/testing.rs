@@ -1,4 +1,4 @@
-//! A world in memory, for the tests of this crate and of those that use it.
+//! In-memory test doubles for this crate and its users.
 
 mod plans;
 mod stores;

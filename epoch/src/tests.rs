@@ -1,4 +1,4 @@
-//! The control loop against members made by hand.
+//! Tests of the control loop with scripted members.
 
 mod conserve;
 mod driver;

@@ -1,4 +1,4 @@
-//! Integer arithmetic that names the rows it fails on, with the same results as arrow's checked kernels.
+//! Integer arithmetic that reports failing rows, with the same results as Arrow's checked kernels.
 
 use std::sync::Arc;
 
@@ -14,7 +14,6 @@ use datafusion_expr::Operator;
 
 use crate::checked::Checked;
 
-/// Whether [`integers`] knows the operator.
 pub(crate) fn is_arithmetic(op: Operator) -> bool {
     use Operator::{Divide, Minus, Modulo, Multiply, Plus};
     matches!(op, Plus | Minus | Multiply | Divide | Modulo)

@@ -1,5 +1,5 @@
-//! Running one kernel: on a whole batch, or, when it fails for no reason that we can see in the values, on ever smaller
-//! slices until the failing rows stand alone.
+//! Runs one kernel on a whole batch and, if it fails for a reason not visible in the values, bisects the
+//! batch to isolate the failing rows.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use datafusion_physical_expr::PhysicalExpr;
 
 use crate::bounded::{Oversize, TooMuch, attempt, refused};
 
-/// Evaluations spent on halving; beyond them what is left is looked at row by row.
+/// Evaluation budget for bisection; the remainder is then evaluated row by row.
 const HALVINGS: usize = 64;
 
 /// Evaluates on all rows of `rows`; a panic inside a library is an error like others.
@@ -30,7 +30,7 @@ pub(crate) fn run(
     if values.data_type() == data_type {
         return Ok(values);
     }
-    // Some functions give another text type than they announce.
+    // Some functions return a different string type than they declare.
     Ok(arrow::compute::cast(&values, data_type)?)
 }
 
@@ -64,7 +64,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Some rows by themselves. A slice of lists keeps the elements of all rows, and a cast would fail for those too.
+    /// Copies some rows. A slice of a list array keeps all rows' elements, which could fail a cast.
     fn part(&self, start: usize, length: usize) -> Result<RecordBatch, DataFusionError> {
         if !self.rows.columns().iter().any(|column| column.data_type().is_nested()) {
             return Ok(self.rows.slice(start, length));
@@ -102,7 +102,7 @@ impl Search<'_> {
     }
 }
 
-/// The sentence of an error without the library's decorations.
+/// An error's message without the library's decorations.
 pub(crate) fn sentence(error: &DataFusionError) -> String {
     if let Some(refused) = refused(error) {
         return refused.to_string();

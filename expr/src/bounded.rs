@@ -1,8 +1,8 @@
-//! Keeps evaluation within bounds of memory: before a function makes its values, their bytes are counted.
+//! Bounds the memory used by evaluation, by computing the size of a function's result before running it.
 //!
-//! A value of more than [`MAX_VALUE`] fails its row. Values that together come to more than [`MAX_TOGETHER`] in one
-//! evaluation are made for fewer rows at a time: the evaluation stops with [`TooMuch`] and is asked again for a part of
-//! the rows. A row that is alone and still needs more fails. So what comes out for a row depends on that row alone.
+//! A value above [`MAX_VALUE`] fails its row. If the values of one evaluation exceed [`MAX_TOGETHER`] in
+//! total, it stops with [`TooMuch`] and is retried with fewer rows. A single row that still exceeds the limit
+//! fails. A row's result therefore depends only on that row.
 
 use std::cell::Cell;
 use std::fmt;
@@ -26,20 +26,20 @@ use crate::error::ExprError;
 use crate::growth::{self, GROWING};
 use crate::size::Sizes;
 
-/// Most bytes of one value that a function makes.
+/// Maximum bytes of one function result.
 pub(crate) const MAX_VALUE: u64 = 8 << 20;
-/// Most bytes of all values that the functions of an expression make in one go.
+/// Maximum total bytes of function results in one evaluation.
 pub(crate) const MAX_TOGETHER: u64 = 64 << 20;
-/// Most bytes of a constant that is computed once instead of for each row.
+/// Maximum bytes of a folded constant.
 const MAX_CONSTANT: u64 = 64 << 10;
-/// Most bytes of a constant in a lambda, which is copied for each element.
+/// Maximum bytes of a constant in a lambda, which is copied for each element.
 const MAX_IN_LAMBDA: u64 = 100;
 
-/// More values at once than memory is given for: fewer rows may do.
+/// The evaluation exceeds its memory budget; it may succeed with fewer rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooMuch;
 
-/// Why a function did not make its values.
+/// Why a function call was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Oversize {
     /// One value is too large, or a row that is alone needs too much.
@@ -59,13 +59,13 @@ impl fmt::Display for Oversize {
 
 impl std::error::Error for Oversize {}
 
-/// What the evaluation under way on this thread may still take.
+/// The remaining budget of this thread's current evaluation.
 #[derive(Clone, Copy)]
 struct Budget {
     spent: u64,
-    /// One row alone, which cannot be parted further.
+    /// A single row, which cannot be split further.
     alone: bool,
-    /// Constants are computed, for all rows to come.
+    /// Constant folding is in progress.
     constants: bool,
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn begin(rows: usize) {
     BUDGET.set(Budget { spent: 0, alone: rows <= 1, constants: false });
 }
 
-/// Runs what computes constants: only small ones are kept.
+/// Runs constant folding, keeping only small results.
 pub(crate) fn constants<T>(simplify: impl FnOnce() -> T) -> T {
     BUDGET.set(Budget { spent: 0, alone: true, constants: true });
     let made = simplify();
@@ -86,7 +86,7 @@ pub(crate) fn constants<T>(simplify: impl FnOnce() -> T) -> T {
     made
 }
 
-/// Tries an evaluation; one that fails has spent nothing, as its values are gone.
+/// Runs an evaluation and refunds its budget if it fails, since its values are freed.
 pub(crate) fn attempt<T, E>(
     evaluate: impl FnOnce() -> std::result::Result<T, E>,
 ) -> std::result::Result<T, E> {
@@ -98,7 +98,7 @@ pub(crate) fn attempt<T, E>(
     made
 }
 
-/// Whether an error says so, and what.
+/// The size violation in an error, if any.
 pub(crate) fn refused(error: &DataFusionError) -> Option<Oversize> {
     let mut cause: &dyn std::error::Error = error;
     loop {
@@ -109,7 +109,7 @@ pub(crate) fn refused(error: &DataFusionError) -> Option<Oversize> {
     }
 }
 
-/// Counts what a call would make, and refuses it if that is too much.
+/// Charges a call's result size to the budget, failing if it does not fit.
 fn spend(name: &str, call: &ScalarFunctionArgs) -> Result<()> {
     let mut budget = BUDGET.get();
     let one = if budget.constants { MAX_CONSTANT } else { MAX_VALUE };
@@ -134,7 +134,7 @@ fn spend(name: &str, call: &ScalarFunctionArgs) -> Result<()> {
     Ok(())
 }
 
-/// A function that counts before it runs.
+/// Wraps a function to check its result size first.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Bounded {
     inner: Arc<ScalarUDF>,
@@ -177,7 +177,7 @@ impl ScalarUDFImpl for Bounded {
     }
 
     fn simplify(&self, args: Vec<Logical>, _info: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        // The function's own way would join constants without counting.
+        // The function's own simplification would concatenate constants without a size check.
         Ok(ExprSimplifyResult::Original(args))
     }
 
@@ -230,7 +230,7 @@ impl ScalarUDFImpl for Concatenate {
     }
 }
 
-/// Puts the bounded functions in the place of the others.
+/// Replaces functions with their bounded wrappers.
 pub(crate) fn bound(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     let replace = |node: Logical| match node {
         Logical::ScalarFunction(mut call) => match Bounded::wrap(&call.func) {
@@ -256,7 +256,7 @@ pub(crate) fn bound(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     logical.transform_up(replace).data()
 }
 
-/// The same for what simplification has made anew.
+/// The same for functions introduced by simplification.
 pub(crate) fn bound_physical(
     physical: Arc<dyn PhysicalExpr>,
     schema: &SchemaRef,
@@ -328,7 +328,7 @@ fn width(data_type: &DataType) -> u64 {
     }
 }
 
-/// Bytes of the largest constant, which stands in memory once a row.
+/// Bytes of the largest constant, which is materialized once per row.
 pub(crate) fn largest_constant(physical: &Arc<dyn PhysicalExpr>) -> u64 {
     let own = physical.downcast_ref::<Literal>().map_or(0, |literal| {
         let sizes = Sizes::of(&ColumnarValue::Scalar(literal.value().clone()));

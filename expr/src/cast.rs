@@ -1,4 +1,4 @@
-//! Strict casts that name the rows whose value does not fit.
+//! Strict casts that report the rows whose value does not fit.
 
 use std::sync::Arc;
 

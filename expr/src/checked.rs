@@ -1,9 +1,9 @@
-//! The second pass: the same expression, evaluated so that every row either has a value or says why not.
+//! The slow path: evaluates an expression so that every row gets either a value or an error.
 //!
-//! The tree mirrors the physical expression. Each node runs its own kernel over its children's arrays, strictly at
-//! first; a kernel that fails is asked again in a way that names the rows (a safe cast, checked arithmetic, or slices
-//! that are halved), and those rows take no further part. Branching nodes evaluate a branch only for the rows that
-//! take it. So each error is found where it arises, and no row is evaluated by itself unless a kernel is opaque.
+//! The tree mirrors the physical expression. Each node first runs its kernel strictly over its children's
+//! arrays. If that fails, it reruns it in a way that identifies the rows (a safe cast, checked arithmetic or
+//! bisection) and excludes them from then on. Branching nodes evaluate a branch only for the rows that take
+//! it. Each error is thus found where it arises, and rows are evaluated singly only for opaque kernels.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ pub(crate) struct Call {
     schema: SchemaRef,
     data_type: DataType,
     rule: Rule,
-    /// The column to blame.
+    /// The column to name in errors.
     column: Option<Arc<str>>,
     /// What it is called in messages.
     name: String,
@@ -156,7 +156,7 @@ impl Call {
         let arithmetic = expr.downcast_ref::<BinaryExpr>().filter(|b| is_arithmetic(*b.op()));
         let transparent = is_transparent(expr);
         for child in expr.children() {
-            // Constants stay in place: kernels are faster with them, and some functions insist.
+            // Constants stay inline: kernels are faster with them, and some functions require them.
             if !transparent || (child.is::<Literal>() && arithmetic.is_none()) {
                 children.push(Arc::clone(child));
                 continue;
@@ -352,10 +352,10 @@ impl Case {
     }
 }
 
-/// Values of disjoint groups of rows, put together at the end.
+/// Values of disjoint groups of rows, combined at the end.
 struct Parts {
     arrays: Vec<ArrayRef>,
-    /// For each row its place in the joined arrays.
+    /// Each row's index in the concatenated arrays.
     places: Vec<Option<u32>>,
     filled: u32,
     data_type: DataType,
@@ -412,7 +412,7 @@ fn is_transparent(expr: &Arc<dyn PhysicalExpr>) -> bool {
         || expr.is::<InListExpr>()
 }
 
-/// What a person calls the kernel.
+/// The kernel's name in messages.
 fn called(expr: &Arc<dyn PhysicalExpr>) -> String {
     if let Some(function) = expr.downcast_ref::<ScalarFunctionExpr>() {
         return if function.name() == "||" { "`||`".to_owned() } else { format!("{}()", function.name()) };
@@ -426,7 +426,7 @@ fn called(expr: &Arc<dyn PhysicalExpr>) -> String {
     "the expression".to_owned()
 }
 
-/// Joins failures; in a row that failed twice the `first` reason stays.
+/// Merges failures; for a row that failed twice, the reason in `first` wins.
 fn merge(first: Vec<(u32, RowError)>, second: Vec<(u32, RowError)>) -> Vec<(u32, RowError)> {
     if first.is_empty() {
         return second;
@@ -436,7 +436,7 @@ fn merge(first: Vec<(u32, RowError)>, second: Vec<(u32, RowError)>) -> Vec<(u32,
     }
     let mut all = first;
     all.extend(second);
-    // The sort is stable, so the first reason stands first.
+    // The sort is stable, so the first reason stays first.
     all.sort_by_key(|(row, _)| *row);
     all.dedup_by_key(|(row, _)| *row);
     all

@@ -1,4 +1,4 @@
-//! From syntax tree to physical expression: typed, coerced, simplified, over exactly the columns it uses.
+//! Compiles a syntax tree into a typed, coerced and simplified physical expression over the used columns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,6 @@ use crate::functions::{CONFIG, Functions, check_stable, parser_options};
 use crate::numbers::Numbers;
 use crate::{bounded, fence, lints, pattern, workarounds};
 
-/// An expression ready to run.
 pub(crate) struct Compiled {
     /// Typed and simplified, over the whole input.
     pub(crate) logical: Logical,
@@ -32,16 +31,16 @@ pub(crate) struct Compiled {
     pub(crate) physical: Arc<dyn PhysicalExpr>,
     /// The columns that its value depends on, a projection of the input.
     pub(crate) schema: SchemaRef,
-    /// Their places in the input.
+    /// Their indices in the input.
     pub(crate) indices: Vec<usize>,
-    /// The columns that stand in the text, also where its value does not depend on them: the same text over these alone
-    /// means the same.
+    /// All columns named in the text, even those that do not affect the value. The text compiles to the same
+    /// expression over just these.
     pub(crate) columns: BTreeSet<String>,
     pub(crate) data_type: DataType,
     pub(crate) nullable: bool,
     /// Bytes of the largest constant.
     pub(crate) constant: u64,
-    /// A comparison that few people mean, see [`lints::doubt`].
+    /// A lint for a suspicious comparison.
     pub(crate) doubt: Option<ExprError>,
 }
 
@@ -58,7 +57,8 @@ pub(crate) fn logical(mut tree: ast::Expr, sql: &str, input: &SchemaRef) -> Resu
     settled(planned, &numbers, sql, input)
 }
 
-/// An expression as the planner made it, with its numbers in their types; refuses what is no expression over one row.
+/// Gives the number literals of a planned expression their types; rejects anything but a single-row
+/// expression.
 pub(crate) fn settled(
     planned: Logical,
     numbers: &Numbers,
@@ -84,7 +84,7 @@ pub(crate) fn settled(
     }
 }
 
-/// Refuses what is no expression over one row.
+/// Rejects anything but a single-row expression.
 fn check(logical: Logical, sql: &str) -> Result<Logical, ExprError> {
     let mut refused = None;
     let walked = logical.apply(|node| {
@@ -126,7 +126,7 @@ pub(crate) fn finish(
     boolean: bool,
 ) -> Result<Compiled, ExprError> {
     let plan_error = |e: DataFusionError| ExprError::planning(&e, sql, input);
-    // All that follows looks at the columns that are used, however many there are.
+    // From here on only the used columns matter, however wide the input is.
     let columns = names(&logical);
     let (places, narrow) = used(input, &columns).map_err(plan_error)?;
     let whole = Arc::new(df_schema(&narrow, sql)?);
@@ -134,7 +134,7 @@ pub(crate) fn finish(
         SimplifyContext::builder().with_schema(Arc::clone(&whole)).with_config_options(Arc::clone(&CONFIG));
     let simplifier = ExprSimplifier::new(context.build());
     let doubt = lints::doubt(&logical, &whole, sql);
-    // Where it does not even work, the doubt says why.
+    // If planning fails, the lint is the better explanation.
     let plan_error = |e: DataFusionError| doubt.clone().unwrap_or_else(|| plan_error(e));
     let logical = simplifier.coerce(logical, &whole).map_err(plan_error)?;
     let logical = workarounds::rewrite(logical, &whole).map_err(plan_error)?;
@@ -147,7 +147,7 @@ pub(crate) fn finish(
         if boolean { simplify_parts(logical, &simplifier) } else { simplifier.simplify(logical) }
     };
     let logical = bounded::constants(simplify).and_then(fence::removed).map_err(plan_error)?;
-    // Some functions are casts only now.
+    // Simplification may have turned functions into casts.
     bounded::check(&logical)?;
 
     let found = logical.get_type(&whole).map_err(plan_error)?;
@@ -181,7 +181,7 @@ fn names(logical: &Logical) -> BTreeSet<String> {
     logical.column_refs().into_iter().map(|column| column.name.clone()).collect()
 }
 
-/// The columns of these names: their places, and a schema of them alone, in the same order.
+/// The indices of the named columns, and a schema of just those, in the same order.
 fn used(input: &SchemaRef, names: &BTreeSet<String>) -> Result<(Vec<usize>, SchemaRef), DataFusionError> {
     let mut places = Vec::with_capacity(names.len());
     for (place, field) in input.fields().iter().enumerate() {
@@ -193,8 +193,8 @@ fn used(input: &SchemaRef, names: &BTreeSet<String>) -> Result<(Vec<usize>, Sche
     Ok((places, schema))
 }
 
-/// Simplifies each part of a condition by itself. Seen together, one part could make another vanish with its failures
-/// (`ok AND (x OR ok)`), and what a source is given would no longer say the same as the whole.
+/// Simplifies each conjunct separately. Otherwise one could eliminate another along with its failures (`ok
+/// AND (x OR ok)`), and the pushed-down part would no longer agree with the whole.
 fn simplify_parts(condition: Logical, simplifier: &ExprSimplifier) -> Result<Logical, DataFusionError> {
     let mut parts = Vec::new();
     for part in split_conjunction_owned(condition) {
@@ -223,7 +223,7 @@ fn unqualified(logical: Logical) -> Result<Logical, DataFusionError> {
     logical.transform_up(strip).data()
 }
 
-/// Computes integer constants with the checks that rows get: the simplifier would wrap around in silence.
+/// Folds integer constants with overflow checks, because the simplifier would silently wrap around.
 fn fold_integers(logical: Logical) -> Result<Logical, DataFusionError> {
     let empty: SchemaRef = Arc::new(arrow_schema::Schema::empty());
     let no_columns = DFSchema::empty();
@@ -244,10 +244,10 @@ fn fold_integers(logical: Logical) -> Result<Logical, DataFusionError> {
     logical.transform_up(fold).data()
 }
 
-/// The type that plans use for what comes out.
+/// Casts the result to the canonical type that plans use.
 ///
-/// A point in time is `Timestamp(Microsecond, "UTC")`, also where the engine's functions make nanoseconds, or forget the zone. But one
-/// without a zone, and one in nanoseconds, that comes out of such a column stays what it is.
+/// Timestamps become `Timestamp(Microsecond, "UTC")`, even if a function returns nanoseconds or drops the
+/// zone. Those that come from a zoneless or nanosecond column keep their type.
 fn canonical(logical: Logical, schema: &DFSchema, boolean: bool) -> Result<Logical, DataFusionError> {
     let found = logical.get_type(schema)?;
     let wanted = match &found {

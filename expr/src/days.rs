@@ -1,4 +1,4 @@
-//! A date with an interval added stays a date, so an interval with a part of a day fails its row.
+//! A date plus an interval is a date, so an interval with a fraction of a day fails its row.
 
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::IntervalMonthDayNanoType;
@@ -8,10 +8,9 @@ use datafusion_expr::{Expr as Logical, ExprSchemable};
 
 use crate::guard::Rule;
 
-/// Nanoseconds of a day.
 pub(crate) const DAY: i64 = 86_400_000_000_000;
 
-/// Checks such an interval where it is computed. One that is written down is refused when it is planned, see [`crate::lints`].
+/// Checks computed intervals at run time. Literal ones are rejected during planning.
 pub(crate) fn checked(mut node: Logical, schema: &DFSchema) -> Logical {
     let is = |expr: &Logical, kind: DataType| expr.get_type(schema).is_ok_and(|found| found == kind);
     if matches!(node, Logical::BinaryExpr(_))

@@ -1,4 +1,4 @@
-//! Decimal arithmetic whose result has more digits than its type: Arrow only notices when the integer underneath overflows.
+//! Detects decimal results that exceed their type's precision; Arrow only checks the underlying integer.
 
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, Decimal128Type, Decimal256Type};

@@ -1,4 +1,4 @@
-//! What other engines and languages call a function or an operator, and what is written here instead.
+//! Suggests equivalents for functions and operators of other engines and languages.
 
 /// Names of functions, and the expression that does the same. `t` stands for a time, `s` for text, `n` for a number, `c` for a condition.
 const FUNCTIONS: &[(&[&str], &str)] = &[

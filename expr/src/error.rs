@@ -1,4 +1,4 @@
-//! Errors of planning: what is wrong with the text, where, and what was probably meant.
+//! Planning errors: what is wrong with the text, where, and a suggested fix.
 
 use std::sync::LazyLock;
 
@@ -16,7 +16,7 @@ pub struct ExprError {
     pub message: String,
     /// Byte offset in the SQL text, where known.
     pub offset: Option<usize>,
-    /// What to do: the nearest name, what is possible instead.
+    /// A suggestion: the nearest name, or an alternative.
     pub help: Option<String>,
     /// Stable, kebab-case: `syntax`, `unknown-column`, `unknown-function`, `type-mismatch`, `not-boolean`, …
     pub code: &'static str,
@@ -39,7 +39,7 @@ impl ExprError {
         self
     }
 
-    /// Says in our words what DataFusion says of `sql` over the columns of `input`.
+    /// Translates a DataFusion error about `sql` over the columns of `input`.
     pub(crate) fn planning(error: &DataFusionError, sql: &str, input: &Schema) -> Self {
         match error.find_root() {
             DataFusionError::SchemaError(schema, _) => match schema.as_ref() {
@@ -92,8 +92,8 @@ impl ExprError {
     }
 }
 
-/// A text of the engine without what only its developers know: prefixes, signatures and printed structures; types have the names
-/// that they have in manifests.
+/// Strips DataFusion internals (prefixes, signatures, debug output) from a message and uses manifest type
+/// names.
 fn plain(text: &str) -> String {
     const PREFIXES: [&str; 4] =
         ["Error during planning: ", "Execution error: ", "Cast error: ", "This feature is not implemented: "];
@@ -217,7 +217,7 @@ fn syntax(message: &str, sql: &str) -> ExprError {
     }
 }
 
-/// DataFusion's messages may go on with candidate lists and notes; the first line is the sentence.
+/// DataFusion may append candidate lists and notes; the first line is the message.
 fn first_line(text: &str) -> String {
     text.lines().next().unwrap_or_default().trim().to_owned()
 }

@@ -1,24 +1,24 @@
-//! A number as it was written, and where it stands among the values of an exact type.
+//! Exact numeric literals, and their position among the values of an integer or decimal type.
 
 use arrow::datatypes::i256;
 use arrow_schema::DataType;
 use datafusion_common::ScalarValue;
 use datafusion_expr::{Expr as Logical, Operator, binary_expr, lit};
 
-/// Most digits that any type holds.
+/// Maximum precision of any type.
 const MAX_DIGITS: u8 = 76;
 
 /// The value of a number's text: `0.digits * 10^point`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Number {
     negative: bool,
-    /// Without zeros at either end; none are zero.
+    /// Without leading or trailing zeros; empty for zero.
     digits: String,
     point: i64,
     float: f64,
 }
 
-/// Where a number stands among the values of a type.
+/// A number's position among the values of a type.
 #[derive(Debug, PartialEq)]
 enum Place {
     At(ScalarValue),
@@ -34,7 +34,7 @@ impl Number {
         let text = text.replace('_', "");
         let float: f64 = text.parse().ok()?;
         let (mantissa, exponent) = match text.split_once(['e', 'E']) {
-            // Beyond all types it does not matter how far.
+            // The exact exponent is irrelevant beyond the range of all types.
             Some((mantissa, exponent)) => (mantissa, exponent.parse::<f64>().ok()? as i32),
             None => (text.as_str(), 0),
         };
@@ -51,7 +51,6 @@ impl Number {
         Some(Number { negative: false, digits, point, float })
     }
 
-    /// The same number with the other sign.
     pub(crate) fn negated(&self) -> Number {
         Number { negative: !self.negative, float: -self.float, ..self.clone() }
     }

@@ -1,4 +1,4 @@
-//! One expression: compiled once, evaluated on batch after batch.
+//! A single SQL expression, compiled once and evaluated on many batches.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -28,14 +28,14 @@ struct Inner {
     input: SchemaRef,
     boolean: bool,
     compiled: Compiled,
-    /// Finds failing rows; made when the first row fails.
+    /// The slow path that finds failing rows; built on the first failure.
     checked: OnceLock<Node>,
 }
 
-/// What an expression gives for the rows of a batch.
+/// The result of evaluating an expression on a batch.
 #[derive(Debug, Clone)]
 pub struct Evaluated {
-    /// One value a row, of the expression's type; null where the row failed.
+    /// One value per row, of the expression's type; null for failed rows.
     pub values: ArrayRef,
     /// The rows that failed, ascending, each once.
     pub failures: Vec<(usize, RowError)>,
@@ -107,13 +107,13 @@ impl Expr {
         self.inner.compiled.nullable
     }
 
-    /// A comparison in it that can hardly mean what was written: text or a time beside a number, anything beside NULL. It runs all the
-    /// same; whoever takes new text from a person refuses it.
+    /// A lint for a comparison that is probably a mistake: text or a time with a number, or anything with
+    /// NULL. The expression still runs, but callers should reject it in new user input.
     pub fn doubt(&self) -> Option<&ExprError> {
         self.inner.compiled.doubt.as_ref()
     }
 
-    /// Input columns that stand in it: over them alone the same text means the same, also where its value does not depend on all.
+    /// The input columns named in the text, even those that do not affect the value. They suffice.
     pub fn columns(&self) -> &BTreeSet<String> {
         &self.inner.compiled.columns
     }
@@ -178,11 +178,11 @@ impl Expr {
         })
     }
 
-    /// As [`Expr::evaluate`], but only if all values can be made at once: what the functions in it make on the way has
-    /// a limit. For those who can take the rows in parts, so that the values of all of them never stand side by side.
+    /// Like [`Expr::evaluate`], but only if all intermediate values fit the memory limit at once. For callers
+    /// that can process rows in parts, so that the whole result is never in memory.
     ///
     /// # Errors
-    /// If it is too much; half the rows may do. One row alone never is: it fails instead.
+    /// If the limit is exceeded; retry with half the rows. A single row never causes this: it fails instead.
     ///
     /// # Panics
     /// As [`Expr::evaluate`].
@@ -211,10 +211,10 @@ impl Expr {
         }
     }
 
-    /// Splits a condition into what a source can test and the rest, as SQL.
+    /// Splits a condition into a predicate that a source can test and the residual SQL.
     ///
-    /// A row passes the whole condition if and only if it passes both. Only parts that cannot fail are taken out, and
-    /// none that stands behind a part that can: the rows that fail stay the same.
+    /// A row passes the condition if and only if it passes both. Only infallible parts that follow no
+    /// fallible part are pushed down, so the same rows fail.
     pub fn pushdown(&self) -> (Predicate, Option<String>) {
         pushdown::split(self)
     }

@@ -1,4 +1,4 @@
-//! A function that gives back what it is given. The simplifier does not look through it, and afterwards it is taken away.
+//! An optimization barrier: an identity function that is opaque to the simplifier and removed afterwards.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,7 +19,7 @@ static FENCE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     Arc::new(ScalarUDF::new_from_impl(Fence { signature: Signature::any(1, Volatility::Immutable) }))
 });
 
-/// The expression, kept from being joined with what stands around it.
+/// Keeps the simplifier from combining an expression with its surroundings.
 pub(crate) fn around(expr: Logical) -> Logical {
     FENCE.call(vec![expr])
 }

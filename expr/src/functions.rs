@@ -20,7 +20,6 @@ use crate::error::{ExprError, nearest};
 use crate::parse::offset_of_word;
 use crate::times::Types;
 
-/// Where the functions are described.
 const REFERENCE: &str = "https://datafusion.apache.org/user-guide/sql/scalar_functions.html";
 
 /// The name of the one table in a stateless SELECT.
@@ -45,7 +44,7 @@ static HIGHER_ORDER: LazyLock<HashMap<String, Arc<HigherOrderUDF>>> = LazyLock::
     all.into_iter().map(|function| (function.name().to_owned(), function)).collect()
 });
 
-/// Names that a row expression cannot use because they look at many rows.
+/// Names that a row expression cannot use because they span several rows.
 static OVER_ROWS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let aggregates = functions_aggregate::all_default_aggregate_functions();
     let windows = functions_window::all_default_window_functions();
@@ -65,7 +64,7 @@ pub(crate) fn parser_options() -> ParserOptions {
     ParserOptions::from(&CONFIG.sql_parser)
 }
 
-/// Answers the planner's questions and remembers the one it could not answer.
+/// Resolves functions for the planner and remembers the one it could not find.
 pub(crate) struct Functions {
     planners: Vec<Arc<dyn ExprPlanner>>,
     input: SchemaRef,
@@ -93,7 +92,7 @@ impl Functions {
                 ExprError::new("aggregate", format!("`{name}` looks at many rows, an expression at one"));
             return Some(error.at(at).help("aggregates and window functions are no part of row expressions"));
         }
-        // Some words are calls of functions in SQL although no parentheses follow.
+        // Some SQL keywords are function calls without parentheses.
         let behind = at.and_then(|at| sql.get(at + name.len()..)).unwrap_or_default();
         if !behind.trim_start().starts_with('(')
             && let Some(column) = self.input.fields().iter().find(|f| f.name().eq_ignore_ascii_case(&name))
@@ -108,7 +107,7 @@ impl Functions {
         }
         let error = ExprError::new("unknown-function", format!("there is no function `{name}`")).at(at);
         let names = SCALARS.keys().chain(HIGHER_ORDER.keys()).map(String::as_str);
-        // The map's order is random: of equally near names always the same is told.
+        // The map's order is random; sort so that ties give the same suggestion.
         let mut names: Vec<_> = names.collect();
         names.sort_unstable();
         Some(match (equivalents::function(&name), nearest(&name, names)) {

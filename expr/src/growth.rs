@@ -1,5 +1,4 @@
-//! How large a function's values will be, told from its arguments alone: for the functions whose result can be much
-//! larger than what they are given.
+//! Estimates result sizes from the arguments, for functions whose output can be much larger than their input.
 
 use std::sync::Arc;
 
@@ -13,7 +12,7 @@ use datafusion_functions::regex::regexp_count;
 
 use crate::size::Sizes;
 
-/// Functions that can make much of little, by themselves or one inside another.
+/// Functions that can amplify their input, alone or when nested.
 pub(crate) const GROWING: &[&str] = &[
     "||",
     "array_append",
@@ -48,8 +47,8 @@ pub(crate) const GROWING: &[&str] = &[
     "translate",
 ];
 
-/// Most bytes of one value of the function `name`, row by row. Where it can be told only roughly, rather more than
-/// less.
+/// An upper bound on the result size of the function `name` for each row. Rough estimates err on the high
+/// side.
 pub(crate) fn output(name: &str, call: &ScalarFunctionArgs) -> Result<Vec<u64>> {
     let sizes = call.args.iter().map(Sizes::of).collect::<Result<Vec<_>>>()?;
     let at = |arg: usize, row: usize| sizes.get(arg).map_or(0, |sizes| sizes.at(row));
@@ -98,7 +97,7 @@ pub(crate) fn output(name: &str, call: &ScalarFunctionArgs) -> Result<Vec<u64>> 
     })
 }
 
-/// The functions for which the sizes of the arguments and a count say it.
+/// Functions whose result size follows from argument sizes and a count.
 fn by_sizes(name: &str, call: &ScalarFunctionArgs, sizes: &[Sizes]) -> Result<Vec<u64>> {
     let at = |arg: usize, row: usize| sizes.get(arg).map_or(0, |sizes| sizes.at(row));
     let sum = |from: usize, row: usize| {
@@ -155,7 +154,7 @@ impl Argument {
         Ok(Self { values: Some(values), same })
     }
 
-    /// The values and the place of a row's, unless that is null.
+    /// The array and index of a row's value, unless it is null.
     fn at(&self, row: usize) -> Option<(&ArrayRef, usize)> {
         let row = if self.same { 0 } else { row };
         self.values.as_ref().filter(|values| values.is_valid(row)).map(|values| (values, row))
@@ -169,7 +168,7 @@ impl Argument {
         self.at(row).map(|(values, row)| values.as_primitive::<Int64Type>().value(row))
     }
 
-    /// A count: nothing and less than nothing is 0.
+    /// A count; null and negative values are 0.
     fn count(&self, row: usize) -> u64 {
         self.integer(row).and_then(|count| u64::try_from(count).ok()).unwrap_or_default()
     }
@@ -223,7 +222,7 @@ fn dated(call: &ScalarFunctionArgs, point: &DataType, number: &DataType, unit: i
         let by = by.interval(row)?;
         let signs = [i64::from(by.months), i64::from(by.days), by.nanoseconds];
         if signs.iter().any(|part| *part > 0) && signs.iter().any(|part| *part < 0) {
-            // Forth and back: it may never arrive.
+            // The step has mixed signs, so the series may never end.
             return Some(u64::MAX);
         }
         // The shortest months and days there are.

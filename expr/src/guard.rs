@@ -1,4 +1,4 @@
-//! A function that hands its argument on unchanged, and fails where a rule does not hold.
+//! An identity function that fails for values that violate a rule.
 
 use std::fmt::Debug;
 use std::hash::Hash;

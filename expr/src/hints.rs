@@ -1,4 +1,4 @@
-//! What is often written by people who are new to SQL, where it cannot be read: how it is written instead.
+//! Suggests corrections for common SQL beginner mistakes that do not parse.
 
 use std::sync::LazyLock;
 
@@ -27,7 +27,7 @@ const HINTS: &[(&str, &str)] = &[
     (r"(?i)\b(and|or|not|=|<|>|\+|-|\*|/)\s*$|[=<>+*/-]\s*$", "something must follow the last word"),
 ];
 
-/// How to write what SQL does not read, if that is known.
+/// A suggested correction for invalid SQL, if one is known.
 pub(crate) fn advice(sql: &str) -> Option<String> {
     static KNOWN: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         let compiled = |(pattern, help): &(&str, &'static str)| {
@@ -40,7 +40,7 @@ pub(crate) fn advice(sql: &str) -> Option<String> {
             "a single quote within text is written twice: 'it''s'; and text ends with one".to_owned(),
         );
     }
-    // What stands in quotes is anything.
+    // Ignore quoted text.
     let bare: Vec<&str> =
         sql.split('\'').enumerate().map(|(at, part)| if at % 2 == 0 { part } else { "x" }).collect();
     let bare = bare.join("'");

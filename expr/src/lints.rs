@@ -1,7 +1,7 @@
-//! Comparisons that cannot mean what was written: `order_date >= 2026-02-01` compares with 2023, as that is a subtraction.
+//! Lints for suspicious comparisons: `order_date >= 2026-02-01` is a subtraction that gives 2023.
 //!
-//! [`check`] refuses what has no meaning at all. [`doubt`] finds what has one that few people want, such as text beside a number: it
-//! may run, because stored plans have it, and the planner refuses it in a manifest.
+//! [`check`] rejects meaningless comparisons. [`doubt`] finds valid but suspicious ones, such as text with a
+//! number. These still run, because stored plans contain them, but the planner rejects them in manifests.
 
 use arrow_schema::DataType;
 use datafusion_common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -13,10 +13,10 @@ use crate::error::ExprError;
 use crate::numbers::compares;
 use crate::parse::offset_of_word;
 
-/// Code of a comparison that has a meaning, and never holds.
+/// The code for a valid comparison that is never true.
 const NEVER_TRUE: &str = "never-true";
 
-/// What a node compares with each other; nothing where it does not compare.
+/// The operands that a node compares; empty if it is not a comparison.
 fn sides(node: &Logical) -> Vec<&Logical> {
     match node {
         Logical::BinaryExpr(binary) if compares(binary.op) => vec![&binary.left, &binary.right],
@@ -74,7 +74,7 @@ fn bare_date(expr: &Logical) -> Option<String> {
     date.then(|| format!("{year:04}-{month:02}-{day:02}"))
 }
 
-/// The first comparison of text with a number, of a time with a number or with what is none, or of anything with null.
+/// The first comparison of text with a number, a time with a number or a non-time, or anything with null.
 pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
     let mut found = None;
     // Nothing in here fails.
@@ -85,7 +85,7 @@ pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<E
     found
 }
 
-/// A date with hours added stays a date here, and loses them.
+/// Adding hours to a date gives a date, which drops the hours.
 fn hours_of_a_date(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
     let Logical::BinaryExpr(binary) = node else { return None };
     let sides = [binary.left.as_ref(), binary.right.as_ref()];
@@ -141,7 +141,7 @@ fn one(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
     Some(ExprError::new("type-mismatch", message).at(place(value, sql)).help(help))
 }
 
-/// A date in quotes that is written otherwise than SQL has it: `'01.05.2026'`.
+/// A quoted date that is not in SQL format: `'01.05.2026'`.
 fn no_date(sides: &[(&Logical, DataType)], sql: &str) -> Option<ExprError> {
     let (time, of) = sides.iter().find(|(_, found)| is_time(found))?;
     let texts = sides.iter().filter_map(|(side, _)| quoted(side));
@@ -171,7 +171,7 @@ fn quoted(expr: &Logical) -> Option<&str> {
     }
 }
 
-/// What `01.05.2026` or `5/31/2026` may mean, as SQL writes it; two dates where the order of day and month is not sure.
+/// The SQL dates that `01.05.2026` or `5/31/2026` may mean; two if the order of day and month is ambiguous.
 fn dates(text: &str) -> Vec<String> {
     let (date, time) =
         text.split_once(' ').map_or((text, String::new()), |(date, time)| (date, format!(" {time}")));
@@ -200,7 +200,7 @@ fn beside_text(value: &Logical, number: Option<&str>) -> String {
     }
 }
 
-/// What a number beside a time was probably meant to be: a year, a day, or seconds and parts of them since 1970.
+/// Guesses what a number compared with a time was meant as: a year, a day, or a Unix timestamp.
 fn beside_time(number: Option<&str>) -> String {
     let Some(number) = number else {
         return "write to_timestamp_seconds(…) around the number, or compare with a date such as '2026-01-31'".to_owned();

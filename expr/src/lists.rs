@@ -1,4 +1,4 @@
-//! Functions of two lists whose result for a row would depend on the other rows of its batch.
+//! Workarounds for functions of two lists whose result for a row would depend on the rest of the batch.
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ impl ScalarUDFImpl for ByRow {
     }
 }
 
-/// A fact about each row's list. A constant list is not copied for that.
+/// Computes a property of each row's list, without expanding a constant list.
 fn each(lists: &ColumnarValue, rows: usize, fact: fn(&dyn Array) -> Result<ArrayRef>) -> Result<ArrayRef> {
     match lists {
         ColumnarValue::Array(lists) => fact(lists),
@@ -75,7 +75,7 @@ fn lengths(lists: &dyn Array) -> Result<ArrayRef> {
     Ok(cast(&length(lists)?, &DataType::Int64)?)
 }
 
-/// A value too many would go to a key of the next row.
+/// A surplus value would be paired with a key of the next row.
 fn same_lengths(keys: &ArrayRef, values: &ArrayRef) -> Result<()> {
     let mut pairs = keys.as_primitive::<Int64Type>().iter().zip(values.as_primitive::<Int64Type>());
     match pairs.find(|(keys, values)| keys.is_some() && keys != values) {

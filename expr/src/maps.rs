@@ -1,4 +1,4 @@
-//! The value of a map under a key: `m['a']`, `m.a`, `m[k]`. DataFusion finds it only for a constant of exactly the keys' type.
+//! Map access: `m['a']`, `m.a`, `m[k]`. DataFusion supports only constants of exactly the key type.
 
 use arrow_schema::DataType;
 use conveyor_model::types::type_name;

@@ -1,5 +1,5 @@
-//! Casts to floats in which a number that is too large does not fit, where Arrow's make infinity of it, and in which a decimal becomes
-//! the nearest float, where Arrow's round twice.
+//! Exact casts to floats. Arrow's turn an overflow into infinity and round decimals twice; these reject the
+//! overflow and round to the nearest float.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ struct ToFloat {
     signature: Signature,
 }
 
-/// Whether a cast could make infinity of a number, or miss the nearest float.
+/// Whether Arrow's cast could overflow to infinity or miss the nearest float.
 pub(crate) fn is_needed(from: &DataType, to: &DataType) -> bool {
     match to {
         DataType::Float32 => from.is_string() || matches!(from, DataType::Float64 | DataType::Decimal256(..)),
@@ -82,7 +82,7 @@ impl ToFloat {
         if !wide.values().iter().any(|value| value.is_infinite()) {
             return Ok(made);
         }
-        // What was infinite before is so rightly.
+        // Values that were already infinite are valid.
         let texts = values.data_type().is_string().then(|| cast(values, &DataType::Utf8View)).transpose()?;
         let before = cast(values, &DataType::Float64)?;
         let before = before.as_primitive::<Float64Type>();

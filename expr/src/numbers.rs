@@ -1,10 +1,10 @@
-//! What the numbers in a text are: one that meets an exact type (a decimal, an integer) is taken as it is written, any other is a
-//! float.
+//! Types numeric literals: exact when used with a decimal or integer, floats otherwise.
 //!
-//! DataFusion makes a float of every number with a point, and then a decimal of the float: `17.69` becomes 17.690000000000002, which
-//! no decimal column holds. So such numbers go through planning as placeholders, and get their type here, from what they are
-//! compared or united with. A decimal that is compared with a float that is no constant becomes a float as well. The types of results
-//! stay what they would be: what is stored, and what others read, depends on them.
+//! DataFusion parses every number with a point as a float and converts that to a decimal, so `17.69` becomes
+//! 17.690000000000002, which matches no decimal value. Such literals therefore go through planning as
+//! placeholders and are typed here from what they are compared or unified with. A decimal compared with a
+//! non-constant float becomes a float. Result types are unchanged, because stored data and its readers depend
+//! on them.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -24,20 +24,20 @@ use crate::error::ExprError;
 use crate::exact::{Number, always, never};
 use crate::times;
 
-/// The type that DataFusion gives to a float that is united with a decimal.
+/// The type that DataFusion gives a float when unifying it with a decimal.
 const UNITED: DataType = DataType::Decimal128(30, 15);
-/// Most tuples, and members of one, that become a chain of comparisons.
+/// Maximum number of tuples, and of members in each, that are expanded into comparisons.
 const TUPLES: usize = 32;
-/// Functions whose arguments get one type, beside those of lists.
+/// Functions, other than list functions, that unify their argument types.
 const UNITING: &[&str] = &["coalesce", "greatest", "least", "make_array", "nullif", "nvl", "nvl2"];
 
-/// The numbers of a text that are no integers.
+/// The non-integer literals of an expression.
 #[derive(Debug, Default)]
 pub(crate) struct Numbers {
     all: Vec<Number>,
 }
 
-/// Puts placeholders in the place of numbers.
+/// Replaces literals with placeholders.
 #[derive(Default)]
 struct Taking {
     numbers: Numbers,
@@ -85,7 +85,7 @@ impl Numbers {
         }
     }
 
-    /// What planning has to know of the placeholders: they are floats, until they meet something.
+    /// The planner context, in which placeholders are provisionally floats.
     pub(crate) fn context(&self) -> PlannerContext {
         let float = Arc::new(Field::new("number", DataType::Float64, false));
         PlannerContext::new().with_prepare_param_data_types(vec![Some(float); self.all.len()])
@@ -108,10 +108,10 @@ struct Settling<'a> {
 }
 
 impl Settling<'_> {
-    /// Deals with the numbers that stand directly in `node`.
+    /// Types the literals that are direct children of `node`.
     fn node(&self, node: Logical) -> Result<Transformed<Logical>> {
         if self.number(&node).is_some() {
-            // What it is depends on the node around it.
+            // Its type depends on the parent node.
             return Ok(Transformed::no(node));
         }
         let node = match times::rewrite(node, |expr| self.type_of(expr)) {
@@ -141,7 +141,8 @@ impl Settling<'_> {
         Ok(Transformed::yes(node.map_children(|child| Ok(Transformed::yes(self.float(child)))).data()?))
     }
 
-    /// Arithmetic of integers as a 32-bit literal. Only with such digits does `round` tell the type that it has in the end.
+    /// Folds integer arithmetic to a 32-bit literal. `round` only reports its final type for such an
+    /// argument.
     fn small_constant(&self, expr: &Logical) -> Option<Logical> {
         let is_other = |node: &Logical| {
             Ok(integer(node).is_none()
@@ -155,7 +156,8 @@ impl Settling<'_> {
         self.simplifier.simplify(narrow).ok().filter(|constant| constant.as_literal().is_some())
     }
 
-    /// `(a, b) = (1.5, 2)` and `(a, b) IN (…)` member by member, so that each number meets its column.
+    /// Expands `(a, b) = (1.5, 2)` and `(a, b) IN (…)` by member, so that each literal is typed by its
+    /// column.
     fn by_members(&self, node: Logical) -> Transformed<Logical> {
         let (left, others, negated) = match &node {
             Logical::BinaryExpr(BinaryExpr { left, op: op @ (Operator::Eq | Operator::NotEq), right }) => {
@@ -198,12 +200,12 @@ impl Settling<'_> {
         }
     }
 
-    /// A float if it is a number that has met nothing.
+    /// Makes a still untyped literal a float.
     fn float(&self, expr: Logical) -> Logical {
         self.number(&expr).map_or(expr, |number| number.float())
     }
 
-    /// The type of an expression; null if it has none, which planning will say later.
+    /// The type of an expression, or null if it has none, which planning reports later.
     fn type_of(&self, expr: &Logical) -> DataType {
         match expr {
             Logical::Column(_) | Logical::Literal(..) | Logical::Cast(_) => expr.get_type(self.schema),
@@ -215,7 +217,7 @@ impl Settling<'_> {
         .unwrap_or(DataType::Null)
     }
 
-    /// A comparison; where a number meets an exact type, in that type.
+    /// Builds a comparison. A literal compared with an exact type gets that type.
     fn compare(&self, left: Logical, op: Operator, right: Logical) -> Logical {
         let number = match (self.number(&left), self.number(&right)) {
             (Some(left), Some(right)) => return binary_expr(left.float(), op, right.float()),
@@ -256,7 +258,7 @@ impl Settling<'_> {
         self.compare(right, op.swap().expect("every comparison can be turned"), left)
     }
 
-    /// As two comparisons where one of them is ours to type.
+    /// Expands BETWEEN into two comparisons if one of them needs typing here.
     fn between(&self, between: Between) -> Logical {
         let Between { expr, negated, low, high } = between;
         let ours = |part: &Logical| {
@@ -307,7 +309,7 @@ impl Settling<'_> {
         }
     }
 
-    /// The number that an expression is, if it is to take the type `of`: integers do so beside decimals.
+    /// The literal in `expr`, if it should take the type `of`. Integer literals do so next to decimals.
     fn meets(&self, expr: &Logical, of: &DataType) -> Option<Number> {
         self.number(expr).or_else(|| integer(expr).filter(|_| of.is_decimal()))
     }
@@ -351,8 +353,8 @@ impl Settling<'_> {
         (self.widened(base, wide.as_ref()), whens)
     }
 
-    /// Values that get one type: with a decimal among them, numbers are the decimals that their floats would become; with a time, days are
-    /// times.
+    /// Unifies values. With a decimal among them, literals become the decimals that their floats would; with
+    /// a timestamp, dates become timestamps.
     fn unite(&self, all: Vec<Logical>) -> Vec<Logical> {
         let types: Vec<_> = all.iter().map(|one| self.type_of(one)).collect();
         let time = types.iter().find(|one| matches!(one, DataType::Timestamp(..)));
@@ -370,7 +372,6 @@ impl Settling<'_> {
     }
 }
 
-/// Whether an operator compares its sides.
 pub(crate) fn compares(op: Operator) -> bool {
     use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
     matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom)
@@ -403,7 +404,7 @@ fn element(data_type: &DataType) -> &DataType {
     }
 }
 
-/// An integer that is written down.
+/// An integer literal.
 fn integer(expr: &Logical) -> Option<Number> {
     match expr {
         Logical::Literal(value @ (ScalarValue::Int64(Some(_)) | ScalarValue::UInt64(Some(_))), _) => {
@@ -417,8 +418,8 @@ fn integer(expr: &Logical) -> Option<Number> {
     }
 }
 
-/// The type in which values are compared, where DataFusion's own choice could not hold them: with a time among them its type, with floats
-/// beside decimals a float, else a decimal with enough digits. `None` where its choice is good.
+/// The comparison type where DataFusion's choice could not hold the values: a timestamp's type if there is
+/// one, a float for floats with decimals, otherwise a wide enough decimal. `None` if its choice is fine.
 fn common(types: &[&DataType]) -> Option<DataType> {
     if let Some(time) = types.iter().find(|one| matches!(one, DataType::Timestamp(..))) {
         let day_or_text = |one: &&DataType| **one == DataType::Date32 || one.is_string();

@@ -16,7 +16,7 @@ use datafusion_expr::{
     Volatility,
 };
 
-/// The same values in the form in which equal floats are equal for every kernel.
+/// Canonicalizes floats, so that every kernel treats equal floats as equal.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Canonical {
     signature: Signature,
@@ -31,7 +31,7 @@ pub(crate) fn canonical(expr: Logical) -> Logical {
     if is_canonical(&expr).is_some() { expr } else { CANONICAL.call(vec![expr]) }
 }
 
-/// What stands within [`canonical`], if the expression is that.
+/// The argument of [`canonical`], if the expression is such a call.
 pub(crate) fn is_canonical(expr: &Logical) -> Option<&Logical> {
     match expr {
         Logical::ScalarFunction(call) if is_canonical_function(&call.func) => call.args.first(),
@@ -73,7 +73,7 @@ impl ScalarUDFImpl for Canonical {
     }
 }
 
-/// `nullif`, `greatest` and `least` of floats: they give back one of the values as it is.
+/// `nullif`, `greatest` and `least` for floats, which return one of their arguments unchanged.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Choice {
     inner: Arc<ScalarUDF>,

@@ -11,18 +11,18 @@ use datafusion_sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use crate::error::ExprError;
 
-/// Longest text that is looked at, in bytes.
+/// Maximum text length in bytes.
 const MAX_TEXT: usize = 64 * 1024;
-/// Most operators in one text: chains such as `a + b + c` nest as deeply as they are long.
+/// Maximum operators in one text: a chain such as `a + b + c` nests as deeply as it is long.
 const MAX_OPERATORS: usize = 256;
-/// Most open parentheses; each costs the parser several levels.
+/// Maximum parenthesis depth; each costs the parser several levels.
 const MAX_PARENTHESES: usize = 20;
-/// Most ways to read what is open. Words such as `CAST(` or `position(` may begin a form of their own or a function's call; where
-/// the text is wrong further in, the parser tries all ways of all of them, one within the other.
+/// Maximum number of alternative parses. `CAST(` or `position(` may start a special form or a function call,
+/// and after an error further in, the parser backtracks through every combination.
 const MAX_WAYS: u64 = 1024;
-/// Longest name. Unknown ones are compared with all known ones, to name the nearest.
+/// Maximum name length, since unknown names are compared with all known ones for a suggestion.
 const MAX_NAME: usize = 128;
-/// Levels that the parser itself goes down.
+/// The parser's recursion limit.
 const PARSER_LEVELS: usize = 50;
 /// Stack for planning, which recurses over the syntax tree with large frames.
 const PLANNING_STACK: usize = 64 * 1024 * 1024;
@@ -269,7 +269,7 @@ pub(crate) fn offset_of_word(sql: &str, name: &str) -> Option<usize> {
     offset(sql, found?)
 }
 
-/// Whether a name stands in double quotes somewhere, as text does in other languages.
+/// Whether a name appears in double quotes, as strings do in other languages.
 pub(crate) fn is_quoted(sql: &str, name: &str) -> bool {
     sql.contains(&format!("\"{name}\""))
 }
@@ -281,7 +281,7 @@ mod tests {
 
     use super::*;
 
-    /// What fuzzing has found: the parser tries every form of every word, one within the other.
+    /// Found by fuzzing: the parser backtracks exponentially through nested special forms.
     #[test]
     fn words_with_several_forms_do_not_multiply_for_ever() {
         let begins =

@@ -1,4 +1,4 @@
-//! Patterns that stand in an expression as constants: one that is none is told before any row comes.
+//! Validates constant regex patterns at planning time.
 
 use datafusion_expr::{Expr as Logical, Operator};
 use regex::Regex;
@@ -19,7 +19,7 @@ fn pattern(node: &Logical) -> Option<&Logical> {
     }
 }
 
-/// Refuses a constant that is no pattern.
+/// Rejects a constant that is not a valid pattern.
 pub(crate) fn check(node: &Logical, sql: &str) -> Result<(), ExprError> {
     let Some(Logical::Literal(value, _)) = pattern(node) else { return Ok(()) };
     let Some(text) = value.try_as_str().flatten() else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Takes out of a condition what a source can test by itself.
+//! Predicate pushdown: extracts the part of a condition that a source can test.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(crate) fn split(expr: &Expr) -> (Predicate, Option<String>) {
     parse::planning(|| Ok(split_text(expr))).ok().flatten().unwrap_or_else(whole)
 }
 
-/// `None` if the parts do not stand on their own.
+/// `None` if the parts cannot be used separately.
 fn split_text(expr: &Expr) -> Option<(Predicate, Option<String>)> {
     let input = expr.input();
     let mut parts = Vec::new();
@@ -67,7 +67,7 @@ fn conjuncts(tree: Tree, parts: &mut Vec<Tree>) {
     }
 }
 
-/// The conditions that together say the same; `None` if some part cannot be said so.
+/// Equivalent pushable conditions; `None` if some part cannot be expressed that way.
 fn conditions(logical: &Logical, input: &SchemaRef) -> Option<Vec<Condition>> {
     if let Logical::Literal(ScalarValue::Boolean(Some(true)), _) = logical {
         return Some(Vec::new());
@@ -184,7 +184,7 @@ fn constant(column: &str, value: &Logical, input: &SchemaRef) -> Option<Constant
         ScalarValue::UInt16(Some(v)) => Constant::Int((*v).into()),
         ScalarValue::UInt32(Some(v)) => Constant::Int((*v).into()),
         ScalarValue::UInt64(Some(v)) => Constant::Int(i64::try_from(*v).ok()?),
-        // Zero has two signs, and not all that test a predicate order them alike.
+        // Zero has two signs, and sources do not all order them alike.
         ScalarValue::Float64(Some(v)) if v.is_finite() && *v != 0.0 => Constant::Float(*v),
         ScalarValue::Float32(Some(v)) if v.is_finite() && *v != 0.0 => Constant::Float((*v).into()),
         ScalarValue::Utf8(Some(v)) | ScalarValue::LargeUtf8(Some(v)) | ScalarValue::Utf8View(Some(v)) => {
@@ -196,7 +196,7 @@ fn constant(column: &str, value: &Logical, input: &SchemaRef) -> Option<Constant
     })
 }
 
-/// Whether no row can make it fail; when in doubt, it can.
+/// Whether it is infallible; conservatively false if unknown.
 fn cannot_fail(expr: &Arc<dyn PhysicalExpr>) -> bool {
     let known =
         expr.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| is_canonical_function(call.fun()))

@@ -19,7 +19,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use crate::error::ExprError;
 
-/// Bytes of the batches that operators make, judged by the first rows. A sort on disk holds some of each of its files.
+/// Target batch size in bytes, estimated from the first rows. External sorts buffer some per spill file.
 const BATCH_BYTES: usize = 2 << 20;
 
 /// Rows as they come.
@@ -85,7 +85,8 @@ pub async fn query(
     Ok((schema, stream.map(move |rows| rows.map_err(|e| running(e, memory_limit_bytes))).boxed()))
 }
 
-/// Batches of at most `most` rows with texts of their own: a sort counts all of a buffer for each batch that points into it.
+/// Splits rows into batches of at most `most` rows that own their strings: a sort charges a whole shared
+/// buffer to each batch.
 fn pieces(rows: RecordBatch, most: usize) -> impl Iterator<Item = Result<RecordBatch, Error>> {
     (0..rows.num_rows()).step_by(most).map(move |from| {
         if rows.num_rows() <= most {
@@ -96,7 +97,7 @@ fn pieces(rows: RecordBatch, most: usize) -> impl Iterator<Item = Result<RecordB
     })
 }
 
-/// The error of a running query; one of our own that came through DataFusion comes out as it was.
+/// Converts an execution error. Our own errors that passed through DataFusion are returned unchanged.
 fn running(error: DataFusionError, memory: usize) -> Error {
     match error {
         DataFusionError::External(cause) => match cause.downcast::<Error>() {

@@ -116,15 +116,15 @@ impl Select {
         self.condition.iter().chain(&self.outputs).find_map(Expr::doubt)
     }
 
-    /// Input columns that stand in it.
+    /// The input columns named in the query.
     pub fn columns(&self) -> &BTreeSet<String> {
         &self.columns
     }
 
-    /// Runs it on a batch of the schema that it was compiled against.
+    /// Runs the query on a batch of the schema that it was compiled against.
     ///
-    /// WHERE is tested first; an output column that fails fails the row, the leftmost one naming the error. `None` if
-    /// the result is too large to stand in memory at once: half the rows may do, and one row alone always does.
+    /// WHERE is tested first. A failing output column fails the row, with the leftmost column's error.
+    /// Returns `None` if the result exceeds the memory limit: retry with half the rows; one always fits.
     ///
     /// # Errors
     /// If the result would have more than 2^32 rows.
@@ -192,7 +192,7 @@ impl State {
         mut bad: Vec<(usize, RowError)>,
         columns: &mut [ArrayRef],
     ) -> Result<(), conveyor_model::Error> {
-        // The sort is stable, so the leftmost column's error stands first.
+        // The sort is stable, so the leftmost column's error stays first.
         bad.sort_by_key(|(row, _)| *row);
         bad.dedup_by_key(|(row, _)| *row);
         let mut failed = bad.iter().map(|(row, _)| *row).peekable();
@@ -258,7 +258,7 @@ fn exploded(place: usize, columns: &[ArrayRef]) -> Result<u64, arrow_schema::Arr
     Ok(list.as_list::<i64>().offsets().lengths().enumerate().map(row).fold(0, u64::saturating_add))
 }
 
-/// Refuses what is no stateless SELECT, names what has no name, and marks the list to unnest: its name is returned.
+/// Rejects anything but a stateless SELECT, names unnamed columns, and returns the unnested list's name.
 fn prepare(query: &mut Query, text: &str) -> Result<Option<String>, ExprError> {
     let clauses = [
         (query.with.is_some(), "WITH"),

@@ -1,4 +1,4 @@
-//! Bytes of single values, so that what a function would make of them can be told before it makes it.
+//! Sizes of single values, used to estimate a function's result size before running it.
 
 use arrow::array::{Array, ArrayRef, AsArray, OffsetSizeTrait};
 use arrow::buffer::OffsetBuffer;
@@ -6,7 +6,7 @@ use arrow_schema::DataType;
 use datafusion_common::Result;
 use datafusion_expr::ColumnarValue;
 
-/// Least bytes that an element of a list counts: its value and its share of what describes it.
+/// Minimum size charged for a list element: its value plus overhead.
 const ELEMENT: u64 = 8;
 
 /// Bytes of each value of an argument.
@@ -18,7 +18,6 @@ pub(crate) enum Sizes {
 }
 
 impl Sizes {
-    /// Of an argument's values.
     pub(crate) fn of(value: &ColumnarValue) -> Result<Sizes> {
         Ok(match value {
             ColumnarValue::Array(array) => sizes(array),

@@ -1,7 +1,7 @@
-//! Times as SQL has them: microseconds, of all years that there are.
+//! SQL timestamp semantics: microsecond precision over the full range of years.
 //!
-//! DataFusion takes `TIMESTAMP` for nanoseconds, which reach from 1677 to 2262 only, and a local time that a clock shows twice, or
-//! not at all, for an error.
+//! DataFusion treats `TIMESTAMP` as nanoseconds, which cover only 1677 to 2262, and fails on local times that
+//! are ambiguous or skipped.
 
 use std::sync::{Arc, LazyLock};
 
@@ -42,7 +42,7 @@ impl TypePlanner for Types {
     }
 }
 
-/// Brings one node into a form that holds for all times. That may change its type, so that it comes before types are brought together.
+/// Rewrites a node to work for all timestamps. This may change its type, so it must precede type coercion.
 pub(crate) fn rewrite(node: Logical, type_of: impl Fn(&Logical) -> DataType) -> Logical {
     match node {
         Logical::ScalarFunction(ScalarFunction { func, mut args }) if args.len() == 1 => {
@@ -131,10 +131,10 @@ fn zoned(cast: Cast, type_of: impl Fn(&Logical) -> DataType) -> Logical {
     ScalarUDF::new_from_impl(local).call(vec![*cast.expr])
 }
 
-/// The moment at which clocks of a zone show a local time.
+/// Converts a local time in a zone to an instant.
 ///
-/// In autumn they show an hour twice, and the later of the two is taken; in spring they leave one out, and the moment is as far
-/// behind the change as the time. Both are what PostgreSQL does.
+/// As in PostgreSQL, an ambiguous time in autumn resolves to the later instant, and a time skipped in spring
+/// is placed as far after the transition as it is into the gap.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Local {
     to: DataType,
@@ -196,7 +196,7 @@ impl ScalarUDFImpl for Local {
     }
 }
 
-/// A function of the calendar that fails beyond the times of nanoseconds: those rows are computed some cycles earlier or later.
+/// Wraps a calendar function that fails outside the nanosecond range, by shifting those rows by whole cycles.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Cyclic {
     inner: Arc<ScalarUDF>,
@@ -207,8 +207,8 @@ struct Cyclic {
 static REACH: LazyLock<i64> = LazyLock::new(|| i64::MAX / 1_000_000_000 - 10 * 366 * 86_400);
 
 impl Cyclic {
-    /// After how many units of time the function repeats itself, by its first argument: bins of a fixed width after each of them, all else
-    /// with the calendar. `None` where that is no whole number of units, or too long.
+    /// The function's period in time units, from its first argument: the width for fixed-width bins,
+    /// otherwise the calendar cycle. `None` if that is not a whole number of units or is too long.
     fn period(first: &ColumnarValue, second: i64) -> Option<i64> {
         let calendar = CYCLE_DAYS * 86_400 * second;
         let ColumnarValue::Scalar(ScalarValue::IntervalMonthDayNano(Some(width))) = first else {

@@ -1,5 +1,5 @@
-//! What DataFusion would get wrong, put into a form that it gets right. `docs/adr/0017-results-mended.md` names each, with the version
-//! in which it was seen.
+//! Workarounds that rewrite expressions which DataFusion would evaluate wrongly.
+//! `docs/adr/0017-results-mended.md` lists each with the affected version.
 
 use arrow_schema::DataType;
 use conveyor_model::floats;
@@ -36,7 +36,7 @@ const OVER_ELEMENTS: &[&str] = &[
     "array_union",
 ];
 
-/// Mends an expression whose parts have their types, before it is simplified.
+/// Applies the workarounds to a typed expression, before simplification.
 pub(crate) fn rewrite(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     let one = |node| {
         let node = cast(ordered(sets_apart(maps::keyed(node, schema)?), schema)?, schema)?;

@@ -1,4 +1,4 @@
-//! A client of what processes offer to anyone: finds an edge, and watches it.
+//! A client for the public Flight API: finds an edge and watches it.
 
 use std::pin::Pin;
 use std::str::FromStr as _;
@@ -15,10 +15,10 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-/// Largest message that is taken, in bytes.
+/// Maximum accepted message size in bytes.
 const MOST_MESSAGE: usize = 160 << 20;
 
-/// What a viewer wants of an edge.
+/// A request to watch an edge.
 #[derive(Debug, Clone, Serialize)]
 pub struct View {
     /// `namespace/name`.
@@ -31,7 +31,7 @@ pub struct View {
     /// Only rows for which this SQL condition holds.
     #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
     pub predicate: Option<String>,
-    /// At most so many rows.
+    /// Maximum number of rows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
 }
@@ -43,14 +43,14 @@ pub struct Client {
     token: Option<MetadataValue<tonic::metadata::Ascii>>,
 }
 
-/// Rows as they pass.
+/// The stream of rows on a watched edge.
 pub struct Passing(Pin<Box<FlightDataDecoder>>);
 
 impl Client {
-    /// A client over a connection, with a bearer token where one is needed.
+    /// Creates a client on a connection, with a bearer token if required.
     ///
     /// # Errors
-    /// `BadInput` if the token is none.
+    /// `BadInput` if the token is malformed.
     pub fn new(channel: Channel, token: Option<&str>) -> Result<Self> {
         let value = |token: &str| {
             MetadataValue::from_str(&format!("Bearer {token}")).map_err(|_| {
@@ -64,7 +64,7 @@ impl Client {
     /// URIs of the processes where an edge starts.
     ///
     /// # Errors
-    /// `BadInput` if there is none of that name; `Unavailable` if nobody can say.
+    /// `BadInput` if there is no such edge; `Unavailable` if the lookup fails.
     pub async fn find(&self, pipeline: &PipelineId, edge: &str) -> Result<Vec<String>> {
         let descriptor = FlightDescriptor::new_path(vec![pipeline.to_string(), edge.to_owned()]);
         let info = self.inner.clone().get_flight_info(self.request(descriptor)).await.map_err(error_of)?;
@@ -114,7 +114,7 @@ impl Passing {
     }
 }
 
-/// What a process says is wrong. Its code, if it has one, is at the end of the sentence, in brackets.
+/// Converts a server's error. Its code, if any, is in brackets at the end of the message.
 fn error_of(status: Status) -> Error {
     let kind = match status.code() {
         Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => Kind::BadInput,

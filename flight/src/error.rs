@@ -1,17 +1,17 @@
-//! Errors of edges, and the answers that carry them from a receiver to a sender.
+//! Edge errors, and the gRPC statuses that carry them from receiver to sender.
 
 use conveyor_model::edge::ChannelId;
 use conveyor_model::{Error, Kind};
 use tonic::{Code, Status};
 
-/// Code of an error where the other end is gone; never the cause of a failure, only its echo.
+/// The error code when the other end is gone; always a symptom of another failure.
 pub const CLOSED: &str = "edge-closed";
 /// Code of an error where a newer incarnation has taken over.
 pub const FENCED: &str = "edge-fenced";
-/// Code of an error where an end did what the protocol does not allow.
+/// The error code for a protocol violation.
 pub const PROTOCOL: &str = "edge-protocol";
 
-/// Why a channel is over for good.
+/// Why a channel has failed permanently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The other end is gone.
@@ -46,7 +46,7 @@ impl Failure {
         ))
     }
 
-    /// The answer of a receiver that refuses a channel for this reason.
+    /// The status with which a receiver rejects a channel for this reason.
     pub(crate) fn to_status(&self) -> Status {
         match self {
             Self::Closed(why) => Status::aborted(why),

@@ -16,10 +16,10 @@ use crate::send::{Driver, FlightOutlet, Peers, Shared};
 use crate::service::FlightServer;
 use crate::settings::{FlightComponents, Settings};
 
-/// How many times longer than senders go on trying it is known here that a pipeline is over.
+/// An ended pipeline is remembered for this multiple of the senders' retry time.
 const FORGET_AFTER: u32 = 20;
 
-/// Makes the two ends of channels between processes. One a process.
+/// Creates the ends of channels between processes. Each process has one.
 pub struct FlightExchange {
     components: FlightComponents,
     settings: Arc<Settings>,
@@ -51,13 +51,13 @@ impl FlightExchange {
         }
     }
 
-    /// The service by which other processes reach the inlets of this one. It belongs on a server with [`Settings::server`],
-    /// behind whatever decides who may call: `DoExchange` is for processes of the cluster alone.
+    /// The service through which other processes reach this one's inlets. Mount it on a server with
+    /// [`Settings::server`], behind authorization: `DoExchange` is only for cluster processes.
     pub fn service(&self) -> FlightServer {
         FlightServer::new(self.registry.clone(), self.settings.clone(), None)
     }
 
-    /// The service of [`Self::service`], which offers clients what is `public`, too.
+    /// Like [`Self::service`], but also serves the `public` API to clients.
     pub fn service_with(&self, public: Public) -> FlightServer {
         FlightServer::new(self.registry.clone(), self.settings.clone(), Some(public))
     }
@@ -69,7 +69,7 @@ impl FlightExchange {
 
     /// Ends all channels of `pipeline` of incarnations before `newest`, and refuses them from now on.
     pub fn fence(&self, pipeline: &PipelineId, newest: Incarnation) {
-        // That a newer one is known already is as good.
+        // It is fine if a newer one is already known.
         if self.registry.raise(pipeline, newest).is_ok() {
             self.peers.fence(pipeline, newest);
         }

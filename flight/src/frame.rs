@@ -1,4 +1,4 @@
-//! Frames of a channel to messages and back.
+//! Converts a channel's frames to messages and back.
 
 use arrow_flight::FlightData;
 use arrow_schema::{ArrowError, Schema, SchemaRef};
@@ -13,7 +13,7 @@ use crate::pieces::Pieces;
 use crate::settings::Compression;
 use crate::{message, origin};
 
-/// What travels on a channel: a frame, or the news that nothing follows though no end was sent.
+/// A frame, or a notice that the sender closed the channel without an end frame.
 #[derive(Debug, Clone)]
 pub(crate) enum Item {
     Frame(Frame),
@@ -21,7 +21,6 @@ pub(crate) enum Item {
 }
 
 impl Item {
-    /// Credit that it takes.
     pub(crate) fn cost(&self) -> u64 {
         match self {
             Item::Frame(Frame::Data { cost, .. }) => *cost,
@@ -29,13 +28,11 @@ impl Item {
         }
     }
 
-    /// Whether nothing follows it.
     pub(crate) fn is_last(&self) -> bool {
         matches!(self, Item::Closed | Item::Frame(Frame::End))
     }
 }
 
-/// Writes the frames of one stream.
 pub(crate) struct FrameWriter {
     encoder: Encoder,
     copy_below: usize,
@@ -64,7 +61,7 @@ impl FrameWriter {
         Ok(message::plain(&[], &header).into())
     }
 
-    /// The message by which a sender gives up.
+    /// The message with which a sender aborts.
     pub(crate) fn aborted(why: &str) -> Bytes {
         let kind = Some(Kind::Aborted(why.to_owned()));
         message::plain(&[], &v1::EdgeFrame { sequence: 0, kind, padding: Vec::new() })
@@ -86,7 +83,6 @@ impl FrameWriter {
     }
 }
 
-/// Reads the frames of one stream.
 pub(crate) struct FrameReader {
     decoder: Decoder,
     schema: SchemaRef,
@@ -99,10 +95,10 @@ impl FrameReader {
         Self { decoder: Decoder::new(wire, schema.clone()), schema, names: origin::Names::default() }
     }
 
-    /// The item that `header` heads.
+    /// Decodes the item with this `header`.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// A description of the problem.
     pub(crate) fn read(&mut self, header: v1::EdgeFrame, data: FlightData) -> Result<Item, String> {
         Ok(match header.kind.ok_or("a frame without a kind")? {
             Kind::Rows(rows) => Item::Frame(self.rows(&rows, data)?),
@@ -131,12 +127,12 @@ impl FrameReader {
 /// The header in a message's metadata.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A description of the problem.
 pub(crate) fn header_of(app_metadata: &Bytes) -> Result<v1::EdgeFrame, String> {
     v1::EdgeFrame::decode(app_metadata.clone()).map_err(|e| format!("no frame: {e}"))
 }
 
-/// Why the sender has given up, if the frame says so.
+/// The sender's abort reason, if the frame has one.
 pub(crate) fn aborted(header: &v1::EdgeFrame) -> Option<&str> {
     match &header.kind {
         Some(Kind::Aborted(why)) => Some(why),
@@ -144,7 +140,7 @@ pub(crate) fn aborted(header: &v1::EdgeFrame) -> Option<&str> {
     }
 }
 
-/// Credit that a frame says it takes.
+/// A frame's declared cost.
 pub(crate) fn cost_of(header: &v1::EdgeFrame) -> u64 {
     match &header.kind {
         Some(Kind::Rows(rows)) => rows.cost,

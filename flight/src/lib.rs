@@ -1,9 +1,9 @@
-//! Edges between processes: frames over Arrow Flight, credits coming back.
+//! Edges between processes: frames travel over Arrow Flight, and credits flow back for backpressure.
 //!
-//! A [`FlightExchange`] makes the two ends of channels whose other end is in another process, under the rules of local
-//! ones. A sender has two connections to a process that it sends to: one with a `DoExchange` stream for each channel's frames, and one
-//! on which the receiver tells, for all channels, what it has received and what it grants. Both are opened again when they
-//! break; frames that did not arrive are sent again.
+//! A [`FlightExchange`] creates the ends of channels to other processes, with the same semantics as local
+//! channels. A sender has two connections to each receiver: one with a `DoExchange` stream per channel, and
+//! one on which the receiver reports acknowledgements and grants for all channels. Both reconnect after a
+//! failure, and unacknowledged frames are resent.
 
 mod client;
 mod error;

@@ -21,9 +21,8 @@ const PADDING: u8 = 15 << 3 | 2;
 const ALIGNMENT: usize = 64;
 /// Lengths whose place must be known before their value take so many bytes.
 const LENGTH_BYTES: usize = 5;
-/// Length of the prefix of a gRPC message.
 pub(crate) const GRPC_PREFIX: usize = 5;
-/// Length of the head of an HTTP/2 frame. Who reads a frame has it before the message, in memory that is aligned.
+/// Length of an HTTP/2 frame header, which precedes the message in the receiver's aligned buffer.
 pub(crate) const FRAME_HEAD: usize = 9;
 
 /// A whole message with only `app_metadata`, or with a schema too.

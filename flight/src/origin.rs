@@ -1,4 +1,4 @@
-//! Where rows came from, as it travels with them: exactly, segment by segment.
+//! The wire format of row origins, preserved exactly, segment by segment.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use conveyor_proto::v1;
 // Positions travel as they are in memory.
 const _: () = assert!(cfg!(target_endian = "little"), "edges between processes need a little-endian machine");
 
-/// Most rows that one segment may claim.
+/// Maximum rows that one segment may declare.
 const MOST_ROWS: u64 = u32::MAX as u64;
 
 /// The segments of an origin; listed positions are appended to `body`, whose length must be a multiple of 8.
@@ -55,10 +55,10 @@ impl Names {
     }
 }
 
-/// The origin with the listed positions in `body`.
+/// Decodes an origin whose listed positions are in `body`.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A description of the problem.
 pub(crate) fn from_wire(
     segments: &[v1::EdgeSegment],
     body: &Buffer,

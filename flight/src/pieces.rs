@@ -1,11 +1,11 @@
-//! A message in pieces, which leave together from where they are.
+//! A message made of several buffers, sent with vectored I/O.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 
-/// Bytes that follow each other without being in one place. HTTP/2 sends them as one frame, and the system takes them in one call.
+/// Non-contiguous bytes that HTTP/2 sends as one frame, in one system call.
 #[derive(Debug, Default)]
 pub(crate) struct Pieces {
     /// None of them is empty.

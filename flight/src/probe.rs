@@ -1,12 +1,12 @@
-//! Asks a server whether it is an Arrow Flight service, and what it offers.
+//! Probes whether a server is an Arrow Flight service, and what it offers.
 
 use arrow_flight::flight_service_client::FlightServiceClient;
 use arrow_flight::{Criteria, FlightInfo};
 use tonic::Code;
 use tonic::transport::Channel;
 
-/// Names of the flights of a server, at most `most`: the path or the command of each. None if it is no Arrow Flight service; a
-/// service that does not list its flights, or not to strangers, has no names.
+/// Up to `most` flight names (paths or commands) of a server; `None` if it is not an Arrow Flight service.
+/// Empty if the service does not list its flights, or not to anonymous clients.
 pub async fn flights(channel: Channel, most: usize) -> Option<Vec<String>> {
     let mut client = FlightServiceClient::new(channel);
     let mut listed = match client.list_flights(Criteria::default()).await {

@@ -22,7 +22,7 @@ use crate::public::{self, Flight, Public, status};
 use crate::receive::{Registry, serve};
 use crate::settings::Settings;
 
-/// Largest message taken from a client that is no process of the cluster, in bytes.
+/// Maximum size of a message from an external client, in bytes.
 pub(crate) const PUBLIC_MESSAGE_BYTES: usize = 16 << 20;
 /// Path of the one call by which processes of the cluster reach each other.
 pub(crate) const EDGE_PATH: &str = "/arrow.flight.protocol.FlightService/DoExchange";
@@ -133,7 +133,7 @@ impl FlightService for Calls {
         public::feed(self.public()?.clone(), request.into_inner()).await.map(Response::new)
     }
 
-    /// Answered before: see [`FlightServer`].
+    /// Handled earlier; see [`FlightServer`].
     async fn do_exchange(&self, _: Request<Streaming<FlightData>>) -> Answer<Self::DoExchangeStream> {
         unknown()
     }

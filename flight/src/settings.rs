@@ -10,7 +10,7 @@ use conveyor_model::{Clock, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Server;
 
-/// Compression of rows on the wire. It costs more time than a local network takes; off unless somebody asks.
+/// Wire compression. Off by default, because on a local network it costs more time than it saves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Compression {
     /// None.
@@ -25,17 +25,17 @@ pub enum Compression {
 /// Settings of an exchange.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Compression of what is sent. What is received says by itself how it is compressed.
+    /// Compression of outgoing data. Incoming data declares its own.
     pub compression: Compression,
     /// HTTP/2 window of one stream, in bytes.
     pub stream_window: u32,
     /// HTTP/2 window of one connection, in bytes.
     pub connection_window: u32,
-    /// Largest HTTP/2 frame taken, in bytes: 16 KiB to 16 MiB.
+    /// Maximum accepted HTTP/2 frame size in bytes: 16 KiB to 16 MiB.
     pub frame_bytes: u32,
-    /// Column buffers of at least so many bytes are sent from where they are; smaller ones are copied together.
+    /// Column buffers of at least this many bytes are sent without copying; smaller ones are coalesced.
     pub copy_below: usize,
-    /// Largest message taken from another process, in bytes.
+    /// Maximum size of a message from another process, in bytes.
     pub message_bytes: usize,
     /// Time for a connection to be made and for a stream to be opened.
     pub open_timeout: Duration,
@@ -43,11 +43,11 @@ pub struct Settings {
     pub backoff_first: Duration,
     /// Longest wait between attempts.
     pub backoff_most: Duration,
-    /// An end without a connection for so long gives up: its channel is closed.
+    /// A channel is closed after being disconnected for this long.
     pub gone_after: Duration,
-    /// A connection without any sign of life is asked for one after this time, and given up after as long again.
+    /// Idle time before a keep-alive ping, and the timeout for its response.
     pub keep_alive: Duration,
-    /// Longest time for which a credit that nobody waits for is held back.
+    /// Maximum delay of a non-urgent credit update.
     pub credit_delay: Duration,
 }
 
@@ -76,8 +76,8 @@ impl Settings {
         RetryPolicy::new(self.backoff_first, self.backoff_most).with_jitter(jitter_seed())
     }
 
-    /// A server with the HTTP/2 settings of these edges. Each channel takes a stream: whoever limits their number leaves room for
-    /// all channels from one process.
+    /// Applies these edges' HTTP/2 settings to a server. Each channel takes a stream, so any stream limit
+    /// must allow for all channels from one process.
     pub fn server(&self, server: Server) -> Server {
         server
             .initial_stream_window_size(self.stream_window)
@@ -89,7 +89,7 @@ impl Settings {
     }
 }
 
-/// What a connection to a peer is for. The two never share one, so that credits are never behind data.
+/// The purpose of a connection. Data and credits never share one, so that credits never queue behind data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lane {
     /// Frames of channels.
@@ -108,19 +108,19 @@ pub trait Dial: Send + Sync {
     async fn dial(&self, peer: &str, lane: Lane) -> Result<Box<dyn Wire>>;
 }
 
-/// A connection as the bytes that it carries.
+/// A connection's byte stream.
 pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
-/// What an exchange needs from outside.
+/// The external dependencies of an exchange.
 #[derive(Clone)]
 pub struct FlightComponents {
     /// Makes connections.
     pub dial: Arc<dyn Dial>,
     /// Measures rates and waits.
     pub clock: Arc<dyn Clock>,
-    /// Made at random when the process started: two processes at one address are told apart.
+    /// A random id generated at process start, which distinguishes two processes at one address.
     pub boot: String,
 }
 

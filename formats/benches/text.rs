@@ -95,7 +95,7 @@ fn decode(
     (batches, rows)
 }
 
-// The machine's own clock is what a benchmark is about.
+// A benchmark needs the real clock.
 #[allow(clippy::disallowed_methods)]
 fn measure(what: &str, bytes: usize, mut run: impl FnMut() -> usize) {
     let mut best = f64::INFINITY;

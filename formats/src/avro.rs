@@ -15,13 +15,13 @@ use arrow_avro::reader::ReaderBuilder;
 
 use crate::convert;
 
-/// Length of the marker between blocks, with which a whole file ends.
+/// Length of the sync marker between blocks, which also ends a complete file.
 pub const MARKER: usize = 16;
 
-/// Decodes checked records, as if they were the only block of a file.
+/// Decodes validated records as if they were the only block of a file.
 pub struct Decoder {
     header: Vec<u8>,
-    /// Of the rows.
+    /// Schema of the rows.
     pub schema: SchemaRef,
 }
 
@@ -51,8 +51,8 @@ impl Decoder {
         long(&mut frame, count);
         long(&mut frame, records.len());
         let bytes = self.header.chain(&frame[..]).chain(records).chain(&[0; MARKER][..]);
-        // The batch is full with the last record: the decoder is not asked to look behind it.
-        // As views arrow-avro 59 loses which strings are null; the columns become views when they are taken up.
+        // The last record fills the batch, so the decoder never reads past it. arrow-avro 59 loses null
+        // strings when decoding to views, so columns are converted to views later.
         let mut reader = ReaderBuilder::new().with_batch_size(count).build(bytes)?;
         let rows = reader.next().transpose()?;
         let rows = rows
@@ -63,7 +63,7 @@ impl Decoder {
     }
 }
 
-/// Avro's form of a length.
+/// Appends a length in Avro's varint encoding.
 fn long(out: &mut Vec<u8>, value: usize) {
     let mut rest = (value as u64) << 1;
     while rest >= 0x80 {

@@ -1,5 +1,5 @@
-//! From the columns that a file has to those that are wanted: canonical types, declared types, missing columns, and the
-//! predicate where the format could not apply it itself.
+//! Maps a columnar file's columns to the requested ones: canonical types, declared types, missing columns,
+//! and the predicate if the format could not apply it.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Once};
@@ -20,13 +20,13 @@ use crate::read::{Piece, ReadRequest};
 use crate::unplanned::{self, UnplannedWarner};
 use crate::{RejectedRecord, ndjson, places};
 
-/// Name of the column that counts rows; no file can have it, for names hold no NUL.
+/// Name of the row number column. The NUL prevents a clash with a file's columns.
 pub const ROW: &str = "\0row";
 
 /// The canonical schema of a file.
 ///
 /// # Errors
-/// `BadInput` for a column name that comes twice.
+/// `BadInput` for a duplicate column name.
 pub fn canonical_schema(found: &Schema) -> Result<Schema> {
     let mut fields: Vec<Field> = Vec::with_capacity(found.fields().len());
     let mut names = HashSet::new();
@@ -44,22 +44,22 @@ pub fn canonical_schema(found: &Schema) -> Result<Schema> {
 
 /// The columns to decode and what to do with them.
 pub struct Columns {
-    /// The projected columns, then those that only the predicate looks at.
+    /// The projected columns, followed by those only the predicate needs.
     needed: Vec<FieldRef>,
     /// Of those, how many are projected.
     projected: usize,
     schema: SchemaRef,
     predicate: Predicate,
-    /// Whether the predicate looks at the column.
+    /// Whether the predicate uses the column.
     tested: Vec<bool>,
     /// All columns of the source.
     planned: SchemaRef,
-    /// The file's columns are compared with them.
+    /// Compares the file's columns with the planned ones once.
     compared: Once,
 }
 
 impl Columns {
-    /// The columns of a source, or without the predicate where the format applies it itself.
+    /// The columns for a read. Omit the predicate if the format applies it itself.
     pub fn new(wanted: &ReadRequest, predicate: Predicate) -> Self {
         let mut needed: Vec<FieldRef> = wanted.schema.fields().iter().cloned().collect();
         let projected = needed.len();
@@ -87,7 +87,7 @@ impl Columns {
         self.compared.call_once(|| self.warn_of_unplanned(file));
     }
 
-    /// Warns of what the data has and the plan has not. The first schema that is read needs no call.
+    /// Warns about columns in the data that the plan lacks. Not needed for the first schema read.
     pub fn warn_of_unplanned(&self, file: &Schema) {
         let (warner, found) = (UnplannedWarner::of(&self.planned), places(file));
         let planned: HashSet<&str> = unplanned::names(&self.planned).collect();
@@ -109,15 +109,15 @@ impl Columns {
         all
     }
 
-    /// No rows, in the schema of the projection.
+    /// An empty batch with the projected schema.
     pub fn empty(&self) -> RecordBatch {
         RecordBatch::new_empty(self.schema.clone())
     }
 
-    /// The rows wanted of what was decoded.
+    /// Converts and filters a decoded batch.
     ///
     /// # Errors
-    /// If a column of the file has a type that can never become the wanted one.
+    /// If a column's type cannot be converted to the requested one.
     pub fn piece(&self, decoded: &RecordBatch, ids: &RowIds, bytes: u64) -> Result<Piece> {
         self.compare(decoded.schema_ref());
         let rows = decoded.num_rows();
@@ -126,7 +126,7 @@ impl Columns {
         let found = decoded.schema_ref().fields();
         let mut next = 0;
         for (index, field) in self.needed.iter().enumerate() {
-            // Mostly they come in the same order.
+            // Columns are usually in the same order.
             let mut places = (next..found.len()).chain(0..next);
             let Some(at) = places.find(|at| found[*at].name() == field.name()) else {
                 columns.push(new_null_array(field.data_type(), rows));
@@ -163,8 +163,8 @@ impl Columns {
         Ok(Piece { rows: out, ids: kept, rejected: wanted.rejected, pruned: wanted.pruned, bytes })
     }
 
-    /// Which rows stay. A row whose tested columns are good and for which the predicate is not true is pruned, whatever
-    /// else is wrong with it.
+    /// Selects the rows to keep. A row whose predicate columns are valid and whose predicate is not true is
+    /// pruned, even if its other columns are invalid.
     fn select(
         &self,
         all: &RecordBatch,
@@ -224,7 +224,7 @@ fn keep_ids(ids: &RowIds, keep: &BooleanBuffer) -> RowIds {
     RowIds::Listed { at: keep.set_indices().map(|row| id(ids, row)).collect(), sub: None }
 }
 
-/// A row as one JSON object, which can be read again.
+/// A row as a JSON object that can be read back.
 fn as_json(row: &RecordBatch) -> Vec<u8> {
     let unseen = |e: String| format!("(the row cannot be shown: {e})").into_bytes();
     let mut row = row.clone();

@@ -57,11 +57,11 @@ pub(crate) fn convert_checked(
     Ok((column, lost))
 }
 
-/// A column in the wanted type. Values that it cannot hold, or only with something lost, become null. `found` is what the file says
-/// of it.
+/// Converts a column to the requested type; values that would not convert exactly become null. `found` is the
+/// file's own field.
 ///
 /// # Errors
-/// If no value of the file's type can become one of the wanted type.
+/// If the file's type cannot be converted to the requested type at all.
 pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayRef> {
     let (from, to) = (found.data_type(), field.data_type());
     if column.data_type() == to {
@@ -101,7 +101,7 @@ pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayR
     let narrow = matches!((from, to), (DataType::Float64, DataType::Float32 | DataType::Float16));
     let floats = column.as_primitive_opt::<Float64Type>();
     let kept = (0..column.len()).map(|row| {
-        // A fraction is rounded by every float; a whole number that comes back as another one is none of them.
+        // Floats always round fractions, but an integer that does not round-trip is rejected.
         let rounded = || floats.is_some_and(|f| f.value(row).fract() != 0.0 && back.is_valid(row));
         same(row, row).is_eq() || narrow && rounded() && !left_range(&converted, row)
     });
@@ -109,7 +109,7 @@ pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayR
     nullif(&converted, &lost).map_err(impossible)
 }
 
-/// Whether a fraction has become infinite or zero.
+/// Whether a float overflowed to infinity or underflowed to zero.
 fn left_range(column: &ArrayRef, row: usize) -> bool {
     column
         .as_primitive_opt::<Float32Type>()

@@ -1,26 +1,26 @@
-//! CSV: values between delimiters.
+//! The CSV format.
 //!
 //! # Reading
-//! The header, where there is one, names the columns: in any order and letter case, and some may be missing, whose values are
-//! null. A column that the schema does not know refuses the file (`csv-header`). Without a header columns go by their place. Byte
-//! order marks, [`CsvOptions::skip_lines`], empty lines and a header that stands again between records of joined files are skipped.
+//! The header, if any, names the columns, in any order and letter case; missing columns are null. An unknown
+//! column fails the file (`csv-header`). Without a header, columns match by position. Byte order marks,
+//! [`CsvOptions::skip_lines`], empty lines and headers repeated in concatenated files are skipped.
 //!
-//! - A record of nothing but delimiters is a row of nulls, and so is an empty line where there is one column.
-//! - An unquoted value that is empty or one of `null_values` is null. A quoted value is null only in a column that is not text, or where
-//!   all values stand in quotes. Blanks around numbers, booleans and times do not count.
-//! - A record is a line, or, where a quoted value is still open at its end, as many lines as that value needs. If the lines do
-//!   not become a record of the right form in that way, the quote was left open by mistake: the first line is rejected
-//!   (`csv-quote`) and the next is a record again. [`Multiline`] says otherwise.
-//! - Delimiters at the end of a record are no values. One with too many or too few is rejected (`csv-columns`), before the predicate is looked at. A
-//!   record for which the predicate is not true is left out whatever its other values are.
-//! - A value that cannot be converted, or only with something lost, rejects its record: `cast-failed`, `invalid-utf8`; also
-//!   `record-too-long`. Values of unwanted columns are not looked at.
-//! - Rejected records of a file whose columns stand in another order than the schema's begin with a byte order mark and the
-//!   file's header line.
+//! - A record of only delimiters is a row of nulls, as is an empty line in a one-column file.
+//! - An unquoted value that is empty or in `null_values` is null. A quoted one is null only in a non-text
+//!   column, or if all values are quoted. Spaces around numbers, booleans and times are ignored.
+//! - A record is one line, or several if a quoted value spans them. If those lines do not form a valid
+//!   record, the quote is assumed stray: the first line is rejected (`csv-quote`) and the next starts a new
+//!   record. [`Multiline`] overrides this.
+//! - Trailing delimiters are ignored. A record with too many or too few values is rejected (`csv-columns`)
+//!   before the predicate is applied. One that fails the predicate is dropped whatever its other values are.
+//! - A value that cannot be converted exactly rejects its record: `cast-failed`, `invalid-utf8`; also
+//!   `record-too-long`. Unprojected columns are not checked.
+//! - If a file's column order differs from the schema's, its rejected records are prefixed with a byte order
+//!   mark and the file's header line.
 //!
 //! # Writing
-//! The header first, even if no row follows. Values are quoted where they must be: for a delimiter, a quote, a line end, blanks at
-//! an end, a text that reads as null. Timestamps as RFC 3339, binary as base64, nested values as JSON.
+//! The header is written even without rows. Values are quoted only for a delimiter, quote, line break, outer
+//! spaces, or text that reads as null. Timestamps are RFC 3339, binary is base64, nested values are JSON.
 
 mod cell;
 mod decoder;
@@ -54,42 +54,42 @@ pub struct CsvOptions {
     pub header: bool,
     /// Byte between values.
     pub delimiter: u8,
-    /// Byte around values that hold a delimiter, a quote or a line end; `None` means that quotes are ordinary.
+    /// Byte around values containing a delimiter, quote or line break; `None` disables quoting.
     pub quote: Option<u8>,
-    /// Byte before a quote within a quoted value, beside doubling it.
+    /// Byte that escapes a quote within a quoted value, in addition to doubling.
     pub escape: Option<u8>,
     /// Lines that start with this byte are skipped.
     pub comment: Option<u8>,
-    /// Unquoted values that mean null, beside the empty one.
+    /// Unquoted values that mean null, in addition to the empty one.
     pub null_values: Vec<String>,
     /// What is written for null.
     pub null_text: String,
-    /// Whether quoted values may hold line ends.
+    /// Whether quoted values may contain line breaks.
     pub multiline: Multiline,
     /// Lines before the header, or before the first record.
     pub skip_lines: usize,
-    /// Byte between a number's whole part and its fraction.
+    /// The decimal separator.
     pub decimal: u8,
-    /// Byte between groups of three digits before the fraction: a comma, a point, an apostrophe, or a blank of any kind.
+    /// The thousands separator: a comma, point, apostrophe, or any kind of space.
     pub thousands: Option<u8>,
-    /// Columns, by their places in the file, in which a point before three digits may stand before a fraction or between thousands, and
-    /// nothing tells which: `1.234` is no number there.
+    /// File columns, by index, in which a point before three digits could be a decimal or a thousands
+    /// separator. `1.234` is not parsed as a number there.
     pub unclear: Vec<usize>,
-    /// All values stand in quotes, whether they need them or not: an empty one is null then, and so is one of `null_values`.
+    /// Every value is quoted, so quoted empty values and `null_values` are null too.
     pub quotes_all: bool,
-    /// Whether blanks around values, also around quotes, do not count.
+    /// Whether to ignore spaces around values, including outside quotes.
     pub trim: bool,
-    /// Which comes first in dates such as `01/02/2024`; without it they are text.
+    /// Day and month order in dates such as `01/02/2024`; if unset, such dates are text.
     pub dates: Option<DateOrder>,
 }
 
-/// Whether quoted values may hold line ends.
+/// Whether quoted values may contain line breaks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Multiline {
-    /// Where they do, it is found out.
+    /// Detected automatically.
     #[default]
     Auto,
-    /// They may, and a quote that is left open takes all that follows. Such a file is read in one piece.
+    /// They may, and an unclosed quote consumes the rest of the file. Such a file cannot be split.
     Always,
     /// They never do: a record is a line.
     Never,
@@ -122,7 +122,7 @@ impl Default for CsvOptions {
 pub(crate) enum Malformed {
     /// A quote is not closed.
     Open,
-    /// Something stands behind a closing quote.
+    /// A closing quote is followed by other characters.
     Behind,
 }
 

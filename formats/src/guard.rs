@@ -1,5 +1,5 @@
-//! Decoders of other projects, run on bytes that nobody vouches for: where one panics, the file is damaged, and the run
-//! stops with an error like any other.
+//! Runs third-party decoders on untrusted bytes. A panic is treated as file corruption, and stops the run
+//! with an ordinary error.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -13,8 +13,8 @@ thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Whether this thread runs a decoder whose panics are caught. A program's panic hook asks, and says nothing: the error
-/// that follows names the file, the place and the cause.
+/// Whether this thread is running a decoder whose panics are caught. A panic hook should then stay silent:
+/// the resulting error gives the file, location and cause.
 pub fn decoder_running() -> bool {
     DEPTH.get() > 0
 }
@@ -37,7 +37,7 @@ impl Drop for DepthGuard {
 /// Runs a decoder.
 ///
 /// # Errors
-/// What it says, or `file-corrupt` if it panics.
+/// The decoder's error, or `file-corrupt` if it panics.
 pub fn guarded<T>(url: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let caught = catch_unwind(AssertUnwindSafe(|| {
         let _inside = DepthGuard::enter();
@@ -46,7 +46,7 @@ pub fn guarded<T>(url: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     caught.unwrap_or_else(|panic| Err(panicked(url, &*panic)))
 }
 
-/// Runs a decoder that waits for its bytes.
+/// Runs an async decoder.
 ///
 /// # Errors
 /// `file-corrupt` if it panics.
@@ -75,7 +75,7 @@ fn panicked(url: &str, panic: &(dyn Any + Send)) -> Error {
     corrupt(url, "the decoder could not go on").because(text)
 }
 
-/// The bytes are not what the format says.
+/// The error for bytes that are not valid in the file's format.
 pub fn corrupt(url: &str, message: &str) -> Error {
     Error::bad_input("file-corrupt", message.to_owned())
         .in_split(url)

@@ -1,9 +1,9 @@
 //! Schema inference from the first bytes of a file.
 //!
-//! Whole numbers become `Int64`, or `UInt64` where they need it, others `Float64`, RFC 3339 strings timestamps (UTC), in CSV also
-//! `YYYY-MM-DD` dates and times without a zone; a column without a value, or with values that have nothing in common, becomes
-//! text. So does one whose values would lose something: a digit, a leading zero, a zone. What a column is inferred to be takes
-//! every value that it was inferred from. Records that cannot be read are left out and noted.
+//! Integers become `Int64` (or `UInt64` if needed), other numbers `Float64`, and RFC 3339 strings UTC
+//! timestamps; CSV also infers `YYYY-MM-DD` dates and zoneless times. A column is text if it has no values,
+//! has mixed values, or would lose a digit, leading zero or zone. The inferred type always accepts every
+//! sampled value. Unreadable records are skipped and noted.
 
 mod csv;
 mod json;
@@ -25,26 +25,26 @@ use super::text::number::number_end;
 use super::text::time::{Instant, has_zone, in_unit, timestamp};
 use super::text::write::shown;
 
-/// Keys of an object beyond which they are probably data.
+/// Above this many keys, an object's keys are probably data.
 const MANY_KEYS: usize = 1000;
 
-/// Values of a column that keep it from having a type.
+/// The values that force a column to be text.
 #[derive(Debug, Clone, Default)]
 struct Outliers {
     /// What the other values have in common.
     others: Option<Common>,
-    /// How many others there are.
+    /// Number of other values.
     fits: usize,
     misfits: usize,
-    /// Number of the record, from 1 on, and value of the first.
+    /// The first outlier's record number (from 1) and value.
     first: Option<(usize, String)>,
     /// The values are not all the same.
     differ: bool,
-    /// Words for floats that are no numbers, which stand for no end where the others are dates.
+    /// Words for non-finite floats, which mean "no end" if the other values are dates.
     endless: Vec<(usize, Vec<u8>)>,
 }
 
-/// Words for values that are not there.
+/// Words commonly used for missing values.
 const NOTHING: [&str; 14] = [
     "na",
     "n/a",
@@ -80,7 +80,7 @@ impl Outliers {
         }
     }
 
-    /// Says why a column is text, if nearly all of its values are something else.
+    /// Explains why a column is text, if nearly all of its values have another type.
     fn warning(&self, name: &str) -> Option<String> {
         if !self.endless.is_empty() && matches!(self.others, Some(Common::Date | Common::Time { .. })) {
             let mut dates = Self { endless: Vec::new(), ..self.clone() };
@@ -91,7 +91,7 @@ impl Outliers {
         let word = value.trim_matches('`');
         let nothing = !self.differ && NOTHING.iter().any(|nothing| word.eq_ignore_ascii_case(nothing));
         let few = self.fits > 1 && (self.misfits == 1 || self.misfits * 20 <= self.fits) || nothing;
-        // Digits with a zero or a plus before them are codes, and the column is rightly text.
+        // Digits with a leading zero or plus are codes, so text is the right type.
         let code = value.trim_matches('`').trim_start_matches('+').bytes().all(|b| b.is_ascii_digit());
         let others = self.others.clone().filter(|_| few && !code)?.data_type();
         if others == DataType::Utf8View {
@@ -138,15 +138,15 @@ pub(crate) fn exact_type(number: &[u8]) -> String {
 pub struct Inferred {
     /// All columns: declared ones with their types, the others inferred, in file order.
     pub schema: SchemaRef,
-    /// What a person should know about how it was found.
+    /// Notes for the user on how it was inferred.
     pub notes: Vec<String>,
-    /// What is probably not as a person wants it, with the remedy: by column.
+    /// Probably unintended results, by column, each with a suggested fix.
     pub warnings: Vec<(String, String)>,
     /// Columns without a value.
     pub empty: Vec<String>,
 }
 
-/// The type of a column with these values, as CSV has them.
+/// Infers a column's type from these values, by the CSV rules.
 pub fn type_of<'a>(values: impl Iterator<Item = &'a [u8]>) -> DataType {
     let csv = super::CsvOptions::default();
     values.map(|value| csv::common(value, &csv)).fold(Common::Nothing, Common::and).data_type()
@@ -157,23 +157,23 @@ pub fn type_of<'a>(values: impl Iterator<Item = &'a [u8]>) -> DataType {
 enum Common {
     Nothing,
     Bool,
-    /// Whole numbers; `exact` if a float holds each of them.
+    /// Integers; `exact` if a float represents each of them exactly.
     Int {
         least: i128,
         most: i128,
         exact: bool,
     },
     Float,
-    /// Nothing but `nan` and `inf`: words, unless numbers stand beside them.
+    /// Only `nan` and `inf`: text, unless the column also has numbers.
     NotFinite,
-    /// Whole numbers with marks between thousands: text, unless fractions stand beside them.
+    /// Integers with thousands separators: text, unless the column also has fractions.
     Grouped,
     Date,
     /// Dates with a time of day.
     Time {
         zoned: bool,
         nanos: bool,
-        /// One is beyond the years that nanoseconds reach.
+        /// Some value is outside the range of nanosecond timestamps.
         far: bool,
     },
     Text,
@@ -186,13 +186,13 @@ enum Common {
 struct Members {
     names: std::collections::HashMap<String, usize>,
     types: Vec<(String, Common)>,
-    /// How many further objects were added to the first, and how many of their members were known by then.
+    /// How many objects were merged into the first, and how many of their members were already known.
     merged: usize,
     repeats: usize,
 }
 
 impl Members {
-    /// Adds what one object says of one member.
+    /// Merges the type of one member of one object.
     fn add(&mut self, name: &str, common: Common) {
         match self.names.get(name) {
             Some(&at) => {
@@ -209,7 +209,7 @@ impl Members {
 }
 
 impl Common {
-    /// One whole number.
+    /// The type of a single integer.
     fn int(value: i128) -> Common {
         Common::Int { least: value, most: value, exact: (value as f64) as i128 == value }
     }
@@ -288,8 +288,8 @@ impl Common {
 }
 
 impl Members {
-    /// What all values have in common, if the keys are data: there are many, and most objects bring new ones. A struct would lose all
-    /// keys behind the sample.
+    /// The common value type if the keys are data: there are many, and most objects add new ones. A struct
+    /// would lose all keys that appear after the sample.
     fn map_values(&self) -> Option<Common> {
         let keys = self.types.len();
         if keys <= MANY_KEYS || self.merged < 10 || self.repeats >= keys {
@@ -312,7 +312,7 @@ impl Members {
     }
 }
 
-/// The lines that a sample holds whole.
+/// The complete lines of a sample.
 fn whole(sample: &[u8], complete: bool) -> &[u8] {
     let sample = sample.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(sample);
     match memchr::memrchr(b'\n', sample) {
@@ -322,7 +322,7 @@ fn whole(sample: &[u8], complete: bool) -> &[u8] {
     }
 }
 
-/// Declared columns in the place of inferred ones. Those that were not seen come last, if `add`.
+/// Replaces inferred columns with declared ones. If `add`, those not seen are appended.
 fn declare(inferred: Fields, declared: &[FieldRef], add: bool) -> Result<SchemaRef> {
     let mut fields: Vec<FieldRef> = inferred.iter().cloned().collect();
     for field in declared {
@@ -341,7 +341,7 @@ fn declare(inferred: Fields, declared: &[FieldRef], add: bool) -> Result<SchemaR
     Ok(Arc::new(Schema::new(fields)))
 }
 
-/// Notes on what the schema rests on; `complete` says that there are no more records.
+/// Notes on the sample behind the schema; `complete` means that there are no more records.
 fn notes(records: usize, skipped: usize, complete: bool) -> Vec<String> {
     let which = if complete { "" } else { "the first " };
     let mut notes = vec![format!("schema inferred from {which}{records} records")];

@@ -2,7 +2,7 @@
 
 use std::io::Read as _;
 
-/// Bytes in the compressed buffers of a message, counted until they are over `most`; `None` if one is damaged.
+/// Decompressed size of a message's buffers, counted until it exceeds `most`; `None` if one is corrupt.
 pub fn decompressed(message: &arrow::ipc::Message<'_>, buffers: &[u8], most: u64) -> Option<u64> {
     let batch = message.header_as_record_batch().or_else(|| message.header_as_dictionary_batch()?.data());
     let Some((batch, codec)) = batch.and_then(|batch| Some((batch, batch.compression()?.codec()))) else {
@@ -13,7 +13,7 @@ pub fn decompressed(message: &arrow::ipc::Message<'_>, buffers: &[u8], most: u64
         let (offset, length) =
             (usize::try_from(buffer.offset()).ok()?, usize::try_from(buffer.length()).ok()?);
         let (declared, bytes) = buffers.get(offset..)?.get(..length)?.split_first_chunk()?;
-        // -1 stands for "not compressed".
+        // -1 means "not compressed".
         let declared = u64::try_from(i64::from_le_bytes(*declared)).unwrap_or(0);
         total = total.saturating_add(declared);
         if total > most {

@@ -1,28 +1,28 @@
-//! Record formats, apart from where their bytes come from and go to.
+//! Record formats, independent of where their bytes are stored.
 //!
-//! A [`TextDecoder`] takes a range of a text file apart; an [`Encoder`] makes a file of batches. The file source and
-//! sink, standard input and output and the file lookup all use these and know no format by itself.
+//! A [`TextDecoder`] parses a range of a text file; an [`Encoder`] writes batches to a file. The file source,
+//! sink and lookup, and standard input and output, use these and contain no format code of their own.
 //!
 //! # Constructors
-//! [`TextFormat`] names a text format with its options (`Ndjson`, `Csv(CsvOptions)`, `Lines`) and gives
+//! [`TextFormat`] names a text format with its options (`Ndjson`, `Csv(CsvOptions)`, `Lines`) and provides
 //! [`TextFormat::decoder`], [`TextFormat::encoder`], [`TextFormat::infer`] and [`TextFormat::ranges`].
 //!
 //! # How to drive a decoder
-//! 1. Gather bytes from a record's first byte on (`offset`), and call [`TextDecoder::decode`] with them, again and again
-//!    with what is left behind [`Decoded::consumed`].
-//! 2. `consumed == 0` (only when `last` is false): the input ends within its first record. Read on and call again
-//!    with a longer input that starts at the same byte. An input longer than `max_record_bytes` is never refused in
-//!    this way, so the memory that a caller needs is `max_record_bytes` and one read.
-//! 3. [`Decoded::overlong`]: the last of the rejected records is too long and its end is not in the input, all of which is
-//!    consumed. Feed the bytes that follow to [`TextDecoder::skip`], piece by piece without keeping them, until it
-//!    returns `Some(n)`: the next record starts `n` bytes into that piece. Decoders keep no other state between calls, so a
-//!    position to restart from is one between `decode` calls that is not followed by a skip.
-//! 4. `offset == 0` is the start of the file: a byte order mark and a CSV header are taken from there and nowhere else.
-//! 5. A range of a file (where [`TextFormat::ranges`] allows it) starts behind the first `\n` at or after its start - 1 and
-//!    ends with the record in which its last byte lies.
+//! 1. Collect bytes from the start of a record (`offset`) and call [`TextDecoder::decode`], then repeat with
+//!    what remains after [`Decoded::consumed`].
+//! 2. `consumed == 0` (only if `last` is false): the input ends within its first record. Read more and call
+//!    again from the same byte. This never happens for an input longer than `max_record_bytes`, so a caller
+//!    needs memory for `max_record_bytes` plus one read.
+//! 3. [`Decoded::overlong`]: the last rejected record is too long and continues past the input, which is all
+//!    consumed. Pass the following bytes to [`TextDecoder::skip`], discarding them, until it returns
+//!    `Some(n)`: the next record starts `n` bytes into that piece. Decoders keep no other state, so any
+//!    position between `decode` calls that is not followed by a skip is a valid restart point.
+//! 4. `offset == 0` is the start of the file, the only place where a byte order mark and CSV header are read.
+//! 5. A range of a file (if [`TextFormat::ranges`] allows it) starts after the first `\n` at or after its
+//!    start - 1, and ends with the record that contains its last byte.
 //!
-//! Text columns are copied out of the input, so that a few rows do not keep a large input alive and its buffer can be read
-//! into again.
+//! Text columns are copied out of the input, so that a few rows do not keep a large input alive and its
+//! buffer can be reused.
 
 #[cfg(feature = "avro")]
 pub mod avro;
@@ -60,10 +60,10 @@ pub use text::record::places;
 /// Bytes kept of a record that is too long.
 pub const OVERLONG_KEPT: usize = 64 << 10;
 
-/// Makes sure that a format has a form for the values of every column.
+/// Checks that a format can represent every column's type.
 ///
 /// # Errors
-/// `type-unsupported` that names each column for which it has none.
+/// `type-unsupported`, listing each column that it cannot.
 pub fn check_types(format: &str, schema: &Schema, takes: impl Fn(&DataType) -> bool) -> Result<()> {
     let bad = schema.fields().iter().filter(|f| !takes(f.data_type()));
     let bad: Vec<_> = bad.map(|f| format!("`{}` ({})", f.name(), type_name(f.data_type()))).collect();
@@ -88,11 +88,11 @@ pub enum TextFormat {
 }
 
 impl TextFormat {
-    /// A decoder.
+    /// Creates a decoder.
     ///
     /// # Errors
-    /// `BadInput` if the projection or the predicate names an unknown column, or a column's type cannot be read from
-    /// this format.
+    /// `BadInput` if the projection or predicate names an unknown column, or the format cannot read a
+    /// column's type.
     pub fn decoder(&self, options: DecodeOptions) -> Result<Box<dyn TextDecoder>> {
         Ok(match self {
             TextFormat::Ndjson => Box::new(ndjson::Decoder::new(options)?),
@@ -104,7 +104,7 @@ impl TextFormat {
     /// An encoder for one file.
     ///
     /// # Errors
-    /// `BadInput` if the format cannot hold a column's type. This is also the check to make before anything runs.
+    /// `BadInput` if the format cannot hold a column's type. Also use this as a check before anything runs.
     pub fn encoder(&self, schema: &SchemaRef) -> Result<Box<dyn Encoder>> {
         Ok(match self {
             TextFormat::Ndjson => Box::new(ndjson::Encoder::new(schema)?),
@@ -113,8 +113,8 @@ impl TextFormat {
         })
     }
 
-    /// The schema of a file by its first bytes (1 to 4 MiB are plenty). `complete` says that `sample` is the whole
-    /// file, so that its last line counts although it has no line end. Declared columns win over inference.
+    /// Infers a file's schema from its first bytes (1 to 4 MiB is plenty). `complete` means that `sample` is
+    /// the whole file, so an unterminated last line counts. Declared columns override inferred ones.
     ///
     /// # Errors
     /// `BadInput` if the sample is not of this format, or the declared columns do not fit it.
@@ -135,18 +135,18 @@ impl TextFormat {
     }
 }
 
-/// What a text decoder delivers.
+/// Options that determine a text decoder's output.
 #[derive(Debug, Clone)]
 pub struct DecodeOptions {
     /// Full schema of the records, in file order where the format has one.
     pub full_schema: SchemaRef,
     /// Columns to deliver, by name, in this order.
     pub projection: Vec<String>,
-    /// Rows for which this is not true are left out and counted as pruned; applied exactly.
+    /// Applied exactly: rows for which it is not true are dropped and counted as pruned.
     pub predicate: Predicate,
-    /// Rows to aim at in one batch.
+    /// Target number of rows per batch.
     pub batch_rows: usize,
-    /// Longest record in bytes; a longer one is rejected with its first bytes.
+    /// Maximum record size in bytes; a longer record is rejected, keeping its first bytes.
     pub max_record_bytes: usize,
 }
 
@@ -157,12 +157,12 @@ pub struct RejectedRecord {
     pub offset: u64,
     /// Why.
     pub error: RowError,
-    /// Its bytes without the line end; of an overlong record the first [`OVERLONG_KEPT`] (or
-    /// `max_record_bytes`, if that is less).
+    /// Its bytes without the line break. An overlong record is cut to [`OVERLONG_KEPT`] or
+    /// `max_record_bytes`, whichever is less.
     pub bytes: Vec<u8>,
 }
 
-/// One step of decoding.
+/// The result of one `decode` call.
 #[derive(Debug)]
 pub struct Decoded {
     /// The rows.
@@ -171,39 +171,38 @@ pub struct Decoded {
     pub at: ScalarBuffer<u64>,
     /// Records that could not become rows.
     pub rejected: Vec<RejectedRecord>,
-    /// Rows left out by the predicate.
+    /// Rows dropped by the predicate.
     pub pruned: u64,
-    /// Bytes of the input that are done with; 0 means that the input ends within its first record.
+    /// Bytes of input consumed; 0 means that the input ends within its first record.
     pub consumed: usize,
-    /// The record at the end of the input is rejected as too long and goes on behind the input: see
-    /// [`TextDecoder::skip`].
+    /// The last record was rejected as too long and continues past the input: see [`TextDecoder::skip`].
     pub overlong: bool,
 }
 
-/// Decodes whole records of a line-oriented text format. Stateless between calls but for reused buffers (and the end of
-/// an overlong record), so that results do not depend on where the input is cut.
+/// Decodes whole records of a line-oriented text format. Stateless between calls, except for reused buffers
+/// and skipping an overlong record, so results do not depend on where the input is cut.
 pub trait TextDecoder: Send {
     /// Schema of the rows.
     fn schema(&self) -> SchemaRef;
 
-    /// Decodes records from the front of `input`, whose first byte is at `offset` of the file and starts a record, until
-    /// there are `batch_rows` rows or the input ends. `last` says that nothing follows `input`, so its last record may
-    /// lack a line end.
+    /// Decodes records from the front of `input`, which starts with a record at file offset `offset`, until
+    /// there are `batch_rows` rows or the input ends. `last` means that nothing follows `input`, so its last
+    /// record may lack a line break.
     ///
     /// # Errors
-    /// Only for what concerns the file as a whole. Bad records are in [`Decoded::rejected`].
+    /// Only for problems with the whole file. Bad records are returned in [`Decoded::rejected`].
     fn decode(&mut self, input: &Bytes, offset: u64, last: bool) -> Result<Decoded>;
 
-    /// Whether [`TextDecoder::learn`] has something to learn.
+    /// Whether this decoder needs [`TextDecoder::learn`].
     fn learns(&self) -> bool {
         false
     }
 
-    /// Learns from the first bytes of the file what stands where in its records. Needed before records are decoded that do not
-    /// start at the file's first byte. `false` if more of the file must be seen.
+    /// Learns the column layout from the file's first bytes. Required before decoding from anywhere but the
+    /// start of the file. Returns `false` if it needs more bytes.
     ///
     /// # Errors
-    /// If the file is not what the schema was made for.
+    /// If the file does not match the schema.
     fn learn(&mut self, _head: &[u8], _complete: bool) -> Result<bool> {
         Ok(true)
     }
@@ -213,35 +212,35 @@ pub trait TextDecoder: Send {
         1
     }
 
-    /// Whether each record is one line: its end is the next line end, whatever it holds.
+    /// Whether each record is exactly one line, whatever it contains.
     fn is_line(&self) -> bool {
         true
     }
 
-    /// Where the first record of a range starts: `text` are the bytes around the range's start, which is at `at`, and
-    /// [`TextDecoder::lookback`] of them (or all that there are) lie before it. `None` if more of what follows must be seen.
+    /// Finds the first record of a range that starts at `at` in `text`. `text` must include the
+    /// [`TextDecoder::lookback`] bytes before that, if they exist. `None` if more input is needed.
     fn first_record(&self, text: &[u8], at: usize, _last: bool) -> Option<usize> {
         memchr::memchr(b'\n', &text[at - 1..]).map(|end| at + end)
     }
 
-    /// Where the record at the start of `text` ends, line end included, if that is to be seen.
+    /// The end of the record at the start of `text`, including its line break, if it is within `text`.
     fn first_end(&self, text: &[u8], last: bool) -> Option<usize> {
         memchr::memchr(b'\n', text).map(|end| end + 1).or(last.then_some(text.len()))
     }
 
-    /// At most so many rows in a call from now on, instead of [`DecodeOptions::batch_rows`].
+    /// Sets the maximum rows per call, overriding [`DecodeOptions::batch_rows`].
     fn set_batch_rows(&mut self, rows: usize);
 
-    /// Looks for the end of an overlong record in the bytes that follow: `Some(n)` if it ends with the first `n` bytes
-    /// of `piece` (line end included), `None` if all of `piece` belongs to it.
+    /// Searches the following bytes for the end of an overlong record: `Some(n)` if it ends after `n` bytes
+    /// of `piece` (line break included), `None` if it continues past `piece`.
     fn skip(&mut self, piece: &[u8]) -> Option<usize> {
         memchr::memchr(b'\n', piece).map(|end| end + 1)
     }
 }
 
-/// Makes the bytes of one output file. One encoder per file.
+/// Encodes batches into one output file.
 pub trait Encoder: Send {
-    /// Appends rows; bytes that are ready go to `out`. Rows that the format cannot hold are left out and returned.
+    /// Appends rows, writing finished bytes to `out`. Rows the format cannot hold are skipped and returned.
     ///
     /// # Errors
     /// When no row can be encoded.
@@ -253,15 +252,15 @@ pub trait Encoder: Send {
     /// When the file cannot be completed.
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<()>;
 
-    /// Bytes held back in memory, not yet in `out`.
+    /// Bytes buffered in memory, not yet in `out`.
     fn buffered(&self) -> usize;
 
-    /// Memory that these rows take.
+    /// Memory used by the buffered rows.
     fn memory(&self) -> usize {
         self.buffered()
     }
 
-    /// Hands over what is held back as far as the format can take it in smaller pieces. Returns whether there was any.
+    /// Flushes buffered rows early, if the format allows smaller blocks. Returns whether there were any.
     ///
     /// # Errors
     /// As for [`Encoder::encode`].

@@ -1,8 +1,8 @@
 //! Plain lines: one text column, `line`.
 //!
-//! Every line is a row, blank ones too, without its line end (`\n` or `\r\n`). A line that is not UTF-8 is rejected
-//! (`invalid-utf8`), one that is too long as well (`record-too-long`). When written, null is an empty line, and a text with a line
-//! end in it is refused (`line-break`), because it would come back as two.
+//! Every line is a row, even a blank one, without its line break (`\n` or `\r\n`). Lines that are not UTF-8
+//! (`invalid-utf8`) or too long (`record-too-long`) are rejected. On writing, null is an empty line, and text
+//! containing a line break is rejected (`line-break`), because it would read back as two rows.
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::cast;
@@ -38,10 +38,10 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder.
+    /// Creates a decoder.
     ///
     /// # Errors
-    /// As for [`TextFormat::decoder`](super::TextFormat::decoder).
+    /// As for `TextFormat::decoder`.
     pub fn new(options: DecodeOptions) -> Result<Self> {
         one_text_column(&options.full_schema)?;
         Ok(Self { records: Records::new(&options)? })
@@ -111,10 +111,10 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// An encoder.
+    /// Creates an encoder.
     ///
     /// # Errors
-    /// As for [`TextFormat::encoder`](super::TextFormat::encoder).
+    /// As for `TextFormat::encoder`.
     pub fn new(schema: &SchemaRef) -> Result<Self> {
         one_text_column(schema)?;
         Ok(Self { name: schema.field(0).name().clone() })

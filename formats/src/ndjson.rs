@@ -1,26 +1,27 @@
-//! NDJSON: one JSON object a line.
+//! NDJSON: one JSON object per line.
 //!
 //! # Reading
-//! A record is a line (`\n` or `\r\n`); blank lines are skipped. The schema leads: only wanted columns are read, straight
-//! from the bytes into Arrow's form.
+//! A record is a line (`\n` or `\r\n`); blank lines are skipped. Decoding is schema-driven: only the needed
+//! columns are parsed, straight from the bytes into Arrow arrays.
 //!
-//! - A missing key and `null` are null. Unknown keys are left out, with a warning. A wanted key that stands there twice rejects the record
-//!   (`json-key-twice`): nobody can tell which value is meant.
-//! - A record whose predicate is not true is left out whatever else is wrong in it, as long as the values of the
-//!   predicate are whole and no other record may hide in its line.
-//! - What is not wanted is only walked over: strings, brackets and nesting are checked, the rest is not. Once all
-//!   wanted columns are found, the last value must be whole, and the line must end with the object's `}` and hold none of them
-//!   again. Where few columns are wanted, nothing else between is looked at.
-//! - A value that does not fit its column rejects the record: `json-type` (another type), `json-number-range` (does not fit
-//!   in the column), `invalid-utf8` (also a surrogate escape without its partner), `json-syntax` (broken JSON, with the byte
-//!   within the line), `json-depth` (nested deeper than 64), `record-too-long`.
-//! - A column of text takes any value: what is not a string comes as its JSON text. Whole numbers may be written `1.0` or
-//!   `1e3`. Timestamps and dates are strings as in RFC 3339. Binary is base64. A `\u0000` is a character like others.
+//! - A missing key and `null` are null. Unknown keys are ignored, with a warning. A duplicate of a needed key
+//!   is ambiguous and rejects the record (`json-key-twice`).
+//! - A record that fails the predicate is dropped despite other errors, provided the predicate's values are
+//!   complete and the line cannot hide another record.
+//! - Unneeded values are skipped, checking only strings, brackets and nesting. Once all needed columns are
+//!   found, the last value must be complete, and the line must end with the object's `}` without repeating
+//!   them. If few columns are needed, nothing else in between is checked.
+//! - A value that does not fit its column rejects the record: `json-type` (wrong type), `json-number-range`
+//!   (out of range), `invalid-utf8` (including an unpaired surrogate escape), `json-syntax` (malformed JSON,
+//!   with the byte offset in the line), `json-depth` (nested deeper than 64), `record-too-long`.
+//! - A text column accepts any value, with non-strings as JSON text. Integers may be written `1.0` or `1e3`.
+//!   Timestamps and dates are RFC 3339 strings. Binary is base64. `\u0000` is an ordinary character.
 //!
 //! # Writing
-//! One object a row, all columns in order, null as `null`, floats as the shortest text that reads back the same,
-//! timestamps as RFC 3339 in UTC, binary as base64, maps and structs as objects. A row with a NaN or an infinite number is
-//! refused (`json-nan`), because JSON has none, and so is one with a date beyond the year 9999 or before the year 0 (`text-year`).
+//! One object per row with all columns in order: null as `null`, floats as the shortest text that
+//! round-trips, timestamps as RFC 3339 in UTC, binary as base64, maps and structs as objects. Rows with NaN
+//! or infinity, which JSON lacks, are rejected (`json-nan`), as are dates outside the years 0 to 9999
+//! (`text-year`).
 
 mod cell;
 mod decoder;

@@ -1,6 +1,6 @@
-//! The types in which files are written: those that other programs can work with, also older ones.
+//! Converts output to types that other programs, including older versions, can work with.
 //!
-//! The engine holds text as views, which most readers know only to load: pyarrow can neither filter nor sort by them.
+//! The engine holds text as views, which most readers can only load: pyarrow cannot filter or sort by them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// What a person calls it.
+    /// Its display name.
     pub fn name(self) -> &'static str {
         match self {
             Form::Parquet => "Parquet",
@@ -48,7 +48,7 @@ impl Form {
         }
     }
 
-    /// The name of a column in a file. Avro has only names of Latin letters, digits and `_`.
+    /// A column's name in the file. Avro allows only ASCII letters, digits and `_`.
     pub fn column_name(self, name: &str) -> String {
         if self != Form::Avro {
             return name.to_owned();
@@ -58,12 +58,12 @@ impl Form {
         (if begins { "" } else { "_" }).chars().chain(name.chars().map(letter)).collect()
     }
 
-    /// Whether it has a type for these values.
+    /// Whether the format supports this type.
     fn takes(self, kind: &DataType, top: bool) -> bool {
         let of = |f: &FieldRef| self.takes(f.data_type(), false);
         match kind {
             _ if self == Form::Ipc => true,
-            // An interval stands in Parquet as bytes that are made of a whole column.
+            // Parquet intervals are converted to bytes a whole column at a time, so they cannot be nested.
             DataType::Interval(_) => top,
             DataType::Union(..)
             | DataType::RunEndEncoded(..)
@@ -77,14 +77,14 @@ impl Form {
                 }
                 _ => of(entries),
             },
-            // Parquet has no group without members.
+            // Parquet does not allow empty groups.
             DataType::Struct(fields) => !fields.is_empty() && fields.iter().all(of),
             DataType::Dictionary(_, value) => self.takes(value, top),
             _ => true,
         }
     }
 
-    /// How a column of the engine stands in a file.
+    /// The file's field for an engine column.
     fn column(self, field: &Field) -> Field {
         let plain = |kind| Field::new(self.column_name(field.name()), kind, field.is_nullable());
         let noted = |kind, key: &str, value: &str| {
@@ -96,7 +96,7 @@ impl Form {
                 noted(DataType::FixedSizeBinary(16), "logicalType", "uuid")
             }
             (Some(Meaning::Uuid), ..) => noted(DataType::FixedSizeBinary(16), extension, "arrow.uuid"),
-            // In Arrow it would be a type that hardly any function takes.
+            // In Arrow it would be a type that few functions accept.
             (Some(Meaning::Json), kind, Form::Parquet) => {
                 let mut column = noted(kind.clone(), extension, "arrow.json");
                 column.metadata_mut().insert("ARROW:extension:metadata".to_owned(), String::new());
@@ -105,30 +105,30 @@ impl Form {
             (_, DataType::Interval(_), Form::Parquet) => {
                 noted(DataType::FixedSizeBinary(12), MEANING, "interval")
             }
-            // Avro has neither, but room for nearly all of their values.
+            // Avro has neither type, but can hold nearly all their values.
             (_, DataType::UInt64 | DataType::Duration(_), Form::Avro) => plain(DataType::Int64),
             (_, DataType::Time64(_), Form::Avro) => plain(DataType::Time64(TimeUnit::Microsecond)),
-            // Its library writes views, and what is said of a file names other types.
+            // The Parquet writer accepts views, and the file's metadata declares other types.
             (_, kind, Form::Parquet) => plain(kind.clone()),
             (_, kind, _) => plain(without_views(kind)),
         }
     }
 }
 
-/// Levels of a column in an Avro file: each takes four levels of JSON in its schema, of which readers follow 127.
+/// Maximum column depth in Avro: each level takes four JSON levels in the schema, and readers allow 127.
 const AVRO_LEVELS: usize = 30;
 
-/// Brings rows into the types of a file.
+/// Converts rows to a file's types.
 pub struct PortableCast {
     form: Form,
     schema: SchemaRef,
 }
 
 impl PortableCast {
-    /// For rows of a schema.
+    /// Creates a converter for rows of this schema.
     ///
     /// # Errors
-    /// `type-unsupported` that names each column for which the format has no type: its writer panics or fails half way otherwise.
+    /// `type-unsupported`, listing each column the format cannot hold: its writer would panic or fail midway.
     pub fn new(rows: &Schema, form: Form) -> Result<Self> {
         let deep = rows.fields().iter().find(|f| form == Form::Avro && levels(f.data_type()) > AVRO_LEVELS);
         if let Some(field) = deep {
@@ -167,10 +167,10 @@ impl PortableCast {
         &self.schema
     }
 
-    /// Rows in the types of the file, without those that have a value for which it has no place.
+    /// Converts rows to the file's types, rejecting those with a value that does not fit.
     ///
     /// # Errors
-    /// If a text column has more bytes than a column of the file can have in one batch.
+    /// If a text column exceeds the bytes that the file's type can hold in one batch.
     pub fn rows(&self, rows: &RecordBatch) -> Result<(RecordBatch, Refused), ArrowError> {
         let (mut columns, mut refused) = (Vec::with_capacity(rows.num_columns()), Refused::new());
         for (column, field) in rows.columns().iter().zip(self.schema.fields()) {
@@ -204,7 +204,7 @@ impl PortableCast {
         RowError::new("format-value", message).column(name)
     }
 
-    /// A column in the type of the file; a value that has no place there is null.
+    /// Converts a column to the file's type; values that do not fit become null.
     fn column(&self, column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowError> {
         let options = CastOptions { safe: true, ..CastOptions::default() };
         let cast = |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options);
@@ -235,7 +235,7 @@ impl PortableCast {
     }
 }
 
-/// The first member of a struct, at any depth, whose name is none in Avro.
+/// The first struct member, at any depth, whose name is invalid in Avro.
 fn unnamable(kind: &DataType) -> Option<&str> {
     match kind {
         DataType::Struct(members) => members.iter().find_map(|member| {
@@ -261,14 +261,14 @@ fn fixed<const N: usize>(
     Ok(Arc::new(FixedSizeBinaryArray::try_from_sparse_iter_with_size(values, size)?))
 }
 
-/// The bytes of a UUID in its text form.
+/// Parses a UUID's text form into bytes.
 fn uuid(text: &str) -> Option<[u8; 16]> {
     let digits: String = text.chars().filter(|c| *c != '-').collect();
     let value = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32)?;
     Some(value.to_be_bytes())
 }
 
-/// The form of an interval in Parquet and Avro: months, days and milliseconds, none of them negative.
+/// Encodes an interval for Parquet and Avro: non-negative months, days and milliseconds.
 fn interval(value: IntervalMonthDayNano) -> Option<[u8; 12]> {
     let IntervalMonthDayNano { months, days, nanoseconds } = value;
     let millis = (nanoseconds % 1_000_000 == 0).then_some(nanoseconds / 1_000_000)?;
@@ -278,8 +278,8 @@ fn interval(value: IntervalMonthDayNano) -> Option<[u8; 12]> {
     Some(bytes)
 }
 
-/// Key and value by which readers of Parquet that know Arrow find its types again. None for columns that nest deeper than they read: such a
-/// file has the types of Parquet alone.
+/// The metadata entry from which Arrow-aware Parquet readers restore Arrow types. `None` if columns nest too
+/// deeply for them; such a file has only Parquet types.
 pub fn arrow_schema(schema: &Schema) -> Option<(String, String)> {
     let fields = schema.fields().iter().map(|field| {
         let mut field = field.as_ref().clone().with_data_type(without_views(field.data_type()));

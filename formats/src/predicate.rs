@@ -1,7 +1,7 @@
-//! A pushed predicate on typed rows.
+//! Evaluates a pushed-down predicate on typed rows.
 //!
-//! Comparison is on the column's own type: a literal that does not fit it (300 against an 8-bit column) is compared by
-//! value, never cast into it. Null is not true. Floats are compared as expressions compare them: see [`conveyor_model::floats`].
+//! A literal that does not fit its column's type (300 against 8 bits) is compared by value, never cast. Null
+//! is not true. Floats compare as in expressions: see `conveyor_model::floats`.
 
 use std::sync::Arc;
 
@@ -85,14 +85,14 @@ pub fn compare(column: &dyn Array, op: Comparison, value: &Literal) -> Result<Bo
     }
 }
 
-/// Column and literal in a type that holds both without loss.
+/// Converts column and literal to a type that holds both losslessly.
 fn comparable(column: &dyn Array, value: &Literal) -> Result<(ArrayRef, ArrayRef), ArrowError> {
     let kind = column.data_type();
     let (wide, literal): (DataType, ArrayRef) = match value {
         Literal::Bool(v) => (DataType::Boolean, Arc::new(BooleanArray::from(vec![*v]))),
         Literal::Int(v) if kind == &DataType::UInt64 => match u64::try_from(*v) {
             Ok(v) => (DataType::UInt64, Arc::new(UInt64Array::from(vec![v]))),
-            // A negative number is below all of the column.
+            // A negative number is less than every value of the column.
             Err(_) => (DataType::Float64, Arc::new(Float64Array::from(vec![*v as f64]))),
         },
         Literal::Int(v) if kind.is_integer() => (DataType::Int64, Arc::new(Int64Array::from(vec![*v]))),

@@ -12,18 +12,18 @@ use conveyor_model::{Batch, Error, Origin, Result, RowRef};
 
 use crate::RejectedRecord;
 
-/// What all readers of a source are asked for.
+/// The read request shared by all readers of a source.
 #[derive(Clone)]
 pub struct ReadRequest {
     /// Full schema as planned.
     pub full_schema: SchemaRef,
     /// Columns to deliver, in this order.
     pub projection: Vec<String>,
-    /// Schema of those.
+    /// Schema of the projected columns.
     pub schema: SchemaRef,
     /// Only rows for which this is true.
     pub predicate: Predicate,
-    /// Most rows that are decoded at once.
+    /// Maximum rows decoded at once.
     pub batch_rows: usize,
     /// Streaming with `follow`: files may grow, and be renamed.
     pub grows: bool,
@@ -37,14 +37,14 @@ pub struct Piece {
     pub ids: RowIds,
     /// Records that could not become rows.
     pub rejected: Vec<RejectedRecord>,
-    /// Rows left out by the predicate.
+    /// Rows dropped by the predicate.
     pub pruned: u64,
     /// Bytes read for it.
     pub bytes: u64,
 }
 
 impl Piece {
-    /// As the source hands it on: `split` is the split that it was read from, `known_as` the one in the identity of its rows.
+    /// Converts to the source's output. `split` was read; `known_as` is the split in the rows' identity.
     ///
     /// # Errors
     /// If the reader has lost track of its rows.

@@ -1,6 +1,6 @@
-//! What the first bytes of a text file tell of its shape, so that a file that a person or a spreadsheet saved is read like a clean one.
+//! Sniffs a text file's dialect from its first bytes, so that hand-edited and spreadsheet files read cleanly.
 //!
-//! Only what can be read in one way is taken. What a person has set is never looked for.
+//! Only unambiguous findings are used. Explicit settings are never sniffed.
 
 mod dates;
 mod delimiter;
@@ -23,28 +23,28 @@ use super::csv::{CsvOptions, Ending, ending, skip_lines, strip};
 use super::infer::values;
 use super::text::number::number_end;
 
-/// Settings that were found, by their names in a manifest, and what a person should know.
+/// The detected settings, by their manifest names, and warnings for the user.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Sniffed {
     /// Name and value.
     pub settings: BTreeMap<&'static str, Value>,
-    /// What can be read in two ways, after the name of the setting that decides it.
+    /// Ambiguities, each with the name of the setting that resolves it.
     pub warnings: Vec<(&'static str, String)>,
-    /// Settings of which the file tells enough by itself, whatever other files tell.
+    /// Settings that this file determines on its own, regardless of other files.
     pub own: Vec<&'static str>,
-    /// Places of columns in which `1.234` may mean two numbers, and is none.
+    /// Indices of columns in which `1.234` is ambiguous and so is not a number.
     pub unclear: Vec<usize>,
-    /// All values stand in quotes, also where they need none.
+    /// All values are quoted, even those that need not be.
     pub quotes_all: bool,
 }
 
-/// Records that are looked at.
+/// Number of records sampled.
 const RECORDS: usize = 1_000;
 
-/// The encoding of a file by its first bytes, if it is not UTF-8 (or a code page, which no byte tells).
+/// Detects a file's encoding from its first bytes; `None` for UTF-8 or a code page, which is undetectable.
 ///
 /// # Errors
-/// `encoding-unknown` for UTF-32, which nothing here reads.
+/// `encoding-unknown` for UTF-32, which is not supported.
 pub fn encoding(sample: &[u8]) -> Result<Option<&'static str>> {
     match sample {
         [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
@@ -55,7 +55,7 @@ pub fn encoding(sample: &[u8]) -> Result<Option<&'static str>> {
         [0xFE, 0xFF, ..] => return Ok(Some("utf-16be")),
         _ => {}
     }
-    // Without a mark every second byte of Latin letters is zero.
+    // Without a byte order mark, Latin text still has a zero in every second byte.
     let head = &sample[..sample.len().min(4096) & !1];
     let zeros = |from: usize| head.iter().skip(from).step_by(2).filter(|b| **b == 0).count();
     let (even, odd, half) = (zeros(0), zeros(1), head.len() / 2);
@@ -66,10 +66,10 @@ pub fn encoding(sample: &[u8]) -> Result<Option<&'static str>> {
     })
 }
 
-/// Refuses a stream that is no lines of UTF-8, by its first bytes.
+/// Rejects a stream whose first bytes are not lines of UTF-8.
 ///
 /// # Errors
-/// `file-format` or `encoding-unknown` with what to do.
+/// `file-format` or `encoding-unknown`, with a suggested fix.
 pub fn check_stream(sample: &[u8], lines: bool) -> Result<()> {
     check_text(sample, lines)?;
     match encoding(sample)? {
@@ -81,7 +81,7 @@ pub fn check_stream(sample: &[u8], lines: bool) -> Result<()> {
     }
 }
 
-/// Refuses a text that is plainly in a code page: its letters beyond ASCII are never UTF-8.
+/// Rejects text that is clearly in a code page: none of its non-ASCII characters is valid UTF-8.
 ///
 /// # Errors
 /// `encoding-unknown` with the first such line.
@@ -91,7 +91,7 @@ pub fn check_utf8(sample: &[u8]) -> Result<()> {
         lines += 1;
         match std::str::from_utf8(line) {
             Ok(_) => good += usize::from(!line.is_ascii()),
-            // The sample may cut the last letter.
+            // The sample may end within a character.
             Err(e) if e.error_len().is_none() => {}
             Err(_) => {
                 bad += 1;
@@ -106,14 +106,14 @@ pub fn check_utf8(sample: &[u8]) -> Result<()> {
         .help("set `encoding: windows-1252`, or the encoding in which the file was saved"))
 }
 
-/// Whether a text is UTF-8 although a person has named a code page of one byte a letter: the setting is meant for other files then, because
-/// letters of such a page hardly ever make UTF-8.
+/// Whether a text is UTF-8 despite a configured single-byte code page. Such text is almost never valid UTF-8,
+/// so the setting must be meant for other files.
 pub fn is_utf8_after_all(label: &str, sample: &[u8]) -> bool {
     let single =
         encoding_rs::Encoding::for_label(label.as_bytes()).is_some_and(|encoding| encoding.is_single_byte());
     let utf8 = match std::str::from_utf8(sample) {
         Ok(_) => true,
-        // The sample may cut the last letter.
+        // The sample may end within a character.
         Err(e) => e.error_len().is_none(),
     };
     single && utf8 && !sample.is_ascii()
@@ -124,17 +124,17 @@ pub fn ends_with_returns(sample: &[u8]) -> bool {
     memchr::memchr(b'\n', sample).is_none() && sample.contains(&b'\r')
 }
 
-/// Whether JSON values are spread over lines, stand in an array or behind each other in one line, and not one a line.
+/// Whether JSON values span lines, are in an array or share a line, rather than one per line.
 pub fn json_is_spread(sample: &[u8]) -> bool {
     let text = sample.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(sample).trim_ascii_start();
     let first = split_lines(text).next().unwrap_or_default().trim_ascii();
     let whole = |text: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(text);
     match first.first() {
-        // One array a line is no record either way; an array that ends with its first line holds the records.
+        // An array per line is invalid either way, so assume that the array holds the records.
         Some(b'[') => true,
         Some(b'{') if whole(first).is_err() => {
             let mut values = serde_json::Deserializer::from_slice(text).into_iter::<serde::de::IgnoredAny>();
-            // Cut by the sample or whole: anything but a mistake. One that is cut in its first line may be whole there.
+            // Complete or cut by the sample, but not malformed. A value cut in its first line may end there.
             let cut = |e: serde_json::Error| e.is_eof() && text.contains(&b'\n');
             let value = values.next().is_some_and(|first| first.map_or_else(cut, |_| true));
             let behind = text[values.byte_offset().min(text.len())..].trim_ascii_start();
@@ -144,7 +144,7 @@ pub fn json_is_spread(sample: &[u8]) -> bool {
     }
 }
 
-/// What lies between line feeds. It is fast for lines of any length.
+/// Splits at line feeds; fast for lines of any length.
 pub(crate) fn split_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let ends = memchr::memchr_iter(b'\n', text).chain([text.len()]);
     ends.scan(0, |start, end| Some(&text[std::mem::replace(start, end + 1)..end]))
@@ -162,7 +162,7 @@ impl Row {
         self.values.iter().filter(|(text, _)| !text.trim_ascii().is_empty()).count()
     }
 
-    /// Whether it could name columns: a different word for each.
+    /// Whether it could be a header: a distinct word for each column.
     fn is_header(&self) -> bool {
         let words = |text: &[u8]| !text.is_empty() && number_end(text, 0).is_none();
         let mut all: Vec<&[u8]> = self.values.iter().map(|(text, _)| text.trim_ascii()).collect();
@@ -200,7 +200,7 @@ fn looked_at(csv: &CsvOptions, sample: &[u8], complete: bool) -> (Vec<Row>, usiz
     (rows, wrong)
 }
 
-/// The number of values that most records have, and the share of records that have it, in thousandths.
+/// The most common number of values, and the share of records that have it, in thousandths.
 fn usual(rows: &[Row]) -> (usize, usize) {
     let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
     rows.iter().for_each(|row| *counts.entry(row.values.len()).or_default() += 1);
@@ -208,7 +208,7 @@ fn usual(rows: &[Row]) -> (usize, usize) {
     most.map_or((0, 0), |(columns, of)| (columns, of * 1_000 / rows.len()))
 }
 
-/// The shape of a CSV file. `given` says which settings a person has made, `known` names columns that it should have.
+/// Sniffs a CSV dialect. `given` reports which settings are explicit; `known` lists the expected columns.
 ///
 /// # Errors
 /// `csv-title` if the first line may be a title or the name of the only column.
@@ -277,7 +277,7 @@ pub fn csv(
     Ok(shape)
 }
 
-/// Says that a line is left out which may be the header.
+/// Warns that a skipped line may be the header.
 fn likely(title: &Row, lines: usize) -> String {
     let text = String::from_utf8_lossy(&title.values[0].0);
     format!(
@@ -286,7 +286,7 @@ fn likely(title: &Row, lines: usize) -> String {
     )
 }
 
-/// Says that the header may be a comment.
+/// Warns that the header may be a comment.
 fn remark(rows: &[Row]) -> Option<String> {
     let below = rows.get(Some(title::remarks(rows)).filter(|remarks| *remarks > 0)?)?;
     below.is_header().then(|| {
@@ -313,7 +313,7 @@ fn unsure(rows: &[Row], header: usize, delimiter: u8) -> Error {
     ))
 }
 
-/// Says that a file with one column may be a table with a title.
+/// Warns that a one-column file may be a table with a title.
 fn one_column(fit: &Score) -> Option<String> {
     let Title::Unsure(header) = fit.title else { return None };
     let prose = |row: &Row| row.values[1..].iter().all(|(text, _)| text.starts_with(b" "));
@@ -328,7 +328,7 @@ fn one_column(fit: &Score) -> Option<String> {
     })
 }
 
-/// Says that a table ends with records of nothing, as spreadsheets write empty rows.
+/// Warns that a table ends with empty records, as spreadsheets write for empty rows.
 fn empty_end(csv: &CsvOptions, rows: &[Row]) -> Option<String> {
     let empty = rows.iter().rev().take_while(|row| row.filled() == 0).count();
     (empty > 0 && rows.len() > empty).then(|| {
@@ -344,11 +344,11 @@ fn delimiter(byte: u8) -> Value {
     if byte == b'\t' { json!("\\t") } else { json!(char::from(byte).to_string()) }
 }
 
-/// Says that the first record is probably none of names: it has numbers where the others have numbers, and words where they have words.
+/// Warns that the first record is probably not a header: its numbers and words line up with the other rows'.
 fn no_names(rows: &[Row]) -> Option<String> {
     let (header, body) = rows.split_first().filter(|(_, body)| !body.is_empty())?;
     let number = |text: &[u8]| number_end(text, 0) == Some(text.len());
-    // Years do name columns.
+    // Years are plausible column names.
     let year = |text: &[u8]| matches!(text, [b'1' | b'2', b'9' | b'0', _, _]);
     let found = header.values.iter().find(|(text, _)| number(text) && !year(text))?;
     let like = header.values.iter().enumerate().all(|(at, (text, _))| {
@@ -363,7 +363,7 @@ fn no_names(rows: &[Row]) -> Option<String> {
     })
 }
 
-/// Says that lines of one value are probably separated by something that also stands in texts.
+/// Warns that single-value lines are probably separated by a character that also occurs in text.
 fn one_value(rows: &[Row]) -> Option<String> {
     let marks = |row: &Row, mark: u8| row.values[0].0.trim_ascii().iter().filter(|b| **b == mark).count();
     let first = rows.first().filter(|_| rows.len() > 1 && rows.iter().all(|row| row.values.len() == 1))?;
@@ -377,7 +377,7 @@ fn one_value(rows: &[Row]) -> Option<String> {
     ))
 }
 
-/// `sep=;`, which tells Excel the delimiter.
+/// Applies Excel's `sep=;` line, which declares the delimiter.
 fn first_line_tells(csv: &mut CsvOptions, sample: &[u8]) -> bool {
     let text = sample.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(sample);
     let line = strip(text.split(|b| *b == b'\n').next().unwrap_or_default());
@@ -392,9 +392,9 @@ fn first_line_tells(csv: &mut CsvOptions, sample: &[u8]) -> bool {
     }
 }
 
-/// Whether a blank follows each delimiter, as people type: it belongs to no value then.
+/// Whether each delimiter is followed by a space, as people type. It is then not part of the value.
 fn is_spaced(rows: &[Row], delimiter: u8) -> bool {
-    // What has to stand in quotes often follows its delimiter at once.
+    // A quoted value often follows its delimiter directly.
     let bare =
         |text: &[u8]| !text.is_empty() && !text.iter().any(|b| matches!(b, b'"' | b'\n') || *b == delimiter);
     let mut behind = rows.iter().flat_map(|row| row.values.iter().skip(1)).filter(|(text, _)| bare(text));

@@ -1,5 +1,5 @@
-//! Names that the data has and the plan has not, because they first appear behind the sample: their values are not read, and a warning
-//! says so once.
+//! Warns once about fields that the plan lacks because they first appear after the sample. Their values are
+//! not read.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -7,16 +7,16 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use arrow::datatypes::Schema;
 use parking_lot::Mutex;
 
-/// Names that are told for one schema. Where keys are data, each record has new ones.
+/// Maximum names reported per schema. If keys are data, each record has new ones.
 pub(crate) const MOST: usize = 20;
-/// Schemas for which a process remembers what it has told.
+/// Number of schemas for which a process remembers the reported names.
 const SCHEMAS: usize = 4096;
-/// Characters of a name that are told.
+/// Maximum characters reported of a name.
 const LONGEST: usize = 128;
-/// Metadata of a schema: names of further planned columns, a line each, whose values do not come from the records.
+/// Schema metadata key: further planned columns, one per line, whose values do not come from the records.
 pub const ELSEWHERE: &str = "conveyor.elsewhere";
 
-/// Readers come and go with their files.
+/// Global, because readers live only as long as their files.
 static TOLD: Mutex<BTreeMap<u64, Vec<String>>> = Mutex::new(BTreeMap::new());
 
 /// Warns of names that a planned schema lacks.
@@ -30,12 +30,12 @@ impl UnplannedWarner {
         Self(hasher.finish())
     }
 
-    /// A column is not planned.
+    /// Warns about an unplanned column.
     pub(crate) fn column(self, name: &str) {
         self.warn_once(name, "name it with its type under the source's `schema`");
     }
 
-    /// A member of an object within a column is not planned.
+    /// Warns about an unplanned member of a nested column.
     pub(crate) fn member(self, path: &str) {
         self.warn_once(path, "give its column's whole type under the source's `schema`");
     }
@@ -63,7 +63,7 @@ pub(crate) fn names(planned: &Schema) -> impl Iterator<Item = &str> {
     planned.fields().iter().map(|field| field.name().as_str()).chain(elsewhere(planned))
 }
 
-/// Those whose values do not come from the records.
+/// The planned columns whose values do not come from the records.
 pub(crate) fn elsewhere(planned: &Schema) -> impl Iterator<Item = &str> {
     planned.metadata().get(ELSEWHERE).into_iter().flat_map(|names| names.lines())
 }

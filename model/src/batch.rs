@@ -6,7 +6,7 @@ use arrow_select::{concat::concat_batches, filter::filter_record_batch, take::ta
 
 use crate::origin::Origin;
 
-/// Rows a source or operator aims at in one batch.
+/// Target number of rows in a batch.
 pub const BATCH_ROWS: usize = 8192;
 
 /// Columns of equal length and the origin of each row.
@@ -19,10 +19,10 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Joins rows and their origin.
+    /// Combines rows with their origin.
     ///
     /// # Panics
-    /// If the two differ in length: an operator has lost track of its rows.
+    /// If their lengths differ, which is a bug in the operator.
     pub fn new(rows: RecordBatch, origin: Origin) -> Self {
         assert_eq!(rows.num_rows(), origin.len(), "a batch and its origin must have the same number of rows");
         Self { rows, origin }
@@ -38,7 +38,7 @@ impl Batch {
         &self.origin
     }
 
-    /// Takes the batch apart.
+    /// Splits the batch into its rows and their origin.
     pub fn into_parts(self) -> (RecordBatch, Origin) {
         (self.rows, self.origin)
     }
@@ -58,7 +58,7 @@ impl Batch {
         self.num_rows() == 0
     }
 
-    /// The same rows with other columns.
+    /// Replaces the columns, keeping the origin.
     ///
     /// # Panics
     /// If the number of rows differs.
@@ -95,7 +95,7 @@ impl Batch {
         Ok(Self { rows, origin: self.origin.take(indices.values()) })
     }
 
-    /// The rows of `parts` in one batch.
+    /// Concatenates `parts` into one batch.
     ///
     /// # Errors
     /// If a part's schema is not `schema`.

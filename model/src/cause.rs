@@ -1,15 +1,15 @@
-//! What may be told of an outside server's error: its status, code and message.
+//! Sanitizes errors from external servers down to status, code and message.
 //!
-//! Clients of object stores put whole answers and request URLs into their errors. An answer to a wrong signature quotes
-//! the key's id and what was signed, and a URL may carry a token as its query: neither belongs into a log.
+//! Object store clients put full responses and request URLs into their errors. A signature error quotes the
+//! key id and the signed text, and a URL's query may carry a token: neither belongs in a log.
 
 use std::error::Error as StdError;
 
-/// Longest text taken over from a server.
+/// Maximum length of text copied from a server's response.
 const MAX_CHARS: usize = 300;
 
-/// A client's error in one line that may be shown: the innermost cause of a broken connection, or the status of an answer
-/// with the code and the message that the server gives for it. Queries of URLs and all else of an answer are left out.
+/// Formats a client error as one line that is safe to show: the root cause of a connection failure, or a
+/// response's status, error code and message. URL queries and the rest of the response are omitted.
 pub fn shown(error: &(dyn StdError + 'static)) -> String {
     let mut texts = Vec::new();
     let mut next = Some(error);
@@ -29,7 +29,7 @@ pub fn shown(error: &(dyn StdError + 'static)) -> String {
     }
 }
 
-/// The HTTP status in a client's error, if the server answered at all.
+/// The HTTP status in a client error, if the server responded.
 pub fn status(error: &(dyn StdError + 'static)) -> Option<u16> {
     let mut next = Some(error);
     while let Some(cause) = next {
@@ -42,7 +42,7 @@ pub fn status(error: &(dyn StdError + 'static)) -> Option<u16> {
     None
 }
 
-/// `503 Service Unavailable: <body>` becomes `503 Service Unavailable`, with the body's code and message behind it.
+/// Reduces `503 Service Unavailable: <body>` to the status, followed by the body's code and message.
 fn status_and_message(answer: &str) -> String {
     let (status, body) = answer.split_once(": ").unwrap_or((answer.trim_end_matches(':'), ""));
     let between = |open: &str, close: &str| {
@@ -51,7 +51,7 @@ fn status_and_message(answer: &str) -> String {
     };
     let code = between("<Code>", "</Code>");
     let message = between("<Message>", "</Message>").or_else(|| between("\"message\":\"", "\""));
-    // Behind its first line Azure's message goes on with the request's id and time.
+    // Azure appends the request id and time after the first line of its message.
     let message = message.and_then(|m| m.lines().next());
     [Some(status.trim_end_matches(':')), code, message].into_iter().flatten().collect::<Vec<_>>().join(": ")
 }

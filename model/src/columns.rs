@@ -1,10 +1,10 @@
-//! Columns by name, for whoever asks for many: a schema itself looks through all of its columns for each.
+//! Column lookup by name, for callers that look up many: a schema does a linear scan for each.
 
 use std::collections::HashMap;
 
 use arrow_schema::{FieldRef, Schema};
 
-/// The columns of a schema by their names. Of two with one name the first counts, as for the schema.
+/// A schema's columns indexed by name. With duplicate names the first wins, as in the schema.
 #[derive(Debug, Clone)]
 pub struct Columns<'a> {
     schema: &'a Schema,
@@ -12,7 +12,7 @@ pub struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
-    /// Those of `schema`.
+    /// Indexes the columns of `schema`.
     pub fn of(schema: &'a Schema) -> Self {
         let mut places = HashMap::with_capacity(schema.fields().len());
         for (place, field) in schema.fields().iter().enumerate() {
@@ -21,17 +21,17 @@ impl<'a> Columns<'a> {
         Self { schema, places }
     }
 
-    /// The place of a column.
+    /// The index of the named column.
     pub fn place(&self, name: &str) -> Option<usize> {
         self.places.get(name).copied()
     }
 
-    /// A column.
+    /// The named column.
     pub fn get(&self, name: &str) -> Option<&'a FieldRef> {
         self.place(name).map(|place| &self.schema.fields()[place])
     }
 
-    /// Whether there is one of this name.
+    /// Whether a column has this name.
     pub fn has(&self, name: &str) -> bool {
         self.places.contains_key(name)
     }

@@ -1,5 +1,5 @@
-//! How a connector describes itself: enough to check a manifest at a line and column, to make the JSON Schema, and to
-//! open it by name.
+//! Connector metadata: used to validate a manifest with line and column, to generate the JSON Schema, and to
+//! open a connector by name.
 
 pub mod fields;
 pub(crate) mod released;
@@ -22,7 +22,7 @@ pub struct ConnectorSpec {
     pub name: &'static str,
     /// One sentence for `schema` and the docs.
     pub doc: &'static str,
-    /// Its settings. One that is either a single value or a mapping is listed twice, once for each form.
+    /// Its settings. One that accepts either a scalar or a mapping is listed twice, once per form.
     pub fields: &'static [FieldSpec],
 }
 
@@ -31,17 +31,17 @@ pub struct ConnectorSpec {
 pub struct FieldSpec {
     /// Name in camel case.
     pub name: &'static str,
-    /// What values it takes.
+    /// The type of its values.
     pub kind: FieldKind,
-    /// Whether it must be there.
+    /// Whether it is required.
     pub required: bool,
-    /// The value when it is absent, as it would be written in YAML; for people, the connector applies it.
+    /// The default as written in YAML. Only for documentation: the connector applies it.
     pub default: Option<&'static str>,
     /// One sentence.
     pub doc: &'static str,
 }
 
-/// Values that a setting takes, and the JSON that the connector receives for them.
+/// The type of a setting, and the JSON that the connector receives for it.
 #[derive(Debug, Clone, Copy)]
 pub enum FieldKind {
     /// Text.
@@ -52,9 +52,9 @@ pub enum FieldKind {
     Bool,
     /// An integer within bounds (inclusive).
     Integer {
-        /// Least value.
+        /// Minimum value.
         min: i64,
-        /// Greatest value.
+        /// Maximum value.
         max: i64,
     },
     /// A number.
@@ -67,7 +67,7 @@ pub enum FieldKind {
     OneOf(&'static [&'static str]),
     /// A list.
     List(&'static FieldKind),
-    /// A mapping from any key.
+    /// A map with arbitrary keys.
     Map(&'static FieldKind),
     /// A nested mapping with these settings.
     Object(&'static [FieldSpec]),
@@ -82,21 +82,21 @@ impl FieldKind {
     }
 }
 
-/// What a try of a real connection has shown.
+/// The result of a connection test.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Probe {
-    /// Facts for people, a few words each: `3 files`, `may write`, `server 16.2`. Empty where the connector has no way to try.
+    /// Short findings: `3 files`, `may write`, `server 16.2`. Empty if the connector has no test.
     pub seen: Vec<String>,
 }
 
 impl Probe {
-    /// A connection of which these facts are known.
+    /// A successful test with these findings.
     pub fn of<T: Into<String>>(seen: impl IntoIterator<Item = T>) -> Self {
         Self { seen: seen.into_iter().map(Into::into).collect() }
     }
 }
 
-/// The connectors that a process has, by role and name.
+/// The connectors available in a process, by role and name.
 #[derive(Clone, Default)]
 pub struct Registry {
     /// Sources.
@@ -123,7 +123,8 @@ impl Registry {
         self.lookups.insert(lookup.spec().name, Arc::new(lookup));
     }
 
-    /// Whether two sinks write to the same target, however that is reached. Of a connector that is not here, only equal settings tell.
+    /// Whether two sinks write to the same target, regardless of how they connect. For an unregistered
+    /// connector, the settings must be equal.
     pub fn same_target(&self, one: &SinkPlan, other: &SinkPlan) -> bool {
         let target = |sink: &SinkPlan| match self.sinks.get(sink.connector.as_str()) {
             Some(connector) => connector.target(&sink.config),

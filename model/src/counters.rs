@@ -1,4 +1,4 @@
-//! Row counters of a task: the conservation law `rows in = rows out + dead letters + filtered` is checked on them.
+//! Per-task row counters, used to check the invariant `rows in = rows out + dead letters + filtered`.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,31 +6,31 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RowCounters {
-    /// Rows taken in: read by a source (rows that did not parse and rows pruned by a pushed predicate too), received by others.
+    /// Rows received, or read by a source (including unparsable ones and those pruned by pushdown).
     pub rows_in: u64,
-    /// Rows handed on, counted once however many edges they take; rows written by a sink.
+    /// Rows emitted, counted once however many edges they take; for a sink, rows written.
     pub rows_out: u64,
     /// Rows that became dead letters here.
     pub dead_letters: u64,
     /// Rows dropped on purpose: filters, misses with `drop`, duplicates, late rows with `drop`, rows that no sink wants.
     pub filtered: u64,
-    /// Rows added: by steps that make several rows of one (explode), and where a row fails on one branch and goes on on another, which makes
-    /// two of it.
+    /// Rows added, by steps that turn one row into several (explode), and when a row fails on one branch but
+    /// continues on another, so that it counts twice.
     pub expanded: u64,
-    /// Bytes read from or written to the world outside.
+    /// Bytes read from or written to external systems.
     pub bytes: u64,
-    /// Those of `filtered` that no step or sink wanted: their condition was true for none.
+    /// The subset of `filtered` that matched the condition of no step or sink.
     #[serde(skip_serializing_if = "is_none")]
     pub unmatched: u64,
 }
 
-/// Leaves out what the counters of the first release do not have.
+/// Omits a field that the first release's counters lack.
 fn is_none(rows: &u64) -> bool {
     *rows == 0
 }
 
 impl RowCounters {
-    /// Whether no row was lost or made up: `in + expanded = out + dead letters + filtered`.
+    /// Whether no row was lost or invented: `in + expanded = out + dead letters + filtered`.
     pub fn conserved(&self) -> bool {
         self.rows_in + self.expanded == self.rows_out + self.dead_letters + self.filtered
     }

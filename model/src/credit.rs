@@ -1,7 +1,7 @@
-//! Credits in bytes: what a sender may still put on a channel.
+//! Credit-based backpressure: how many bytes a sender may still put on a channel.
 //!
-//! Both sides keep cumulative counters since the start of `(incarnation, channel)`, never deltas, so that a lost or
-//! repeated grant does no harm.
+//! Both sides keep cumulative counters since the start of `(incarnation, channel)`, never deltas, so a lost
+//! or duplicated grant is harmless.
 
 mod compact;
 mod cost;
@@ -14,24 +14,24 @@ pub use cost::{column_cost, cost};
 
 /// Largest window of one channel, in bytes.
 pub const MAX_WINDOW: u64 = 64 << 20;
-/// Shortest and longest time in which a receiver is to drain what its window holds. In a shorter one the work that each batch costs by itself
-/// would count for more than its rows, and make windows and batches smaller and smaller.
+/// Lower bound on the time a receiver should need to drain a full window. Below it, per-batch overhead would
+/// dominate and shrink windows and batches without end.
 pub const MIN_DRAIN_TIME: Duration = Duration::from_millis(100);
-/// See [`MIN_DRAIN_TIME`].
+/// Upper bound on the drain time; see [`MIN_DRAIN_TIME`].
 pub const MAX_DRAIN_TIME: Duration = Duration::from_secs(1);
 /// The window before the drain rate is known, in bytes.
 pub const FIRST_WINDOW: u64 = 64 << 10;
-/// Work of the reader after which its rate is measured for the first time.
+/// Receiver busy time before the first rate measurement.
 const FIRST_RATE_AFTER_US: u64 = 5_000;
-/// Work after which it is measured again: long enough that what a reader takes at once, and pays for later, does not count for much.
+/// Busy time between later measurements: long enough to smooth out a receiver that buffers and works later.
 const RATE_AFTER_US: u64 = 250_000;
-/// Work of the reader that the mean of its rate rests on. Some readers take much at once and pay for it later, again and again: by what they took last
-/// they would be taken for fast ones.
+/// Busy time over which the mean rate is averaged. Some receivers repeatedly accept a burst and process it
+/// later; their latest rate alone would make them look fast.
 const MEAN_OVER_US: f64 = 8e6;
-/// Smallest cost charged for a batch: even an empty one takes a slot.
+/// Minimum cost of a batch: even an empty one takes a slot.
 pub const MIN_COST: u64 = 64;
 
-/// Sender's side of a channel: how much was granted and how much was spent, both since its start.
+/// The sender's side of a channel: total credit granted and spent since it opened.
 #[derive(Debug, Clone, Default)]
 pub struct CreditLedger {
     granted: u64,
@@ -39,12 +39,12 @@ pub struct CreditLedger {
 }
 
 impl CreditLedger {
-    /// A ledger with a first window.
+    /// Creates a ledger with an initial window.
     pub fn new(window: u64) -> Self {
         Self { granted: window, spent: 0 }
     }
 
-    /// Takes note of a cumulative grant; an older or repeated one changes nothing.
+    /// Records a cumulative grant; a stale or duplicate one has no effect.
     pub fn grant(&mut self, total: u64) {
         self.granted = self.granted.max(total);
     }
@@ -59,7 +59,7 @@ impl CreditLedger {
         self.spent
     }
 
-    /// Spends `cost` if it is covered; a batch that is larger than the whole window goes when nothing is in flight.
+    /// Spends `cost` if credit allows. A batch larger than the window passes once nothing is in flight.
     pub fn try_spend(&mut self, cost: u64, in_flight: u64) -> bool {
         let ok = cost <= self.available() || in_flight == 0;
         if ok {
@@ -69,22 +69,22 @@ impl CreditLedger {
     }
 }
 
-/// Most that a batch should cost on a channel with this window: larger ones are to be split.
+/// The maximum cost of a batch on a channel with this window; larger batches should be split.
 ///
-/// A little under half, since what is kept beside the rows is paid for by every part.
+/// Slightly under half, because every piece also pays the per-batch overhead.
 pub fn half(window: u64) -> u64 {
     (window / 16 * 7).max(1)
 }
 
-/// Receiver's side of a channel: what was drained, how fast, and what is granted by that.
+/// The receiver's side of a channel: bytes drained, the drain rate, and the resulting grant.
 ///
-/// The window follows the drain rate: `W = clamp(rate x drain time, 2 batches, limit)`, and is never larger than all that was drained
-/// before, so that it grows from [`FIRST_WINDOW`] by doubling. All counts are bytes of cost since the channel's start.
+/// The window follows the drain rate: `W = clamp(rate x drain time, 2 batches, limit)`. It never exceeds the
+/// total drained so far, so it grows from [`FIRST_WINDOW`] by doubling. Counts are cumulative costs.
 #[derive(Debug, Clone)]
 pub struct Window {
     limit: u64,
     drain_time: Duration,
-    /// The largest batch of late: each one that is smaller takes an eighth off.
+    /// The largest recent batch; decays by an eighth with each smaller one.
     batch: u64,
     granted: u64,
     refunded: u64,
@@ -92,63 +92,62 @@ pub struct Window {
 }
 
 impl Window {
-    /// A window of what is drained in `drain_time`, of at most `limit` bytes, or of two batches.
+    /// Creates a window sized to drain in `drain_time`, capped at `limit` bytes but at least two batches.
     pub fn new(limit: u64, drain_time: Duration) -> Self {
         let limit = limit.min(MAX_WINDOW);
         let granted = FIRST_WINDOW.min(limit);
         Self { limit, drain_time, batch: 0, granted, refunded: 0, rate: DrainRate::default() }
     }
 
-    /// The sender has a limit of its own.
+    /// Applies the sender's own limit.
     pub fn limit_to(&mut self, limit: u64) {
         self.limit = self.limit.min(limit);
     }
 
-    /// The reader has taken a batch of `cost`.
+    /// Records that the receiver took a batch of `cost`.
     pub fn refund(&mut self, cost: u64, now_us: u64) {
         self.refunded += cost;
         self.batch = cost.max(self.batch - self.batch / 8);
         self.rate.begin(cost, now_us);
         let drained = |rate| (rate * self.drain_time.as_secs_f64()) as u64;
         let window = self.rate.bytes_per_second().map_or(FIRST_WINDOW, drained);
-        // The first measurements may be far too high: a sink with a rate takes its first batch at once.
+        // Early measurements can be far too high: a rate-limited sink accepts its first batch immediately.
         let window = window.min(self.refunded.max(FIRST_WINDOW));
         let window = window.min(self.limit).max(2 * self.batch);
         self.granted = self.granted.max(self.refunded + window);
     }
 
-    /// The reader is done with what it has taken, and there is nothing more.
+    /// Records that the receiver has processed everything and is idle.
     pub fn rest(&mut self, now_us: u64) {
         self.rate.rest(now_us);
     }
 
-    /// What the sender may have spent.
+    /// Total credit granted to the sender.
     pub fn granted(&self) -> u64 {
         self.granted
     }
 
-    /// What the reader has taken.
+    /// Total cost of the batches that the receiver has taken.
     pub fn refunded(&self) -> u64 {
         self.refunded
     }
 
-    /// What a batch costs of late.
+    /// The cost of a recent batch.
     pub fn batch(&self) -> u64 {
         self.batch
     }
 }
 
-/// How fast a reader is done with what it takes. The time in which it has nothing to do does not count: that a channel is
-/// quiet does not make it slow.
+/// The receiver's processing rate. Idle time is excluded, so that a quiet channel does not look slow.
 #[derive(Debug, Clone, Default)]
 struct DrainRate {
-    /// Bytes taken, and time worked on them, since the last measurement.
+    /// Bytes taken and busy time since the last measurement.
     bytes: u64,
     busy_us: u64,
     busy_since_us: Option<u64>,
-    /// Bytes and time of the measurements before, the older ones counting less.
+    /// Bytes and time of earlier measurements, with older ones weighted less.
     mean: (f64, f64),
-    /// Unknown until it was measured once.
+    /// `None` until the first measurement.
     last: Option<f64>,
 }
 
@@ -168,7 +167,7 @@ impl DrainRate {
         self.busy_since_us = Some(now_us);
     }
 
-    /// The lower one of the rate of late and its mean: what has become slow shows in the first, what is slow now and then in the second.
+    /// The lower of the recent and mean rates: the first catches a slowdown, the second intermittent stalls.
     fn bytes_per_second(&self) -> Option<f64> {
         let (bytes, busy_us) = self.mean;
         self.last.map(|last| last.min(bytes * 1e6 / busy_us))
@@ -205,7 +204,7 @@ mod tests {
         assert!(ledger.try_spend(50, 0));
     }
 
-    /// The window after batches of `cost` that take `busy_us` each and come every `every_us`, after a thousand of them.
+    /// The window after 1000 batches of `cost` that take `busy_us` each and arrive every `every_us`.
     fn settled(limit: u64, cost: u64, busy_us: u64, every_us: u64) -> u64 {
         let mut window = Window::new(limit, MAX_DRAIN_TIME);
         for n in 0..=1000 {

@@ -1,4 +1,4 @@
-//! Rows that could not be processed, with their whole context.
+//! Dead letters: rows that could not be processed, with their full context.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use crate::manifest::StagedRef;
 use crate::{Batch, Epoch, Incarnation, Life, PipelineId, Result, RowRef, TaskId};
 
-/// Joins a pipeline's name and the hash of one replay of its dead letters. No manifest may use it in the name of a pipeline.
+/// Separates a pipeline's name from the hash of a dead-letter replay. Not allowed in pipeline names.
 pub const REPLAY: &str = "--replay-";
 
 /// Why one row failed. `message` never holds a secret.
@@ -16,9 +16,9 @@ pub const REPLAY: &str = "--replay-";
 pub struct RowError {
     /// Stable code, kebab-case: `cast-failed`, `lookup-miss`, `late`.
     pub code: Cow<'static, str>,
-    /// One sentence for a person.
+    /// One human-readable sentence.
     pub message: String,
-    /// The column, where one is to blame.
+    /// The offending column, if any.
     pub column: Option<Arc<str>>,
 }
 
@@ -28,7 +28,7 @@ impl RowError {
         Self { code: code.into(), message: message.into(), column: None }
     }
 
-    /// Names the column.
+    /// Sets the column.
     #[must_use]
     pub fn column(mut self, column: &str) -> Self {
         self.column = Some(column.into());
@@ -36,25 +36,25 @@ impl RowError {
     }
 }
 
-/// A record that never became a typed row: its original bytes.
+/// A record that could not be parsed into a row, with its original bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejected {
     /// Where it stands.
     pub row: RowRef,
     /// Why it failed.
     pub error: RowError,
-    /// The record as it was read, without its line end.
+    /// The record as read, without its line break.
     pub bytes: Vec<u8>,
 }
 
-/// Failed rows of one step, in one go.
+/// A batch of rows that failed in one step.
 #[derive(Debug, Clone)]
 pub enum DeadRows {
-    /// Never typed.
+    /// Unparsed records.
     Raw(Vec<Rejected>),
-    /// Typed as the input of the step that failed; one error a row.
+    /// Rows with the failed step's input schema, and one error per row.
     Typed {
-        /// The failing rows alone.
+        /// Only the failed rows.
         rows: Batch,
         /// `errors.len() == rows.num_rows()`.
         errors: Vec<RowError>,
@@ -76,7 +76,7 @@ impl DeadRows {
     }
 }
 
-/// Who writes dead letters: filled in once per task and incarnation.
+/// Identifies the writer of dead letters; built once per task and incarnation.
 #[derive(Debug, Clone)]
 pub struct DeadLetterContext {
     /// The pipeline.
@@ -87,18 +87,18 @@ pub struct DeadLetterContext {
     pub incarnation: Incarnation,
     /// The writing task.
     pub task: TaskId,
-    /// Id of the pipeline's life, empty where the log has none.
+    /// The pipeline's life id; empty if the log has none.
     pub life: String,
 }
 
-/// Where one task puts its dead letters. Rows are in memory only up to a bound, then in staged Parquet objects.
+/// One task's dead-letter writer. Buffers a bounded number of rows, then stages them as Parquet objects.
 #[async_trait]
 pub trait DeadLetters: Send {
-    /// Takes failed rows of the step `operator` (stable id) named `name`, which fail within epoch `epoch`.
-    /// `event_time_us` has one entry a row where the source has an event time.
+    /// Writes rows that failed during `epoch` in the step with stable id `operator` and display name `name`.
+    /// `event_time_us` has one entry per row if the source has an event time.
     ///
     /// # Errors
-    /// When a full buffer cannot be staged: the pipeline must stop, because the rows would be lost.
+    /// If a full buffer cannot be staged. The pipeline must stop, or the rows would be lost.
     async fn write(
         &mut self,
         operator: &str,
@@ -107,11 +107,11 @@ pub trait DeadLetters: Send {
         event_time_us: Option<Vec<Option<i64>>>,
     ) -> Result<()>;
 
-    /// Closes what holds rows and returns the objects staged since the last call, ready to be named in epoch
-    /// `epoch`'s manifest.
+    /// Flushes buffered rows and returns the objects staged since the last call, to be listed in the manifest
+    /// of `epoch`.
     ///
     /// # Errors
-    /// When the object store does not take them.
+    /// If the object store write fails.
     async fn stage(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>>;
 }
 
@@ -124,21 +124,21 @@ pub trait DeadLetterQueue: Send + Sync {
     /// Makes the staged files of a committed epoch visible under their final names. Idempotent.
     ///
     /// # Errors
-    /// When the object store does not answer or a staged object is gone.
+    /// If the object store is unavailable or a staged object is missing.
     async fn publish(&self, epoch: Epoch, staged: &[StagedRef]) -> Result<()>;
 
-    /// Deletes what incarnations before `current` of the pipeline of this life staged and never committed. Only once every committed
-    /// epoch that may name some of it has been published.
+    /// Deletes files that incarnations of this life before `current` staged but never committed. Call it only
+    /// after every committed epoch that may refer to them has been published.
     ///
     /// # Errors
-    /// When the object store does not answer; the next call tries again.
+    /// If the object store is unavailable; the next call retries.
     async fn sweep(&self, pipeline: &PipelineId, life: &Life, current: Incarnation) -> Result<()>;
 
-    /// Joins what many epochs have published, where it is kept in files. Called when the epoch `newest`, which has staged `of`, is published,
-    /// as are all before it; `since` is the last one before the pipeline began anew, 0 if it never did.
+    /// Compacts the files published by many epochs. Called once all epochs up to `newest`, which staged `of`,
+    /// are published. `since` is the last epoch before the pipeline was reset, or 0.
     ///
     /// # Errors
-    /// When the object store does not answer; nothing is lost, and the next call goes on.
+    /// If the object store is unavailable; nothing is lost, and the next call resumes.
     async fn join(
         &self,
         _pipeline: &PipelineId,

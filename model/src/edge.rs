@@ -1,6 +1,6 @@
-//! The two ends of a channel, and the way to get one that leads to another process.
+//! The two ends of a channel, and the factory for channels between processes.
 //!
-//! A local edge implements the ends without serialization, an Arrow Flight edge between processes.
+//! Local edges implement them without serialization; edges between processes use Arrow Flight.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::{Frame, Incarnation, PipelineId, Result};
 /// Sending end of one channel.
 #[async_trait]
 pub trait Outlet: Send {
-    /// Sends a frame. Data waits for credit and for nothing else; control frames do not wait.
+    /// Sends a frame. Data frames wait only for credit; control frames never wait.
     ///
     /// # Errors
-    /// When the receiver is gone: the task must stop, its incarnation is over.
+    /// If the receiver is gone: the incarnation is over and the task must stop.
     async fn send(&mut self, frame: Frame) -> Result<()>;
 
-    /// Bytes that the channel holds at most now. A batch that costs more than [half](crate::credit::half) of it is to be
-    /// split, so that a slow receiver comes to the barrier behind it in time.
+    /// The channel's current capacity in bytes. Split a batch that costs more than
+    /// [half](crate::credit::half) of it, so that a slow receiver reaches the next barrier in time.
     fn window(&self) -> u64;
 }
 
@@ -33,7 +33,7 @@ pub trait Inlet: Send {
     async fn next(&mut self) -> Option<Frame>;
 }
 
-/// A channel of one incarnation of a pipeline: from a subtask of an edge's sender to one of its receiver.
+/// Identifies a channel within one incarnation: an edge, a sending subtask and a receiving subtask.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChannelId {
     /// The pipeline.
@@ -55,58 +55,58 @@ impl fmt::Display for ChannelId {
     }
 }
 
-/// What both ends of a channel are made from.
+/// The parameters shared by both ends of a channel.
 #[derive(Clone)]
 pub struct ChannelSpec {
     /// Which channel.
     pub id: ChannelId,
     /// Schema of the rows.
     pub schema: SchemaRef,
-    /// Most bytes in flight.
+    /// Maximum bytes in flight.
     pub window_bytes: u64,
-    /// Time in which the receiver is to drain what is in flight.
+    /// Target time for the receiver to drain the bytes in flight.
     pub drain_time: Duration,
-    /// What is counted.
+    /// Receives the channel's metrics.
     pub meter: Arc<dyn Meter>,
 }
 
-/// Takes note of a channel's credit, for people who ask which edge is slow.
+/// Records a channel's backpressure metrics, which show which edge is slow.
 pub trait Meter: Send + Sync {
-    /// Bytes of credit left, and bytes sent that are not refunded yet.
+    /// Records the remaining credit and the bytes sent but not yet refunded.
     fn credits(&self, available: u64, in_flight: u64);
-    /// The sender waits for credit since then, in microseconds of the monotonic clock.
+    /// Records that the sender began waiting for credit at this monotonic time, in microseconds.
     fn starving(&self, since_us: u64);
-    /// The sender has waited so long, in microseconds, and goes on.
+    /// Records that the sender resumed after waiting this many microseconds.
     fn starved(&self, for_us: u64);
 }
 
-/// Those who watch an edge, for a task that sends on it.
+/// The clients that watch an edge, as seen by a task that sends on it.
 pub trait Watchers: Send + Sync {
-    /// Whether there are any: cheap enough to ask for every batch.
+    /// Whether any client is watching. Cheap enough to call for every batch.
     fn are_there(&self) -> bool;
 
-    /// Shows rows that leave the task on the edge. Never waits: a watcher without room misses them.
+    /// Passes outgoing rows to the watchers. Never blocks: a watcher whose buffer is full misses them.
     fn show(&self, rows: &RecordBatch);
 }
 
 /// Channels to and from other processes.
 #[async_trait]
 pub trait Exchange: Send + Sync {
-    /// The sending end of a channel whose receiver runs in the process that listens at `peer` (`host:port`). The peer need not
-    /// be ready yet: frames wait.
+    /// Opens the sending end of a channel to the process listening at `peer` (`host:port`). The peer need not
+    /// be ready yet: frames wait for it.
     ///
     /// # Errors
-    /// `BadInput` if `peer` is no address.
+    /// `BadInput` if `peer` is not a valid address.
     async fn outlet(&self, channel: ChannelSpec, peer: &str) -> Result<Box<dyn Outlet>>;
 
-    /// The receiving end of a channel whose sender runs in another process.
+    /// Opens the receiving end of a channel whose sender runs in another process.
     ///
     /// # Errors
-    /// `Fenced` if this process has the same channel already, or one of a newer incarnation.
+    /// `Fenced` if this process already has this channel, or one of a newer incarnation.
     async fn inlet(&self, channel: ChannelSpec) -> Result<Box<dyn Inlet>>;
 
-    /// Those who watch the edge `edge` of a pipeline, whose rows have `schema`; none where edges cannot be watched. The edge
-    /// can be watched for as long as the task keeps this.
+    /// The watchers of `edge`, whose rows have `schema`; `None` if watching is not supported. The edge can be
+    /// watched for as long as the task holds the result.
     fn watchers(
         &self,
         _pipeline: &PipelineId,

@@ -1,26 +1,26 @@
-//! The life of an epoch as a pure state machine: events in, actions out. The engine's embedded run executes the actions
-//! today; a router will execute the same ones.
+//! The checkpoint coordinator: an epoch's lifecycle as a pure state machine, with events in and actions out.
+//! Embedded runs and routers execute the same actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::manifest::TaskAck;
 use crate::{Epoch, TaskId, planted};
 
-/// Failures in a row after which a pipeline is degraded.
+/// Consecutive failures after which a pipeline is degraded.
 pub const DEGRADED_AFTER: u32 = 5;
 
-/// What happened.
+/// An input to the coordinator.
 #[derive(Debug)]
 pub enum Event {
     /// The checkpoint interval has passed, or all sources have ended.
     Due,
-    /// The log gave this epoch.
+    /// The log allocated this epoch.
     Begun(Epoch),
     /// A task acknowledged an epoch.
     Ack(Epoch, Box<TaskAck>),
     /// A task could not complete its part of an epoch.
     Refused(Epoch, TaskId, String),
-    /// The epoch took longer than it may.
+    /// The epoch timed out.
     TimedOut(Epoch),
     /// The log applied the commit.
     Committed(Epoch),
@@ -28,7 +28,7 @@ pub enum Event {
     Aborted(Epoch),
 }
 
-/// What to do now.
+/// An action for the caller to execute.
 #[derive(Debug, PartialEq)]
 pub enum Action {
     /// Propose `BeginEpoch`.
@@ -37,9 +37,9 @@ pub enum Action {
     Inject(Epoch),
     /// Write the manifest of these acks and propose `CommitEpoch`.
     Commit(Epoch, Vec<TaskAck>),
-    /// Propose `AbortEpoch` and tell all tasks; the text says why.
+    /// Propose `AbortEpoch` and notify all tasks; the text is the reason.
     Abort(Epoch, String),
-    /// Tell all tasks that the epoch is committed, and publish it.
+    /// Notify all tasks that the epoch is committed, and publish it.
     Publish(Epoch),
     /// Too many epochs failed in a row.
     Degrade(String),
@@ -69,7 +69,7 @@ impl Coordinator {
         Self { tasks: tasks.into_iter().collect(), stage: Stage::Idle, due: false, fail_streak: 0 }
     }
 
-    /// Whether no epoch is under way.
+    /// Whether no epoch is in progress.
     pub fn is_idle(&self) -> bool {
         matches!(self.stage, Stage::Idle)
     }
@@ -82,7 +82,7 @@ impl Coordinator {
         }
     }
 
-    /// Tasks that have not acknowledged the epoch under way.
+    /// Tasks that have not yet acknowledged the current epoch.
     pub fn missing(&self) -> Vec<TaskId> {
         match &self.stage {
             Stage::Collecting { acks, .. } => {
@@ -92,7 +92,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes an event. Events of other epochs than the one under way change nothing.
+    /// Handles an event. Events for any epoch but the current one are ignored.
     pub fn on(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Due if self.is_idle() => {

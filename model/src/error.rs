@@ -1,7 +1,7 @@
-//! One error type across crates: what failed, where, why, and what to do next.
+//! The error type shared by all crates: what failed, where, why, and what to do next.
 //!
-//! Inside a crate `thiserror` enums are free to be fine-grained; what crosses a crate boundary is this type with one of
-//! few [`Kind`]s, because a caller decides by kind (retry, stop, report) and a person reads the rest.
+//! A crate may use fine-grained `thiserror` enums internally. Errors that cross a crate boundary use this
+//! type with one of a few [`Kind`]s: callers decide by kind (retry, stop, report) and users read the rest.
 
 use std::collections::BTreeSet;
 use std::error::Error as StdError;
@@ -14,17 +14,17 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// What the caller can do about an error. Maps to exit codes here and to gRPC and HTTP codes in `proto` and `router`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// The manifest, the data or the command line is wrong: repeating it cannot help.
+    /// The manifest, data or command line is invalid; retrying cannot help.
     BadInput,
-    /// A system outside cannot be reached or answered "later": repeating it may help.
+    /// An external system is unreachable or temporarily refusing; retrying may help.
     Unavailable,
-    /// Somebody else holds the right to do this now (a newer incarnation, a ledger ahead of ours).
+    /// Another writer has taken over (a newer incarnation, or a ledger that is ahead of ours).
     Fenced,
-    /// Bytes that we wrote are not what we read: never repaired silently.
+    /// Stored data differs from what was written. Never repaired silently.
     Corrupt,
     /// A limit (disk, memory, file size, nesting) was reached.
     Exhausted,
-    /// The run failed for a reason that is none of the above.
+    /// Any other failure.
     Runtime,
 }
 
@@ -74,7 +74,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// An error with everything a person needs: stable code, sentence, place, cause, next step.
+/// An error with a stable code, a message, a location, a cause and a suggested fix.
 ///
 /// Boxed, so that a `Result` stays one pointer wide on hot paths.
 pub struct Error(Box<Inner>);
@@ -118,43 +118,43 @@ impl Error {
         self
     }
 
-    /// Adds what the reader can do next.
+    /// Adds a suggested fix.
     #[must_use]
     pub fn help(mut self, help: impl Into<String>) -> Self {
         self.0.help = Some(help.into());
         self
     }
 
-    /// Names the pipeline, unless a deeper layer already did.
+    /// Sets the pipeline, unless it is already set.
     #[must_use]
     pub fn in_pipeline(mut self, pipeline: impl fmt::Display) -> Self {
         self.0.place.pipeline.get_or_insert_with(|| pipeline.to_string());
         self
     }
 
-    /// Names the source, step or sink, unless a deeper layer already did.
+    /// Sets the source, step or sink, unless it is already set.
     #[must_use]
     pub fn at(mut self, object: impl fmt::Display) -> Self {
         self.0.place.object.get_or_insert_with(|| object.to_string());
         self
     }
 
-    /// Names the file, URL or split, unless a deeper layer already did.
+    /// Sets the file, URL or split, unless it is already set.
     #[must_use]
     pub fn in_split(mut self, split: impl fmt::Display) -> Self {
         self.0.place.split.get_or_insert_with(|| split.to_string());
         self
     }
 
-    /// Names the position, unless a deeper layer already did.
+    /// Sets the position, unless it is already set.
     #[must_use]
     pub fn at_position(mut self, position: impl fmt::Display) -> Self {
         self.0.place.position.get_or_insert_with(|| position.to_string());
         self
     }
 
-    /// An error as another process reported it. Codes are a small fixed set; one that is not short kebab-case, or comes after
-    /// [`MAX_CODES`] others, is shown in the message instead.
+    /// Rebuilds an error reported by another process. A code that is not short kebab-case, or that exceeds
+    /// the limit of [`MAX_CODES`] distinct codes, goes into the message instead.
     pub fn reported(kind: Kind, code: &str, message: impl Into<String>) -> Self {
         match intern(code) {
             Some(code) => Self::new(kind, code, message),
@@ -189,7 +189,7 @@ impl Error {
         self.0.code
     }
 
-    /// The sentence, without place, cause and help.
+    /// The message, without location, cause and help.
     pub fn message(&self) -> &str {
         &self.0.message
     }
@@ -199,7 +199,7 @@ impl Error {
         &self.0.place
     }
 
-    /// Where it happened, as far as the sentence does not name it.
+    /// The parts of the location that the message does not already mention.
     pub fn untold_place(&self) -> Place {
         let mut place = self.0.place.clone();
         place.pipeline.take_if(|pipeline| names(&self.0.message, pipeline));
@@ -207,7 +207,7 @@ impl Error {
         place
     }
 
-    /// What to do next, if anything is known.
+    /// The suggested fix, if any.
     pub fn help_text(&self) -> Option<&str> {
         self.0.help.as_deref()
     }
@@ -229,7 +229,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// Whether a sentence has a name in it, and not as a part of a longer one.
+/// Whether the sentence contains `name`, other than as part of a longer name.
 fn names(sentence: &str, name: &str) -> bool {
     let apart = |c: Option<char>| c.is_none_or(|c| !c.is_alphanumeric() && !"-_/".contains(c));
     sentence.match_indices(name).any(|(at, found)| {
@@ -237,10 +237,10 @@ fn names(sentence: &str, name: &str) -> bool {
     })
 }
 
-/// Most codes that are taken over from other processes.
+/// Maximum number of distinct error codes accepted from other processes.
 pub const MAX_CODES: usize = 1024;
 
-/// A code of another process as one of ours: kept for the life of the process, so their number is bounded.
+/// Interns a code from another process. Interned codes are never freed, so their number is bounded.
 fn intern(code: &str) -> Option<&'static str> {
     static KNOWN: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let fits = !code.is_empty()
@@ -267,7 +267,7 @@ impl fmt::Debug for Error {
 
 impl StdError for Error {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        // `Display` prints the chain; handing it out again would print it twice.
+        // `Display` already prints the chain; returning it here would print it twice.
         None
     }
 }

@@ -1,8 +1,8 @@
-//! One form for floats that are equal: minus zero is zero, and all NaN are one, which is greater than every number.
+//! Float canonicalization: -0.0 becomes 0.0, and every NaN becomes one NaN that sorts after all numbers.
 //!
-//! This is the order of SQL. Arrow's comparisons and its row encoding go by the bits instead, in which zero has two forms and
-//! NaN many: a NaN that was computed may stand before all numbers, one that was read behind them. So whoever compares floats,
-//! hashes them or makes keys of them brings them into this form first.
+//! This is SQL's ordering. Arrow's comparisons and row encoding use the bit pattern, where zero has two forms
+//! and NaN many: a computed NaN may sort before all numbers and a parsed one after them. Canonicalize floats
+//! before comparing them, hashing them or using them as keys.
 
 use std::sync::Arc;
 
@@ -11,20 +11,20 @@ use arrow_array::types::{ArrowPrimitiveType, Float32Type, Float64Type};
 use arrow_array::{Array, ArrayRef, make_array};
 use arrow_schema::DataType;
 
-/// A float that may have another form than its equals.
+/// A float type in which equal values can have different bits.
 trait Form: Copy {
-    /// 0 if it has the one form, anything else if not.
+    /// 0 if the value is canonical, non-zero otherwise.
     fn other(self) -> u64;
-    /// Its one form.
+    /// The canonical value.
     fn one(self) -> Self;
 }
 
-/// The one NaN is written out: keys are stored and hashed with it, and a compiler may choose another some day.
+/// The NaN is spelled out: it is part of stored keys and hashes, and a compiler's could change.
 macro_rules! form {
     ($float:ty, $nan:literal) => {
         impl Form for $float {
             fn other(self) -> u64 {
-                // Without branches, so that many are looked at in one instruction.
+                // Branch-free, so that it vectorizes.
                 let bits = self.to_bits();
                 let zero = if self == 0.0 { bits } else { 0 };
                 let nan = if self.is_nan() { bits ^ $nan } else { 0 };
@@ -32,7 +32,7 @@ macro_rules! form {
             }
 
             fn one(self) -> Self {
-                // Minus zero and zero are zero.
+                // -0.0 + 0.0 is 0.0.
                 if self.is_nan() { <$float>::from_bits($nan) } else { self + 0.0 }
             }
         }
@@ -41,9 +41,9 @@ macro_rules! form {
 form!(f32, 0x7fc0_0000);
 form!(f64, 0x7ff8_0000_0000_0000);
 
-/// The same values, with equal floats in one form, also those within lists and structs.
+/// Canonicalizes all floats, including those inside lists and structs.
 ///
-/// Columns without floats, and those that have this form already, are given back as they are.
+/// Columns that have no floats or are already canonical are returned unchanged.
 pub fn canonical(values: &ArrayRef) -> ArrayRef {
     match values.data_type() {
         DataType::Float32 => primitive::<Float32Type>(values),
@@ -53,7 +53,7 @@ pub fn canonical(values: &ArrayRef) -> ArrayRef {
     }
 }
 
-/// Whether values of this type are floats or hold some.
+/// Whether this type is or contains a float.
 pub fn within(data_type: &DataType) -> bool {
     match data_type {
         DataType::Float32 | DataType::Float64 => true,
@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    /// What 0/0 is on some processors, with a sign, and on others, and one that carries a number.
+    /// The results of 0/0 on different processors (with and without sign), and a NaN with a payload.
     const NANS: [u64; 3] = [0xfff8_0000_0000_0000, 0x7ff8_0000_0000_0000, 0x7ff8_0000_0000_0007];
 
     fn odd() -> ArrayRef {

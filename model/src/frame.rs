@@ -1,4 +1,4 @@
-//! What travels on an edge.
+//! Frames: the messages sent on an edge.
 
 use std::fmt;
 
@@ -19,9 +19,9 @@ impl Watermark {
     /// After all event times.
     pub const MAX: Watermark = Watermark(i64::MAX);
 
-    /// The watermark of several inputs together, each with whether it holds the others back: one that is idle or has ended does not.
-    /// It is the least of those that do. Where none does, it is the greatest of all: then it does not matter which of them was the
-    /// first to rest.
+    /// Combines the watermarks of several inputs, each with a flag that says whether it is active (neither
+    /// idle nor ended). The result is the minimum over the active inputs. If none is active it is the maximum
+    /// over all, so that it does not depend on which went idle first.
     pub fn of_all(inputs: impl IntoIterator<Item = (Watermark, bool)>) -> Watermark {
         let (mut least, mut greatest) = (None::<Watermark>, Watermark::MIN);
         for (watermark, holds) in inputs {
@@ -47,10 +47,10 @@ impl fmt::Display for Watermark {
     }
 }
 
-/// One unit on a channel. Control frames keep their place behind the data of their own channel and cost no credit.
+/// A message on a channel. Control frames stay in order with the channel's data and cost no credit.
 #[derive(Debug, Clone)]
 pub enum Frame {
-    /// Rows. The cost was computed once, by the sender; the receiver refunds this very figure.
+    /// Rows. The sender computes the cost once, and the receiver refunds exactly that amount.
     Data {
         /// The rows.
         batch: Batch,
@@ -63,6 +63,6 @@ pub enum Frame {
     Watermark(Watermark),
     /// The channel has no rows for now and must not hold back the receiver's watermark until its next frame.
     Idle,
-    /// Nothing follows; only a bounded input sends it.
+    /// End of stream; only bounded inputs send it.
     End,
 }

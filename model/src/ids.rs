@@ -1,4 +1,4 @@
-//! Names and numbers that identify things: pipelines, nodes, tasks, epochs, incarnations.
+//! Identifiers of pipelines, nodes, tasks, epochs and incarnations.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ impl fmt::Display for PipelineId {
     }
 }
 
-/// A consistent cut of a pipeline's streams. Per pipeline, strictly growing, never reused, not even after a rewind.
+/// A checkpoint's number. Strictly increasing per pipeline and never reused, even after a rewind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
@@ -37,7 +37,7 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// The fencing token of one start of a pipeline. Only the log mints it.
+/// The fencing token of one start of a pipeline. Only the log issues it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Incarnation(pub u64);

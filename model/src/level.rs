@@ -1,13 +1,15 @@
-//! Versions of what a cluster's processes leave for each other: entries of the log, plans, manifests of epochs, state, ledgers.
+//! Versions of the stored formats that a cluster's processes share: log entries, plans, epoch manifests,
+//! state and ledgers.
 //!
-//! A cluster has one version. It rises once all of its processes know the next one, and never goes back, so that nobody writes what another
-//! one would misread.
+//! A cluster has one version. It is raised once all processes support the next one and is never lowered, so
+//! no process writes data that another would misread.
 
-/// The forms of the first release. Who does not say what he knows is of it.
+/// The formats of the first release. Assumed for a process that reports no version.
 pub const FIRST: u32 = 1;
 
-/// The newest forms that this program reads and writes.
+/// The newest formats that this build reads and writes.
 ///
-/// 2: a pipeline has a life (`NewIncarnation`, `PipelineState`); commands say more of what they were decided from (`PutPlan`, `Reset`,
-/// `DeletePipeline`); a backup may bring back what was deleted (`RestorePipeline`); plans may have the form [`crate::plan::NEW_SETTINGS`].
+/// 2: pipelines have a life id (`NewIncarnation`, `PipelineState`); commands carry more preconditions
+/// (`PutPlan`, `Reset`, `DeletePipeline`); a backup may restore a deleted pipeline (`RestorePipeline`); plans
+/// may use format [`crate::plan::NEW_SETTINGS`].
 pub const NEWEST: u32 = 2;

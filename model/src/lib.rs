@@ -1,8 +1,9 @@
-//! The nouns of Conveyor and the contracts between its parts.
+//! Conveyor's core types and the traits between its components.
 //!
-//! Nothing here does I/O, spawns a task, reads a clock or knows a wire form. Every other crate speaks in these words:
-//! a [`Batch`] of rows with their [`Origin`], [`Frame`]s that travel on edges under [`credit`]s, [`Position`]s in source
-//! splits, [`Epoch`]s that commit in the [`log`], and a [`plan::Plan`] that says what runs.
+//! Nothing here does I/O, spawns a task, reads a clock or knows a wire format. Other crates build on its
+//! types: a [`Batch`] of rows with their [`Origin`], [`Frame`]s sent on edges under [`credit`]-based
+//! backpressure, [`Position`]s in source splits, [`Epoch`]s committed in the [`log`], and the [`plan::Plan`]
+//! to run.
 
 // Derived code names this crate, also where it is used in it.
 extern crate self as conveyor_model;

@@ -1,22 +1,22 @@
-//! What tells a pipeline of one log from one of the same name in another: names and numbers begin anew in each log.
+//! Distinguishes pipelines with the same name in different logs, since names and numbers restart in each log.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Incarnation;
 use crate::log::PipelineState;
 
-/// A pipeline's life in one log. It outlasts resets, deletions and backups.
+/// A pipeline's identity within one log. It survives resets, deletions and backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Life {
-    /// Random, empty where the log has none: an old one, or one that others read who do not know it.
+    /// A random id. Empty if the log predates life ids or has readers that do not support them.
     pub id: String,
-    /// The first incarnation that had the id. What the pipeline has written before names no life.
+    /// The first incarnation with this id. Data written by earlier ones carries no life id.
     pub began: Incarnation,
 }
 
 impl Life {
-    /// Whether something that `incarnation` of a pipeline of this name has written is this pipeline's, given the life that it names;
-    /// empty for none.
+    /// Whether data written by `incarnation` of a pipeline with this name belongs to this life. `named` is
+    /// the life id recorded in the data, or empty.
     pub fn has_written(&self, named: &str, incarnation: Incarnation) -> bool {
         named == self.id || (named.is_empty() && incarnation < self.began)
     }
@@ -28,7 +28,7 @@ impl From<&PipelineState> for Life {
     }
 }
 
-/// A start of a pipeline, as its store knows it.
+/// One start of a pipeline, as recorded in its store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Holder {
@@ -36,7 +36,7 @@ pub struct Holder {
     pub life: String,
     /// The incarnation.
     pub incarnation: Incarnation,
-    /// Random id of this start. Copies of one log have one life, but go on with starts of their own.
+    /// Random id of this start. Copies of a log share a life id, but their later starts differ.
     pub start: String,
 }
 

@@ -1,4 +1,4 @@
-//! What is agreed: commands to the replicated log, its answers, and the state per pipeline that it keeps.
+//! The replicated log: its commands, their outcomes, and the state it keeps per pipeline.
 //!
 //! Entries hold references and hashes, never data. The state machine (`raft::ClusterState`) is pure.
 
@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 use crate::manifest::ManifestRef;
 use crate::{Epoch, Incarnation, PipelineId, Result, Watermark};
 
-/// Where a pipeline stands.
+/// A pipeline's lifecycle phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// Planned, not started.
     #[default]
     Pending,
-    /// Tasks run.
+    /// Tasks are running.
     Running,
-    /// Paused by a person or by the dead-letter ratio.
+    /// Paused by a user or by the dead-letter ratio limit.
     Paused,
-    /// Sources have stopped; what is in flight is finished.
+    /// Sources have stopped; rows in flight are being finished.
     Draining,
-    /// Runs, but epochs keep failing.
+    /// Running, but epochs keep failing.
     Degraded,
     /// Stopped by an error.
     Failed,
@@ -32,7 +32,7 @@ pub enum Phase {
 /// A command to the log. Pure data: no clock is read when it is applied.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
-    /// Registers a plan (an object in the store) as the pipeline's newest version. The same hash again changes nothing.
+    /// Registers a stored plan as the pipeline's newest version. Repeating it with the same hash is a no-op.
     PutPlan {
         /// The pipeline.
         pipeline: PipelineId,
@@ -40,14 +40,14 @@ pub enum Command {
         plan: ManifestRef,
         /// The version that the caller saw, 0 for none: compare-and-set.
         expect_version: u64,
-        /// The committed epoch that the plan was made for, 0 for none: refused if another one is. `None` for a plan that fits any.
+        /// Precondition: the committed epoch that the plan was made for, 0 for none. `None` skips the check.
         expect_epoch: Option<Epoch>,
-        /// Forgets the committed epoch together with the version before, as [`Command::Reset`] does.
+        /// Also discards the committed epoch of the previous version, as [`Command::Reset`] does.
         reset: bool,
-        /// Wall time of the proposal, microseconds since 1970; for people, never for a decision.
+        /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
-    /// Starts the pipeline anew: fences all older tasks and clears a pending epoch.
+    /// Starts a new incarnation: fences all older tasks and clears a pending epoch.
     NewIncarnation {
         /// The pipeline.
         pipeline: PipelineId,
@@ -55,15 +55,15 @@ pub enum Command {
         expect: Incarnation,
         /// Which task runs where; opaque here.
         assignment: String,
-        /// Why it is started anew, one sentence; empty where the change before says it.
+        /// The reason for the restart, in one sentence; empty if the preceding change explains it.
         reason: String,
-        /// A random id: that of this start, and of the pipeline's [`PipelineState::life`] if it has none yet. Empty for a log that
-        /// others read who do not know it.
+        /// A random id for this start, which also becomes [`PipelineState::life`] if that is unset. Empty if
+        /// the log has readers that do not support it.
         life: String,
-        /// Wall time of the proposal, microseconds since 1970; for people, never for a decision.
+        /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
-    /// Asks for a new epoch.
+    /// Allocates a new epoch.
     BeginEpoch {
         /// The pipeline.
         pipeline: PipelineId,
@@ -88,10 +88,10 @@ pub enum Command {
         watermark: Option<Watermark>,
         /// The pipeline has finished with this epoch.
         last: bool,
-        /// Wall time of the proposal, microseconds since 1970; for people, never for a decision.
+        /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
-    /// Gives up the pending epoch.
+    /// Aborts the pending epoch.
     AbortEpoch {
         /// The pipeline.
         pipeline: PipelineId,
@@ -99,7 +99,7 @@ pub enum Command {
         incarnation: Incarnation,
         /// The pending epoch.
         epoch: Epoch,
-        /// Wall time of the proposal, microseconds since 1970; for people, never for a decision.
+        /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
     /// Changes the phase.
@@ -112,53 +112,53 @@ pub enum Command {
         phase: Phase,
         /// Why, one sentence.
         reason: String,
-        /// All targets have what is committed, also where the phase does not say so.
+        /// Everything committed is published to all targets, even if the phase does not imply it.
         published: bool,
-        /// The engine pauses it by itself: no person has asked for it.
+        /// The engine, not a user, is pausing the pipeline.
         by_engine: bool,
-        /// What the caller decided from.
+        /// Preconditions.
         expect: Expected,
-        /// Wall time of the proposal, microseconds since 1970; for people, never for a decision.
+        /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
-    /// Forgets the committed epoch (a reset on a person's word). Epoch numbers go on.
+    /// Discards the committed epoch at a user's request. Epoch numbers keep increasing.
     Reset {
         /// The pipeline.
         pipeline: PipelineId,
         /// The incarnation that the caller saw.
         expect: Incarnation,
-        /// The plan version that the caller saw: the progress of another one is not forgotten. `None` for any.
+        /// Precondition: the plan version that the caller saw. `None` skips the check.
         expect_version: Option<u64>,
-        /// Wall time of the proposal, microseconds since 1970; for people, never for a decision.
+        /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
-    /// Forgets the pipeline's plan; epoch and incarnation counters stay, so that none is ever reused.
+    /// Removes the pipeline's plan. Epoch and incarnation counters are kept, so that no number is reused.
     DeletePipeline {
         /// The pipeline.
         pipeline: PipelineId,
         /// The version that the caller saw.
         expect_version: u64,
-        /// Refused while targets may not have all that is committed: it may have gone on since the caller looked.
+        /// Refuse if committed data may be unpublished: it may have advanced since the caller checked.
         published: bool,
     },
-    /// Takes a pipeline over from a backup, into a log that has never known it. Its epochs and incarnations go on
-    /// [`RESTORED_AHEAD`] numbers later: none that the lost cluster gave after the backup is given again.
+    /// Restores a pipeline from a backup into a log that never had it. Epochs and incarnations skip ahead by
+    /// [`RESTORED_AHEAD`], so that no number issued by the lost cluster after the backup is reused.
     RestorePipeline {
         /// The pipeline.
         pipeline: PipelineId,
-        /// What the backup knows of it.
+        /// Its state in the backup.
         state: Box<PipelineState>,
-        /// Names the backup: the same one again changes nothing.
+        /// Identifies the backup; restoring the same one again is a no-op.
         backup: String,
-        /// Where a pipeline of this name was deleted: the incarnation at which the caller saw it. Its name is taken then, and numbers go on
-        /// above those of both.
+        /// Set to replace a deleted pipeline of this name: the incarnation that the caller saw. Numbering
+        /// then continues above both pipelines' numbers.
         over_deleted: Option<Incarnation>,
-        /// Wall time of the proposal, microseconds since 1970; for people, never for a decision.
+        /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
 }
 
-/// What has to be so for a command to be applied; what is none may be as it likes.
+/// Preconditions of a command. Fields that are `None` are not checked.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Expected {
     /// The version of the plan.
@@ -168,7 +168,7 @@ pub struct Expected {
 }
 
 impl Command {
-    /// The pipeline that it is about.
+    /// The pipeline that the command applies to.
     pub fn pipeline(&self) -> &PipelineId {
         match self {
             Command::PutPlan { pipeline, .. }
@@ -184,7 +184,7 @@ impl Command {
     }
 }
 
-/// The answer to a command. A replayed command gives the same answer.
+/// The result of a command. Replaying a command gives the same result.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
     /// Plan stored under this version.
@@ -251,7 +251,7 @@ pub enum Refusal {
     /// Targets may not have the committed epoch yet.
     #[error("not all targets are known to have epoch {0}")]
     Unpublished(Epoch),
-    /// The watermark would go back.
+    /// The watermark would decrease.
     #[error("the watermark would go back from {committed} to {got}")]
     WatermarkBack {
         /// The caller's.
@@ -273,9 +273,9 @@ pub struct Committed {
     pub manifest: ManifestRef,
 }
 
-/// What the log keeps of one pipeline: a few hundred bytes.
+/// The log's state for one pipeline: a few hundred bytes.
 ///
-/// Backups hold it as JSON: one of an earlier version lacks fields, and one of a later version, which has more, is not misread.
+/// Backups store it as JSON. Older backups lack fields; newer ones with extra fields are never misread.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PipelineState {
@@ -291,7 +291,7 @@ pub struct PipelineState {
     pub phase: Phase,
     /// Why.
     pub reason: String,
-    /// It was the engine that paused it, not a person.
+    /// Paused by the engine rather than by a user.
     pub by_engine: bool,
     /// Newest committed epoch.
     pub committed: Option<Committed>,
@@ -299,54 +299,54 @@ pub struct PipelineState {
     pub pending: Option<Epoch>,
     /// The number that the next epoch gets; 1 at first.
     pub next_epoch: u64,
-    /// Aborts in a row.
+    /// Consecutive aborted epochs.
     pub fail_streak: u32,
     /// Watermark of the committed epoch.
     pub watermark: Option<Watermark>,
-    /// Newest epoch that was committed before a reset. What it published stays: targets' ledgers may be as far as this.
+    /// Newest epoch committed before a reset. Its output remains, so targets' ledgers may have reached it.
     pub forgotten: Option<Epoch>,
-    /// Newest epoch that all targets were seen to have when the pipeline ended.
+    /// Newest epoch known to be published to all targets when the pipeline ended.
     pub settled: Option<Epoch>,
-    /// What has happened to it, oldest first: the last [`HISTORY`] changes.
+    /// The last [`HISTORY`] changes, oldest first.
     pub history: Vec<Change>,
     /// Its last [`PLANS`] plan versions, oldest first.
     pub plans: Vec<PlanVersion>,
-    /// A random id that it got with its first start and keeps through resets, deletions and backups: the same name and numbers in
-    /// another log are another pipeline's. Empty before that, and in logs that are older than this.
+    /// A random id, assigned at the first start and kept through resets, deletions and backups, that
+    /// distinguishes it from namesakes in other logs. Empty before the first start and in older logs.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub life: String,
-    /// The first incarnation with that id. What earlier ones have written is the pipeline's, too, but names no life.
+    /// The first incarnation with that id. Data from earlier ones is the pipeline's too, but carries no id.
     #[serde(default, skip_serializing_if = "is_none")]
     pub life_began: Incarnation,
-    /// The random id of its newest start: logs that have one life, since a data directory was copied, go on with starts of their own.
+    /// Random id of the newest start. Distinguishes logs that share a life id after a data directory copy.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub start: String,
 }
 
-/// Leaves out what states of the first release do not have.
+/// Omits a field that the first release's state lacks.
 fn is_none(incarnation: &Incarnation) -> bool {
     *incarnation == Incarnation(0)
 }
 
-/// Changes of a pipeline that are kept.
+/// Number of changes kept in a pipeline's history.
 pub const HISTORY: usize = 32;
 
-/// Plan versions of a pipeline that are kept to go back to.
+/// Number of plan versions kept for rollback.
 pub const PLANS: usize = 16;
 
-/// Numbers that a restored pipeline leaves out: more than a cluster gives between a backup and its loss.
+/// Numbers that a restored pipeline skips: more than a cluster issues between a backup and its loss.
 pub const RESTORED_AHEAD: u64 = 1_000_000;
 
-/// Longest reason in the history, in bytes.
+/// Maximum length of a reason in the history, in bytes.
 pub const REASON: usize = 240;
 
-/// Something that has happened to a pipeline.
+/// An entry in a pipeline's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Change {
     /// When it was proposed, microseconds since 1970.
     pub at_us: i64,
-    /// What it was.
+    /// The kind of change.
     pub what: What,
     /// Plan version after it.
     pub version: u64,
@@ -354,11 +354,11 @@ pub struct Change {
     pub incarnation: Incarnation,
     /// Phase after it.
     pub phase: Phase,
-    /// Why, cut off at [`REASON`] bytes.
+    /// The reason, truncated to [`REASON`] bytes.
     pub reason: String,
 }
 
-/// What has happened.
+/// The kind of a history entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
@@ -366,11 +366,11 @@ pub enum What {
     Plan,
     /// A new incarnation.
     Start,
-    /// Another phase, or another reason for it.
+    /// The phase or its reason changed.
     Phase,
-    /// Progress was forgotten.
+    /// Progress was discarded.
     Reset,
-    /// It came from a backup, which the reason names.
+    /// Restored from the backup named in the reason.
     Restore,
 }
 
@@ -387,17 +387,17 @@ pub struct PlanVersion {
 }
 
 impl PipelineState {
-    /// Whether the targets are known to have all that is committed. While a pipeline runs nobody notes that.
+    /// Whether everything committed is known to be published. Not tracked while the pipeline runs.
     pub fn is_settled(&self) -> bool {
         self.settled.is_some() && self.settled == self.committed.as_ref().map(|c| c.epoch)
     }
 
-    /// The phase as people are told it: a job has finished once all targets have its rows.
+    /// The phase shown to users: a job counts as finished only once all targets have its rows.
     pub fn visible_phase(&self) -> Phase {
         if self.phase == Phase::Finished && !self.is_settled() { Phase::Running } else { self.phase }
     }
 
-    /// Whether it is paused because too many rows failed, and not because a person wanted it.
+    /// Whether it was paused because too many rows failed, rather than by a user.
     pub fn paused_itself(&self) -> bool {
         self.phase == Phase::Paused && self.by_engine
     }
@@ -408,14 +408,14 @@ impl PipelineState {
     }
 }
 
-/// The log as its users see it: a single durable voter in `run`, three routers in a cluster.
+/// The client interface of the log: a single durable voter in `run`, three routers in a cluster.
 #[async_trait]
 pub trait Log: Send + Sync {
-    /// Appends a command, waits until it is durable and applied, and returns the state machine's answer.
+    /// Appends a command, waits until it is durable and applied, and returns the outcome.
     ///
     /// # Errors
-    /// When the log cannot be written or has no leader. The command may or may not have been applied then: read before
-    /// trying again.
+    /// If the log cannot be written or has no leader. The command may still have been applied, so read before
+    /// retrying.
     async fn propose(&self, command: Command) -> Result<Outcome>;
 
     /// The pipeline's state, as of all commands applied before the call.

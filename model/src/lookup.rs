@@ -1,4 +1,4 @@
-//! The contract of lookups: reference tables that rows are enriched from.
+//! Traits for lookups: reference tables used to enrich rows.
 
 use std::sync::Arc;
 
@@ -22,12 +22,12 @@ pub struct LookupRequest {
     pub projection: Vec<String>,
 }
 
-/// A table that is asked for the rows of some keys, because it is too large to be loaded or changes too often.
+/// A table that is queried by key, because it is too large to load or changes too often.
 #[async_trait]
 pub trait KeyedTable: Send + Sync {
-    /// The rows whose key columns are equal to a row of `keys`. `keys` has the columns that [`LookupConnector::keyed`] was asked for, with the
-    /// table's own types, and each key once; a key without a row is left out of the answer. The engine keeps answers for as long as the
-    /// manifest's `refresh` says, and repeats what fails with `Unavailable`.
+    /// Returns the rows whose key columns equal a row of `keys`. `keys` holds distinct keys in the columns
+    /// passed to [`LookupConnector::keyed`], with the table's own types. Keys without a match are omitted.
+    /// The engine caches results for the manifest's `refresh` interval and retries on `Unavailable`.
     ///
     /// # Errors
     /// As for [`LookupConnector::load`].
@@ -48,16 +48,17 @@ pub trait LookupConnector: Send + Sync {
     /// As for sources.
     async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef>;
 
-    /// Loads the whole table. Called again on every refresh; the old table is used until the new one is whole.
+    /// Loads the whole table. Called on every refresh; the old table stays in use until the new one is
+    /// complete.
     ///
     /// # Errors
-    /// A row that cannot be typed is an error here, with its place: a table with holes would enrich wrongly in silence.
+    /// A row that cannot be typed, with its location: an incomplete table would silently enrich wrongly.
     async fn load(&self, request: &LookupRequest) -> Result<Vec<RecordBatch>>;
 
-    /// Opens the table to be asked by these key columns, instead of [`LookupConnector::load`]. `None`, the default, has it loaded.
+    /// Opens the table for queries by these keys. The default, `None`, uses [`LookupConnector::load`].
     ///
     /// # Errors
-    /// When the table cannot be reached.
+    /// If the table is unreachable.
     async fn keyed(&self, _request: &LookupRequest, _keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
         Ok(None)
     }
@@ -74,10 +75,10 @@ pub trait LookupConnector: Send + Sync {
         Vec::new()
     }
 
-    /// Tries the real connection, and leaves nothing behind. By default this is a [`LookupConnector::discover`].
+    /// Tests the connection without side effects. Defaults to [`LookupConnector::discover`].
     ///
     /// # Errors
-    /// As for `discover`, with what is missing and how to get it.
+    /// As for `discover`; the error should say what is missing and how to fix it.
     async fn probe(&self, request: &LookupRequest) -> Result<Probe> {
         let columns = self.discover(request).await?.fields().len();
         Ok(Probe::of([format!("{columns} columns")]))

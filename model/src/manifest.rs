@@ -11,16 +11,16 @@ use crate::life::Holder;
 use crate::state::StateRef;
 use crate::{Epoch, Incarnation, PipelineId, Positions, Result, RowCounters, TaskId, Watermark};
 
-/// Version of the manifest's form. A reader refuses what it does not know.
+/// The manifest format version. Readers reject versions they do not know.
 pub const FORMAT: u32 = 1;
 
 /// An object that holds rows of an epoch and is not yet visible to readers of the target.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StagedRef {
-    /// Where the object lies now, in words of the sink.
+    /// The object's current location, in a sink-specific form.
     pub staged: String,
-    /// Where readers will find it, in words of the sink.
+    /// Its location once published, in a sink-specific form.
     pub publish: String,
     /// Rows in it.
     pub rows: u64,
@@ -37,7 +37,7 @@ pub struct TaskAck {
     /// Positions at the barrier; sources only.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub positions: Positions,
-    /// The positions are all that is to be known of the task's splits, see [`crate::source::Source::positions_are_whole`].
+    /// The positions cover all of the task's splits; see [`crate::source::Source::positions_are_whole`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub whole: bool,
     /// Uploaded state by step id; stateful steps only.
@@ -51,9 +51,9 @@ pub struct TaskAck {
     pub dead_letters: Vec<StagedRef>,
     /// Rows since the last committed epoch.
     pub counters: RowCounters,
-    /// The task's watermark at the barrier; of one that has ended, the last one before the end.
+    /// The task's watermark at the barrier or, if it has ended, the last one before the end.
     pub watermark: Option<Watermark>,
-    /// What of it was idle at the barrier. `None` in manifests that are older than this field.
+    /// What was idle at the barrier. `None` in manifests that predate this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle: Option<Idle>,
     /// The task's input has ended and all of it is in this epoch.
@@ -61,14 +61,14 @@ pub struct TaskAck {
     pub finished: bool,
 }
 
-/// What held back no watermark at a barrier, because no rows had come from there for a while.
+/// The parts of a task that were idle at a barrier and so did not hold back the watermark.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Idle {
     /// The whole task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub task: bool,
-    /// Splits that are open; sources only.
+    /// Open splits that were idle; sources only.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub splits: BTreeSet<String>,
 }
@@ -83,7 +83,7 @@ pub struct ManifestRef {
     pub sha256: String,
 }
 
-/// All that a restart needs to go on from an epoch.
+/// Everything needed to resume from an epoch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
@@ -93,7 +93,7 @@ pub struct Manifest {
     pub pipeline: PipelineId,
     /// Plan version that ran.
     pub plan_version: u64,
-    /// The plan itself: what is committed is published under it. `None` in manifests that are older than this field.
+    /// The plan under which this epoch is published. `None` in manifests that predate this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<ManifestRef>,
     /// Incarnation that wrote it.
@@ -102,18 +102,18 @@ pub struct Manifest {
     pub epoch: Epoch,
     /// The committed epoch before it.
     pub parent: Option<(Epoch, ManifestRef)>,
-    /// The last epoch before the pipeline began anew. `None` if it never did, and in manifests that are older than this field.
+    /// The last epoch before a reset. `None` if there was none, and in manifests that predate this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forgotten: Option<Epoch>,
-    /// One entry a task; `node_names` of the plan make them findable after an edit.
+    /// One entry per task, with node names so that they can be matched after a plan edit.
     pub tasks: Vec<NamedAck>,
-    /// The watermark over all sinks; never goes back from manifest to manifest.
+    /// The watermark over all sinks; never decreases from one manifest to the next.
     pub watermark: Option<Watermark>,
     /// Every source has ended and all its rows are committed with this epoch.
     pub finished: bool,
     /// Rows since the pipeline's first epoch, by node name.
     pub totals: BTreeMap<String, RowCounters>,
-    /// Dead letters since then, by node name and code. What was committed before this was counted is not in it.
+    /// Dead letters since then, by node name and code. Excludes epochs that predate this field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rejected: BTreeMap<String, BTreeMap<String, u64>>,
     /// Wall time of writing, microseconds since 1970.
@@ -127,7 +127,7 @@ impl Manifest {
     }
 }
 
-/// An ack together with its node's name, which outlives a change of the plan.
+/// An ack with its node's name, which is stable across plan changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NamedAck {
@@ -138,13 +138,13 @@ pub struct NamedAck {
     pub ack: TaskAck,
 }
 
-/// Keeps manifests. Implemented in `store` over an object store.
+/// Stores epoch manifests. Implemented in `store` on an object store.
 #[async_trait]
 pub trait Manifests: Send + Sync {
     /// Writes a manifest, create-if-absent, and returns its reference.
     ///
     /// # Errors
-    /// `Fenced` if another manifest of this name with other content exists; `Unavailable` if the store does not answer.
+    /// `Fenced` if a different manifest has this name; `Unavailable` if the store is unreachable.
     async fn write(&self, manifest: &Manifest) -> Result<ManifestRef>;
 
     /// Reads a manifest and checks its hash.
@@ -153,16 +153,16 @@ pub trait Manifests: Send + Sync {
     /// `Corrupt` if the hash differs: there is no silent fall-back to the parent.
     async fn read(&self, pipeline: &PipelineId, reference: &ManifestRef) -> Result<Manifest>;
 
-    /// The newest start of a pipeline of this name that has taken its objects here, of whatever log; `None` if none ever did.
+    /// The newest start, from any log, that has claimed this pipeline's objects; `None` if there is none.
     ///
     /// # Errors
-    /// `Corrupt` if what it says cannot be read, `Unavailable` if the store does not answer.
+    /// `Corrupt` if the claim cannot be read, `Unavailable` if the store is unreachable.
     async fn holder(&self, _pipeline: &PipelineId) -> Result<Option<Holder>> {
         Ok(None)
     }
 
-    /// Takes the pipeline's objects for a start. The same one may do so again. Returns who holds them then: another one, if that was
-    /// faster.
+    /// Claims the pipeline's objects for a start. Idempotent. Returns the resulting holder, which is another
+    /// start if that won the race.
     ///
     /// # Errors
     /// As [`Manifests::holder`].
@@ -170,14 +170,14 @@ pub trait Manifests: Send + Sync {
         Ok(by.clone())
     }
 
-    /// Where the pipeline's objects lie, for people.
+    /// The location of the pipeline's objects, for display.
     fn place(&self, _pipeline: &PipelineId) -> Option<String> {
         None
     }
 
-    /// Deletes what no retained manifest names: keeps the last `keep` manifests and all that they refer to.
+    /// Keeps the last `keep` manifests and everything they refer to, and deletes the rest.
     ///
     /// # Errors
-    /// If the store does not answer; nothing is lost, the next call tries again.
+    /// If the store is unreachable; nothing is lost, and the next call retries.
     async fn clean_up(&self, pipeline: &PipelineId, committed: &ManifestRef, keep: usize) -> Result<()>;
 }

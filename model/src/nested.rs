@@ -1,7 +1,7 @@
-//! How deep values may nest, and JSON that nests deeper than its library reads.
+//! Nesting limits, and support for JSON nested deeper than the JSON library's recursion limit.
 //!
-//! What one part writes and another one reads goes through [`to_json`] and [`from_json`], which have the same limit. A type that
-//! nests [`MAX_LEVELS`] deep takes three times as many levels of JSON, and what stands around it some more.
+//! JSON passed between components goes through [`to_json`] and [`from_json`], which share one limit. A type
+//! nested [`MAX_LEVELS`] deep takes three times as many JSON levels, plus those of the enclosing document.
 
 use std::collections::HashSet;
 
@@ -12,19 +12,19 @@ use serde_json::{Error as JsonError, Map, Value};
 
 use crate::{Error, Result};
 
-/// Most levels of lists, objects and maps in a column. A number has none, a list of numbers one.
+/// Maximum nesting depth of lists, objects and maps in a column. A number has depth 0, a list of numbers 1.
 pub const MAX_LEVELS: usize = 64;
 
-/// Most levels of brackets in a document that is written or read here.
+/// Maximum bracket depth of a document that is written or read here.
 pub const MAX_BRACKETS: usize = 1024;
 
-/// Up to here the library itself reads; it follows brackets by recursion.
+/// Documents up to this depth are parsed directly by the library, which is recursive.
 const LIBRARY: usize = 100;
 
-/// Room for following the deepest document by recursion.
+/// Stack size for recursing through the deepest document.
 const STACK: usize = 64 << 20;
 
-/// Levels of lists, objects and maps in a type.
+/// The nesting depth of lists, objects and maps in a type.
 pub fn levels(kind: &DataType) -> usize {
     match kind {
         DataType::List(item)
@@ -32,7 +32,7 @@ pub fn levels(kind: &DataType) -> usize {
         | DataType::ListView(item)
         | DataType::LargeListView(item)
         | DataType::FixedSizeList(item, _) => 1 + levels(item.data_type()),
-        // The pairs of a map are no level of their own.
+        // A map's entries do not count as a separate level.
         DataType::Map(pairs, _) => levels(pairs.data_type()),
         DataType::Struct(fields) => 1 + fields.iter().map(|f| levels(f.data_type())).max().unwrap_or(0),
         DataType::Union(fields, _) => {
@@ -44,17 +44,17 @@ pub fn levels(kind: &DataType) -> usize {
     }
 }
 
-/// Says which column nests deeper than [`MAX_LEVELS`], if one does.
+/// Describes the column that nests deeper than [`MAX_LEVELS`], if any.
 pub fn too_deep(schema: &Schema) -> Option<String> {
     let deep = schema.fields().iter().map(|f| (f.name(), levels(f.data_type())));
     let (name, found) = deep.into_iter().find(|(_, levels)| *levels > MAX_LEVELS)?;
     Some(format!("`{name}` nests lists and objects {found} levels deep; a column may have {MAX_LEVELS}"))
 }
 
-/// Writes what [`from_json`] reads.
+/// Serializes a value so that [`from_json`] can read it.
 ///
 /// # Errors
-/// `not-json` if the value has no form in JSON, `too-deep` if it nests deeper than [`MAX_BRACKETS`].
+/// `not-json` if the value has no JSON representation, `too-deep` if it nests deeper than [`MAX_BRACKETS`].
 pub fn to_json(what: &str, value: &impl Serialize) -> Result<Vec<u8>> {
     let bytes = serde_json::to_vec(value)
         .map_err(|e| Error::runtime("not-json", format!("a {what} cannot be written as JSON")).because(e))?;
@@ -70,7 +70,7 @@ pub fn to_json(what: &str, value: &impl Serialize) -> Result<Vec<u8>> {
 /// Reads a JSON document that may nest as deep as [`MAX_BRACKETS`].
 ///
 /// # Errors
-/// If it is no JSON, nests deeper, or is not what is wanted.
+/// If it is not valid JSON, nests deeper, or does not match `T`.
 pub fn from_json<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T, JsonError> {
     match brackets(bytes) {
         ..=LIBRARY => serde_json::from_slice(bytes),
@@ -87,7 +87,7 @@ pub fn from_json<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T, JsonErro
     }
 }
 
-/// The deepest level of brackets in a JSON text, outside of strings.
+/// The maximum bracket depth of a JSON text, ignoring strings.
 pub fn brackets(bytes: &[u8]) -> usize {
     let (mut now, mut most) = (0usize, 0);
     let mut at = 0;
@@ -106,7 +106,7 @@ pub fn brackets(bytes: &[u8]) -> usize {
     most
 }
 
-/// Place of the quote that ends the string which begins at `at`, or the end of the text.
+/// The index of the quote that closes the string starting at `at`, or the end of the text.
 fn string_end(bytes: &[u8], mut at: usize) -> usize {
     at += 1;
     while let Some(ahead) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
@@ -118,11 +118,11 @@ fn string_end(bytes: &[u8], mut at: usize) -> usize {
     bytes.len()
 }
 
-/// A key that stands twice in an object of a JSON text: one of those that `wanted` names, or one within their values. Nobody can tell which of
-/// its values is meant.
+/// Finds a duplicate object key in a JSON text, whose value would be ambiguous. Checks only the keys that
+/// `wanted` accepts and those nested in their values.
 pub fn repeated_key(text: &str, wanted: impl Fn(&str) -> bool) -> Option<String> {
     let bytes = text.as_bytes();
-    // For each open bracket the keys of its object so far; none for a list.
+    // For each open bracket, the keys seen so far; `None` for an array.
     let mut open: Vec<Option<HashSet<String>>> = Vec::new();
     let (mut at, mut key_next, mut skips) = (0, false, false);
     while let Some(byte) = bytes.get(at) {
@@ -152,10 +152,10 @@ pub fn repeated_key(text: &str, wanted: impl Fn(&str) -> bool) -> Option<String>
     None
 }
 
-/// A list or an object that is not whole yet.
+/// An array or object that is still being parsed.
 enum Open {
     List(Vec<Value>),
-    /// With the name that waits for its value.
+    /// With the key whose value comes next.
     Object(Map<String, Value>, Option<String>),
 }
 
@@ -173,7 +173,7 @@ impl Open {
     }
 }
 
-/// A document as a tree, without recursion. Only for what [`to_json`] has written: where a comma or colon belongs is not looked at.
+/// Parses a document without recursion. Only for output of [`to_json`]: commas and colons are not validated.
 fn tree(bytes: &[u8]) -> Result<Value, JsonError> {
     let mut open: Vec<Open> = Vec::new();
     let mut at = 0;
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn what_is_written_is_read_at_the_limit_and_refused_behind_it() {
         let nest = |levels: usize| {
-            // Without recursion the tree would not be taken apart either: its depth is small enough for that.
+            // Dropping the tree is recursive too, but it is shallow enough for that.
             (0..levels).fold(
                 serde_json::json!({"t": "a\\\"}", "n": -1.5e300, "u": u64::MAX, "e": [], "x": null}),
                 |inner, level| match level % 2 {

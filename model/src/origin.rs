@@ -1,7 +1,7 @@
-//! Where rows came from: source, split and position of every row of a batch, kept through filters and joins.
+//! Row provenance: the source, split and position of every row, preserved through filters and joins.
 //!
-//! A row's identity is `(source, split, position, sub)`. It does not depend on batch boundaries or on parallelism: the
-//! position is the byte offset of the record in a text file, the row number in a columnar one, the offset in a log.
+//! A row's identity is `(source, split, position, sub)`, independent of batch boundaries and parallelism. The
+//! position is a record's byte offset in a text file, its row number in a columnar file, or its log offset.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub enum RowIds {
         /// Number of rows.
         len: usize,
     },
-    /// One position a row. `sub` numbers the rows that one record was expanded into, and is absent while all are 0.
+    /// One position per row. `sub` numbers the rows expanded from one record, and is absent if all are 0.
     Listed {
         /// Position of each row.
         at: ScalarBuffer<u64>,
@@ -172,9 +172,9 @@ impl Origin {
         Self { segments }
     }
 
-    /// The rows at `indices`, in that order; an index may repeat, which is how one record becomes several rows.
+    /// The rows at `indices`, in that order. Repeating an index turns one record into several rows.
     ///
-    /// Repeats of an index that follow each other are numbered in `sub` from the row's own number on.
+    /// Consecutive repeats get increasing `sub` numbers, starting at the row's own.
     #[must_use]
     pub fn take(&self, indices: &[u32]) -> Self {
         let starts: Vec<usize> = self
@@ -211,9 +211,9 @@ impl Origin {
         Self { segments }
     }
 
-    /// The rows at `indices`, in that order, where each record has become as many rows as follow each other here: they are
-    /// numbered through in `sub`, from 0. `last` is the row that was numbered last, of an earlier batch too: a record whose
-    /// rows are spread over batches is numbered as if it were in one, also where its rows had become several before.
+    /// The rows at `indices`, in that order, with consecutive rows of one record numbered from 0 in `sub`.
+    /// `last` carries the last numbered row across calls, so a record that spans batches is numbered
+    /// continuously, even if an earlier step had already expanded it.
     #[must_use]
     pub fn expand(&self, indices: &[u32], last: &mut Option<RowRef>) -> Self {
         let mut expanded = self.take(indices);
@@ -254,7 +254,7 @@ impl Origin {
         Segment { rows, ..self.segments[segment].clone() }
     }
 
-    /// The rows of `parts`, one after the other.
+    /// Concatenates `parts`.
     pub fn concat<'a>(parts: impl IntoIterator<Item = &'a Origin>) -> Self {
         let segments = parts.into_iter().flat_map(|o| o.segments.iter().cloned()).collect();
         Self { segments }

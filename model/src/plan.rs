@@ -11,7 +11,7 @@ use crate::predicate::Predicate;
 use crate::step::Step;
 use crate::{NodeId, PipelineId};
 
-/// The first version of the plan's form. A plan has the oldest one that can say what it says; a reader refuses what it does not know.
+/// The first plan format. A plan uses the oldest format that can express it; readers reject unknown ones.
 pub const FORMAT: u32 = 1;
 
 /// The version of plans with settings of connectors that the first release would silently ignore.
@@ -29,18 +29,18 @@ pub const NEWEST: u32 = EXTENSIONS;
 pub enum Mode {
     /// Run, drain, exit.
     Job,
-    /// Run on.
+    /// Run indefinitely.
     #[default]
     Streaming,
 }
 
-/// What is promised to the target.
+/// The delivery guarantee.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Delivery {
-    /// Sinks write through; rows after the last commit may come twice after a crash.
+    /// Sinks write immediately; rows after the last commit may be duplicated after a crash.
     AtLeastOnce,
-    /// Sinks stage, and publish what is committed.
+    /// Sinks stage rows and publish them after the commit.
     #[default]
     ExactlyOnce,
 }
@@ -55,7 +55,7 @@ pub struct Plan {
     pub pipeline: PipelineId,
     /// Job or streaming.
     pub mode: Mode,
-    /// Delivery asked for.
+    /// The requested delivery guarantee.
     pub delivery: Delivery,
     /// Time between epochs.
     pub checkpoint_interval_ms: u64,
@@ -67,7 +67,7 @@ pub struct Plan {
     pub lookups: BTreeMap<String, LookupPlan>,
     /// Dead letters.
     pub dlq: DlqPlan,
-    /// Saved state of earlier versions that this one does not take up, because a person has agreed to lose it.
+    /// State of earlier versions that this one discards, with the user's consent.
     #[serde(default, skip_serializing_if = "Forget::is_empty")]
     pub forget: Forget,
     /// Where its tasks may run, and how they are spread.
@@ -75,30 +75,30 @@ pub struct Plan {
     pub placement: Wishes,
 }
 
-/// What a pipeline wishes of the sidecars that run it.
+/// A pipeline's placement constraints.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Wishes {
     /// Only sidecars with all of these labels.
     pub labels: BTreeMap<String, String>,
-    /// Every node on another sidecar as far as there are enough, instead of neighbours together.
+    /// Put each node on a different sidecar if there are enough, instead of co-locating neighbours.
     pub spread: bool,
 }
 
 impl Wishes {
-    /// Whether anything is wished at all.
+    /// Whether there are no constraints.
     pub fn are_none(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// State that a changed plan leaves behind. Holds for epochs that an earlier version has committed.
+/// State that a changed plan discards. Applies to epochs committed by an earlier version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Forget {
     /// Sources that are read from the start.
     pub sources: BTreeSet<String>,
-    /// Ids of steps that begin anew.
+    /// Ids of steps that restart with empty state.
     pub steps: BTreeSet<String>,
 }
 
@@ -108,7 +108,7 @@ impl Forget {
         self.sources.is_empty() && self.steps.is_empty()
     }
 
-    /// Forgets also what `other` forgets.
+    /// Adds everything that `other` discards.
     pub fn extend(&mut self, other: Forget) {
         self.sources.extend(other.sources);
         self.steps.extend(other.steps);
@@ -134,8 +134,8 @@ impl Plan {
         self.edges.iter().filter(move |e| e.from == id)
     }
 
-    /// Time in which a receiver is to drain what its window holds. Barriers go behind it on every edge of their way, and are to be
-    /// through in less than two checkpoint intervals.
+    /// Target time for a receiver to drain its window. A barrier queues behind a window on every edge of its
+    /// path, and should get through in under two checkpoint intervals.
     pub fn drain_time(&self) -> Duration {
         let mut before = vec![0u32; self.nodes.len()];
         for node in &self.nodes {
@@ -154,9 +154,9 @@ impl Plan {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Node {
-    /// Its place in [`Plan::nodes`].
+    /// Its index in [`Plan::nodes`].
     pub id: NodeId,
-    /// Unique name, stable under edits that do not concern it: the source's, the first step's or the sink's.
+    /// Unique name, stable under unrelated edits: that of the source, the first step or the sink.
     pub name: String,
     /// Number of subtasks.
     pub parallelism: u32,
@@ -174,7 +174,7 @@ pub struct Node {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeInput {
-    /// From outside.
+    /// From a source.
     Source(Box<SourcePlan>),
     /// From the edges that end at the node, as they arrive.
     Edges,
@@ -186,7 +186,7 @@ pub enum NodeInput {
 pub enum NodeOutput {
     /// To the edges that start at the node: each edge whose condition holds gets the row.
     Edges,
-    /// Outside.
+    /// To a sink.
     Sink(Box<SinkPlan>),
 }
 
@@ -198,17 +198,17 @@ pub struct SourcePlan {
     pub name: String,
     /// Connector.
     pub connector: String,
-    /// Its settings, checked; secrets are references.
+    /// Its validated settings; secrets are references.
     pub config: serde_json::Value,
     /// Full schema as declared and inferred.
     pub full_schema: SchemaRef,
     /// Columns that are read.
     pub projection: Vec<String>,
-    /// Predicate handed to the connector.
+    /// Predicate pushed down to the connector.
     pub predicate: Predicate,
     /// Event time.
     pub event_time: Option<EventTime>,
-    /// Delay before a read is tried again, and how often, after an `Unavailable` error.
+    /// Retry policy for reads that fail with `Unavailable`.
     pub retry: Retry,
 }
 
@@ -231,7 +231,7 @@ pub struct EventTime {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Late {
-    /// They go on as all others.
+    /// Processed like any other row.
     #[default]
     Keep,
     /// Dropped on purpose, and counted.
@@ -248,19 +248,19 @@ pub struct SinkPlan {
     pub name: String,
     /// Connector.
     pub connector: String,
-    /// Its settings, checked; secrets are references.
+    /// Its validated settings; secrets are references.
     pub config: serde_json::Value,
-    /// What this sink can promise.
+    /// The guarantee that this sink can give.
     pub delivery: Delivery,
     /// Retries of writes and commits after an `Unavailable` error.
     pub retry: Retry,
 }
 
-/// How often and how soon something is tried again: exponential from `base_ms`, at most `max_ms` apart.
+/// A retry policy with exponential backoff from `base_ms` up to `max_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Retry {
-    /// Tries after the first.
+    /// Attempts after the first.
     pub max_retries: u32,
     /// First delay.
     pub base_ms: u64,
@@ -274,15 +274,15 @@ impl Default for Retry {
     }
 }
 
-/// How rows are spread over the subtasks of the receiving node.
+/// How rows are partitioned across the subtasks of the receiving node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Partition {
     /// Subtask i to subtask i; both nodes have the same parallelism.
     Forward,
-    /// Batches in turn.
+    /// Each batch goes to the next subtask in turn.
     RoundRobin,
-    /// By a hash of these columns: equal keys meet.
+    /// By a hash of these columns, so that equal keys reach the same subtask.
     Hash(Vec<String>),
 }
 
@@ -296,7 +296,7 @@ pub struct Edge {
     pub from: NodeId,
     /// Receiving node.
     pub to: NodeId,
-    /// Spreading.
+    /// Partitioning.
     pub partition: Partition,
     /// Boolean SQL over the sender's schema; only rows for which it is true take this edge.
     pub when: Option<String>,
@@ -304,16 +304,16 @@ pub struct Edge {
     pub projection: Option<Vec<(String, String)>>,
     /// Schema of what is sent.
     pub schema: SchemaRef,
-    /// Most bytes in flight on one channel.
+    /// Maximum bytes in flight on one channel.
     pub window_bytes: u64,
 }
 
-/// What stands behind an edge's name in [`Edge::branch`].
+/// The suffix that [`Edge::branch`] appends to an edge's name.
 pub const BRANCH: &str = ".when";
 
 impl Edge {
-    /// The name under which rows are kept that failed in the edge's condition: they have taken all other edges that they belong on.
-    /// Before there was this name, such a row took no edge at all, and was kept under the edge's own name.
+    /// The dead-letter name for rows whose edge condition raised an error; they still take all other matching
+    /// edges. Older dead letters use the plain edge name, and their rows took no edge at all.
     pub fn branch(&self) -> String {
         format!("{}{BRANCH}", self.name)
     }
@@ -325,7 +325,7 @@ impl Edge {
 pub struct LookupPlan {
     /// Connector.
     pub connector: String,
-    /// Its settings, checked.
+    /// Its validated settings.
     pub config: serde_json::Value,
     /// Declared columns.
     pub declared: Vec<FieldRef>,
@@ -333,7 +333,7 @@ pub struct LookupPlan {
     pub projection: Vec<String>,
     /// Schema of the whole table.
     pub schema: SchemaRef,
-    /// How often the table is loaded anew.
+    /// How often the table is reloaded.
     pub refresh_ms: Option<u64>,
 }
 
@@ -345,14 +345,14 @@ pub struct DlqPlan {
     pub enabled: bool,
     /// Local folder or object-store URL; `None` means in the store, beside the pipeline's state.
     pub path: Option<String>,
-    /// Replays after which a row is left alone.
+    /// Maximum number of replays per row.
     pub max_retries: u32,
-    /// Share of rows (0 to 1) over a minute above which the pipeline stops.
+    /// The pipeline stops if more than this fraction (0 to 1) of rows fails within a minute.
     pub max_ratio: f64,
-    /// Whether columns that no later step or sink needs are read and kept nevertheless, so that dead letters hold them.
+    /// Whether to read columns that no step or sink needs, so that dead letters contain whole rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub whole_rows: bool,
-    /// How the object store of `path` is reached, as `connector::STORE_FIELDS` have it; what is not said comes from the environment.
+    /// Store settings for `path` (`connector::STORE_FIELDS`); unset ones come from the environment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<serde_json::Value>,
 }

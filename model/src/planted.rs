@@ -1,10 +1,11 @@
-//! Bugs that are planted to see whether the simulation finds them. Only with the feature `planted-bugs`, and then only the one
-//! that is switched on by name; without the feature [`planted`] is `false` at compile time and nothing of this remains.
+//! Deliberately injected bugs, to check that the simulation detects them. They need the `planted-bugs`
+//! feature and are enabled one at a time, by name. Without the feature [`planted`] is a constant `false` and
+//! they compile away.
 
 #[cfg(feature = "planted-bugs")]
 static ON: std::sync::OnceLock<&'static str> = std::sync::OnceLock::new();
 
-/// All planted bugs: name, and what somebody might have written.
+/// All planted bugs: the name, and the mistake that it imitates.
 pub const BUGS: &[(&str, &str)] = &[
     ("commit-before-all-acks", "an epoch commits when all tasks but one have acknowledged it"),
     ("epoch-number-reused", "an epoch that was given up gives its number back"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Where to go on reading a split. Its form belongs to the connector; the engine stores it and hands it back.
+/// Where to resume reading a split. The format is the connector's; the engine only stores and returns it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Position(pub serde_json::Value);
@@ -25,6 +25,6 @@ pub struct SplitState {
 
 /// Progress of the splits of one source subtask, by split id.
 ///
-/// Split ids depend on the data alone (a file and a fixed range), not on parallelism, so that a restart with another
-/// number of subtasks finds its place.
+/// Split ids depend only on the data (a file and a fixed range), not on parallelism, so a restart with a
+/// different number of subtasks can resume.
 pub type Positions = BTreeMap<String, SplitState>;

@@ -1,7 +1,7 @@
-//! Predicates simple enough to be pushed into a source: a conjunction of comparisons with literals.
+//! Predicates simple enough to push down into a source: conjunctions of comparisons with literals.
 //!
-//! They cannot fail and need no expression engine. A source that takes one applies it exactly (a row for which it is
-//! not true is not delivered, and is counted as pruned), or uses it only to skip what cannot match, and says which.
+//! They cannot fail and need no expression engine. A source declares whether it applies one exactly (other
+//! rows are dropped and counted as pruned) or only uses it to skip data that cannot match.
 
 use std::fmt;
 
@@ -86,7 +86,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// The column that it looks at.
+    /// The column that it tests.
     pub fn column(&self) -> &str {
         match self {
             Condition::Compare { column, .. }

@@ -1,4 +1,4 @@
-//! What the control loop of a pipeline and its tasks say to each other, in one process or across several.
+//! Messages between a pipeline's control loop and its tasks, within one process or across several.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use crate::manifest::{ManifestRef, TaskAck};
 use crate::{Epoch, Error, TaskId};
 
-/// What the control loop tells all members. Level-triggered: a member acts on the newest value, however many it missed.
+/// State broadcast by the control loop. Level-triggered: members act on the newest value and may miss others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Every member has recovered: tasks open and run.
+    /// All members have recovered, so tasks may open and run.
     pub start: bool,
-    /// The newest epoch whose barrier sources are to emit.
+    /// The newest epoch whose barrier sources must emit.
     pub inject: Epoch,
-    /// The newest epoch given up.
+    /// The newest aborted epoch.
     pub aborted: Epoch,
     /// The newest committed epoch, 0 for none.
     pub committed: Epoch,
@@ -21,14 +21,14 @@ pub struct Progress {
     pub manifest: Option<Arc<ManifestRef>>,
     /// The newest epoch that all targets have applied.
     pub published: Epoch,
-    /// Sources stop taking in rows.
+    /// Sources must stop reading.
     pub drain: bool,
 }
 
 /// A process's share of one incarnation, numbered from 0 in the order of the assignment.
 pub type Member = u32;
 
-/// What members and their tasks tell the control loop.
+/// A report from a member or task to the control loop.
 #[derive(Debug)]
 pub enum Report {
     /// The member has published what was committed before this incarnation, and can start.
@@ -52,7 +52,7 @@ pub enum Report {
         /// Dead letters by code.
         codes: BTreeMap<String, u64>,
     },
-    /// A task could not make its part durable; the next epoch takes the rows along.
+    /// A task could not make its part durable; its rows carry over to the next epoch.
     Refused {
         /// The epoch.
         epoch: Epoch,
@@ -68,7 +68,7 @@ pub enum Report {
         /// Its input was read to the end.
         whole: bool,
     },
-    /// A source task has told upstream that an epoch is published.
+    /// A source task has acknowledged a published epoch upstream.
     Acknowledged {
         /// The task.
         task: TaskId,
@@ -84,10 +84,10 @@ pub enum Report {
     },
     /// Too many rows fail: stop after one more epoch.
     Ratio(Error),
-    /// Something has happened since the last barrier that the next epoch would commit.
+    /// There is something for the next epoch to commit.
     Changed,
-    /// An epoch is wanted now: the budget of uncommitted bytes is used up, or a sink has staged much.
+    /// Requests an early epoch: the budget of uncommitted bytes is used up, or a sink has staged a lot.
     Full,
-    /// Something failed for good: the incarnation is over.
+    /// A fatal error ended the incarnation.
     Failed(Error),
 }

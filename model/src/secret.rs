@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SecretRef {
-    /// Where the value lies.
+    /// Where the value is stored.
     pub secret: SecretPlace,
 }
 
-/// Where a secret's value lies.
+/// Where a secret's value is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SecretPlace {
@@ -20,7 +20,7 @@ pub enum SecretPlace {
     File(String),
 }
 
-/// Turns references into values, in the process that uses them. Implemented where files and the environment may be read.
+/// Resolves secret references in the process that uses them. Implemented by crates that may do I/O.
 pub trait Secrets: Send + Sync {
     /// The value.
     ///

@@ -1,6 +1,6 @@
-//! Whether this thread runs a simulated cluster, and the chance that its parts share: everything repeats with the seed.
+//! Deterministic simulation: a thread-local flag and a shared, seeded random number generator.
 //!
-//! Only with the feature `simulation`; without it [`on`] is `false` at compile time and nothing of this remains.
+//! Needs the `simulation` feature; without it [`on`] is a constant `false` and all of this compiles away.
 
 #[cfg(feature = "simulation")]
 use std::cell::Cell;
@@ -10,13 +10,13 @@ thread_local! {
     static STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Makes this thread one of a simulation with this seed.
+/// Starts a simulation with this seed on the current thread.
 #[cfg(feature = "simulation")]
 pub fn enter(seed: u64) {
     STATE.set(Some(seed));
 }
 
-/// Whether this thread runs a simulation: then nothing may leave it, and nothing may wait for another thread.
+/// Whether this thread runs a simulation. If so, no work may move to another thread or wait for one.
 #[cfg(feature = "simulation")]
 pub fn on() -> bool {
     STATE.get().is_some()
@@ -29,7 +29,7 @@ pub const fn on() -> bool {
     false
 }
 
-/// The next number of the simulation's chance (SplitMix64).
+/// The simulation's next random number (SplitMix64).
 ///
 /// # Panics
 /// Outside of a simulation.
@@ -40,13 +40,13 @@ pub fn next() -> u64 {
     crate::hash::splitmix64(state)
 }
 
-/// A number below `n`, which is not 0.
+/// A random number below `n`, which must not be 0.
 #[cfg(feature = "simulation")]
 pub fn below(n: u64) -> u64 {
     next() % n
 }
 
-/// True `share` times of a thousand.
+/// True with a probability of `share` in 1000.
 #[cfg(feature = "simulation")]
 pub fn happens(share: u64) -> bool {
     below(1000) < share

@@ -1,4 +1,4 @@
-//! The contract of sinks: rows are staged, and become visible only after their epoch's commit.
+//! Traits for sinks. Rows are staged, and become visible only after their epoch commits.
 
 use std::sync::Arc;
 
@@ -14,77 +14,77 @@ use crate::plan::{Delivery, Mode};
 use crate::waits::Waiting;
 use crate::{Batch, Clock, Epoch, Error, Incarnation, PipelineId, Result};
 
-/// Rows that a sink could not take: indices into the batch given to [`Sink::write`], ascending, with the reason.
+/// Rows that a sink rejected: ascending indices into the batch passed to [`Sink::write`], with the reasons.
 pub type Refused = Vec<(usize, RowError)>;
 
 /// One subtask of a sink. Driven by one task, never concurrently.
 #[async_trait]
 pub trait Sink: Send {
-    /// Takes rows. Those refused go to the dead letters; all others are in the next [`Sink::prepare`].
+    /// Writes rows. Rejected ones become dead letters; all others are covered by the next [`Sink::prepare`].
     ///
     /// # Errors
-    /// When no row can be taken (a full disk, a target that is gone). `Unavailable` says that the same rows may be given once more.
-    /// A sink that has lost rows of before is broken for good: it says so from then on, with any other kind, which ends the
-    /// incarnation. The next one reads and writes the epoch's rows again.
+    /// If no row can be written (disk full, target gone). `Unavailable` means that the same rows may be
+    /// retried. A sink that has lost earlier rows must fail every later call with another kind. That ends the
+    /// incarnation, and the next one reads and writes the epoch's rows again.
     async fn write(&mut self, batch: Batch) -> Result<Refused>;
 
-    /// Closes every object that holds rows, makes it durable, and returns the objects staged since the last call. An
-    /// aborted epoch is not undone: the engine keeps the references until an epoch commits. A sink that delivers at
-    /// least once flushes and returns nothing.
+    /// Closes all open objects, makes them durable, and returns those staged since the last call. An aborted
+    /// epoch is not rolled back: the engine keeps the references until an epoch commits. An at-least-once
+    /// sink flushes and returns nothing.
     ///
     /// # Errors
-    /// When the objects cannot be made durable. As for [`Sink::write`], `Unavailable` says that a later call may have them all.
+    /// If the objects cannot be made durable. As for [`Sink::write`], `Unavailable` allows a retry.
     async fn prepare(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>>;
 
-    /// Bytes written outside so far; for progress display.
+    /// Bytes written to the target so far, for progress display.
     fn bytes(&self) -> u64;
 
-    /// Rows that a write takes in about the time of one, as where each waits for a server's answer. The engine joins smaller batches up to
-    /// this size. With 0 it makes batches smaller the longer a write takes.
+    /// Preferred batch size for a sink whose write time barely depends on the row count, as with one round
+    /// trip per write. The engine coalesces up to this size. With 0, it shrinks batches as writes get slower.
     fn gathers(&self) -> usize {
         0
     }
 
-    /// Asked after each write: whether the epoch should end before its time, so that the committer can begin. It is a wish, and is lost
-    /// while another epoch is under way.
+    /// Polled after each write: whether to end the epoch early, so that the committer can start. Only a hint,
+    /// and ignored while another epoch is in progress.
     fn wants_epoch(&mut self) -> bool {
         false
     }
 
-    /// As [`Source::set_waiting`](crate::source::Source::set_waiting), before the first write.
+    /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first write.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 }
 
-/// What a target has of the rows that a pipeline has published, by the target's ledger.
+/// How many of a pipeline's published rows a target holds, according to its ledger.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Holdings {
-    /// Where readers find them.
+    /// Their location.
     pub place: String,
-    /// Rows that are there, also of before the pipeline last began anew.
+    /// Rows present, including those from before the last reset.
     pub rows: u64,
-    /// Those of them that were published since then.
+    /// Rows present that were published since the last reset.
     pub new: u64,
-    /// Rows that were published since then, and that somebody has taken away.
+    /// Rows published since the last reset that have been removed externally.
     pub gone: u64,
-    /// A run that begins anew takes the place of what is there; otherwise it writes beside it.
+    /// Whether a run after a reset replaces the existing rows instead of adding to them.
     pub replaced: bool,
 }
 
-/// Applies committed epochs to the target, one for each sink of a pipeline.
+/// Applies committed epochs to the target. Each sink of a pipeline has one.
 #[async_trait]
 pub trait Committer: Send {
-    /// The newest epoch that the target's ledger says is applied.
+    /// The newest epoch recorded as applied in the target's ledger.
     ///
     /// # Errors
-    /// `Corrupt` if the ledger cannot be read, `Unavailable` if the target does not answer.
+    /// `Corrupt` if the ledger cannot be read, `Unavailable` if the target is unreachable.
     async fn ledger(&mut self) -> Result<Option<Epoch>>;
 
-    /// Where the ledger lies, for people.
+    /// The ledger's location, for display.
     fn place(&self) -> Option<String> {
         None
     }
 
-    /// What the target has of the pipeline's rows; `None` where it cannot tell. Changes nothing.
+    /// Counts the pipeline's rows in the target; `None` if unknown. Read-only.
     ///
     /// # Errors
     /// As for [`Committer::ledger`].
@@ -92,7 +92,7 @@ pub trait Committer: Send {
         Ok(None)
     }
 
-    /// The life of the pipeline that has claimed the target; `None` if none has, or it cannot tell. Changes nothing.
+    /// The life id of the pipeline that has claimed the target; `None` if unclaimed or unknown. Read-only.
     ///
     /// # Errors
     /// As for [`Committer::ledger`].
@@ -100,10 +100,10 @@ pub trait Committer: Send {
         Ok(None)
     }
 
-    /// Takes the target for a start of a pipeline. Called at each start, after [`Committer::ledger`] and before anything is written or
-    /// deleted; the same start may call it again. A target that keeps a ledger notes beside it whose it is if nobody's is there yet, and
-    /// refuses the pipelines of other logs: those of another life, and copies, which have made other starts. A committer that is
-    /// not told serves whoever comes.
+    /// Claims the target for a start of a pipeline. Called at every start, after [`Committer::ledger`] and
+    /// before any write or delete; must be idempotent. A target with a ledger records its first owner next to
+    /// it and rejects pipelines of other logs: those with another life id, and copies whose starts have
+    /// diverged. If this is never called, the committer does not check ownership.
     ///
     /// # Errors
     /// `Fenced` with code `target-taken` if the target belongs to another log.
@@ -111,48 +111,48 @@ pub trait Committer: Send {
         Ok(())
     }
 
-    /// As [`Source::set_waiting`](crate::source::Source::set_waiting), before anything is committed.
+    /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first commit.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 
-    /// Makes the staged objects of a committed epoch visible and writes the epoch into the target's ledger, atomically
-    /// for the target's readers. Idempotent: an epoch at or below the ledger changes nothing. `last` says that the
-    /// pipeline has finished with this epoch.
+    /// Publishes the staged objects of a committed epoch and records the epoch in the target's ledger,
+    /// atomically for the target's readers. Idempotent: an epoch at or below the ledger's is a no-op. `last`
+    /// marks the pipeline's final epoch.
     ///
     /// # Errors
-    /// `Fenced` if the ledger belongs to a newer incarnation; otherwise the engine tries again.
+    /// `Fenced` if the ledger belongs to a newer incarnation. The engine retries other errors.
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], last: bool) -> Result<()>;
 }
 
-/// What a sink makes outside, by the settings alone.
+/// The output that a sink creates, derived from its settings alone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Product {
-    /// Name of an object, as a source of the same connector knows it.
+    /// The name of an output object, as a source of the same connector would see it.
     pub name: String,
-    /// Whether it is the only one: a second sink that makes it would take its place.
+    /// Whether it is exclusive: a second sink with the same output would overwrite it.
     pub only: bool,
 }
 
-/// Keeps rows until their epoch is committed, for targets that show at once what they are given: a database, a queue.
+/// Holds rows until their epoch commits, for targets that show writes at once (databases, queues).
 ///
-/// [`Sink::prepare`] puts the rows here and returns the references, [`Committer::commit`] gets them and writes them to the target in one
-/// transaction with the ledger. What is here is durable, is read by any process of the pipeline, and goes by itself when it can no longer be
-/// needed.
+/// [`Sink::prepare`] stores rows here and returns the references. [`Committer::commit`] reads them back and
+/// writes them to the target in one transaction with the ledger. Staged rows are durable, readable by every
+/// process of the pipeline, and deleted automatically once they cannot be needed.
 #[async_trait]
 pub trait Staging: Send + Sync {
-    /// Keeps rows of one schema, about as many as fit into memory twice.
+    /// Stores rows of one schema. They should fit into memory about twice.
     ///
     /// # Errors
-    /// If the store does not take them.
+    /// If the store write fails.
     async fn put(&self, rows: &[RecordBatch]) -> Result<StagedRef>;
 
-    /// The rows of a reference.
+    /// Reads staged rows back.
     ///
     /// # Errors
-    /// `Corrupt` if they are not there as they were.
+    /// `Corrupt` if they are missing or altered.
     async fn get(&self, staged: &StagedRef) -> Result<Vec<RecordBatch>>;
 }
 
-/// For who looks at a target and commits nothing.
+/// A placeholder for callers that only inspect a target and never commit.
 pub struct NoStaging;
 
 #[async_trait]
@@ -166,7 +166,7 @@ impl Staging for NoStaging {
     }
 }
 
-/// A sink that is about to be opened, for a try of its connection.
+/// Describes a sink for a connection test.
 #[derive(Debug, Clone)]
 pub struct SinkRequest {
     /// The pipeline.
@@ -183,12 +183,12 @@ pub struct SinkRequest {
     pub delivery: Delivery,
 }
 
-/// Memory that a subtask of a sink may hold for itself.
+/// An estimate of the memory that a sink subtask buffers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Held {
-    /// Bytes at most.
+    /// Upper bound in bytes.
     pub bytes: u64,
-    /// The setting that makes them fewer.
+    /// The setting that lowers it.
     pub setting: Option<&'static str>,
 }
 
@@ -199,7 +199,7 @@ pub struct SinkContext {
     pub pipeline: PipelineId,
     /// Name of the sink in the manifest.
     pub name: Arc<str>,
-    /// The connector's part of the manifest, checked: durations in milliseconds, sizes in bytes.
+    /// The connector's validated settings, with durations in milliseconds and sizes in bytes.
     pub config: serde_json::Value,
     /// Schema of the rows.
     pub schema: SchemaRef,
@@ -213,27 +213,26 @@ pub struct SinkContext {
     pub subtask: u32,
     /// Number of subtasks.
     pub parallelism: u32,
-    /// For a committer: epochs up to this one were committed before the pipeline was reset. What they published stays, and is
-    /// no part of what this run makes.
+    /// For a committer: the last epoch committed before a reset. Output up to it remains in the target but
+    /// does not belong to this run.
     pub forgotten: Option<Epoch>,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
 }
 
-/// A kind of sink (`file`, `blackhole`, …).
+/// A sink connector (`file`, `blackhole`, …).
 ///
-/// All that is particular to it is said here: who plans, runs or replays a pipeline asks, and knows no setting by name.
-///
-/// New connectors implement [`TypedSink`](crate::typed::TypedSink), which provides this trait.
+/// It holds all connector-specific behaviour: the planner, engine and replay know no setting by name. New
+/// connectors implement [`TypedSink`](crate::typed::TypedSink), which provides this trait.
 #[async_trait]
 pub trait SinkConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
 
-    /// The best delivery that it can give; `plan` says when that is less than was asked for.
+    /// The strongest delivery guarantee it supports; `plan` reports when that is weaker than requested.
     fn delivery(&self) -> Delivery;
 
-    /// Whether it writes to the process's standard output, where nothing else may stand between its rows.
+    /// Whether it writes to standard output, in which case nothing else may be printed there.
     fn takes_stdout(&self) -> bool {
         false
     }
@@ -244,27 +243,28 @@ pub trait SinkConnector: Send + Sync {
     /// `BadInput`, for example a column type that the format cannot hold or a `partitionBy` column that does not exist.
     fn check(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
 
-    /// Columns by which the target knows a row again. Rows that are equal in them come to one subtask, in the order in which the source
-    /// has read them; otherwise an older change could overtake a newer one. None by default. Asked for settings that
-    /// [`SinkConnector::check`] has passed.
+    /// The target's key columns. Rows with equal keys go to one subtask in source order, so that an older
+    /// change cannot overtake a newer one. Empty by default. Only called with settings that passed
+    /// [`SinkConnector::check`].
     fn keeps_together(&self, _config: &serde_json::Value) -> Vec<String> {
         Vec::new()
     }
 
-    /// Whether one subtask has to see all rows, in the order in which each subtask of the source has read them: what the target makes
-    /// of a row depends on rows of other keys.
+    /// Whether a single subtask must receive all rows, in the order in which each source subtask read them,
+    /// because the effect of a row depends on rows with other keys.
     fn is_serial(&self, _config: &serde_json::Value) -> bool {
         false
     }
 
-    /// What it makes where other sinks and sources may meet it. Asked for settings that [`SinkConnector::check`] has passed.
+    /// Its output, to detect overlap with other sinks and sources. Only called with settings that passed
+    /// [`SinkConnector::check`].
     fn product(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Option<Product> {
         None
     }
 
-    /// What parts of output have to agree in that only the end of a job puts together: after an edit, parts of another form are not
-    /// put together with those that follow. `None` where nothing is left unfinished. Asked for settings that
-    /// [`SinkConnector::check`] has passed.
+    /// A fingerprint of partial output that is only assembled when a job ends. After an edit, parts with a
+    /// different fingerprint are not combined with later ones. `None` if the sink leaves no partial output.
+    /// Only called with settings that passed [`SinkConnector::check`].
     fn unfinished(
         &self,
         _config: &serde_json::Value,
@@ -274,41 +274,41 @@ pub trait SinkConnector: Send + Sync {
         None
     }
 
-    /// Where people find rows of an unfinished job that only its end puts together, to go on behind "rows committed so far stay in the
-    /// old target, ". `None` where all that is committed is in its place.
+    /// Where users find an unfinished job's partial output, as a continuation of "rows committed so far stay
+    /// in the old target, ". `None` if committed rows are always in their final location.
     fn unfinished_place(&self, _config: &serde_json::Value, _mode: Mode) -> Option<&'static str> {
         None
     }
 
-    /// What tells the target from all others that the connector could write to, however it is reached: a table and its server, but no
-    /// password. Rows that were committed for one target never go to another. By default this is `path`, or where there is none all
-    /// settings but secrets.
+    /// The target's identity, regardless of how it is accessed: for example server and table, but no
+    /// password. Rows committed for one target are never published to another. Defaults to `path` or, without
+    /// one, to all settings except secrets.
     fn target(&self, config: &serde_json::Value) -> serde_json::Value {
         released::target(config)
     }
 
-    /// Where people find the rows, in a few words and without secrets.
+    /// A short description of the destination for users, without secrets.
     fn destination(&self, _config: &serde_json::Value) -> Option<String> {
         None
     }
 
-    /// Whether another value of this setting makes other rows of the same data. It does not where the setting says where or how fast
-    /// rows are written.
+    /// Whether changing this setting changes the rows written for the same data. False for settings that only
+    /// control where or how fast they are written.
     fn alters_rows(&self, _setting: &str) -> bool {
         true
     }
 
-    /// The settings with which replayed dead letters are written to the same target: they come in addition to what is there.
+    /// Adjusts the settings so that replayed dead letters are appended to the same target.
     fn for_replay(&self, config: serde_json::Value) -> serde_json::Value {
         config
     }
 
-    /// Whether readers of the target find the columns' types there: then a column keeps its type from run to run.
+    /// Whether the target records column types. If so, a column keeps its type from run to run.
     fn writes_types(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> bool {
         false
     }
 
-    /// Memory that a subtask may hold beyond the rows on their way to it.
+    /// Estimates the memory that a subtask buffers, excluding rows in flight to it.
     fn memory_estimate(&self, config: &serde_json::Value) -> Held {
         #[expect(deprecated, reason = "connectors may implement the old name")]
         self.holds(config)
@@ -332,19 +332,19 @@ pub trait SinkConnector: Send + Sync {
         Vec::new()
     }
 
-    /// Tries the real connection: whether the target is there, or can be made, and may be written. Leaves nothing behind. By default
-    /// nothing is tried, which the empty answer says.
+    /// Tests that the target exists or can be created, and is writable, leaving nothing behind. The default
+    /// tests nothing and returns an empty result.
     ///
     /// # Errors
-    /// With what is missing (the address, a right, a version) and how to get it.
+    /// Should say what is missing (the address, a permission, a version) and how to fix it.
     async fn probe(&self, _request: &SinkRequest) -> Result<Probe> {
         Ok(Probe::default())
     }
 
-    /// Opens one subtask. One that keeps rows outside its target until their commit is opened by [`SinkConnector::open_staged`] instead.
+    /// Opens one subtask. Sinks that use `Staging` implement [`SinkConnector::open_staged`] instead.
     ///
     /// # Errors
-    /// When the target cannot be written.
+    /// If the target is not writable.
     async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
         Err(not_opened(self.spec(), &context))
     }
@@ -357,7 +357,7 @@ pub trait SinkConnector: Send + Sync {
         Err(not_opened(self.spec(), &context))
     }
 
-    /// Opens one subtask that may keep rows in `staging`.
+    /// Opens one subtask that may stage rows in `staging`.
     ///
     /// # Errors
     /// As for `open`.
@@ -365,7 +365,7 @@ pub trait SinkConnector: Send + Sync {
         self.open(context).await
     }
 
-    /// Opens the committer of a sink whose subtasks keep rows in `staging`.
+    /// Opens the committer of a sink whose subtasks stage rows in `staging`.
     ///
     /// # Errors
     /// As for `committer`.

@@ -1,4 +1,4 @@
-//! The contract of sources: a conformance suite for it lives in `connectors`.
+//! Traits for sources. The connector crates provide a conformance suite for them.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use crate::predicate::Predicate;
 use crate::waits::Waiting;
 use crate::{Batch, Clock, Epoch, Error, PipelineId, Positions, Result};
 
-/// What a source delivered in one read.
+/// The result of one read.
 #[derive(Debug)]
 pub enum Read {
-    /// Rows, and records that could not become rows.
+    /// Rows, and records that could not be parsed.
     Rows(SourceRows),
-    /// Nothing now. The source has waited a moment (at most about 100 ms) before saying so.
+    /// No data is available. The source has waited briefly (at most about 100 ms) before returning this.
     Idle,
-    /// Nothing ever again: all splits of this subtask are read. In streaming mode only where no new ones can come.
+    /// All splits of this subtask are exhausted. In streaming mode, only if no new splits can appear.
     End,
 }
 
@@ -32,28 +32,28 @@ pub struct SourceRows {
     pub batch: Batch,
     /// The split id, as in [`Source::positions`].
     pub split: Arc<str>,
-    /// Records that could not become rows: they go to the dead letters.
+    /// Records that could not be parsed; they become dead letters.
     pub rejected: Vec<Rejected>,
-    /// Rows that a pushed predicate left out.
+    /// Number of rows dropped by a pushed predicate.
     pub pruned: u64,
-    /// Bytes consumed from outside for this read.
+    /// Input bytes consumed by this read.
     pub bytes: u64,
 }
 
-/// Parts of a source's data that cannot be read and hold up nothing else, such as a stray file in a watched folder.
+/// Unreadable input that a source skips without blocking the rest, such as a stray file in a watched folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SetAside {
     /// How many.
     pub count: u64,
-    /// The newest of them: what it is, and why it is not read.
+    /// The most recent items, each with the reason it was skipped.
     pub newest: Vec<(String, String)>,
 }
 
 impl SetAside {
-    /// Most that are named.
+    /// Maximum number of items listed.
     pub const NAMED: usize = 10;
 
-    /// Counts those of another subtask, too.
+    /// Merges in another subtask's skipped items.
     pub fn add(&mut self, other: &Self) {
         self.count += other.count;
         self.newest.extend(other.newest.iter().take(Self::NAMED.saturating_sub(self.newest.len())).cloned());
@@ -63,66 +63,68 @@ impl SetAside {
 /// One subtask of a source. Driven by one task, never concurrently.
 #[async_trait]
 pub trait Source: Send {
-    /// Schema of the rows: the projected columns, in the order asked for.
+    /// The schema of the rows: the projected columns, in the requested order.
     fn schema(&self) -> SchemaRef;
 
-    /// The next rows. A split that has appeared since `open` is read from its beginning by the subtask that
-    /// [`SourceContext::takes`] it, wherever new readers would otherwise begin. Never cancelled by the engine; must return within about 100 ms when there is nothing, so that a
-    /// barrier does not wait for input.
+    /// Reads the next rows. A split that appears after `open` is read from its beginning, regardless of the
+    /// configured start position, by the subtask that [`SourceContext::takes`] it. The engine never cancels
+    /// this call, so it must return within about 100 ms when idle, or it delays barriers.
     ///
     /// # Errors
-    /// What a retry does not mend (a file changed while read, a truncated columnar file). Bad records are not errors.
+    /// Failures that a retry cannot fix (a file changed while read, a truncated columnar file). Bad records
+    /// are not errors.
     async fn read(&mut self) -> Result<Read>;
 
-    /// Where the next read starts, for every split of this subtask: those that it has opened or finished, and from `open` on each
-    /// restored one of its share. This alone is what the next start gets, so that a restored split belongs to exactly one subtask,
-    /// also where its data is gone or is not wanted now.
+    /// The resume position of every split of this subtask: those it has opened or finished and, from `open`
+    /// onwards, every restored split assigned to it. The next start gets nothing else, so exactly one subtask
+    /// must report each restored split, even if its data is gone or no longer selected.
     fn positions(&self) -> Positions;
 
-    /// Whether [`Source::positions`] names all that it has to. The first release did not ask for restored splits that a subtask has
-    /// not opened yet: for a source that does not say so the engine goes on naming them.
+    /// Whether [`Source::positions`] is complete. The first release did not require it to list restored
+    /// splits that are not yet open, so the engine carries those forward unless this returns true.
     fn positions_are_whole(&self) -> bool {
         false
     }
 
-    /// Epoch `epoch` with these positions is committed: acknowledge upstream. Level-triggered, may repeat.
+    /// Called after `epoch` commits with these positions, to ack upstream. Level-triggered; may repeat.
     ///
     /// # Errors
-    /// If upstream refuses; the engine reports it and goes on, because the commit itself stands.
+    /// If upstream refuses. The engine reports the error and continues, because the commit is unaffected.
     async fn committed(&mut self, _epoch: Epoch, _positions: &Positions) -> Result<()> {
         Ok(())
     }
 
-    /// The event time that this subtask has come to, in microseconds since 1970, where the source knows it apart from the rows
-    /// that it has delivered: no row still to come is before it, whichever of its columns has the event time.
+    /// A source-provided watermark, in microseconds since 1970, if the source knows one independently of its
+    /// rows: no later row is older, whichever column holds the event time.
     fn event_time_us(&self) -> Option<i64> {
         None
     }
 
-    /// Bytes that this subtask is to read in all and has read so far, where known; for progress display.
+    /// This subtask's total bytes and bytes read so far, if known; for progress display.
     fn progress(&self) -> Option<(u64, u64)> {
         None
     }
 
-    /// What this subtask does not read, because it cannot, while it goes on with all else. `None` where there is nothing of the kind.
+    /// Unreadable input that this subtask has skipped; `None` if there is none.
     fn set_aside(&self) -> Option<&SetAside> {
         None
     }
 
-    /// The newest [version](crate::level) of stored forms that its positions may have; told once, before the first read. Who is not told
-    /// writes those of the first release.
+    /// Sets the newest [format version](crate::level) that positions may use. Called once, before the first
+    /// read. If it is never called, use the first release's format.
     fn set_level(&mut self, _newest: u32) {}
 
-    /// Where this subtask says that it waits for its system, if it does so within a call. What it returns as an error and is asked for again
-    /// the engine tells by itself. Given once, before the first read.
+    /// Provides a handle for reporting waits on the external system within a call; the engine itself reports
+    /// errors that it retries. Called once, before the first read.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 
-    /// Later reads are to deliver at most about so many rows, instead of [`SourceContext::batch_rows`]: what becomes of them takes
-    /// long, and a barrier waits for the end of a batch. A source whose batches are fixed by others may go on with those.
+    /// Limits later reads to about this many rows, overriding [`SourceContext::batch_rows`], because
+    /// processing is slow and barriers wait for the current batch. A source that cannot control its batch
+    /// size may ignore it.
     fn set_batch_rows(&mut self, _rows: usize) {}
 
-    /// Asks an unbounded source to stop taking in new data: later reads return [`Read::End`] as soon as what was begun
-    /// is delivered. Positions stay valid.
+    /// Asks an unbounded source to stop reading new data: reads return [`Read::End`] once pending data is
+    /// delivered. Positions stay valid.
     fn drain(&mut self);
 }
 
@@ -133,16 +135,16 @@ pub enum Pushdown {
     No,
     /// Skips what cannot match (row groups, pages); the filter stays in the plan.
     Prune,
-    /// Delivers exactly the rows for which it is true; the filter leaves the plan.
+    /// Delivers exactly the matching rows; the filter is removed from the plan.
     Exact,
 }
 
-/// What can be known of a source before it runs.
+/// What is known about a source before it runs.
 #[derive(Debug, Clone)]
 pub struct Discovered {
     /// Full schema: declared columns with their types, the others inferred.
     pub schema: SchemaRef,
-    /// Whether only the wanted columns are parsed or decoded.
+    /// Whether only the projected columns are parsed or decoded.
     pub projection: bool,
     /// What happens to a pushed predicate.
     pub predicate: Pushdown,
@@ -150,14 +152,14 @@ pub struct Discovered {
     pub notes: Vec<String>,
 }
 
-/// What a look at a source's data has told.
+/// The result of sniffing a source's data.
 #[derive(Debug, Clone)]
 pub struct Examined {
-    /// What rows will come.
+    /// The schema and pushdown support.
     pub discovered: Discovered,
-    /// The settings with what the data has told of itself, such as a delimiter: these are planned with.
+    /// The settings, extended with detected ones such as the delimiter. The plan uses these.
     pub config: serde_json::Value,
-    /// What is probably not as a person wants it, each with the remedy.
+    /// Likely mistakes, each with a suggested fix.
     pub warnings: Vec<String>,
 }
 
@@ -176,14 +178,14 @@ impl From<Discovered> for Probe {
     }
 }
 
-/// What to look at when a schema is asked for.
+/// The input of schema discovery.
 #[derive(Debug, Clone)]
 pub struct DiscoverRequest {
     /// Name of the source in the manifest.
     pub name: Arc<str>,
-    /// The connector's part of the manifest, checked against its [`ConnectorSpec`]: durations in milliseconds, sizes in bytes.
+    /// Its settings, validated against its [`ConnectorSpec`]: durations in milliseconds, sizes in bytes.
     pub config: serde_json::Value,
-    /// Columns whose type the manifest declares, by name. They win over inference.
+    /// Columns whose type the manifest declares. They override inference.
     pub declared: Vec<arrow_schema::FieldRef>,
     /// Job or streaming.
     pub mode: Mode,
@@ -207,68 +209,68 @@ pub struct SourceContext {
     pub predicate: Predicate,
     /// Job or streaming.
     pub mode: Mode,
-    /// Rows of one split must be delivered in their order, and one file is one split: the source has an event time.
+    /// Set with event time: each split must be delivered in order, and each file is one split.
     pub ordered: bool,
     /// This subtask's number.
     pub subtask: u32,
     /// Number of subtasks.
     pub parallelism: u32,
-    /// Rows to aim at in one batch, at first.
+    /// Initial target number of rows per batch.
     pub batch_rows: usize,
-    /// Committed progress of all splits of the source, of whatever subtask.
+    /// Committed positions of all splits of the source, across all subtasks.
     pub restore: Positions,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
 }
 
 impl SourceContext {
-    /// Whether a split is this subtask's: a rule that every subtask can apply by itself, so that a split that appears while the source
-    /// runs (a new partition, a new table) has one reader without an agreement. It depends on the split's id and the number of subtasks alone.
+    /// Whether a split is assigned to this subtask. Depends only on the split id and the number of subtasks,
+    /// so a new split (a partition or table) gets exactly one reader without coordination.
     pub fn takes(&self, split: &str) -> bool {
         (crate::hash::fnv1a(split) >> 32) % u64::from(self.parallelism.max(1)) == u64::from(self.subtask)
     }
 }
 
-/// What becomes of a source's positions when its settings change.
+/// Whether a source's saved positions survive a change of its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Survival {
-    /// Each means what it meant.
+    /// All positions stay valid.
     Whole,
-    /// The source goes on with them; the sentence says with which ones it does not.
+    /// The source resumes from them; the text describes the exceptions.
     Partly(String),
-    /// None can be used: the source is read from the start. The sentence says why.
+    /// No position is usable, so the source starts over. The text gives the reason.
     Lost(String),
 }
 
-/// What has become of a record that was rejected once and is read once more.
+/// The result of re-parsing a rejected record.
 #[derive(Debug)]
 pub struct Reread {
     /// Its rows, with the projected columns.
     pub rows: RecordBatch,
-    /// What still is no row, each with its bytes.
+    /// Records that are still rejected, each with its bytes.
     pub rejected: Vec<(RowError, Bytes)>,
 }
 
-/// Makes rows of records that a source had rejected, for a replay of dead letters.
+/// Re-parses records that a source rejected, for dead-letter replay.
 pub trait Rereader: Send {
-    /// Reads the bytes of one record, as they stood in [`Rejected::bytes`].
+    /// Parses one record, given as in [`Rejected::bytes`].
     ///
     /// # Errors
-    /// What has nothing to do with the record. A record that still cannot be read is in [`Reread::rejected`].
+    /// Only failures unrelated to the record. A record that still does not parse goes into
+    /// [`Reread::rejected`].
     fn reread(&mut self, record: &Bytes) -> Result<Reread>;
 }
 
-/// A kind of source (`file`, `generator`, …): describes its settings, infers schemas, opens subtasks.
+/// A source connector (`file`, `generator`, …): describes its settings, infers schemas and opens subtasks.
 ///
-/// All that is particular to it is said here: who plans, runs or replays a pipeline asks, and knows no setting by name.
-///
-/// New connectors implement [`TypedSource`](crate::typed::TypedSource), which provides this trait.
+/// It holds all connector-specific behaviour: the planner, engine and replay know no setting by name. New
+/// connectors implement [`TypedSource`](crate::typed::TypedSource), which provides this trait.
 #[async_trait]
 pub trait SourceConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
 
-    /// Whether it reads the process's standard input, which can be read once.
+    /// Whether it reads standard input, which can be read only once.
     fn takes_stdin(&self) -> bool {
         false
     }
@@ -278,13 +280,13 @@ pub trait SourceConnector: Send + Sync {
         false
     }
 
-    /// Looks at the outside world and says what rows will come.
+    /// Inspects the external system and returns the schema.
     ///
     /// # Errors
-    /// `BadInput` if nothing matches or the data has another form than the settings say; `Unavailable` otherwise.
+    /// `BadInput` if nothing matches or the data does not fit the settings; `Unavailable` otherwise.
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered>;
 
-    /// The same with what the data tells of its shape, and warnings.
+    /// Like `discover`, but also returns sniffed settings and warnings.
     ///
     /// # Errors
     /// As for `discover`.
@@ -293,7 +295,7 @@ pub trait SourceConnector: Send + Sync {
         Ok(Examined { discovered, config: request.config.clone(), warnings: Vec::new() })
     }
 
-    /// The same for a source that goes on from these positions: what it has set aside has no part in its columns.
+    /// Like `examine`, for a source resuming from these positions: skipped input does not affect the schema.
     ///
     /// # Errors
     /// As for `discover`.
@@ -301,24 +303,24 @@ pub trait SourceConnector: Send + Sync {
         self.examine(request).await
     }
 
-    /// Whether its system states the columns, as a database does. Each start then takes them as they are; columns that rest on a sample
-    /// stay as the pipeline began with them.
+    /// Whether the external system declares the schema, as a database does. If so, every start uses the
+    /// current schema; a schema inferred from a sample stays as it was when the pipeline first ran.
     fn states_columns(&self) -> bool {
         false
     }
 
-    /// Whether it finds its columns by their names, so that the planner may keep them in the order of an earlier run.
+    /// Whether it matches columns by name, so that the planner may keep the column order of an earlier run.
     fn reads_by_name(&self, _config: &serde_json::Value) -> bool {
         false
     }
 
-    /// Whether rows of one key can come to different subtasks although the data has an order, as the parts of a file do. Before a sink that
-    /// needs that order, such a source gets one subtask unless it names its own `parallelism`.
+    /// Whether ordered rows with the same key can be read by different subtasks, as with ranges of a file. If
+    /// a sink needs that order, such a source gets one subtask unless it sets its own `parallelism`.
     fn scatters_keys(&self) -> bool {
         false
     }
 
-    /// Settings that [`SourceConnector::examine`] adds to those that are written.
+    /// Settings that [`SourceConnector::examine`] infers and adds to those in the manifest.
     fn inferred_settings(&self) -> &'static [&'static str] {
         #[expect(deprecated, reason = "connectors may implement the old name")]
         self.finds()
@@ -330,26 +332,27 @@ pub trait SourceConnector: Send + Sync {
         &[]
     }
 
-    /// What tells the data from all other that the connector could read, however it is reached: a source of another name with the same
-    /// place reads the same rows once more. By default as [`SinkConnector::target`](crate::sink::SinkConnector::target).
+    /// The identity of the data, regardless of how it is accessed: a source with another name but the same
+    /// identity rereads the same rows. The default is as for
+    /// [`SinkConnector::target`](crate::sink::SinkConnector::target).
     fn place(&self, config: &serde_json::Value) -> serde_json::Value {
         released::target(config)
     }
 
-    /// What becomes of saved positions when settings change; both are as the plans have them. By default a change of `format` or
-    /// `compression` loses them, and after any other the splits that are still there go on.
+    /// Whether saved positions survive a change of the planned settings. By default, changing `format` or
+    /// `compression` invalidates them; after any other change, splits that still exist resume.
     fn positions_after(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
         released::positions_after(before, after)
     }
 
-    /// Whether another value of this setting makes other rows of the same data. It does not where the setting says which data is read,
-    /// or how fast.
+    /// Whether changing this setting changes the rows produced from the same data. False for settings that
+    /// only control which data is read or how fast.
     fn alters_rows(&self, _setting: &str) -> bool {
         true
     }
 
-    /// Settings that a process of an earlier release would pass over or take for something else, each with its value where only that is
-    /// new: a cluster does not run such a plan until all its processes know them. For connectors that are delivered with Conveyor.
+    /// Settings that an earlier release would ignore or misread, with the value if only that is new. A
+    /// cluster runs such a plan only once all its processes support them. Only for built-in connectors.
     fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
         #[expect(deprecated, reason = "connectors may implement the old name")]
         self.newer(config)
@@ -361,20 +364,20 @@ pub trait SourceConnector: Send + Sync {
         Vec::new()
     }
 
-    /// Tries the real connection: whether the data is there and may be read. Leaves nothing behind. By default this is a
+    /// Tests that the data exists and is readable, leaving nothing behind. Defaults to
     /// [`SourceConnector::discover`].
     ///
     /// # Errors
-    /// As for `discover`, with what is missing (the address, a right, a version) and how to get it.
+    /// As for `discover`; says what is missing (the address, a permission, a version) and how to fix it.
     async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
         Ok(self.discover(request).await?.into())
     }
 
-    /// Reads records of `split` once more that a source with these settings has rejected. Of the context, `config`, `full_schema`,
-    /// `projection`, `predicate` and `batch_rows` count.
+    /// Creates a parser for records of `split` that a source with these settings rejected. Only `config`,
+    /// `full_schema`, `projection`, `predicate` and `batch_rows` of the context are used.
     ///
     /// # Errors
-    /// `BadInput` where the connector does not keep the bytes of what it rejects.
+    /// `BadInput` if the connector does not keep the bytes of rejected records.
     fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
         Err(no_rereader(self.spec().name, context))
     }

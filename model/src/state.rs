@@ -1,4 +1,4 @@
-//! Operator state as objects.
+//! Storage of operator state as objects.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,19 +12,20 @@ use crate::{Incarnation, PipelineId, Result, TaskId};
 pub struct StateRef {
     /// Object key.
     pub key: String,
-    /// SHA-256 in hex; after [`StateStore::put_rows`] it may be another checksum behind its name, as `crc32:0a1b2c3d`.
+    /// SHA-256 in hex. [`StateStore::put_rows`] may use another checksum, prefixed with its name:
+    /// `crc32:0a1b2c3d`.
     pub sha256: String,
     /// Length in bytes.
     pub bytes: u64,
 }
 
-/// Keeps snapshots of operators. Implemented in `store` over an object store.
+/// Stores operator snapshots. Implemented in `store` on an object store.
 #[async_trait]
 pub trait StateStore: Send + Sync {
     /// Uploads a snapshot under a unique name, create-if-absent.
     ///
     /// # Errors
-    /// If the store does not take it.
+    /// If the upload fails.
     async fn put(
         &self,
         pipeline: &PipelineId,
@@ -34,10 +35,10 @@ pub trait StateStore: Send + Sync {
         snapshot: Bytes,
     ) -> Result<StateRef>;
 
-    /// The same for rows that wait for their commit. All data of a sink passes through here, so a faster checksum may guard it.
+    /// Like `put`, for staged rows. All of a sink's data passes here, so it may use a faster checksum.
     ///
     /// # Errors
-    /// If the store does not take them.
+    /// If the upload fails.
     async fn put_rows(
         &self,
         pipeline: &PipelineId,

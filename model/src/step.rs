@@ -1,7 +1,7 @@
-//! Steps: what happens to rows between sources and sinks, in the form that a plan carries.
+//! Steps as stored in a plan: the operations on rows between sources and sinks.
 //!
-//! Expressions are SQL text that the planner has typed against the step's input; the engine compiles the same text
-//! against the same schema.
+//! Expressions are SQL text that the planner has type-checked against the step's input; the engine compiles
+//! the same text against the same schema.
 
 use arrow_schema::{DataType, FieldRef, SchemaRef};
 use serde::de::DeserializeOwned;
@@ -14,9 +14,9 @@ use crate::{Error, Result};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
-    /// Stable id, unique in the plan: state and dead letters are found by it after an edit.
+    /// Stable id, unique in the plan. It identifies the step's state and dead letters across edits.
     pub id: String,
-    /// Name shown to people.
+    /// Display name.
     pub name: String,
     /// What it does.
     pub op: Op,
@@ -50,7 +50,7 @@ pub enum Op {
         /// The columns.
         columns: Vec<NamedExpr>,
     },
-    /// Picks, orders and renames columns: select, drop and rename become this.
+    /// Picks, orders and renames columns; select, drop and rename compile to this.
     Project {
         /// `(output name, input column)`, in output order.
         columns: Vec<(String, String)>,
@@ -60,20 +60,20 @@ pub enum Op {
         /// The columns.
         columns: Vec<CastColumn>,
     },
-    /// Hides personal data.
+    /// Masks personal data.
     Mask {
         /// The columns.
         columns: Vec<MaskColumn>,
         /// Key of `hash` and `tokenize`; without one, `hash` is plain SHA-256.
         key: Option<SecretRef>,
     },
-    /// Takes a text column apart.
+    /// Parses a text column into typed columns.
     Parse(Parse),
-    /// Lifts the fields of struct columns to the top, or makes one row of each list element.
+    /// Turns struct fields into top-level columns, or emits one row per list element.
     Flatten(Flatten),
     /// Checks rules; a row that breaks one goes to the dead letters, is dropped, or stops the pipeline.
     Validate {
-        /// Checked in this order; the first broken one names the error.
+        /// Checked in order; the first violated rule determines the error.
         rules: Vec<Rule>,
         /// What happens to the row.
         on_fail: OnFail,
@@ -82,11 +82,11 @@ pub enum Op {
     Lookup(LookupStep),
     /// Keeps the first row of each key within an event-time window.
     Dedupe(Dedupe),
-    /// Lets rows pass at a bounded rate, for the whole step, not for each subtask.
+    /// Limits the row rate of the whole step, not of each subtask.
     RateLimit {
         /// Rows per second.
         rows_per_second: f64,
-        /// Rows that may pass at once after a quiet time.
+        /// Maximum burst after an idle period, in rows.
         burst: u64,
     },
     /// A stateless SELECT over the input, which is called `input`: projection, WHERE, UNNEST.
@@ -98,7 +98,7 @@ pub enum Op {
     MergeByTime {
         /// Event-time column.
         column: String,
-        /// Most bytes held; beyond that the earliest rows go on.
+        /// Maximum bytes buffered; beyond that the earliest rows are emitted.
         max_bytes: u64,
     },
     /// Any other step. A new step uses this variant and needs no change in this crate.
@@ -115,7 +115,7 @@ impl Op {
         Op::Extension(Extension { keyword: keyword.to_owned(), settings, properties })
     }
 
-    /// The word used in manifests, plans and metrics.
+    /// The step's name in manifests, plans and metrics.
     pub fn keyword(&self) -> &str {
         match self {
             Op::Extension(extension) => &extension.keyword,
@@ -156,7 +156,7 @@ impl Op {
         }
     }
 
-    /// Whether the step keeps something between batches that a restart must restore.
+    /// Whether the step has state that must be restored after a restart.
     pub fn is_stateful(&self) -> bool {
         self.properties().stateful
     }
@@ -293,11 +293,11 @@ pub struct CastColumn {
 pub struct MaskColumn {
     /// The column.
     pub name: String,
-    /// How it is hidden.
+    /// How it is masked.
     pub method: MaskMethod,
 }
 
-/// How a value is hidden. Null stays null.
+/// How a value is masked. Null stays null.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MaskMethod {
@@ -308,38 +308,38 @@ pub enum MaskMethod {
     },
     /// SHA-256 (HMAC with a key) in hex of the value's text: equal values stay equal.
     Hash,
-    /// All but the last `keep` characters become `*`; a value of no more than that is hidden whole.
+    /// All but the last `keep` characters become `*`; a value no longer than `keep` is masked entirely.
     Partial {
         /// Characters that stay.
         keep: u32,
     },
     /// Null.
     Nullify,
-    /// `tok_` and 22 characters of keyed HMAC-SHA-256: equal values stay equal, and nobody without the key can test a guess.
+    /// `tok_` plus 22 characters of HMAC-SHA-256: equal values stay equal, and guessing needs the key.
     Tokenize,
 }
 
-/// Takes a text column apart.
+/// Parses a text column into typed columns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Parse {
     /// The text column.
     pub column: String,
-    /// How it is written.
+    /// Its format.
     pub format: ParseFormat,
-    /// Columns that come out, in order; they replace columns of the same name, others are appended.
+    /// Output columns, in order. They replace columns of the same name; others are appended.
     pub fields: Vec<FieldRef>,
-    /// Whether the text column stays.
+    /// Whether to keep the text column.
     pub keep: bool,
 }
 
-/// How a text column is written.
+/// The format of a text column.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ParseFormat {
     /// A JSON object; fields by name, missing is null.
     Json,
-    /// One CSV record; fields by place.
+    /// One CSV record; fields by position.
     Csv {
         /// One ASCII character.
         delimiter: char,
@@ -412,7 +412,7 @@ pub enum OnMiss {
     Fail,
 }
 
-/// How the looked-up columns join the row.
+/// How the looked-up columns are added to the row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LookupResult {
@@ -436,7 +436,7 @@ pub struct LookupStep {
     pub select: Vec<(String, String)>,
     /// Rows without a match.
     pub on_miss: OnMiss,
-    /// How the columns join the row.
+    /// How the columns are added to the row.
     pub result: LookupResult,
 }
 
@@ -444,13 +444,13 @@ pub struct LookupStep {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Dedupe {
-    /// Key columns; null is a value like others here.
+    /// Key columns. Null is treated as an ordinary value.
     pub keys: Vec<String>,
     /// Event-time column, microseconds UTC.
     pub event_time: String,
-    /// A row is a duplicate if an equal key was let through at most this much earlier or later in event time. Keys whose
-    /// window has passed the watermark are forgotten.
+    /// A row is a duplicate if an equal key passed within this distance in event time, in either direction.
+    /// Keys expire once the watermark passes their window.
     pub within_ms: u64,
-    /// Most keys remembered in one subtask; beyond that the pipeline stops, since forgetting early would let duplicates through.
+    /// Maximum keys per subtask. Beyond it the pipeline stops, since evicting keys would pass duplicates.
     pub max_keys: u64,
 }

@@ -1,14 +1,14 @@
-//! Types by the names that manifests have for them.
+//! Column types and their names in manifests.
 
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
-/// Key of a text column's metadata that says what the text is: `uuid` or `json`. Formats that have such a type write it as that.
+/// Metadata key for a text column's logical type, `uuid` or `json`. Formats that have such a type use it.
 pub const MEANING: &str = "conveyor.meaning";
 
-/// The type in which other programs get a column. Most can only load the views in which the engine holds text: pyarrow can neither filter
-/// nor sort by them.
+/// The type in which a column is exported. Most tools can only load the string views that the engine uses:
+/// pyarrow can neither filter nor sort by them.
 pub fn without_views(kind: &DataType) -> DataType {
     let field = |f: &FieldRef| Arc::new(f.as_ref().clone().with_data_type(without_views(f.data_type())));
     match kind {
@@ -23,13 +23,13 @@ pub fn without_views(kind: &DataType) -> DataType {
     }
 }
 
-/// A column of the same values under a name: it may be null, and of all metadata only [`MEANING`] goes with it.
+/// A nullable field with this name and the type of `field`. Of its metadata only [`MEANING`] is kept.
 pub fn like(name: &str, field: &Field) -> Field {
     let meaning = field.metadata().get_key_value(MEANING).map(|(key, value)| (key.clone(), value.clone()));
     Field::new(name, field.data_type().clone(), true).with_metadata(meaning.into_iter().collect())
 }
 
-/// The name of an Arrow type, as manifests have it or would have it.
+/// The name of an Arrow type in manifest syntax.
 pub fn type_name(data_type: &DataType) -> String {
     match data_type {
         DataType::Boolean => "bool".into(),
@@ -72,13 +72,13 @@ pub fn type_name(data_type: &DataType) -> String {
     }
 }
 
-/// The type of a map from text to such values.
+/// The type of a map from strings to `values`.
 pub fn map_of(values: DataType) -> DataType {
     let pair = vec![Field::new("key", DataType::Utf8View, false), Field::new("value", values, true)];
     DataType::Map(Arc::new(Field::new_struct("entries", pair, false)), false)
 }
 
-/// The type of the values, if this is a map from text.
+/// The value type, if this is a map with string keys.
 pub fn map_values(map: &DataType) -> Option<&DataType> {
     let DataType::Map(entries, _) = map else { return None };
     match entries.data_type() {

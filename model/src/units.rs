@@ -1,4 +1,4 @@
-//! Durations and sizes as people write them.
+//! Parses and formats human-readable durations and sizes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Why a source or sink does not get on, told while it lasts: a server that is away, or says "later".
+//! Live reporting of why a source or sink is stalled, such as an unreachable or throttling server.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::Clock;
 
-/// All that a node waits for. Clones are the same place.
+/// The current waits of one node. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Waits(Arc<Inner>);
 
@@ -19,33 +19,33 @@ struct Inner {
 #[derive(Default)]
 struct Now {
     next: u64,
-    /// By number of who waits: the reason, and since when.
+    /// The reason and start time, by waiter id.
     waits: BTreeMap<u64, (String, u64)>,
 }
 
-/// What somebody waits for.
+/// An ongoing wait.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Wait {
-    /// Why, as a sentence.
+    /// The reason, as a sentence.
     pub why: String,
-    /// For how long.
+    /// Its duration so far.
     pub seconds: f64,
 }
 
 impl Waits {
-    /// Takes the clock that says how long waits last.
+    /// Sets the clock that times the waits.
     pub fn set_clock(&self, clock: &Arc<dyn Clock>) {
         self.0.clock.get_or_init(|| clock.clone());
     }
 
-    /// A place for one who may have to wait.
+    /// Creates a handle for reporting waits.
     pub fn place(&self) -> Waiting {
         let mut now = self.now();
         now.next += 1;
         Waiting { all: self.clone(), number: now.next }
     }
 
-    /// The wait that has lasted longest.
+    /// The longest ongoing wait.
     pub fn longest(&self) -> Option<Wait> {
         let (why, since_us) = self.now().waits.values().min_by_key(|(_, since_us)| *since_us).cloned()?;
         Some(Wait { why, seconds: self.clock_us().saturating_sub(since_us) as f64 / 1e6 })
@@ -67,7 +67,7 @@ impl fmt::Debug for Waits {
     }
 }
 
-/// Where one part of a connector says that it has to wait. Dropped, it waits no longer.
+/// A handle through which part of a connector reports a wait. Dropping it ends the wait.
 #[derive(Debug)]
 pub struct Waiting {
     all: Waits,
@@ -75,24 +75,24 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// A place that nobody looks at.
+    /// A handle whose reports are discarded.
     pub fn unseen() -> Self {
         Waits::default().place()
     }
 
-    /// A further place of the same node, for a wait that begins and ends independently.
+    /// Another handle for the same node, for a wait that begins and ends independently.
     #[must_use]
     pub fn another(&self) -> Self {
         self.all.place()
     }
 
-    /// It waits for this. Said again with another reason, it still waits since the first time.
+    /// Begins a wait. Calling it again updates the reason but keeps the start time.
     pub fn begin(&self, why: impl fmt::Display) {
         let (why, now_us) = (why.to_string(), self.all.clock_us());
         self.all.now().waits.entry(self.number).or_insert_with(|| (String::new(), now_us)).0 = why;
     }
 
-    /// It gets on.
+    /// Ends the wait.
     pub fn end(&self) {
         self.all.now().waits.remove(&self.number);
     }

@@ -1,4 +1,4 @@
-//! A certificate authority for development and small clusters: certificates, keys and tokens into one folder.
+//! A CA for development and small clusters. Writes certificates, keys and tokens to one folder.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -18,23 +18,23 @@ use crate::material::provider;
 use crate::peer::{PeerName, Role};
 use crate::tokens::{Access, hash_token, hex};
 
-/// Days for which the authority itself holds.
+/// Validity of the CA certificate, in days.
 const AUTHORITY_DAYS: u32 = 3650;
 
-/// Certificates hold from a little before now, for clocks that are behind.
+/// Certificates are backdated by this much, to tolerate clock skew.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
 
-/// Most certificates of one kind.
+/// Maximum certificates of one kind.
 const MAX_EACH: usize = 1000;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// What to make.
+/// The certificates to generate.
 #[derive(Debug, Clone)]
 pub struct Certs {
-    /// The folder; it is made.
+    /// The output folder, created if needed.
     pub out: PathBuf,
-    /// Routers `1` to so many: `router-1.crt` names `conveyor://router/1`.
+    /// Number of routers, with ids from `1`: `router-1.crt` names `conveyor://router/1`.
     pub routers: u32,
     /// Sidecars: `sidecar-1.crt` names `conveyor://sidecar/sidecar-1`.
     pub sidecars: Vec<String>,
@@ -42,24 +42,22 @@ pub struct Certs {
     pub clients: Vec<String>,
     /// Names and addresses at which the processes are reached, besides `localhost`, `127.0.0.1` and `::1`.
     pub hosts: Vec<String>,
-    /// Days for which the certificates hold.
+    /// Validity of the certificates, in days.
     pub days: u32,
-    /// Makes the certificates anew under the authority that is there, and keeps tokens.
+    /// Reissues the certificates under the existing CA, and keeps the tokens.
     pub renew: bool,
-    /// Overwrites what is there, the authority and the tokens as well.
+    /// Overwrites existing files, including the CA and the tokens.
     pub force: bool,
-    /// Seconds since 1970, from which the dates follow.
+    /// The current time in seconds since 1970, from which validity is computed.
     pub now: u64,
 }
 
-/// One file to write.
 struct Out {
     path: PathBuf,
     text: String,
     secret: bool,
 }
 
-/// One certificate to make.
 struct Leaf {
     file: String,
     name: PeerName,
@@ -210,7 +208,7 @@ fn tokens(certs: &Certs) -> Result<Vec<Out>> {
             .secure_random
             .fill(&mut random)
             .map_err(|_| Error::runtime("certs-random", "the system gives no random bytes"))?;
-        // The prefix lets tools that look for leaked secrets know one.
+        // The prefix lets secret scanners recognize a token.
         let token = format!("cnvr_{}", hex(&random));
         lines.push_str(&format!("{access} {access} {}\n", hash_token(&token)));
         let path = certs.out.join(format!("{access}.token"));
@@ -231,12 +229,12 @@ fn refuse_overwriting(files: &[Out]) -> Result<()> {
     }
 }
 
-/// Writes beside and renames, so that a process which watches the file never sees half of it.
+/// Writes a temporary file and renames it, so that a watcher never sees a partial file.
 fn write(file: &Out) -> std::io::Result<()> {
     let mut name = file.path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
     let beside = file.path.with_file_name(name);
-    // A rest of an earlier try could have another mode.
+    // A leftover from an earlier attempt could have different permissions.
     match fs::remove_file(&beside) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(e),
         _ => {}

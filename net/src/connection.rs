@@ -1,4 +1,4 @@
-//! One connection, plain or TLS, and who is at its other end.
+//! A plain or TLS connection, with the peer's identity.
 
 use std::future::Future;
 use std::io;
@@ -16,12 +16,12 @@ use crate::limits::{FIRST_BYTES_TIMEOUT, TLS_READ};
 use crate::peer::PeerName;
 use crate::port::Wire;
 
-/// Who is at the other end. tonic puts it into the extensions of every request.
+/// The peer of a connection. tonic adds it to the extensions of every request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerInfo {
     /// Address of the other end.
     pub address: SocketAddr,
-    /// Name in its certificate, checked against the authority; none without TLS or without a certificate.
+    /// The name in its certificate, verified against the CA; `None` without TLS or without a certificate.
     pub name: Option<PeerName>,
     /// Whether the connection is TLS.
     pub tls: bool,
@@ -31,19 +31,20 @@ pub struct PeerInfo {
 pub struct Connection {
     io: Io,
     info: PeerInfo,
-    /// What the caller has to say first; nothing at the end that called.
+    /// The first bytes required of a client; `None` on the client side.
     first_bytes: Option<FirstBytes>,
-    /// The listener's place, free again when the connection ends.
+    /// The listener's connection slot, released on drop.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
-/// The first bytes of a caller. HTTP/2 waits for them without an end, and looks for signs of life only behind them.
+/// A timeout for a client's first bytes. HTTP/2 would wait for them forever, and starts keep-alives only
+/// afterwards.
 struct FirstBytes {
     missing: usize,
     until: Pin<Box<Sleep>>,
 }
 
-/// What a client of HTTP/2 says before all else.
+/// Length of the HTTP/2 client preface.
 const PREFACE: usize = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len();
 
 enum Io {
@@ -51,10 +52,10 @@ enum Io {
     Tls(Box<TlsStream<Buffered>>),
 }
 
-/// What is under TLS. rustls reads 4 KiB at a time; without a buffer each of them would be a system call.
+/// The stream under TLS. rustls reads 4 KiB at a time, so without a buffer each read would be a system call.
 pub(crate) type Buffered = BufReader<Wire>;
 
-/// A connection that is about to become one with TLS.
+/// Buffers a stream before the TLS handshake.
 pub(crate) fn buffered(stream: Wire) -> Buffered {
     BufReader::with_capacity(TLS_READ, stream)
 }
@@ -70,15 +71,15 @@ impl Connection {
         Self { io: Io::Tls(Box::new(stream)), info, first_bytes: None, _slot: None }
     }
 
-    /// The connection of a caller who has a place at a listener, and gives it back where nothing comes. `h2`: only HTTP/2 is spoken
-    /// there.
+    /// Attaches a listener slot, which is released if the client sends nothing. `h2` means that the port
+    /// serves only HTTP/2.
     pub(crate) fn accepted(self, slot: OwnedSemaphorePermit, h2: bool) -> Self {
         let missing = if h2 || self.is_h2() { PREFACE } else { 1 };
         let first_bytes = FirstBytes { missing, until: Box::pin(sleep(FIRST_BYTES_TIMEOUT)) };
         Self { first_bytes: Some(first_bytes), _slot: Some(slot), ..self }
     }
 
-    /// Whether both sides have agreed on HTTP/2.
+    /// Whether HTTP/2 was negotiated.
     pub(crate) fn is_h2(&self) -> bool {
         match &self.io {
             Io::Plain(_) => false,
@@ -86,7 +87,7 @@ impl Connection {
         }
     }
 
-    /// Who is at the other end.
+    /// The peer.
     pub fn info(&self) -> &PeerInfo {
         &self.info
     }

@@ -1,4 +1,4 @@
-//! Connections to other processes: the newest identity for each, and nobody believed for another.
+//! Outgoing connections, each using the newest certificate and verifying the peer's identity.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::peer::{PeerName, Role};
 use crate::port::Wire;
 use crate::tls::Tls;
 
-/// Who has to be at the other end.
+/// The required identity of the peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expect {
-    /// Any process of this role: a sidecar never passes for a router.
+    /// Any process with this role, so that a sidecar cannot impersonate a router.
     Role(Role),
     /// This process and no other.
     Name(PeerName),
@@ -35,7 +35,7 @@ pub enum Traffic {
     Data,
 }
 
-/// What is spoken over TLS: both sides agree on it in the handshake.
+/// The application protocol, negotiated in the TLS handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     /// HTTP/1.1.
@@ -70,19 +70,20 @@ impl Dialer {
         self.tls.is_some()
     }
 
-    /// A channel to `host:port` that connects when it is used, and again after it broke. Calls fail with `UNAVAILABLE` while
-    /// it cannot.
+    /// A lazy channel to `host:port` that reconnects automatically. Calls fail with `UNAVAILABLE` while it
+    /// cannot connect.
     ///
     /// # Errors
-    /// `BadInput` if the address is none.
+    /// `BadInput` if the address is invalid.
     pub fn channel(&self, address: &str, expect: Expect, traffic: Traffic) -> Result<Channel> {
         Ok(endpoint(address, traffic)?.connect_with_connector_lazy(self.connector(expect)))
     }
 
-    /// As [`Self::channel`], but connected when it returns.
+    /// Like [`Self::channel`], but connects before it returns.
     ///
     /// # Errors
-    /// `BadInput` if the address is none, or another process than expected is there; `Unavailable` if nobody is.
+    /// `BadInput` if the address is invalid or the peer is not the expected one; `Unavailable` if it is
+    /// unreachable.
     pub async fn connect(&self, address: &str, expect: Expect, traffic: Traffic) -> Result<Channel> {
         let endpoint = endpoint(address, traffic)?;
         endpoint.connect_with_connector(self.connector(expect)).await.map_err(|error| {
@@ -138,7 +139,7 @@ impl Dialer {
     }
 }
 
-/// The handshake, and whether the right process is there.
+/// Performs the TLS handshake and verifies the peer's identity.
 async fn handshake(
     tls: &Tls,
     host: &str,
@@ -183,7 +184,7 @@ pub fn check_address(address: &str) -> Result<()> {
     uri(address).map(drop)
 }
 
-/// `host:port` in the form that tonic wants. TLS is not tonic's matter, so the scheme is always the plain one.
+/// Converts `host:port` to a URI for tonic. TLS is handled outside tonic, so the scheme is always plain.
 fn uri(address: &str) -> Result<Uri> {
     let uri = format!("http://{address}").parse::<Uri>().map_err(|e| no_address(address).because(e))?;
     parts(&uri).map_err(|_| no_address(address))?;
@@ -207,7 +208,7 @@ fn no_address(address: &str) -> Error {
         .help("write host:port, as 127.0.0.1:7070, [::1]:7070 or router-1.example:7070")
 }
 
-/// Our own error among the causes of tonic's, which would say it once for each of its layers.
+/// Finds our own error among the causes of tonic's, which would repeat it once per layer.
 fn ours(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
     let mut causes = std::iter::successors(Some(error), |e| e.source());
     let found = causes.find_map(|e| e.downcast_ref::<Error>())?;

@@ -1,4 +1,4 @@
-//! The refusal to listen where strangers can reach an open port.
+//! Refuses to open an unauthenticated port to the network.
 
 use std::net::SocketAddr;
 
@@ -6,23 +6,23 @@ use conveyor_model::{Error, Result};
 
 use crate::listener::Callers;
 
-/// What is to listen, where, and how it is guarded.
+/// A listening port and its protection.
 #[derive(Debug, Clone, Copy)]
 pub struct Exposure<'a> {
-    /// What listens, as a person knows it: `REST`, `the metrics`.
+    /// The service's display name: `REST`, `the metrics`.
     pub what: &'a str,
-    /// Where.
+    /// The address to bind.
     pub address: SocketAddr,
-    /// Who is to call.
+    /// The expected clients.
     pub callers: Callers,
-    /// Whether there are tokens to ask callers for.
+    /// Whether token authentication is configured.
     pub tokens: bool,
     /// Whether the settings say `insecure`.
     pub insecure: bool,
 }
 
-/// Loopback is always allowed; any other address only with TLS and, unless every caller has a certificate, tokens; or when
-/// the settings say `insecure` by name.
+/// Loopback is always allowed. Any other address requires TLS and, unless every client has a certificate,
+/// tokens; or an explicit `insecure` setting.
 ///
 /// # Errors
 /// `BadInput` (`listen-exposed`) otherwise.

@@ -1,4 +1,4 @@
-//! Who may do what: certificates open the cluster's own services, tokens those for people and tools.
+//! Authorization: certificates grant access to cluster-internal services, tokens to user-facing ones.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,21 +11,21 @@ use crate::connection::PeerInfo;
 use crate::peer::{PeerName, Role};
 use crate::tokens::{Access, Tokens};
 
-/// Who calls, as the log names them, and what they may do.
+/// An authenticated caller: its name for the log, and its permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
-    /// The token's name; `local` where no tokens are asked for.
+    /// The token's name; `local` if tokens are not required.
     pub name: String,
-    /// What they may do.
+    /// Its permissions.
     pub access: Access,
 }
 
-/// Why a caller may not.
+/// Why access is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Denied {
-    /// Nobody knows who it is: HTTP 401, gRPC UNAUTHENTICATED.
+    /// The caller is not authenticated: HTTP 401, gRPC UNAUTHENTICATED.
     Unauthenticated(&'static str),
-    /// It is known, and may not: HTTP 403, gRPC PERMISSION_DENIED.
+    /// The caller lacks permission: HTTP 403, gRPC PERMISSION_DENIED.
     Forbidden(String),
 }
 
@@ -64,7 +64,7 @@ impl From<Denied> for Error {
     }
 }
 
-/// Decides who may call. Cheap to clone.
+/// Authenticates and authorizes callers. Cheap to clone.
 #[derive(Clone)]
 pub struct Guard {
     tls: bool,
@@ -72,22 +72,22 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// `tls`: whether the cluster's processes have certificates. Without it, or without tokens, what they guard is open,
-    /// which [`crate::check_exposure`] allows on loopback only.
+    /// `tls` says whether the cluster's processes have certificates. Without certificates or tokens the
+    /// services that they protect are open, which [`crate::check_exposure`] allows only on loopback.
     pub fn new(tls: bool, tokens: Option<Arc<Tokens>>) -> Self {
         Self { tls, tokens }
     }
 
-    /// Whether callers are asked for tokens.
+    /// Whether tokens are required.
     pub fn has_tokens(&self) -> bool {
         self.tokens.is_some()
     }
 
-    /// For the services between processes: the caller's certificate must have one of the roles. A token does not help.
-    /// The caller's name, where there is TLS.
+    /// Authorizes an internal call: the caller's certificate must have one of `roles`; a token is not enough.
+    /// Returns the caller's name if TLS is in use.
     ///
     /// # Errors
-    /// Without a certificate, or with one of another role.
+    /// If there is no certificate, or it has another role.
     pub fn peer(&self, info: Option<&PeerInfo>, roles: &[Role]) -> Result<Option<PeerName>, Denied> {
         if !self.tls {
             return Ok(None);
@@ -109,11 +109,11 @@ impl Guard {
         self.peer(extensions.get::<PeerInfo>(), roles)
     }
 
-    /// For what people and tools do: `header` is the request's `authorization`, `Bearer <token>`. A certificate does not
-    /// help: it says which process it is, not what a person may do.
+    /// Authorizes a user or tool. `header` is the request's `authorization`, `Bearer <token>`. A certificate
+    /// is not enough: it identifies a process, not a user's permissions.
     ///
     /// # Errors
-    /// Without a known token, or with one that allows less.
+    /// If the token is unknown or lacks the permission.
     pub fn user(&self, header: Option<&str>, needed: Access) -> Result<Principal, Denied> {
         let Some(tokens) = &self.tokens else {
             return Ok(Principal { name: "local".into(), access: Access::Admin });

@@ -1,4 +1,4 @@
-//! HTTP/1.1 and HTTP/2 for people and tools: the connections of a [`Listener`] under the table's limits.
+//! Serves HTTP/1.1 and HTTP/2 on a [`Listener`], with the standard limits.
 
 use std::convert::Infallible;
 use std::error::Error as StdError;
@@ -23,13 +23,13 @@ use crate::limits::{
 };
 use crate::listener::Listener;
 
-/// Time for requests under way to end after the server was told to stop.
+/// Grace period for in-flight requests at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
 
 type BoxError = Box<dyn StdError + Send + Sync>;
 
-/// Serves until `stop`, then lets requests under way end, for five seconds at most. Each request has the caller's
-/// [`crate::PeerInfo`] among its extensions. HTTP/2 is spoken where TLS has agreed on it, HTTP/1.1 otherwise.
+/// Serves until `stop`, then gives in-flight requests up to five seconds. Each request has the caller's
+/// [`crate::PeerInfo`] in its extensions. Uses HTTP/2 if TLS negotiated it, and HTTP/1.1 otherwise.
 pub async fn serve_http<S, B>(mut listener: Listener, service: S, stop: CancellationToken)
 where
     S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
@@ -118,7 +118,7 @@ where
     drive_connection(connection, |c| c.graceful_shutdown(), stop).await
 }
 
-/// Serves a connection. When it is old it takes no new requests, and when the server stops those under way have a little time.
+/// Serves a connection. It takes no new requests past its maximum age, and gets a grace period at shutdown.
 async fn drive_connection<C>(
     connection: C,
     no_more: fn(Pin<&mut C>),

@@ -1,6 +1,7 @@
-//! What a process says of its pipelines: the last lines of its log, for people who ask from elsewhere.
+//! A ring buffer of a process's recent log lines, for remote queries.
 //!
-//! Bounded in lines and in bytes a line; the oldest goes first. What has to be kept is in the process's own log.
+//! Bounded in lines and in bytes per line; the oldest line is dropped first. It does not replace the
+//! process's log.
 
 use std::collections::VecDeque;
 
@@ -25,7 +26,7 @@ pub struct Line {
     pub pipeline: Option<String>,
     /// Name of the node in the plan, if it is about one.
     pub step: Option<String>,
-    /// What it says.
+    /// The message.
     pub text: String,
 }
 
@@ -40,7 +41,7 @@ struct Ring {
 }
 
 impl Journal {
-    /// Notes a line; its number is given here, and its text is cut to [`LINE_BYTES`].
+    /// Appends a line, assigning its number and truncating its text to [`LINE_BYTES`].
     pub fn note(&self, mut line: Line) {
         let end = (0..=line.text.len().min(LINE_BYTES)).rev().find(|&at| line.text.is_char_boundary(at));
         line.text.truncate(end.unwrap_or(0));
@@ -53,13 +54,13 @@ impl Journal {
         ring.lines.push_back(line);
     }
 
-    /// The first lines after this number, at most so many, that `wanted` picks.
+    /// Up to `most` lines after `number` that match `wanted`.
     pub fn after(&self, number: u64, most: usize, wanted: impl Fn(&Line) -> bool) -> Vec<Line> {
         let ring = self.0.lock();
         ring.lines.iter().filter(|l| l.number > number && wanted(l)).take(most).cloned().collect()
     }
 
-    /// The last lines, at most so many, that `wanted` picks, oldest first.
+    /// The last `most` lines that match `wanted`, oldest first.
     pub fn last(&self, most: usize, wanted: impl Fn(&Line) -> bool) -> Vec<Line> {
         let ring = self.0.lock();
         let mut found: Vec<Line> =

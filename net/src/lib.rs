@@ -1,8 +1,8 @@
-//! How the processes of a cluster listen to and reach each other: TLS that can be rotated, tokens, limits.
+//! Networking between a cluster's processes: TLS with certificate rotation, tokens and limits.
 //!
-//! A process loads one [`Tls`] and one [`Tokens`], keeps both fresh with [`watch`], listens with [`Listener`] and reaches
-//! others with [`Dialer`]. Who may do what is asked of [`Guard`]. With TLS off everything is plain TCP, which
-//! [`check_exposure`] allows on loopback only, unless the settings say otherwise by name.
+//! A process loads one [`Tls`] and one [`Tokens`], reloads them with [`watch`], listens with [`Listener`] and
+//! connects with [`Dialer`]. [`Guard`] authorizes callers. Without TLS everything is plain TCP, which
+//! [`check_exposure`] allows only on loopback unless the settings explicitly say otherwise.
 
 mod authority;
 mod connection;

@@ -1,6 +1,6 @@
-//! Every limit of every server and client in one table, and the builders that apply them.
+//! All server and client limits in one place, and the builders that apply them.
 //!
-//! Nothing outside decides how much memory, how many tasks or how long a process spends on it.
+//! They keep remote peers from controlling how much memory, how many tasks or how much time a process spends.
 
 use std::time::Duration;
 
@@ -8,66 +8,67 @@ use tonic::transport::{Endpoint, Server};
 
 use crate::dialer::Traffic;
 
-/// Longest message of control: plans and manifests travel as references, snapshots in parts. Bytes.
+/// Maximum control message size in bytes. Plans and manifests travel as references, snapshots in chunks.
 pub const MAX_CONTROL_MESSAGE: usize = 16 << 20;
-/// Longest message with rows: half of the largest window of an edge, and room for its headers. Bytes.
+/// Maximum data message size in bytes: half the largest edge window, plus headers.
 pub const MAX_DATA_MESSAGE: usize = (32 << 20) + (1 << 20);
-/// Longest body of a REST request: a manifest document has 1 MiB at most, and an `apply` several of them. Bytes.
+/// Maximum REST body size in bytes. A manifest document is at most 1 MiB, and an `apply` may send several.
 pub const MAX_REST_BODY: usize = 4 << 20;
-/// Longest backup of a cluster's control state that is restored: some ten thousand pipelines. Bytes.
+/// Maximum size of a backup to restore, in bytes: tens of thousands of pipelines.
 pub const MAX_BACKUP: usize = 64 << 20;
-/// Longest list of headers of one request, as HTTP/2 counts them. Bytes.
+/// Maximum size of a request's header list in bytes, as HTTP/2 counts it.
 pub const MAX_HEADER_LIST: u32 = 16 << 10;
-/// Headers of one HTTP/1 request.
+/// Maximum headers in an HTTP/1 request.
 pub const MAX_HEADERS: usize = 64;
-/// Longest bearer token. Bytes.
+/// Maximum bearer token length in bytes.
 pub const MAX_TOKEN: usize = 512;
-/// Streams of one connection of control at a time.
+/// Maximum concurrent streams on a control connection.
 pub const MAX_STREAMS: u32 = 1024;
-/// The same of one connection with rows: each channel from one sidecar to another takes one, and one more has to wait.
+/// Maximum concurrent streams on a data connection. Each channel to the peer takes one; more must wait.
 pub const MAX_DATA_STREAMS: u32 = 4096;
-/// The same of an HTTP/2 connection to REST.
+/// Maximum concurrent streams on an HTTP/2 REST connection.
 pub const MAX_REST_STREAMS: u32 = 64;
-/// Streams that the caller reset before they were looked at, until the connection is closed ("rapid reset").
+/// Streams that a client may reset before they are accepted, until the connection is closed ("rapid reset").
 pub const MAX_PENDING_RESETS: usize = 20;
-/// Streams that were reset because of the caller's mistakes, until the connection is closed ("made you reset").
+/// Streams that may be reset for client errors, until the connection is closed ("made you reset").
 pub const MAX_ERROR_RESETS: usize = 64;
-/// Connections of one listener; one more is closed at once.
+/// Maximum connections per listener; further ones are closed immediately.
 pub const MAX_CONNECTIONS: usize = 1024;
-/// So many of them are for callers with a certificate alone: whoever has none cannot keep the cluster's processes from each other.
+/// Connections reserved for clients with a certificate, so that others cannot lock out the cluster's
+/// processes.
 pub const CERTIFIED_CONNECTIONS: usize = 256;
-/// TLS handshakes of one listener at a time; more wait in the kernel's queue.
+/// Maximum concurrent TLS handshakes per listener; more wait in the kernel's queue.
 pub const MAX_HANDSHAKES: usize = 64;
-/// Most that is read at once from a connection with TLS: four records. Each connection keeps so much. Bytes.
+/// Read buffer size of each TLS connection in bytes: four records.
 pub const TLS_READ: usize = 64 << 10;
 /// Time for a TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time until a caller begins to speak: for all of HTTP/2's preface, or the first byte of HTTP/1.
+/// Timeout for a client's first bytes: the whole HTTP/2 preface, or the first byte of HTTP/1.
 pub const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time to reach another process, with name look-up and handshake.
+/// Connect timeout, including name resolution and handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for the headers of an HTTP/1 request.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time in which a REST request is answered.
+/// Timeout for handling a REST request.
 pub const REST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time without a byte after which the other side is asked whether it lives, and again until it is given up.
+/// Idle time before a keep-alive ping, and the timeout for its response.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// After this a connection takes no new calls and ends with its last, so that an old certificate is not used for ever.
+/// Age at which a connection stops taking new calls, so that an old certificate is not used forever.
 pub const MAX_CONNECTION_AGE: Duration = Duration::from_secs(3600);
 /// Largest file with a certificate or a key. Bytes.
 pub const MAX_IDENTITY_FILE: u64 = 1 << 20;
 /// Largest file of tokens. Bytes.
 pub const MAX_TOKEN_FILE: u64 = 1 << 20;
 
-/// HTTP/2 window of one stream with rows: the credits of the edge are to be the brake, not this. Bytes.
+/// HTTP/2 window of a data stream in bytes: large, so that backpressure comes from edge credits instead.
 pub const DATA_STREAM_WINDOW: u32 = 16 << 20;
-/// HTTP/2 window of one connection with rows: a stream that is not read must not stop the others. Bytes.
+/// HTTP/2 window of a data connection in bytes: large, so that one unread stream cannot block the others.
 pub const DATA_CONNECTION_WINDOW: u32 = 1 << 30;
-/// Longest HTTP/2 frame with rows. Bytes.
+/// Maximum HTTP/2 frame size for data, in bytes.
 pub const DATA_FRAME: u32 = 1 << 20;
-/// HTTP/2 window of one stream of control. Bytes.
+/// HTTP/2 window of a control stream, in bytes.
 pub const CONTROL_STREAM_WINDOW: u32 = 1 << 20;
-/// HTTP/2 window of one connection of control. Bytes.
+/// HTTP/2 window of a control connection, in bytes.
 pub const CONTROL_CONNECTION_WINDOW: u32 = 4 << 20;
 
 /// A gRPC server with all limits. Message sizes are set on each service.

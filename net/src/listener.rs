@@ -1,6 +1,7 @@
-//! A port that yields connections whose other end is known, with the newest identity for each.
+//! Accepts connections and identifies their peers, always using the newest certificate.
 //!
-//! tonic's own accept loop takes one certificate for the life of the process; this one asks [`Tls`] each time.
+//! tonic's accept loop keeps one certificate for the life of the process; this one asks [`Tls`] for each
+//! connection.
 
 use std::future::Future;
 use std::io;
@@ -25,17 +26,17 @@ use crate::peer::PeerName;
 use crate::port::{Port, Wire};
 use crate::tls::Tls;
 
-/// Pause after a connection could not be taken (no file descriptors left, for one): the next try would fail as well.
+/// Delay after a failed accept (out of file descriptors, say), since an immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Who calls at a port.
+/// The kinds of client that a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Callers {
-    /// Processes of the cluster alone, over gRPC: no connection without a certificate.
+    /// Only cluster processes, over gRPC. A client certificate is required.
     Peers,
-    /// Processes of the cluster and others, over gRPC: a certificate that is shown is checked, others need a token.
+    /// Any client, over gRPC. A certificate is verified if presented; others need a token.
     Grpc,
-    /// Anybody over HTTP/1.1 or HTTP/2: a certificate that is shown is checked, others need a token.
+    /// Any client, over HTTP/1.1 or HTTP/2. A certificate is verified if presented; others need a token.
     Rest,
 }
 
@@ -49,13 +50,13 @@ pub struct Listener {
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-/// Room for connections.
+/// Connection slots.
 struct Slots {
-    /// For anybody.
+    /// For any client.
     open: Arc<Semaphore>,
     /// For callers with a certificate.
     certified: Arc<Semaphore>,
-    /// Whether somebody was turned away since the last one who was not.
+    /// Whether a connection was rejected since the last accepted one.
     full: bool,
 }
 
@@ -68,7 +69,7 @@ impl Slots {
         }
     }
 
-    /// A place, if there is one for such a caller.
+    /// Takes a slot, if one is free for this kind of client.
     fn take(&mut self, certified: bool, address: SocketAddr) -> Option<OwnedSemaphorePermit> {
         let slot = |of: &Arc<Semaphore>| of.clone().try_acquire_owned().ok();
         let kept = if certified { slot(&self.certified) } else { None };
@@ -82,7 +83,7 @@ impl Slots {
         taken
     }
 
-    /// Whether anybody could have a place.
+    /// Whether any slot is free.
     fn any_free(&self) -> bool {
         self.open.available_permits() + self.certified.available_permits() > 0
     }
@@ -124,13 +125,13 @@ impl Listener {
             .map_err(|e| Error::runtime("listen-address", "the listener has no address").because(e))
     }
 
-    /// Other numbers of connections than the table's, for tests.
+    /// Overrides the connection limits, for tests.
     #[cfg(test)]
     pub(crate) fn set_slots(&mut self, open: usize, certified: usize) {
         self.slots = Slots::new(open, certified);
     }
 
-    /// The next connection, after its handshake. Cancel-safe: what is under way goes on at the next call.
+    /// The next connection, after its handshake. Cancel-safe: pending handshakes continue at the next call.
     pub async fn accept(&mut self) -> Connection {
         std::future::poll_fn(|cx| self.poll_accept(cx)).await
     }
@@ -178,7 +179,7 @@ impl Listener {
         }
         let Some(tls) = &self.tls else { return self.admit(Connection::plain(stream, address)) };
         if !self.slots.any_free() {
-            // Says so.
+            // Logs the rejection.
             return self.slots.take(false, address).and(None);
         }
         match tls.server(self.callers) {
@@ -190,8 +191,8 @@ impl Listener {
         None
     }
 
-    /// The connection, if there is a place for it. Who has a certificate is known only behind the handshake; where there is no TLS nobody
-    /// has one.
+    /// Admits the connection if a slot is free. Whether it has a certificate is known only after the
+    /// handshake, and without TLS none has.
     fn admit(&mut self, connection: Connection) -> Option<Connection> {
         let info = connection.info();
         let slot = self.slots.take(info.name.is_some() || !info.tls, info.address)?;
@@ -207,7 +208,7 @@ impl Stream for Listener {
     }
 }
 
-/// The handshake of one connection; none if it fails, which costs the listener nothing.
+/// Performs one handshake; `None` if it fails, which does not affect the listener.
 async fn handshake(stream: Wire, address: SocketAddr, config: Arc<ServerConfig>) -> Option<Connection> {
     let stream = match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(buffered(stream))).await {
         Ok(Ok(stream)) => stream,

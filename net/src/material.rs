@@ -1,4 +1,4 @@
-//! Certificates and keys as they lie in files, read and checked: what is wrong is said with the file's name.
+//! Reads and validates certificate and key files. Errors name the file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use sha2::{Digest, Sha256};
 use crate::limits::MAX_IDENTITY_FILE;
 use crate::peer::PeerName;
 
-/// Code of the error for a certificate that holds at another time.
+/// The error code for a certificate outside its validity period.
 pub(crate) const OUTSIDE_VALIDITY: &str = "tls-expired";
 
-/// Where a process finds its identity, and whom it believes. All files are PEM.
+/// The PEM files with a process's identity and its trusted CAs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// Certificates of the authorities that are believed; two of them while one replaces the other.
+    /// The trusted CA certificates; two during a CA rotation.
     pub ca: PathBuf,
-    /// This process's certificate, followed by those between it and the authority.
+    /// This process's certificate, followed by any intermediates.
     pub cert: PathBuf,
     /// The private key of the certificate.
     pub key: PathBuf,
 }
 
-/// The bytes of the files, before anybody has looked at them.
+/// The unparsed file contents.
 pub(crate) struct Files {
     ca: Vec<u8>,
     identity: Option<(Vec<u8>, Vec<u8>)>,
@@ -41,25 +41,24 @@ pub(crate) struct Paths {
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// What the files say.
+/// The parsed file contents.
 pub(crate) struct Material {
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) identity: Option<Identity>,
 }
 
-/// Who this process is.
+/// This process's identity.
 pub(crate) struct Identity {
     pub(crate) name: PeerName,
     pub(crate) key: Arc<CertifiedKey>,
 }
 
-/// The one source of cryptography: named, because a process-wide default would depend on who comes first.
+/// The crypto provider, set explicitly because the process-wide default depends on initialization order.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
 impl Files {
-    /// Reads all files.
     pub(crate) fn read(paths: &Paths) -> Result<Self> {
         let identity = match &paths.identity {
             Some((cert, key)) => Some((read(cert, "certificate")?, read(key, "private key")?)),
@@ -81,10 +80,10 @@ impl Files {
 }
 
 impl Material {
-    /// Reads certificates and key out of the bytes, and checks that they belong together and hold `now`, in seconds since 1970.
+    /// Parses certificates and key, and checks that they match and are valid at `now` (Unix seconds).
     ///
     /// # Errors
-    /// `BadInput`; with the code [`OUTSIDE_VALIDITY`] where the same bytes may be good at another time.
+    /// `BadInput`, with the code [`OUTSIDE_VALIDITY`] if the same files could be valid at another time.
     pub(crate) fn parse(files: &Files, paths: &Paths, now: i64) -> Result<Self> {
         let roots = Arc::new(roots(&files.ca, &paths.ca)?);
         let identity = match (&files.identity, &paths.identity) {
@@ -124,7 +123,7 @@ impl Identity {
                 .help(format!("take the key that was made together with {}", cert_path.display())));
             }
         }
-        // Last: only what is good in all else becomes good by waiting.
+        // Checked last, so that this error implies that everything else is valid.
         check_dates(&key.cert[0], cert_path, now)?;
         Ok(Self { name, key: Arc::new(key) })
     }

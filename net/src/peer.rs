@@ -1,4 +1,4 @@
-//! Who a process is: the name in its certificate, `conveyor://<role>/<id>`.
+//! A process's identity: the name in its certificate, `conveyor://<role>/<id>`.
 
 use std::fmt;
 
@@ -12,14 +12,14 @@ const SCHEME: &str = "conveyor://";
 /// Longest id, in bytes.
 const MAX_ID: usize = 128;
 
-/// What a process is for.
+/// A process's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// A member of the control plane.
     Router,
     /// A member of the data plane.
     Sidecar,
-    /// Somebody outside: `conveyorctl`, an Arrow Flight client, a scraper.
+    /// An external client: `conveyorctl`, an Arrow Flight client or a metrics scraper.
     Client,
 }
 
@@ -39,7 +39,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// Role and id as a certificate has them: the URI `conveyor://router/1` among its alternative names.
+/// A role and id, as in a certificate's subject alternative name: `conveyor://router/1`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PeerName {
     role: Role,
@@ -64,7 +64,7 @@ impl PeerName {
         Ok(Self { role, id })
     }
 
-    /// What the process is for.
+    /// The process's role.
     pub fn role(&self) -> Role {
         self.role
     }
@@ -92,10 +92,11 @@ impl PeerName {
         }
     }
 
-    /// The name in a certificate. Whether the certificate is to be believed is not asked here.
+    /// Extracts the name from a certificate, without verifying the certificate.
     ///
     /// # Errors
-    /// `BadInput` if it is no certificate, or has no such name, or more than one: whoever holds two names could choose.
+    /// `BadInput` if it is not a certificate or does not have exactly one such name: with two, its holder
+    /// could choose.
     pub fn of_certificate(certificate: &CertificateDer<'_>) -> Result<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
             .map_err(|e| Error::bad_input("peer-certificate", "the certificate cannot be read").because(e))?;

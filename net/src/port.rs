@@ -1,4 +1,4 @@
-//! A bound port and what comes in at it: the machine's, or a simulated one.
+//! Listening sockets and streams, real or simulated.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +13,6 @@ use crate::limits::KEEP_ALIVE;
 #[cfg(feature = "simulation")]
 use crate::simulation;
 
-/// A bound port.
 pub(crate) enum Port {
     /// Of the machine.
     System(TcpListener),
@@ -22,7 +21,7 @@ pub(crate) enum Port {
     Simulated(Box<dyn simulation::Accept>),
 }
 
-/// Bytes to and from another process, not yet known who it is.
+/// An unauthenticated byte stream to another process.
 pub(crate) enum Wire {
     /// Of the machine.
     System(TcpStream),
@@ -76,7 +75,7 @@ impl Wire {
         Ok((Self::System(stream), address))
     }
 
-    /// Small writes go at once, and a machine that is gone is noticed also where nobody writes.
+    /// Disables Nagle's algorithm, and enables TCP keep-alive to detect dead peers on idle connections.
     pub(crate) fn prepare(&self) -> io::Result<()> {
         match self {
             Self::System(stream) => {
@@ -91,7 +90,7 @@ impl Wire {
     }
 }
 
-/// Calls a method of the stream that it is.
+/// Delegates a method to the underlying stream.
 macro_rules! inner {
     ($self:expr, $io:ident => $call:expr) => {
         match $self.get_mut() {

@@ -1,6 +1,6 @@
-//! Files that change while the process runs: looked at every second, taken when they are good.
+//! Hot reloading: files are polled every second and applied if they are valid.
 //!
-//! Contents are compared, not times: a mounted secret is exchanged by moving a link, and copies keep times.
+//! Contents are compared, not times, since mounted secrets are swapped by symlink and copies keep times.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,27 +9,27 @@ use conveyor_model::Result;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-/// Time between two looks at the files.
+/// The polling interval.
 pub const RELOAD_PERIOD: Duration = Duration::from_secs(1);
 
-/// Something made from files that can be made again: [`crate::Tls`], [`crate::Tokens`].
+/// Something that can be reloaded from files: [`crate::Tls`], [`crate::Tokens`].
 pub trait Reload: Send + Sync + 'static {
     /// What it is, for the log.
     fn what(&self) -> &'static str;
 
-    /// Reads the files; true if they changed and are now in use. Reads small files, so it may block shortly.
+    /// Rereads the files; returns true if they changed and are now in use. May block briefly.
     ///
     /// # Errors
-    /// If the files changed and are no good, once for each content; or cannot be read, or are not good yet, each time. What was in use
-    /// stays so.
+    /// If the new content is invalid (reported once per content), or is unreadable or not yet valid (reported
+    /// each time). The previous version stays in use.
     fn reload(&self) -> Result<bool>;
 }
 
-/// Looks at the files of all until `stop`. To be spawned on the process's task tracker.
+/// Polls the files of `all` until `stop`. Spawn it on the process's task tracker.
 pub async fn watch(all: Vec<Arc<dyn Reload>>, period: Duration, stop: CancellationToken) {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // What was said last of each, so that a file that stays away is not in the log every second.
+    // The last error logged for each, so that a missing file is not logged every second.
     let mut said: Vec<Option<String>> = vec![None; all.len()];
     loop {
         // Both are cancel-safe: a tick that was not taken comes again.

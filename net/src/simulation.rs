@@ -9,12 +9,12 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Two ways of bytes.
+/// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// A stream and who is at its other end.
+/// A stream and its peer's address.
 pub type Connected = (Box<dyn Stream>, SocketAddr);
 
 /// A port that was bound.
@@ -25,7 +25,7 @@ pub trait Accept: Send {
     fn local_address(&self) -> SocketAddr;
 }
 
-/// The network, as the process that asks sees it.
+/// The network, as seen by the calling process.
 pub trait Network: Send + Sync {
     /// Binds a port.
     fn bind(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Accept>>>;
@@ -37,7 +37,7 @@ thread_local! {
     static NETWORK: RefCell<Option<Arc<dyn Network>>> = const { RefCell::new(None) };
 }
 
-/// From here on this thread has this network and no other.
+/// Replaces the current thread's network with this one.
 pub fn install(network: Arc<dyn Network>) {
     NETWORK.set(Some(network));
 }

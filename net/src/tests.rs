@@ -1,4 +1,4 @@
-//! The processes of a small cluster against each other, over loopback, with certificates made for the test.
+//! Tests of a small cluster's connections over loopback, with generated certificates.
 
 mod certs;
 mod files;
@@ -71,7 +71,7 @@ fn tls(folder: &Path, name: &str) -> Arc<Tls> {
     Arc::new(Tls::load(&settings(folder, name)).unwrap())
 }
 
-/// Makes leaf certificates anew, as if it were `now`.
+/// Reissues the leaf certificates as of `now`.
 fn renew(folder: &Path, now: u64) -> Vec<PathBuf> {
     write_certs(&Certs { renew: true, now, ..certs(folder) }).unwrap()
 }
@@ -144,7 +144,7 @@ async fn ask(channel: &mut Channel) -> Result<String, tonic::transport::Error> {
     Ok(answer.headers()["who"].to_str().unwrap().to_owned())
 }
 
-/// A TLS client that trusts whatever it reads and shows what it is told to, expired or not.
+/// A TLS client that trusts the given CA and presents the given certificate, even if expired.
 fn raw_client(ca: &Path, identity: Option<(&Path, &str)>) -> ClientConfig {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca.join("ca.crt")).unwrap()).unwrap();
@@ -162,7 +162,7 @@ fn raw_client(ca: &Path, identity: Option<(&Path, &str)>) -> ClientConfig {
     }
 }
 
-/// A connection behind its handshake.
+/// A connection after its handshake.
 async fn shaken(address: SocketAddr, config: ClientConfig) -> std::io::Result<TlsStream<TcpStream>> {
     let stream = TcpStream::connect(address).await?;
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));

@@ -1,4 +1,4 @@
-//! The identity of this process, ready for use, and exchanged while connections go on.
+//! This process's TLS configuration, which can be reloaded without dropping connections.
 
 use std::sync::Arc;
 
@@ -21,12 +21,12 @@ use crate::reload::Reload;
 pub struct Tls {
     paths: Paths,
     current: ArcSwap<Configs>,
-    /// What was read last, good or bad for ever, so that a broken file is reported once.
+    /// Hash of the last content that was valid or permanently invalid, to report a broken file once.
     seen: Mutex<[u8; 32]>,
     now: Now,
 }
 
-/// Tells the time, in seconds since 1970.
+/// Returns the time in seconds since 1970.
 pub(crate) type Now = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 fn system_time() -> Now {
@@ -57,7 +57,7 @@ impl Tls {
         Self::open(Paths { ca: settings.ca.clone(), identity }, now)
     }
 
-    /// For a client that has no certificate of its own, only the authority's: it proves itself with a token.
+    /// For a client that has only the CA certificate and authenticates with a token.
     ///
     /// # Errors
     /// As [`Self::load`].
@@ -77,10 +77,10 @@ impl Tls {
         self.current.load().name.clone()
     }
 
-    /// Refuses another process's certificate: others know a process by what its own one names.
+    /// Checks that the certificate names this process, since peers identify it by that name.
     ///
     /// # Errors
-    /// `identity-mismatch`. A certificate that names no process is anybody's.
+    /// `identity-mismatch`. A certificate that names no process always passes.
     pub fn belongs_to(&self, role: Role, id: &str) -> Result<()> {
         let Some(name) = self.name().filter(|name| (name.role(), name.id()) != (role, id)) else {
             return Ok(());
@@ -90,12 +90,12 @@ impl Tls {
             .help(format!("give the {role}'s own certificate, or the id that its certificate has")))
     }
 
-    /// How connections are made now.
+    /// The current client configuration.
     pub(crate) fn client(&self) -> Arc<ClientConfig> {
         self.current.load().client.clone()
     }
 
-    /// How connections are accepted now.
+    /// The current server configuration.
     ///
     /// # Errors
     /// `BadInput` if this process has no certificate.
@@ -125,7 +125,7 @@ impl Reload for Tls {
             return Ok(false);
         }
         let material = Material::parse(&files, &self.paths, (self.now)());
-        // One that does not hold yet, or not by a clock that is wrong, is looked at until it does.
+        // Keep retrying a certificate that is not yet valid, perhaps because of a wrong clock.
         if material.as_ref().err().is_none_or(|error| error.code() != OUTSIDE_VALIDITY) {
             *self.seen.lock() = fingerprint;
         }
@@ -162,7 +162,7 @@ fn client(material: &Material) -> Result<ClientConfig> {
         }
         None => builder.with_no_client_auth(),
     };
-    // A resumed session would not look at the other side's certificate again.
+    // A resumed session would not verify the peer's certificate again.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use crate::limits::{MAX_TOKEN, MAX_TOKEN_FILE};
 use crate::reload::Reload;
 
-/// What a caller may do; each role may do what the one before it may.
+/// A caller's permissions. Each role includes the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Access {
     /// Sees plans, status, metrics, rows of a tap.
@@ -27,7 +27,7 @@ pub enum Access {
 }
 
 impl Access {
-    /// All, from the least to the most.
+    /// All roles, from least to most privileged.
     pub const ALL: [Access; 3] = [Access::Viewer, Access::Operator, Access::Admin];
 
     /// The word in files and messages.
@@ -87,7 +87,7 @@ impl Tokens {
         Ok(Self { path, entries: ArcSwap::from_pointee(entries), seen })
     }
 
-    /// Whose token this is. Takes the same time whichever line it is, and whether it is one.
+    /// Looks up a token, in constant time regardless of which line matches or whether any does.
     pub(crate) fn find(&self, token: &str) -> Option<(String, Access)> {
         if token.is_empty() || token.len() > MAX_TOKEN {
             return None;
@@ -115,7 +115,7 @@ impl Reload for Tokens {
         if std::mem::replace(&mut *self.seen.lock(), hash) == hash {
             return Ok(false);
         }
-        // Without any the last token was taken back: nobody has one then.
+        // An empty file means that all tokens are revoked.
         self.entries.store(std::sync::Arc::new(parse(&bytes, &self.path)?));
         Ok(true)
     }

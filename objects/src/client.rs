@@ -1,6 +1,6 @@
-//! Clients of object stores: S3, Google Cloud Storage, Azure, and HTTP servers that are only read from.
+//! Object store clients: S3, Google Cloud Storage, Azure, and read-only HTTP.
 //!
-//! What the settings do not say comes from the environment, under the names that each cloud's own tools use.
+//! Unset settings come from each cloud's standard environment variables.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,24 +20,23 @@ use crate::settings::{StoreOptions, certificates, keys};
 use crate::transport::Connector;
 use crate::{identity, profile};
 
-/// A Google account that asks for no token.
+/// A Google service account with OAuth disabled.
 const NO_ACCOUNT: &str = r#"{"disable_oauth":true,"client_email":"","private_key":"","private_key_id":""}"#;
 
-/// The store that a URL means.
+/// The kind of store that a URL refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// S3 and what speaks like it.
+    /// S3 and compatible stores.
     S3,
     /// Google Cloud Storage.
     Google,
     /// Azure Blob Storage.
     Azure,
-    /// A server of files.
+    /// A plain HTTP file server.
     Http,
 }
 
 impl Kind {
-    /// The store of a URL's scheme.
     pub(crate) fn of(scheme: &str) -> Option<Self> {
         Some(match scheme {
             "s3" | "s3a" => Kind::S3,
@@ -49,23 +48,22 @@ impl Kind {
     }
 }
 
-/// What a client is made of.
+/// The inputs for building a client.
 pub(crate) struct Client<'a> {
-    /// The URL up to its path; for stores behind `https://`, all of it.
+    /// The URL without its path; for `https://` stores, the whole URL.
     pub(crate) url: &'a Url,
     pub(crate) options: &'a StoreOptions,
     pub(crate) environment: &'a Environment,
-    /// Makes the connections.
     pub(crate) connector: Arc<dyn HttpConnector>,
     key: Option<String>,
     secret: Option<String>,
 }
 
 impl<'a> Client<'a> {
-    /// Takes the settings with their secrets.
+    /// Takes the settings and resolves their secrets.
     ///
     /// # Errors
-    /// If a secret cannot be had.
+    /// If a secret cannot be resolved.
     pub(crate) fn new(
         url: &'a Url,
         options: &'a StoreOptions,
@@ -148,8 +146,8 @@ impl<'a> Client<'a> {
         Ok(Arc::new(built.map_err(|e| self.refused(e))?))
     }
 
-    /// The keys of a profile, where neither settings nor variables have any. The identity that an orchestrator has given comes before a
-    /// profile that is only there by default.
+    /// Uses a profile's keys if neither settings nor variables have any. An orchestrator-provided identity
+    /// takes precedence over the default profile.
     fn with_profile(&self, mut builder: AmazonS3Builder, has_region: bool) -> Result<AmazonS3Builder> {
         const GIVEN: [&str; 3] = [
             "AWS_WEB_IDENTITY_TOKEN_FILE",
@@ -192,7 +190,8 @@ impl<'a> Client<'a> {
         }
         let skips = builder.get_config_value(&GoogleConfigKey::SkipSignature);
         if self.options.anonymous || skips.is_some_and(|skips| skips == "true") {
-            // Without an account of some kind the client asks for the machine's when it writes, signature or not.
+            // Without any account, the client fetches instance credentials on writes, even if signing is
+            // skipped.
             builder = builder.with_skip_signature(true).with_service_account_key(NO_ACCOUNT);
         }
         let endpoint = builder.get_config_value(&GoogleConfigKey::BaseUrl);
@@ -236,7 +235,7 @@ impl<'a> Client<'a> {
         Ok(Arc::new(built.map_err(|e| self.refused(e))?))
     }
 
-    /// `abfss://container@account.dfs.core.windows.net`, also in the clouds of single countries.
+    /// `abfss://container@account.dfs.core.windows.net`, also in national clouds.
     fn of_account(&self, builder: MicrosoftAzureBuilder, container: &str) -> MicrosoftAzureBuilder {
         let (account, domain) = self.host().split_once('.').unwrap_or((self.host(), ""));
         let builder = builder.with_container_name(container).with_account(account);
@@ -257,9 +256,9 @@ impl<'a> Client<'a> {
         Connector { inner: self.connector.clone(), identity, retry_timeout: self.options.retry_timeout }
     }
 
-    /// How the network is used: what the environment says (`AWS_PROXY_URL`, `AZURE_TIMEOUT`), then the settings.
+    /// Network options from the environment (`AWS_PROXY_URL`, `AZURE_TIMEOUT`), overridden by the settings.
     fn network(&self, prefix: &'static str, endpoint: Option<&str>) -> Result<ClientOptions> {
-        // The wire has limits that follow the size of what is sent.
+        // Our HTTP layer applies its own timeouts, scaled by request size.
         let mut options = ClientOptions::new().with_timeout_disabled();
         let mut allowed = self.options.allow_http;
         if !prefix.is_empty() {
@@ -288,7 +287,7 @@ impl<'a> Client<'a> {
         Ok(options)
     }
 
-    /// A request that cannot be sent, or is answered by a 5xx, is sent again until the time is up.
+    /// Retries connection failures and 5xx responses until the retry timeout.
     fn retry(&self) -> RetryConfig {
         let backoff = BackoffConfig {
             init_backoff: Duration::from_millis(100),

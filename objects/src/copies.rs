@@ -1,4 +1,4 @@
-//! Copies within an object store. It is asked to copy what it copies in one request; the rest passes through this process.
+//! Copies within an object store: server-side if one request suffices, else through this process.
 
 use std::time::Duration;
 
@@ -12,30 +12,30 @@ use crate::objects::PIECE;
 use crate::transport::CopyStatus;
 use crate::upload::Upload;
 
-/// Largest object that a store is asked to copy. S3 copies 5 GB at most.
+/// Largest object copied server-side. S3's limit is 5 GB.
 const WHOLE: u64 = 1 << 30;
-/// Time between two looks at a copy that is being made.
+/// Polling interval for a pending copy.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Bytes a second that a store copies at least.
+/// Minimum assumed copy speed, in bytes per second.
 const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// How a copy has ended that the store makes by itself.
+/// The outcome of a server-side copy.
 enum CopyOutcome {
     Whole,
-    /// The store has given it up.
+    /// The store aborted it.
     Never,
 }
 
-/// Copies an object of `size` bytes. False if it is not there.
+/// Copies an object of `size` bytes. Returns false if it does not exist.
 ///
 /// # Errors
-/// When the store does not do it.
+/// If the copy fails.
 pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Result<bool> {
     if size <= WHOLE {
         let await_copy = match store.objects.copy(from, to).await {
             Ok(()) => await_copy(store, to, size).await?,
             Err(object_store::Error::NotFound { .. }) => return Ok(false),
-            // An earlier copy to this name is still being made.
+            // An earlier copy to this name is still pending.
             Err(object_store::Error::AlreadyExists { .. }) if store.copies_later() => {
                 await_copy(store, to, size).await?
             }
@@ -61,8 +61,8 @@ pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Re
     }
 }
 
-/// Waits until a copy is there as a whole. Azure may answer before it is made, and needs the original until then; of other stores an
-/// object that is not whole after a few seconds never will be.
+/// Waits for a copy to complete. Azure may respond early and needs the source until it is done; in other
+/// stores, a copy that is incomplete after a few seconds has failed.
 async fn await_copy(store: &Store, to: &Path, size: u64) -> Result<CopyOutcome> {
     let seconds = if store.copies_later() { 60 + size / MIN_BYTES_PER_SECOND } else { 5 };
     let looks = seconds * 1000 / POLL_INTERVAL.as_millis() as u64;
@@ -92,10 +92,10 @@ async fn await_copy(store: &Store, to: &Path, size: u64) -> Result<CopyOutcome> 
         .help("the original is kept; start again, and the copy is looked at once more"))
 }
 
-/// Reads an object piece by piece into an upload.
+/// Streams an object into an upload.
 ///
 /// # Errors
-/// When it is not there, changes meanwhile, or the store does not answer.
+/// If it is missing, changes meanwhile, or the store is unavailable.
 pub(crate) async fn append(store: &Store, from: &Path, to: &mut Upload) -> Result<()> {
     let failed = |e| store_error(e, &store.url(from));
     let found = store.objects.head(from).await.map_err(failed)?;
@@ -118,7 +118,7 @@ mod tests {
     const AZURE: [(&str, &str); 2] =
         [("AZURE_STORAGE_ACCOUNT_NAME", "a"), ("AZURE_STORAGE_ACCOUNT_KEY", "a2V5")];
 
-    /// A server that copies one object of 5 bytes, and says this of it, one look after another.
+    /// A server that copies one 5-byte object and reports these statuses on successive polls.
     fn server(says: &'static [(&'static str, &'static str)]) -> Nowhere {
         let looks = std::sync::atomic::AtomicUsize::new(0);
         Nowhere::new(move |request, _| match request.method().as_str() {

@@ -1,9 +1,9 @@
-//! What a process finds around it that says how object stores are reached: variables, the home folder, the machine.
+//! The process environment that affects object store access: variables, home folder and machine type.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Variables of the environment, and what the machine says of itself. Handed in, so that tests have their own.
+/// Environment variables and machine information. Injected, so that tests can supply their own.
 #[derive(Debug, Clone, Default)]
 pub struct Environment {
     variables: BTreeMap<String, String>,
@@ -11,7 +11,7 @@ pub struct Environment {
     machine: Option<PathBuf>,
 }
 
-/// A cloud whose machines can ask it who they are.
+/// A cloud with an instance metadata service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cloud {
     /// Amazon Web Services.
@@ -22,11 +22,11 @@ pub(crate) enum Cloud {
     Azure,
 }
 
-/// What Azure calls all of its machines.
+/// The asset tag of all Azure machines.
 const AZURE_TAG: &str = "7783-7084-3265-9085-8269-3286-77";
 
 impl Environment {
-    /// That of this process.
+    /// The environment of this process.
     pub fn of_process() -> Self {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -52,18 +52,17 @@ impl Environment {
         self.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true") || value == "1")
     }
 
-    /// The variables whose names begin so, with the names that clients of object stores have for them.
+    /// The variables with this prefix, under the names that object store clients use.
     pub(crate) fn of_cloud(&self, prefix: &'static str) -> impl Iterator<Item = (String, &str)> {
         let of = self.variables.iter().filter(move |(name, _)| name.starts_with(prefix));
         of.map(|(name, value)| (name.to_ascii_lowercase(), value.as_str()))
     }
 
-    /// The user's folder.
     pub(crate) fn home(&self) -> Option<&Path> {
         self.get("HOME").map(Path::new)
     }
 
-    /// Whether this is a machine of the cloud, as far as the kernel can tell without asking anybody.
+    /// Whether this is an instance in that cloud, judging by kernel information alone.
     pub(crate) fn is_machine_of(&self, cloud: Cloud) -> bool {
         let Some(machine) = &self.machine else { return false };
         let says = |name: &str| std::fs::read_to_string(machine.join(name)).unwrap_or_default();

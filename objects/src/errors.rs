@@ -1,10 +1,10 @@
-//! Errors of the local file system and of object stores in our words: what, where, why, and what to do.
+//! Converts file system and object store errors into ours, with a location, cause and suggested fix.
 
 use conveyor_model::{Error, Kind, cause};
 
 use crate::identity::{self, Missing};
 
-/// An object store's error in our words. `url` names the object.
+/// Converts an object store error. `url` names the object.
 pub fn store_error(error: object_store::Error, url: &str) -> Error {
     use object_store::Error as E;
     use object_store::path::Error::{BadSegment, NonUnicode};
@@ -17,7 +17,7 @@ pub fn store_error(error: object_store::Error, url: &str) -> Error {
         .in_split(url)
         .help("rename the file, or move it out of the folder: with it the folder cannot be listed"),
         E::Generic { store: "LocalFileSystem", source } => local_error(source, url),
-        // What a list is refused with says so in its body only.
+        // A failed listing gives the reason only in its response body.
         _ if !url.starts_with("file:") && names_a_bucket(&error) => {
             Error::bad_input("bucket-not-found", "the bucket or container does not exist at this endpoint")
                 .help("create it, or check its name and `endpoint`")
@@ -29,7 +29,7 @@ pub fn store_error(error: object_store::Error, url: &str) -> Error {
     }
 }
 
-/// Neither a file nor a folder of this name.
+/// The error for a missing file or folder.
 pub fn not_found(url: &str) -> Error {
     Error::bad_input("file-not-found", "the file or folder does not exist")
         .in_split(url)
@@ -69,13 +69,13 @@ fn remote_error(error: &object_store::Error, url: &str) -> Error {
     told.because(cause::shown(error)).in_split(url)
 }
 
-/// Whether an answer "not found" means the bucket rather than the object.
+/// Whether a "not found" response refers to the bucket rather than the object.
 fn names_a_bucket(error: &object_store::Error) -> bool {
     let text = error.to_string();
     ["NoSuchBucket", "ContainerNotFound", "bucket does not exist"].iter().any(|name| text.contains(name))
 }
 
-/// What to do without credentials, in the words of the store's own tools.
+/// The error for missing credentials, with advice in terms of the store's own tools.
 fn no_credentials(missing: Missing, url: &str) -> Error {
     let variables = match url.split("://").next().unwrap_or_default() {
         "gs" => "GOOGLE_APPLICATION_CREDENTIALS, or log in with `gcloud auth application-default login`",
@@ -111,7 +111,7 @@ fn local_error(source: Box<dyn std::error::Error + Send + Sync>, url: &str) -> E
     Error::runtime("io-failed", "a local file could not be read or written").because(source).in_split(url)
 }
 
-/// An error of the local file system in our words.
+/// Converts a local file system error.
 pub fn io_error(error: std::io::Error, url: &str) -> Error {
     use std::io::ErrorKind as K;
     let e = match error.kind() {
@@ -140,7 +140,7 @@ pub fn io_error(error: std::io::Error, url: &str) -> Error {
     e.because(error).in_split(url)
 }
 
-/// A file is not what it was when it was listed or first read.
+/// The error for a file that changed after it was listed or first read.
 pub fn file_changed(url: &str) -> Error {
     Error::bad_input("file-changed", "the file was changed while it was read, or since it was read")
         .in_split(url)

@@ -1,4 +1,4 @@
-//! Files of the local file system that outlive a power cut: each appears under its name whole or not at all.
+//! Durable, atomic writes on the local file system: even after a power failure, a file is complete or absent.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -10,13 +10,13 @@ use conveyor_model::{Error, Result};
 use crate::Created;
 use crate::errors::io_error;
 
-/// Ending of files that are being written; listings leave them out, and what a crash leaves of them does no harm.
+/// Suffix of temporary files. Listings skip them, so leftovers from a crash are harmless.
 pub const ASIDE: &str = ".tmp~";
 
-/// Runs blocking file work aside, so that it holds up nothing else.
+/// Runs blocking file I/O off the async threads.
 ///
 /// # Errors
-/// What the system says, and when the process stops meanwhile.
+/// The I/O error, or if the process is shutting down.
 pub async fn aside<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
@@ -28,18 +28,18 @@ pub async fn aside<T: Send + 'static>(
     }
 }
 
-/// Makes the names in a folder durable.
+/// Fsyncs a folder, making its entries durable.
 ///
 /// # Errors
-/// What the system says.
+/// Any I/O error.
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(if folder.as_os_str().is_empty() { Path::new(".") } else { folder })?.sync_all()
 }
 
-/// Makes a folder and all above it, durably.
+/// Durably creates a folder and its parents.
 ///
 /// # Errors
-/// What the system says.
+/// Any I/O error.
 pub fn make_folder(folder: &Path) -> io::Result<()> {
     if folder.as_os_str().is_empty() || folder.is_dir() {
         return Ok(());
@@ -53,10 +53,10 @@ pub fn make_folder(folder: &Path) -> io::Result<()> {
     sync_folder(parent)
 }
 
-/// Makes many folders and all above them, durably: a folder that gets many others is made durable once.
+/// Durably creates many folders and their parents, syncing each parent only once.
 ///
 /// # Errors
-/// What the system says.
+/// Any I/O error.
 pub fn make_folders(folders: &[PathBuf]) -> io::Result<()> {
     let mut changed = BTreeSet::new();
     for folder in folders {
@@ -72,10 +72,10 @@ pub fn make_folders(folders: &[PathBuf]) -> io::Result<()> {
     changed.into_iter().try_for_each(sync_folder)
 }
 
-/// Writes a file unless there is one of this name: aside at first, then under its name.
+/// Atomically creates a file, through a temporary one, unless the name is taken.
 ///
 /// # Errors
-/// What the system says.
+/// Any I/O error.
 pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
     let folder = path.parent().unwrap_or(Path::new("."));
     make_folder(folder)?;
@@ -84,7 +84,7 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
         fail::fail_point!("store-after-put-write");
         name_new(&aside, path)
     });
-    // The second name is of no use from here on, whatever happened.
+    // The temporary name is no longer needed, whatever the outcome.
     none_if_absent(fs::remove_file(&aside))?;
     let created = written?;
     fail::fail_point!("store-after-put-link");
@@ -92,10 +92,10 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
     Ok(created)
 }
 
-/// Gives a file another name unless that is taken; the old one is gone then.
+/// Renames a file, unless the new name is taken.
 ///
 /// # Errors
-/// What the system says.
+/// Any I/O error.
 pub fn rename_new(from: &Path, to: &Path) -> io::Result<Created> {
     let folder = to.parent().unwrap_or(Path::new("."));
     make_folder(folder)?;
@@ -108,10 +108,10 @@ pub fn rename_new(from: &Path, to: &Path) -> io::Result<Created> {
     Ok(created)
 }
 
-/// Gives a file a second name that later replacements of the first do not reach. Its content is never written into.
+/// Preserves a file under a second name, unaffected if the first is replaced. Never modify it in place.
 ///
 /// # Errors
-/// What the system says.
+/// Any I/O error.
 pub fn keep(from: &Path, to: &Path) -> io::Result<()> {
     keep_with(from, to, |from, to| fs::hard_link(from, to))
 }
@@ -131,10 +131,10 @@ fn keep_with(from: &Path, to: &Path, link: impl Fn(&Path, &Path) -> io::Result<(
     sync_folder(folder)
 }
 
-/// A name next to `path` that no other writer takes.
+/// A unique temporary name next to `path`.
 fn aside_of(path: &Path) -> PathBuf {
     let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    // A long name has room for no more letters.
+    // Truncate, so that the suffix fits the file name limit.
     let name: String = name.chars().take(40).collect();
     path.with_file_name(format!(".{name}-{}{ASIDE}", uuid::Uuid::new_v4().simple()))
 }
@@ -159,8 +159,8 @@ fn name_new_with(
         Ok(()) => Ok(Created::New),
         Err(e) if e.kind() == ErrorKind::AlreadyExists => Ok(Created::Exists),
         Err(e) if has_no_links(&e) => {
-            // One process of a machine after another looks whether the name is taken; where folders cannot be locked, the log fences
-            // writers.
+            // Lock the folder to serialize the existence check on this machine. Where locking is unsupported,
+            // the log fences writers.
             let folder = File::open(to.parent().unwrap_or(Path::new(".")))?;
             drop(folder.lock());
             if to.try_exists()? {
@@ -172,15 +172,15 @@ fn name_new_with(
     }
 }
 
-/// Whether a link could not be made because the file system knows none, as FAT, exFAT and some network mounts.
+/// Whether linking failed because the file system has no hard links, like FAT, exFAT and some network mounts.
 fn has_no_links(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::PermissionDenied | ErrorKind::TooManyLinks)
 }
 
-/// `None` for what is not there.
+/// Maps "not found" to `None`.
 ///
 /// # Errors
-/// All others.
+/// Any other error.
 pub fn none_if_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -193,7 +193,7 @@ pub fn none_if_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 mod tests {
     use super::*;
 
-    /// As FAT answers.
+    /// Fails as FAT does.
     fn no_link(_: &Path, _: &Path) -> io::Result<()> {
         Err(io::Error::from(ErrorKind::PermissionDenied))
     }

@@ -1,6 +1,7 @@
-//! A place to write to and read from: a local folder or a prefix of an object store. All names are relative to it.
+//! A local folder or object store prefix to read and write, with names relative to it.
 //!
-//! Local writes are made durable by fsync of the file and of its folder; an object is durable when the store says so.
+//! Local writes are made durable by fsync of the file and its folder; an object is durable once the store
+//! confirms it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -22,9 +23,9 @@ use crate::pieces::{Pieces, join_local};
 use crate::upload::Upload;
 use crate::writer::Writer;
 
-/// Most bytes of a local path.
+/// Maximum length of a local path in bytes.
 const MAX_PATH: usize = if cfg!(target_os = "linux") { 4095 } else { 1023 };
-/// Most bytes of an object's key.
+/// Maximum length of an object key in bytes.
 const MAX_KEY: usize = 1024;
 /// Bytes kept free for the name of a file in a folder.
 const FILE_NAME: usize = 128;
@@ -57,7 +58,7 @@ impl Folder {
         Ok(Folder::Remote(location.store, prefix))
     }
 
-    /// Full path or URL of a name, for people.
+    /// The full path or URL of a name, for display.
     pub fn display(&self, name: &str) -> String {
         match self {
             Folder::Local(root) => root.join(name).display().to_string(),
@@ -70,10 +71,10 @@ impl Folder {
         matches!(self, Folder::Local(_))
     }
 
-    /// The store and the path in it of a name.
+    /// The store and path for a name.
     ///
     /// # Errors
-    /// `path-invalid` if it cannot be one.
+    /// `path-invalid` if the name is not a valid path.
     pub fn place(&self, name: &str) -> Result<(Store, Path)> {
         match self {
             Folder::Local(root) => {
@@ -86,14 +87,14 @@ impl Folder {
         }
     }
 
-    /// Whether a folder of this name can be made, and objects in it.
+    /// Whether a folder of this name, and objects in it, fit the path length limits.
     pub fn has_room(&self, folder: &str) -> bool {
         match self {
             Folder::Local(root) => {
                 folder.split('/').all(|part| part.len() <= MAX_NAME)
                     && root.as_os_str().len() + folder.len() + FILE_NAME <= MAX_PATH
             }
-            // Servers that keep objects in a file system have its limit for the parts of a key.
+            // Servers backed by a file system apply its name limit to each key segment.
             Folder::Remote(_, prefix) => {
                 let key = join(prefix, folder);
                 key.parts().all(|part| part.as_ref().len() <= MAX_NAME)
@@ -174,7 +175,7 @@ impl Folder {
     /// Whether an object exists.
     ///
     /// # Errors
-    /// When the folder does not tell.
+    /// If the folder cannot be read.
     pub async fn exists(&self, name: &str) -> Result<bool> {
         match self {
             Folder::Local(root) => aside(root.join(name), FsPath::try_exists).await,
@@ -182,10 +183,10 @@ impl Folder {
         }
     }
 
-    /// Whether an object exists under the name that an earlier version gave it in an object store, where it encoded some characters.
+    /// Whether an object exists under the percent-encoded name that earlier versions used in object stores.
     ///
     /// # Errors
-    /// When the folder does not tell.
+    /// If the folder cannot be read.
     pub async fn exists_encoded(&self, name: &str) -> Result<bool> {
         let Folder::Remote(store, prefix) = self else { return Ok(false) };
         Ok(store.look(&encoded(prefix, name)).await?.is_some())
@@ -200,7 +201,7 @@ impl Folder {
             Folder::Local(root) => {
                 Some(aside(root.join(name), move |path| files::create(path, &bytes)).await?)
             }
-            // After a lost answer the caller has to look at what is there, as if another process had written it.
+            // After a lost response the caller must inspect the object, as if another process had written it.
             Folder::Remote(store, prefix) => {
                 store.try_create(&join(prefix, name), &Bytes::from(bytes)).await?
             }
@@ -221,10 +222,10 @@ impl Folder {
         }
     }
 
-    /// Bytes of an object.
+    /// The size of an object in bytes.
     ///
     /// # Errors
-    /// If it is not there.
+    /// If it does not exist.
     pub async fn size(&self, name: &str) -> Result<u64> {
         match self {
             Folder::Local(root) => aside(root.join(name), |path| path.metadata()).await.map(|m| m.len()),
@@ -258,10 +259,10 @@ impl Folder {
         }
     }
 
-    /// Names of the objects directly in a folder, sorted; none if there is no such folder.
+    /// Sorted names of the objects directly in a folder; empty if there is no such folder.
     ///
     /// # Errors
-    /// When the folder does not tell.
+    /// If the folder cannot be listed.
     pub async fn names(&self, folder: &str) -> Result<Vec<String>> {
         let mut names = match self {
             Folder::Local(root) => aside(root.join(folder), local_names).await?,
@@ -292,15 +293,16 @@ impl Folder {
         }
     }
 
-    /// Gives the object `from` a second name that later changes of `from` do not reach. False if there is no `from`.
+    /// Preserves the current version of `from` under the name `to`. Returns false if `from` does not exist.
     ///
     /// # Errors
-    /// When the folder cannot be written.
+    /// If the folder cannot be written.
     pub async fn keep(&self, from: &str, to: &str) -> Result<bool> {
         match self {
             Folder::Local(root) => {
                 let from = root.join(from);
-                // Published files are replaced as a whole and never written into: a second name keeps this version.
+                // Published files are replaced whole and never modified in place, so a link preserves this
+                // version.
                 aside(root.join(to), move |to| {
                     Ok(from.try_exists()? && files::keep(&from, to).map(|()| true)?)
                 })

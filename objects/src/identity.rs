@@ -1,7 +1,8 @@
-//! Whether a cloud's metadata service is asked who this machine is, where no other credentials are found.
+//! Controls whether a cloud's instance metadata service is queried when no other credentials are found.
 //!
-//! Clients of object stores do so by themselves. Outside of a cloud there is no answer from that address, or a wrong one: it is asked
-//! only where a setting, a variable or the kernel says that this is a machine of the cloud, a few times and for a few seconds.
+//! Object store clients do this by default, but outside a cloud that address is unreachable or answers
+//! wrongly. It is therefore queried only if a setting, a variable or the kernel indicates a cloud instance,
+//! and only briefly.
 
 use std::error::Error as StdError;
 use std::time::Duration;
@@ -13,24 +14,24 @@ use crate::environment::{Cloud, Environment};
 
 /// Hosts of the metadata services of AWS (also by IPv6), Google and Azure.
 const HOSTS: [&str; 3] = ["169.254.169.254", "fd00:ec2::254", "metadata.google.internal"];
-/// Time for one answer.
+/// Timeout for one request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Times that it is asked.
+/// Number of attempts.
 const TRIES: u32 = 3;
-/// Time between two of them.
+/// Delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// There are no credentials, and the machine's identity may not be asked for.
+/// There are no credentials, and querying the metadata service is not allowed.
 #[derive(Debug, thiserror::Error)]
 #[error("no credentials are set, and this is not a machine of that cloud as far as it can tell")]
 struct NotAsked;
 
-/// The machine's identity was asked for, without an answer.
+/// The metadata service did not respond.
 #[derive(Debug, thiserror::Error)]
 #[error("no credentials are set, and the cloud's metadata service does not say who this machine is")]
 struct Silent;
 
-/// Whether it is asked, by settings, variables and the machine, in this order.
+/// Whether the metadata service may be queried: decided by the setting, then variables, then the machine.
 pub(crate) fn may_query(setting: Option<bool>, environment: &Environment, cloud: Cloud) -> bool {
     let (never, addresses): (_, &[_]) = match cloud {
         Cloud::Aws => {
@@ -52,13 +53,13 @@ pub(crate) fn is_metadata_request(request: &HttpRequest) -> bool {
     HOSTS.contains(&host.trim_start_matches('[').trim_end_matches(']'))
 }
 
-/// Refuses a request to a metadata service that may not be asked.
+/// The error for a disallowed request to a metadata service.
 pub(crate) fn refused() -> HttpError {
-    // Errors of this kind are not tried again.
+    // Errors of this kind are not retried.
     HttpError::new(HttpErrorKind::Unknown, NotAsked)
 }
 
-/// Asks a metadata service, for a few seconds at most.
+/// Queries a metadata service, for a few seconds at most.
 pub(crate) async fn ask(client: &HttpClient, request: HttpRequest) -> Result<HttpResponse, HttpError> {
     tracing::info!(
         host = request.uri().host(),
@@ -73,20 +74,20 @@ pub(crate) async fn ask(client: &HttpClient, request: HttpRequest) -> Result<Htt
     Err(HttpError::new(HttpErrorKind::Unknown, Silent))
 }
 
-/// What an error of a client says of missing credentials.
+/// Why a client has no credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Missing {
-    /// There are none.
+    /// None are configured.
     NotAsked,
-    /// There are none, and the machine's identity was asked for in vain.
+    /// None are configured, and the metadata service did not respond.
     Silent,
 }
 
-/// Whether a request has failed for want of credentials.
+/// Whether a request failed because of missing credentials.
 pub(crate) fn missing(error: &(dyn StdError + 'static)) -> Option<Missing> {
     let mut next = Some(error);
     while let Some(cause) = next {
-        // Some causes are only in the text of what they have caused.
+        // Some causes appear only in the outer error's text.
         let text = cause.to_string();
         if cause.is::<NotAsked>() || text.contains(&NotAsked.to_string()) {
             return Some(Missing::NotAsked);

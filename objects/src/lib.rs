@@ -1,8 +1,8 @@
-//! Object stores and local folders, as files and state use them alike: one way to make clients, to call objects, to tell errors, to write
-//! durably, to copy and to create.
+//! Access to object stores and local folders, shared by file connectors and state storage: clients, object
+//! names, errors, durable writes, copies and create-if-absent.
 //!
-//! [`locate`] finds the store that a path or URL means, under one set of settings ([`StoreOptions`]). [`Folder`] is a place in it, local or
-//! not, with names that are taken as they are. What an operation has done is durable when it returns.
+//! [`locate`] resolves a path or URL to a store, given [`StoreOptions`]. A [`Folder`] is a local or remote
+//! location whose names are used verbatim. Every operation is durable when it returns.
 
 mod client;
 mod copies;
@@ -37,10 +37,10 @@ pub use settings::{Place, StoreOptions};
 pub use upload::Upload;
 pub use writer::Writer;
 
-/// What became of a create-if-absent.
+/// The result of a create-if-absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Created {
-    /// The object is ours.
+    /// This call created the object.
     New,
     /// An object of this name was there already.
     Exists,

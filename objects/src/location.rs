@@ -1,4 +1,4 @@
-//! From a path or URL to an object store and the path in it: the only place that knows schemes.
+//! Resolves a path or URL to an object store and a path in it. The only module that knows URL schemes.
 
 use std::path::{Path as FsPath, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::names::{escape, unescape};
 use crate::settings::StoreOptions;
 use crate::upload;
 
-/// A store and what all URLs of objects in it begin with.
+/// An object store and the base URL of its objects.
 #[derive(Clone)]
 pub struct Store {
     /// The store itself.
@@ -29,18 +29,18 @@ pub struct Store {
     pub local: bool,
     /// Whether the store can list what it has (plain HTTP servers cannot).
     pub lists: bool,
-    /// Room for uploads on their way.
+    /// Limits the bytes of uploads in flight.
     pub(crate) sending: Arc<Semaphore>,
 }
 
 impl Store {
-    /// A store behind URLs that begin so.
+    /// Wraps a store whose URLs start with `base`.
     pub fn new(objects: Arc<dyn ObjectStore>, base: &str) -> Self {
         let lists = !base.starts_with("http");
         Self { objects, base: base.into(), local: false, lists, sending: upload::permits() }
     }
 
-    /// Whether it may answer that an object is copied before it is.
+    /// Whether it may acknowledge a copy before completing it.
     pub(crate) fn copies_later(&self) -> bool {
         ["az", "abfs", "adl"].iter().any(|scheme| self.base.starts_with(scheme))
             || self.base.contains("core.windows.net")
@@ -57,7 +57,7 @@ impl Store {
     }
 }
 
-/// A place as it was named: a store and the unparsed rest, which may hold wildcards.
+/// A resolved location: a store and the unparsed path, which may contain globs.
 pub struct Location {
     /// The store.
     pub store: Store,
@@ -66,7 +66,7 @@ pub struct Location {
 }
 
 impl Location {
-    /// The place on the local file system, if it is one.
+    /// The path on the local file system, if it is local.
     pub fn local_path(&self) -> Option<PathBuf> {
         self.store.local.then(|| FsPath::new("/").join(&self.path))
     }
@@ -114,11 +114,11 @@ fn client(
     Client::new(&url, options, secrets, &Environment::of_process())?.build(kind)
 }
 
-/// Finds the store and the prefix in it that the URL of a process's store means. Unlike a path of files it is percent-decoded, and may be the
-/// `https://` address of a bucket.
+/// Resolves the URL of a process's store to a store and prefix. Unlike a file path, it is percent-decoded and
+/// may be a bucket's `https://` address.
 ///
 /// # Errors
-/// `store-url` for what is no URL of a store, or settings that the store refuses.
+/// `store-url` for an invalid store URL or settings that the store rejects.
 pub fn locate_store(location: &str, options: &StoreOptions, secrets: &dyn Secrets) -> Result<(Store, Path)> {
     no_secret(location)?;
     let bad = || {
@@ -149,7 +149,7 @@ pub fn locate_store(location: &str, options: &StoreOptions, secrets: &dyn Secret
     Ok((Store { lists: true, ..Store::new(client, base) }, prefix))
 }
 
-/// Refuses a user name or password in a URL: it would stand in plans, splits and errors. `abfs` has the container there.
+/// Rejects URL credentials, which would leak into plans, splits and errors. `abfs` has a container there.
 ///
 /// # Errors
 /// `url-with-credentials`, without the secret.

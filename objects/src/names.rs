@@ -1,15 +1,15 @@
-//! What objects are called: names as they are, and as URLs have them.
+//! Object names, verbatim and percent-encoded.
 
 use object_store::path::{Path, PathPart};
 
-/// Folder that Conveyor keeps for itself in places where others read. Names in it have always been percent-encoded in object stores.
+/// The internal folder in output locations. Names in it are always percent-encoded in object stores.
 pub const RESERVED: &str = "_conveyor";
 
-/// Most bytes of a name in a folder.
+/// Maximum length of a file name in bytes.
 pub const MAX_NAME: usize = 255;
 
-/// The key of a name below a prefix. What is kept for ourselves is found under the encoded name that it has always had; all else is called
-/// as it is.
+/// The key of a name under a prefix. Internal names stay percent-encoded for compatibility; all others are
+/// used verbatim.
 pub(crate) fn join(prefix: &Path, name: &str) -> Path {
     if name.split('/').next() == Some(RESERVED) {
         return encoded(prefix, name);
@@ -26,8 +26,8 @@ pub(crate) fn encoded(prefix: &Path, name: &str) -> Path {
     name.split('/').filter(|part| !part.is_empty()).fold(prefix.clone(), |path, part| path.join(part))
 }
 
-/// Percent-encodes what would not read back as one segment of a URL's path: `#` above all, because it parts a split's
-/// URL from its range.
+/// Percent-encodes what would not round-trip as one URL path segment, above all `#`, which separates a
+/// split's URL from its range.
 pub(crate) fn escape(part: &str, out: &mut String) {
     use std::fmt::Write;
     for c in part.bytes() {

@@ -1,4 +1,4 @@
-//! Single objects of a store: read in pieces, created once, listed without the markers that consoles make for folders.
+//! Operations on single objects: chunked reads, create-if-absent, and listing without folder markers.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,22 +15,22 @@ use crate::errors::{file_changed, store_error};
 use crate::location::Store;
 use crate::upload::Upload;
 
-/// Bytes read at a time: a connection that breaks costs no more.
+/// Bytes per read request, which bounds what a broken connection costs.
 pub(crate) const PIECE: u64 = 8 << 20;
 /// Pieces read at once.
 const AT_ONCE: usize = 4;
 /// Largest object that is sent in one request.
 const WHOLE: usize = 64 << 20;
-/// Times that a create is tried again when the server says that others write the same name.
+/// Retries of a create when the server reports a concurrent write to the same name.
 const TRIES: u32 = 5;
-/// Time between two of them.
+/// Delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Store {
-    /// What the store says of an object, if there is one.
+    /// An object's metadata, if it exists.
     ///
     /// # Errors
-    /// When the store does not tell.
+    /// If the request fails.
     pub async fn look(&self, path: &Path) -> Result<Option<ObjectMeta>> {
         match self.objects.head(path).await {
             Ok(meta) => Ok(Some(meta)),
@@ -39,10 +39,10 @@ impl Store {
         }
     }
 
-    /// Some bytes of an object. With a tag, only of the object that has it.
+    /// Reads a byte range of an object, conditional on its ETag if `tag` is given.
     ///
     /// # Errors
-    /// `file-changed` if it has another tag, or ends before.
+    /// `file-changed` if the ETag differs or the object is too short.
     pub async fn range(&self, path: &Path, range: Range<u64>, tag: Option<String>) -> Result<Bytes> {
         let wanted = range.end - range.start;
         if wanted == 0 {
@@ -56,10 +56,10 @@ impl Store {
         if bytes.len() as u64 == wanted { Ok(bytes) } else { Err(file_changed(&self.url(path))) }
     }
 
-    /// A whole object, if there is one.
+    /// Reads a whole object, if it exists.
     ///
     /// # Errors
-    /// When the store does not answer, or the object changes meanwhile.
+    /// If the store is unavailable or the object changes meanwhile.
     pub async fn read(&self, path: &Path) -> Result<Option<Bytes>> {
         let failed = |e| store_error(e, &self.url(path));
         let found = match self.objects.get(path).await {
@@ -81,20 +81,21 @@ impl Store {
         Ok(Some(whole.freeze()))
     }
 
-    /// Creates an object unless there is one: whole or not at all. What is large goes in parts, and only looks first whether the name is
-    /// taken: no other process may write it.
+    /// Atomically creates an object unless it exists. Large objects use a multipart upload after a plain
+    /// existence check, so no other process may write the same name.
     ///
     /// # Errors
-    /// When the store does not take it.
+    /// If the write fails.
     pub async fn create(&self, path: &Path, bytes: &Bytes) -> Result<Created> {
         match bytes.len() > WHOLE {
             true => self.create_large(path, bytes).await,
-            // Where an answer was lost, it was most likely this request that has written these bytes.
+            // After a lost response, identical bytes were most likely written by this request.
             false => self.try_create(path, bytes).await.map(|created| created.unwrap_or(Created::New)),
         }
     }
 
-    /// As [`Store::create`] for small objects. `None` if an answer was lost and there is an object of these very bytes: it may be older.
+    /// Like [`Store::create`], for small objects. `None` if a response was lost and an identical, maybe
+    /// older, one exists.
     pub(crate) async fn try_create(&self, path: &Path, bytes: &Bytes) -> Result<Option<Created>> {
         let mut tries = 0;
         loop {
@@ -108,7 +109,7 @@ impl Store {
                 error,
                 object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }
             );
-            // S3 says 409 while others write the same name, which may come to nothing; Azure says it of a name that is taken.
+            // S3 returns 409 during a concurrent write, which may yet fail; Azure if the name is taken.
             if taken && cause::status(&error) != Some(409) {
                 return Ok(Some(Created::Exists));
             }
@@ -138,10 +139,10 @@ impl Store {
         Ok(Created::New)
     }
 
-    /// Deletes an object, if it is there.
+    /// Deletes an object, if it exists.
     ///
     /// # Errors
-    /// When the store does not do it.
+    /// If the request fails.
     pub async fn remove(&self, path: &Path) -> Result<()> {
         match self.objects.delete(path).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
@@ -149,10 +150,10 @@ impl Store {
         }
     }
 
-    /// Objects at all depths below a prefix, by their keys below it, in order.
+    /// Lists objects under a prefix recursively, sorted by their relative keys.
     ///
     /// # Errors
-    /// When the store does not tell.
+    /// If the request fails.
     pub async fn below(&self, prefix: &Path) -> Result<Vec<(String, ObjectMeta)>> {
         let listed: Vec<ObjectMeta> = self
             .objects
@@ -174,7 +175,8 @@ impl Store {
     }
 }
 
-/// Names that have others below them. An empty object of such a name stands for a folder: consoles of clouds make them.
+/// Names that are prefixes of other keys. An empty object with such a name is a folder marker from a cloud
+/// console.
 fn folders<'a>(keys: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
     keys.flat_map(|key| key.match_indices('/').map(|(at, _)| key[..at].to_owned())).collect()
 }

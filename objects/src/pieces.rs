@@ -1,4 +1,4 @@
-//! One object that is put together of others.
+//! Concatenates several objects into one.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -6,39 +6,39 @@ use std::path::Path as FsPath;
 
 use crate::files::{make_folder, sync_folder};
 
-/// What one object is made of, in this order.
+/// The pieces of an object, in order.
 #[derive(Default)]
 pub struct Pieces {
-    /// Bytes in front.
+    /// Leading bytes.
     pub head: Vec<u8>,
-    /// An object with what was there before.
+    /// An object with the existing content.
     pub base: Option<String>,
-    /// A line feed is missing behind the base.
+    /// A line feed must be inserted after the base.
     pub gap: bool,
-    /// Objects with what is new.
+    /// Objects with the new content.
     pub parts: Vec<String>,
-    /// About how many bytes they have together.
+    /// Approximate total size in bytes.
     pub size: u64,
 }
 
 impl Pieces {
-    /// The objects in order, and whether a line feed belongs behind each.
+    /// The objects in order, each with whether a line feed follows it.
     pub(crate) fn objects(&self) -> impl Iterator<Item = (&String, bool)> {
         self.base.iter().map(|b| (b, self.gap)).chain(self.parts.iter().map(|p| (p, false)))
     }
 }
 
-/// Puts pieces of a local folder together. Durable when it returns.
+/// Durably concatenates pieces in a local folder.
 ///
 /// # Errors
-/// What the system says.
+/// Any I/O error.
 pub(crate) fn join_local(folder: &FsPath, pieces: &Pieces, scratch: &FsPath, to: &FsPath) -> io::Result<()> {
     make_folder(scratch.parent().unwrap_or(scratch))?;
     match fs::remove_file(scratch) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
         _ => {}
     }
-    // One part is the whole file already: a second name for it costs nothing, where a copy would.
+    // A single part is already the whole file, so link it instead of copying.
     let linked = match pieces.objects().collect::<Vec<_>>()[..] {
         [(part, false)] if pieces.head.is_empty() => fs::hard_link(folder.join(part), scratch).is_ok(),
         _ => false,

@@ -14,18 +14,16 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 pub(crate) struct Profile {
     /// Id of the key.
     pub(crate) key: Option<String>,
-    /// The secret.
     pub(crate) secret: Option<String>,
     /// Token of a session.
     pub(crate) token: Option<String>,
-    /// Region of what is used with it.
     pub(crate) region: Option<String>,
 }
 
 /// The profile that `AWS_PROFILE` names, or `default`. `None` if it has no keys.
 ///
 /// # Errors
-/// `aws-profile` if one was named and has no keys.
+/// `aws-profile` if an explicitly named profile has no keys.
 pub(crate) fn of(environment: &Environment) -> Result<Option<Profile>> {
     let named = environment.get("AWS_PROFILE").or_else(|| environment.get("AWS_DEFAULT_PROFILE"));
     let name = named.unwrap_or("default");
@@ -61,7 +59,7 @@ pub(crate) fn of(environment: &Environment) -> Result<Option<Profile>> {
 }
 
 impl Profile {
-    /// Takes what the section of a file says.
+    /// Reads the values of one section of a file.
     fn take(&mut self, text: &str, section: &str, name: &str) {
         let mut inside = false;
         for line in text.lines() {

@@ -1,4 +1,4 @@
-//! Settings that say how an object store is reached: the same for sources, sinks, dead letters and the store of a process.
+//! Object store connection settings, shared by sources, sinks, dead letters and a process's own store.
 
 use std::fmt;
 use std::path::Path;
@@ -8,12 +8,12 @@ use conveyor_model::secret::{SecretRef, Secrets};
 use conveyor_model::{Error, Result};
 use object_store::Certificate;
 
-/// Where something is kept, and how that store is reached.
+/// A storage location with its connection settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Place {
     /// A directory or a URL.
     pub location: String,
-    /// Without meaning for a directory.
+    /// Ignored for a directory.
     pub options: StoreOptions,
 }
 

@@ -1,7 +1,7 @@
-//! Object stores of a simulation, behind URLs with the scheme `sim`: in memory, beyond the crashes of their users, and as unkind as real ones.
-//! Nothing of this is in an ordinary build.
+//! Simulated object stores under the `sim` URL scheme: in memory, surviving their clients' crashes, and with
+//! fault injection. Not part of normal builds.
 //!
-//! A request takes a random time, may be refused as by a busy service, and may do its work and then seem to have failed.
+//! A request takes a random time, may be rejected as by a busy service, or may succeed but appear to fail.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,26 +20,26 @@ use object_store::{
     ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 
-/// How an object store fares, in shares of a thousand.
+/// Fault probabilities of an object store, per thousand requests.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Faults {
-    /// Refused before anything is done, as with status 503.
+    /// Rejected without effect, as with status 503.
     pub refused: u64,
-    /// Done, but the answer does not come.
+    /// Applied, but the response is lost.
     pub unanswered: u64,
-    /// As slow as `slow` instead of a few milliseconds.
+    /// Delayed by `slow` instead of a few milliseconds.
     pub slowed: u64,
-    /// How slow that is.
+    /// The latency of a slowed request.
     pub slow: Duration,
 }
 
-/// What was done: the operation and the key.
+/// A callback that receives each operation and its key.
 pub type Observer = Box<dyn Fn(&str, &str)>;
 
 #[derive(Default)]
 struct World {
     stores: BTreeMap<String, Arc<InMemory>>,
-    /// Stores that refuse everything.
+    /// Stores that are unavailable.
     away: BTreeSet<String>,
     faults: Faults,
     seen: Option<Observer>,
@@ -53,7 +53,7 @@ thread_local! {
     static OPEN: Cell<Open> = const { Cell::new(open) };
 }
 
-/// From here on this thread has other stores than those of this module.
+/// Replaces this module's stores on the current thread.
 pub fn install(open: Open) {
     OPEN.set(open);
 }
@@ -63,38 +63,38 @@ pub(crate) fn found(name: &str) -> Arc<dyn ObjectStore> {
     OPEN.get()(name)
 }
 
-/// From here on all object stores of this thread fare so.
+/// Sets the faults of all object stores on this thread.
 pub fn set_faults(faults: Faults) {
     WORLD.with_borrow_mut(|world| world.faults = faults);
 }
 
-/// From here on the store of this name refuses everything, or does not any more.
+/// Makes the named store unavailable, or available again.
 pub fn set_away(name: &str, away: bool) {
     WORLD.with_borrow_mut(
         |world| if away { world.away.insert(name.to_owned()) } else { world.away.remove(name) },
     );
 }
 
-/// Tells of everything that is done to objects of this thread.
+/// Reports every object operation on this thread to `seen`.
 pub fn watch(seen: Observer) {
     WORLD.with_borrow_mut(|world| world.seen = Some(seen));
 }
 
-/// An object as it lies there, if it does; nothing goes wrong with that.
+/// Reads an object, if it exists, bypassing fault injection.
 pub fn object(name: &str, key: &str) -> Option<bytes::Bytes> {
     let (store, key) = (named(name), Path::parse(key).ok()?);
     // A store in memory never waits.
     futures::executor::block_on(async { store.get(&key).await.ok()?.bytes().await.ok() })
 }
 
-/// Puts an object there; nothing goes wrong with that.
+/// Writes an object, bypassing fault injection.
 pub fn put(name: &str, key: &str, bytes: Vec<u8>) {
     let (store, key) = (named(name), Path::from(key));
     futures::executor::block_on(async { store.put(&key, bytes.into()).await })
         .expect("memory takes everything");
 }
 
-/// All objects under a prefix as they lie there, in order.
+/// All objects under a prefix, in order, bypassing fault injection.
 pub fn all(name: &str, prefix: &str) -> Vec<(String, bytes::Bytes)> {
     let store = named(name);
     let listed = store.list(Some(&Path::from(prefix))).try_collect::<Vec<_>>();
@@ -104,7 +104,7 @@ pub fn all(name: &str, prefix: &str) -> Vec<(String, bytes::Bytes)> {
     keys.filter_map(|key| object(name, &key).map(|bytes| (key, bytes))).collect()
 }
 
-/// The object store of this name, as its users have it.
+/// The named object store, with fault injection.
 pub fn open(name: &str) -> Arc<dyn ObjectStore> {
     Arc::new(Faulty::open(name))
 }
@@ -113,7 +113,6 @@ fn named(name: &str) -> Arc<InMemory> {
     WORLD.with_borrow_mut(|world| world.stores.entry(name.to_owned()).or_default().clone())
 }
 
-/// The object store of this name.
 #[derive(Debug, Clone)]
 struct Faulty {
     objects: Arc<InMemory>,
@@ -141,7 +140,7 @@ impl Faulty {
         Ok(())
     }
 
-    /// After an operation: waits, and may lose its answer.
+    /// After an operation: waits, and may lose its response.
     async fn after<T>(done: Result<T>) -> Result<T> {
         let faults = WORLD.with_borrow(|world| world.faults);
         tokio::time::sleep(Duration::from_micros(simulation::below(2_000))).await;
@@ -159,7 +158,7 @@ impl fmt::Display for Faulty {
     }
 }
 
-/// Without what depends on the day on which a simulation runs, or has another form than real stores give it.
+/// Normalizes metadata that depends on the real date or differs in form from real stores.
 fn dated(meta: ObjectMeta) -> ObjectMeta {
     ObjectMeta { last_modified: Default::default(), e_tag: None, ..meta }
 }

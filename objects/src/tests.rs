@@ -1,4 +1,4 @@
-//! Clients whose connections lead nowhere: each request is noted and answered by a test.
+//! Test clients with a mock connector that records and answers every request.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use crate::settings::StoreOptions;
 
 type Answers = dyn Fn(&HttpRequest, usize) -> std::result::Result<HttpResponse, HttpError> + Send + Sync;
 
-/// Resolves nothing.
 pub(crate) struct NoSecrets;
 
 impl Secrets for NoSecrets {
@@ -26,7 +25,7 @@ impl Secrets for NoSecrets {
     }
 }
 
-/// Notes what is asked, and answers by a closure that gets the request and how many came before it.
+/// Records requests and answers them with a closure, which gets the request and its index.
 #[derive(Clone)]
 pub(crate) struct Nowhere {
     asked: Arc<Mutex<Vec<String>>>,
@@ -49,7 +48,7 @@ impl Nowhere {
         Self { asked: Arc::default(), answers: Arc::new(answers) }
     }
 
-    /// Methods and URLs of all requests, `signed` behind those that are.
+    /// The method and URL of each request, followed by `signed` if it is.
     pub(crate) fn asked(&self) -> Vec<String> {
         self.asked.lock().clone()
     }
@@ -101,5 +100,5 @@ pub(crate) fn answer(status: u16, headers: &[(&str, &str)]) -> std::result::Resu
     Ok(answer)
 }
 
-/// Keys that fit nowhere.
+/// Dummy credentials.
 pub(crate) const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];

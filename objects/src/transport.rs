@@ -1,7 +1,7 @@
-//! The way of each request to an object store: how long an answer may take, and whom it may ask.
+//! The HTTP layer under object store clients: timeouts, and access to metadata services.
 //!
-//! Clients have one limit for a whole request, however long its body is. Here the limit follows the size: a request may take its time for
-//! each byte that it sends, and an answer as long as bytes keep coming.
+//! The clients have one timeout per request, regardless of body size. Here a request's timeout grows with the
+//! bytes it sends, and a response may take as long as bytes keep arriving.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,23 +23,22 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use crate::identity;
 
-/// Time until an answer begins, for a request without a body.
+/// Time to the first response byte for a request without a body.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time until a server has copied an object by itself.
+/// Timeout for a server-side copy.
 const COPY: Duration = Duration::from_secs(600);
-/// Bytes a second that a request sends at least.
+/// Minimum assumed upload speed, in bytes per second.
 const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
-/// Longest silence within an answer.
+/// Idle timeout within a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Headers of requests that let the server copy.
+/// Headers that mark a server-side copy.
 const COPIES: [&str; 3] = ["x-amz-copy-source", "x-ms-copy-source", "x-goog-copy-source"];
 
-/// Put into a request's extensions, it takes what Azure's answer says of a copy: `pending`, `success`, `aborted` or `failed`.
+/// A request extension that captures Azure's copy status: `pending`, `success`, `aborted` or `failed`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CopyStatus(Arc<Mutex<Option<String>>>);
 
 impl CopyStatus {
-    /// What was said, if anything was.
     pub(crate) fn get(&self) -> Option<String> {
         self.0.lock().clone()
     }
@@ -48,11 +47,10 @@ impl CopyStatus {
 /// Makes the connections of all clients of object stores.
 #[derive(Debug)]
 pub(crate) struct Connector {
-    /// What makes a connection.
     pub(crate) inner: Arc<dyn HttpConnector>,
-    /// Whether the cloud may be asked who this machine is.
+    /// Whether the instance metadata service may be queried.
     pub(crate) identity: bool,
-    /// How long a request is repeated.
+    /// How long a request is retried.
     pub(crate) retry_timeout: Duration,
 }
 
@@ -74,7 +72,7 @@ struct TimeoutService {
     retry_timeout: Duration,
 }
 
-/// How long the answer to a request may be waited for.
+/// The response timeout for a request.
 fn limit(request: &HttpRequest) -> Duration {
     if COPIES.iter().any(|name| request.headers().contains_key(*name)) {
         return COPY;
@@ -104,21 +102,22 @@ impl HttpService for TimeoutService {
             *status.0.lock() = said.map(str::to_owned);
         }
         if let Some(rest) = retry_after(&answer) {
-            // The client tries again by itself, but not as late as the server wants.
+            // The client retries by itself, but sooner than the server asks.
             sleep(rest.min(self.retry_timeout)).await;
         }
         let answer = answer.map(|body| HttpResponseBody::new(IdleTimeoutBody::new(body)));
         if reads {
             return Ok(answer);
         }
-        // What a server says of a change is short. If it breaks off, the request is sent again, as if there had been no answer.
+        // Responses to writes are short, so buffer them: a truncated one is then retried like a lost
+        // response.
         let (head, body) = answer.into_parts();
         let body = body.bytes().await.map_err(|e| HttpError::new(HttpErrorKind::Request, e))?;
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }
 
-/// How long a server that is busy wants to be left alone, if it says so in seconds.
+/// A busy server's `Retry-After` delay, if it is given in seconds.
 fn retry_after(answer: &HttpResponse) -> Option<Duration> {
     if !matches!(answer.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
         return None;
@@ -127,11 +126,11 @@ fn retry_after(answer: &HttpResponse) -> Option<Duration> {
     Some(Duration::from_secs(seconds))
 }
 
-/// The body of an answer that fails when nothing comes for too long.
+/// A response body with an idle timeout.
 struct IdleTimeoutBody {
     body: HttpResponseBody,
     silence: Pin<Box<Sleep>>,
-    /// Something came since the clock was set.
+    /// Data has arrived since the timer was set.
     flows: bool,
 }
 

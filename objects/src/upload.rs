@@ -1,4 +1,4 @@
-//! An upload: one request if the object is small, parts otherwise, and of all uploads to a store only so many bytes on their way at once.
+//! Uploads: one request for small objects, else multipart, with a per-store limit on bytes in flight.
 
 use std::sync::Arc;
 
@@ -14,19 +14,19 @@ use crate::location::Store;
 
 /// Bytes of a part of an upload; what is smaller is sent whole, in one request.
 const PART: u64 = 8 << 20;
-/// Parts that an upload may have: S3 takes 10,000, and an object may become somewhat larger than expected.
+/// Target maximum number of parts: S3 allows 10,000, and an object may exceed its expected size.
 const MAX_PARTS: u64 = 8_000;
-/// Bytes that uploads to one store have on their way: however slow it is and however many files are open, no more wait in memory.
+/// Maximum bytes in flight to one store, which bounds memory whatever its speed and the open files.
 const IN_FLIGHT: usize = 32 << 20;
 /// Bytes for which a request takes one permit.
 const UNIT: usize = 1 << 10;
 
-/// Room for what is on its way to a store.
+/// The semaphore that limits a store's bytes in flight.
 pub(crate) fn permits() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(IN_FLIGHT / UNIT))
 }
 
-/// An object on its way.
+/// An upload in progress.
 pub struct Upload {
     store: Store,
     path: Path,
@@ -42,7 +42,7 @@ struct Begun {
 }
 
 impl Begun {
-    /// Waits for the parts that are on their way.
+    /// Waits for the parts in flight.
     async fn arrive(&mut self) -> Answer<()> {
         while let Some(ended) = self.parts.join_next().await {
             ended??;
@@ -58,10 +58,10 @@ impl Upload {
         Self { store: store.clone(), path, part, held: PutPayloadMut::new(), begun: None }
     }
 
-    /// Takes bytes; waits while too many are on their way.
+    /// Appends bytes, waiting while too many are in flight.
     ///
     /// # Errors
-    /// When the store does not take a part.
+    /// If uploading a part fails.
     pub(crate) async fn put(&mut self, mut bytes: Bytes) -> Result<()> {
         while self.held.content_length() + bytes.len() >= self.part {
             self.held.push(bytes.split_to(self.part - self.held.content_length()));
@@ -73,7 +73,7 @@ impl Upload {
         Ok(())
     }
 
-    /// What is held, as soon as there is room for it on the way.
+    /// Takes the buffered bytes once permits are available.
     async fn next(&mut self) -> (PutPayload, OwnedSemaphorePermit) {
         let payload = std::mem::take(&mut self.held).freeze();
         let units = payload.content_length().min(IN_FLIGHT).div_ceil(UNIT);
@@ -114,23 +114,23 @@ impl Upload {
         begun.arrive().await?;
         let completed = begun.upload.complete().await.map(drop);
         if completed.is_err() {
-            // What it says matters less than why it was not completed.
+            // An abort error matters less than the original failure.
             drop(begun.upload.abort().await);
         }
         completed
     }
 
-    /// Ends the upload: the object appears, whole.
+    /// Completes the upload; the object appears atomically.
     ///
     /// # Errors
-    /// What the store says.
+    /// The store's error.
     pub(crate) async fn finish(mut self) -> Result<()> {
         let url = self.store.url(&self.path);
         self.end().await.map_err(|e| {
             if !names_an_upload(&e) {
                 return store_error(e, &url);
             }
-            // The upload is gone if it was completed and the answer was lost, or if it was aborted from outside. Trying again helps.
+            // The upload was either completed with a lost response or aborted externally. A retry helps.
             Error::new(
                 Kind::Unavailable,
                 "upload-lost",

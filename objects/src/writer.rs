@@ -11,14 +11,14 @@ use crate::errors::io_error;
 use crate::files::aside;
 use crate::upload::Upload;
 
-/// Largest buffer that is kept to be filled again.
+/// Largest buffer that is kept for reuse.
 const KEPT: usize = 4 << 20;
 
 type Written = (File, Vec<u8>, io::Result<()>);
 
 /// An object being written.
 pub enum Writer {
-    /// A local file; one write runs while the next bytes are made.
+    /// A local file. One write runs in the background while the next bytes are produced.
     Local {
         /// The file, unless a write has it.
         file: Option<File>,

@@ -1,4 +1,4 @@
-//! Objects and what discovery found to a plan.
+//! Compiles parsed objects and discovery results into a plan.
 
 pub(crate) mod emit;
 pub(crate) mod flow;
@@ -22,29 +22,29 @@ use conveyor_model::{Error, PipelineId};
 use crate::diagnostic::{At, Diagnostic, Diagnostics};
 use crate::objects::Objects;
 
-/// What is known of the world outside: the answers to [`Objects::discoveries`].
+/// The results of [`Objects::discoveries`]: what is known about external systems.
 #[derive(Default)]
 pub struct Catalog {
     /// Connectors.
     pub registry: Registry,
     /// By name of the source.
     pub sources: BTreeMap<String, Discovered>,
-    /// Settings of sources with what their data has told, by name of the source; those of the manifest without.
+    /// Source settings including sniffed ones, by source name. Without an entry, the manifest's are used.
     pub settings: BTreeMap<String, serde_json::Value>,
     /// Warnings of sources' connectors, by name of the source.
     pub warnings: BTreeMap<String, Vec<String>>,
     /// Schemas of lookup tables, by name.
     pub lookups: BTreeMap<String, SchemaRef>,
-    /// Discoveries that failed, by name of the source or lookup: they become diagnostics at its place.
+    /// Failed discoveries, by source or lookup name. They become diagnostics at its location.
     pub failures: BTreeMap<String, Error>,
 }
 
-/// Settings of the planner that no manifest holds.
+/// Planner settings that are not part of a manifest.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Subtasks of a node when neither the pipeline nor the source says how many.
+    /// Subtasks per node if neither the pipeline nor the source specifies it.
     pub default_parallelism: u32,
-    /// Most bytes in flight on one channel; the engine adapts below it.
+    /// Maximum bytes in flight on one channel; the engine adapts below it.
     pub window_bytes: u64,
 }
 
@@ -54,24 +54,24 @@ impl Default for Options {
     }
 }
 
-/// A plan and what is to be said about it.
+/// A plan with its warnings and notes.
 #[derive(Debug)]
 pub struct Compiled {
-    /// What runs.
+    /// The plan.
     pub plan: Plan,
-    /// Worth a look, but no hindrance.
+    /// Warnings, which do not prevent running.
     pub warnings: Vec<Diagnostic>,
-    /// How schemas were found, what the plan does that the manifest does not say.
+    /// Notes on how schemas were inferred and on what the plan does implicitly.
     pub notes: Vec<String>,
 }
 
-/// Plans a pipeline: types flow from the sources to the sinks, columns and predicates flow back to the sources, and
-/// neighbouring steps are joined into nodes. The same objects and catalogue give the same plan, byte for byte.
+/// Compiles a pipeline: types propagate from sources to sinks, columns and predicates are pushed back to the
+/// sources, and adjacent steps are fused into nodes. The same inputs give the same plan, byte for byte.
 ///
 /// # Errors
-/// All mistakes that can be found. The list holds no error only when [`crate::parse`] has already reported errors of this
-/// pipeline and nothing is to be added, or when the catalogue has neither an answer nor a failure for one of its sources
-/// or lookups: then the manifest is checked as far as it can be without looking outside.
+/// All diagnostics found. The list has no error only if [`crate::parse`] already reported this pipeline's
+/// errors, or if the catalog has neither a result nor a failure for one of its sources or lookups. In that
+/// case the manifest is checked as far as is possible offline.
 pub fn compile(
     objects: &Objects,
     pipeline: &PipelineId,
@@ -102,8 +102,8 @@ pub fn compile(
     match emit::emit(flow, pipeline, graph, catalog, options, &mut notes) {
         Ok(plan) => Ok(Compiled { plan, warnings: diags.finish(), notes }),
         Err(error) => {
-            // The narrowed steps are typed like those that were checked, so this is a fault of the planner; it is
-            // still said in words rather than by a panic.
+            // The pruned steps have already been type-checked, so this is a planner bug. Report it rather
+            // than panic.
             diags.error_help(
                 "unsound-plan",
                 &At::default(),

@@ -1,18 +1,18 @@
-//! What the planner says about a manifest: one finding with its place, shown the way a compiler shows it.
+//! Diagnostics about manifests, with source locations and compiler-style rendering.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// How bad a finding is.
+/// The severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Nothing is planned.
+    /// Prevents planning.
     Error,
-    /// Planned all the same, but worth a look.
+    /// Does not prevent planning.
     Warning,
 }
 
-/// One finding.
+/// One diagnostic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
     /// Error or warning.
@@ -33,7 +33,7 @@ pub struct Diagnostic {
     pub path: String,
     /// The line of the manifest, where there is one.
     pub snippet: Option<String>,
-    /// What to do, or the nearest valid name.
+    /// A suggested fix, or the nearest valid name.
     pub help: Option<String>,
 }
 
@@ -66,10 +66,10 @@ impl fmt::Display for Diagnostic {
 const KEY_SHOWN: usize = 64;
 /// Longest manifest line that a snippet shows, in characters.
 const SNIPPET_SHOWN: usize = 200;
-/// Most findings reported: a file that is wrong in every line is not made clearer by more.
+/// Maximum number of diagnostics; more would not help with a file that is wrong on every line.
 const MOST: usize = 200;
 
-/// The field that a node stands in. Shares its parents, so that deep documents stay linear in memory.
+/// The field path of a node. Shares its parents, so that memory stays linear for deep documents.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Path(Option<Arc<Segment>>);
 
@@ -108,7 +108,7 @@ impl fmt::Display for Path {
     }
 }
 
-/// A place in a document.
+/// A location in a document.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct At {
     /// Index of the document.
@@ -122,14 +122,14 @@ pub(crate) struct At {
     pub(crate) path: Path,
 }
 
-/// A value and where it stands.
+/// A value with its location.
 #[derive(Debug, Clone)]
 pub(crate) struct Located<T> {
     pub(crate) value: T,
     pub(crate) at: At,
 }
 
-/// A line with user names and passwords of its URLs painted over, as wide as before.
+/// Masks the credentials of URLs in a line, preserving its width.
 fn masked(line: &str) -> String {
     let mut shown = String::with_capacity(line.len());
     let mut rest = line;
@@ -164,7 +164,7 @@ impl Files {
         self.0.get(at.file)?.text.lines().nth(at.line.checked_sub(1)?)
     }
 
-    /// The line of a scalar with another text in its place, as far as the scalar stands there in one piece.
+    /// A scalar's line with the scalar replaced by `new`, if it appears there verbatim.
     pub(crate) fn rewritten(&self, at: &At, text: &str, new: &str) -> Option<String> {
         let line = self.line(at)?;
         let (begin, _) = line.char_indices().nth(at.column.checked_sub(1)?)?;
@@ -174,7 +174,8 @@ impl Files {
         Some(whole.trim().to_owned())
     }
 
-    /// The place of `length` bytes at byte `offset` of a scalar's text, when the scalar stands in one piece on its line.
+    /// The location of `length` bytes at byte `offset` of a scalar's text, if the scalar appears verbatim on
+    /// its line.
     pub(crate) fn within(&self, at: &At, text: &str, offset: usize) -> At {
         let Some(line) = self.line(at) else { return at.clone() };
         let start: String = line.chars().skip(at.column.saturating_sub(1)).collect();
@@ -188,7 +189,7 @@ impl Files {
     }
 }
 
-/// Collects findings.
+/// Collects diagnostics.
 #[derive(Debug, Default)]
 pub(crate) struct Diagnostics {
     files: Files,
@@ -205,7 +206,7 @@ impl Diagnostics {
         &self.files
     }
 
-    /// Number of errors so far: whoever compares it before and after knows whether a part was in order.
+    /// The error count so far. Compare it before and after a check to see whether that passed.
     pub(crate) fn errors(&self) -> usize {
         self.errors
     }
@@ -268,11 +269,11 @@ impl Diagnostics {
         });
     }
 
-    /// All findings, in the order of the documents.
+    /// All diagnostics, in document order.
     pub(crate) fn finish(mut self) -> Vec<Diagnostic> {
         let order = |d: &Diagnostic| self.files.0.iter().position(|f| harmless(&f.name) == d.file);
         self.list.sort_by_cached_key(|d| (order(d), d.line, d.column));
-        // A Transform that is used twice has its mistakes once.
+        // A Transform that is used twice reports its errors once.
         self.list.dedup();
         if self.errors > MOST {
             let more = self.errors - MOST;
@@ -285,8 +286,8 @@ impl Diagnostics {
     }
 }
 
-/// Text from a manifest as it may be shown: without what would steer a terminal, and without the user and password of
-/// a URL. Each character stays one character, so that places within a line stay the same.
+/// Sanitizes manifest text for display, hiding terminal control characters and URL credentials. Replaces
+/// characters one for one, so that columns stay aligned.
 fn harmless(text: &str) -> String {
     let mut shown: Vec<char> = text.chars().map(picture).collect();
     let mut from = 0;
@@ -308,13 +309,13 @@ fn harmless(text: &str) -> String {
     shown.into_iter().collect()
 }
 
-/// A control character as its picture.
+/// The Unicode control picture for a control character.
 fn picture(c: char) -> char {
     match c {
         '\n' => '\n',
         '\0'..='\x1f' => char::from_u32(0x2400 + c as u32).unwrap_or('\u{fffd}'),
         '\x7f' => '\u{2421}',
-        // What turns the direction of writing, or is not seen at all.
+        // Bidirectional overrides and invisible characters.
         '\u{80}'..='\u{9f}'
         | '\u{200b}'..='\u{200f}'
         | '\u{202a}'..='\u{202e}'

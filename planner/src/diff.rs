@@ -1,4 +1,4 @@
-//! What changes from one plan to the next: per object, and for everything that keeps state whether it is found again.
+//! Compares two plans: what changes per object, and whether each piece of state survives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 use crate::steps::operation;
 
-/// What an object is.
+/// The kind of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ObjectKind {
     /// The pipeline's own settings.
@@ -44,11 +44,11 @@ impl fmt::Display for ObjectKind {
 pub enum Action {
     /// It is new.
     Add,
-    /// It goes on with other settings.
+    /// Its settings change.
     Change,
-    /// It goes.
+    /// It is removed.
     Destroy,
-    /// Another one takes its name: it has another connector or does something else.
+    /// A different object takes its name, with another connector or operation.
     Replace,
 }
 
@@ -76,23 +76,23 @@ pub struct ObjectChange {
     pub fields: Vec<FieldChange>,
 }
 
-/// What becomes of state.
+/// What happens to a piece of state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StateVerdict {
-    /// Found again and used as it is.
+    /// Reused as is.
     Keep,
-    /// Found again, and used under new settings.
+    /// Reused with new settings.
     Migrate,
-    /// Begun anew; what it stood for stays where it is.
+    /// Started afresh; the data that it described is left in place.
     Rebuild,
     /// Lost.
     Drop,
 }
 
-/// What becomes of one piece of state.
+/// The effect of a change on one piece of state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateChange {
-    /// Whose state it is: a source, a step or a sink.
+    /// The kind of its owner: a source, a step or a sink.
     pub of: ObjectKind,
     /// Its name; for a step its id.
     pub name: String,
@@ -104,7 +104,7 @@ pub struct StateChange {
     pub reason: String,
 }
 
-/// The way from one plan to the next.
+/// The difference between two plans.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PlanDiff {
     /// Changed objects: the pipeline, then sources, steps, lookups, sinks, each by name.
@@ -119,14 +119,14 @@ impl PlanDiff {
         self.objects.is_empty()
     }
 
-    /// What would be lost, a sentence each. Empty when the new plan can go on from the old one's last epoch.
+    /// One sentence for each loss of state. Empty if the new plan can resume from the old one's last epoch.
     pub fn loses_state(&self) -> Vec<String> {
         let lost = |s: &&StateChange| matches!(s.verdict, StateVerdict::Drop | StateVerdict::Rebuild);
         self.states.iter().filter(lost).map(|s| format!("{}: {}", s.what, s.reason)).collect()
     }
 
-    /// Finds sinks that have committed parts of output which only the end of a job puts together, and that put together something else
-    /// now. Of no use where the job has ended.
+    /// Finds sinks with committed partial output that is only assembled when the job ends, and whose output
+    /// now has a different form. Irrelevant if the job has ended.
     pub fn unfinished(&mut self, old: &Plan, new: &Plan, registry: &Registry) {
         let form = |plan: &Plan, name: &str| {
             let (node, sink) = sinks(plan).remove(name)?;
@@ -146,7 +146,7 @@ impl PlanDiff {
         }
     }
 
-    /// State that the new plan cannot take up.
+    /// State that the new plan cannot reuse.
     pub fn forgets(&self) -> Forget {
         let mut forget = Forget::default();
         for state in self.states.iter().filter(|s| s.verdict == StateVerdict::Drop) {
@@ -202,7 +202,8 @@ impl fmt::Display for PlanDiff {
     }
 }
 
-/// Compares two plans of one pipeline; without an old one everything is new. The connectors say what an edit of their settings means.
+/// Compares two plans of a pipeline; without an old one, everything is new. Connectors assess their own
+/// settings.
 pub fn diff(old: Option<&Plan>, new: &Plan, registry: &Registry) -> PlanDiff {
     let before = old.map(objects).unwrap_or_default();
     let after = objects(new);
@@ -225,7 +226,7 @@ pub fn diff(old: Option<&Plan>, new: &Plan, registry: &Registry) -> PlanDiff {
     PlanDiff { objects: changes, states: old.map(|old| states(old, new, registry)).unwrap_or_default() }
 }
 
-/// Every object of a plan as the fields that people see.
+/// Every object of a plan, as its user-visible fields.
 fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
     let mut all = BTreeMap::new();
     let mut own = json!({
@@ -301,7 +302,7 @@ fn types(schema: &SchemaRef) -> Json {
         .collect()
 }
 
-/// Whether the object is another one under the same name.
+/// Whether a different object has taken the same name.
 fn replaced(kind: ObjectKind, a: &Json, b: &Json) -> bool {
     match kind {
         ObjectKind::Pipeline => false,
@@ -414,7 +415,7 @@ fn positions(before: &SourcePlan, after: Option<&SourcePlan>, registry: &Registr
     }
 }
 
-/// What an edit means for output that is half made.
+/// Describes the effect of an edit on partial output.
 fn unfinished(place: Option<&str>) -> String {
     let place = place.unwrap_or("where they are");
     format!(
@@ -423,7 +424,7 @@ fn unfinished(place: Option<&str>) -> String {
     )
 }
 
-/// Where rows are that only the end of the job puts in their place.
+/// The location of partial output that is only assembled when the job ends.
 fn parts_of(sink: &SinkPlan, mode: Mode, registry: &Registry) -> Option<&'static str> {
     registry.sinks.get(sink.connector.as_str())?.unfinished_place(&sink.config, mode)
 }

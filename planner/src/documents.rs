@@ -1,4 +1,4 @@
-//! Manifests cut into their YAML documents, so that a pipeline can be sent without those that it does not need.
+//! Splits manifests into YAML documents, so that a pipeline can be sent with only those that it needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub struct ManifestText {
 }
 
 impl Objects {
-    /// Each pipeline with the documents that hold it and all objects that it names, in the order of the manifests.
+    /// For each pipeline, the documents that define it and all objects it references, in manifest order.
     pub fn parts(&self) -> BTreeMap<PipelineId, Vec<ManifestText>> {
         let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(|file| cut(&file.text)).collect();
         let place = |id: &ObjectId| {
@@ -39,8 +39,8 @@ impl Objects {
     }
 }
 
-/// The documents of a text without the lines between them, each with the line that it begins at. A line that begins with `---` or `...`
-/// ends a document wherever it stands, also in the middle of a block of text.
+/// Splits a text into documents, without separators, each with its first line number. A line starting with
+/// `---` or `...` always ends a document, even inside a block scalar.
 fn cut(text: &str) -> Vec<(usize, &str)> {
     let is_mark = |line: &str| {
         let rest = line.strip_prefix("---").or_else(|| line.strip_prefix("..."));
@@ -50,7 +50,7 @@ fn cut(text: &str) -> Vec<(usize, &str)> {
     for (nth, line) in text.split_inclusive('\n').enumerate() {
         if is_mark(line) {
             all.push((first, &text[start..end]));
-            // What stands behind the mark belongs to the next document.
+            // Text after the marker belongs to the next document.
             (first, start) = (nth + 1, end + 3);
         }
         end += line.len();

@@ -1,4 +1,4 @@
-//! What an edit means for rows, in words: what treats them otherwise than before.
+//! Describes the edits that change how rows are processed.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use serde_json::Value as Json;
 use crate::explain::describe;
 use crate::types::type_name;
 
-/// What treats rows in another way in `new` than in `old`, a few words each. Empty where an edit changes nothing about rows.
+/// Short descriptions of what processes rows differently in `new` than in `old`. Empty if rows are
+/// unaffected.
 pub fn edits(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
     let mut found = sources(old, new, registry);
     found.extend(steps(old, new));
@@ -20,7 +21,7 @@ pub fn edits(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
     found
 }
 
-/// What people have written, or what was made of it; nothing that planning adds.
+/// Whether a step comes from the manifest, as opposed to being added by the planner.
 fn written(step: &Step) -> bool {
     !step.id.ends_with(".columns") && !step.id.contains(".as-")
 }
@@ -29,7 +30,7 @@ fn steps(old: &Plan, new: &Plan) -> Vec<String> {
     let all = |plan: &Plan| -> Vec<String> {
         let of = |node: &Node| -> Vec<String> {
             let read = match &node.input {
-                // A filter that the source applies by itself.
+                // A filter pushed down into the source.
                 NodeInput::Source(source) if !source.predicate.all.is_empty() => {
                     Some(format!("filter {}", source.predicate))
                 }
@@ -101,7 +102,7 @@ fn lookups(old: &Plan, new: &Plan) -> Vec<String> {
     changed.map(|(name, _)| format!("the lookup {name} has other settings")).collect()
 }
 
-/// What a sink takes of each place, and how it writes that.
+/// A sink's condition on each input, and its settings.
 type Sink = (Vec<Option<String>>, SinkPlan);
 
 fn sinks(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! A plan in words, for `plan`: [`summarize`] with what each step does to the columns, [`explain`] with whole schemas.
+//! Renders a plan as text: [`summarize`] shows each step's column changes, [`explain`] whole schemas.
 
 use std::fmt::Write;
 
@@ -19,7 +19,7 @@ const SQL_SHOWN: usize = 100;
 /// Width of the lines that list columns.
 const WIDTH: usize = 80;
 
-/// How much is said of schemas.
+/// How much schema detail to show.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Schemas {
     /// Those of the sources, and what each step adds, takes away and changes.
@@ -28,14 +28,14 @@ enum Schemas {
     Whole,
 }
 
-/// What will run: nodes and their steps, the typed schema of every edge, what sources are asked for, the memory that
-/// credits may take, sinks that promise less than was asked for, and notes.
+/// Describes a plan: nodes and steps, the schema of every edge, pushdown into sources, the memory that
+/// channel credits may use, sinks with a weaker guarantee than requested, and notes.
 pub fn explain(compiled: &Compiled) -> String {
     render(compiled, Schemas::Whole)
 }
 
-/// As [`explain`], with the columns that a source has, and then only what each step changes: `+ total float64`, `- note`,
-/// `price int64 → float64`.
+/// Like [`explain`], but shows each source's columns and then only what each step changes: `+ total float64`,
+/// `- note`, `price int64 → float64`.
 pub fn summarize(compiled: &Compiled) -> String {
     render(compiled, Schemas::Changes)
 }
@@ -177,7 +177,7 @@ fn changes(before: &Schema, after: &Schema) -> Vec<String> {
     all
 }
 
-/// Columns on as many lines as they need, none broken in two.
+/// Wraps a list of columns without splitting any.
 fn wrapped(columns: impl Iterator<Item = String>) -> String {
     const INDENT: &str = "    ";
     let (mut text, mut line) = (String::new(), String::new());
@@ -214,7 +214,6 @@ fn dead_letters(plan: &Plan) -> String {
     format!("dead letters: {place}; more than {percent} % of the rows of a minute stop the pipeline")
 }
 
-/// Channels of an edge.
 pub(crate) fn channels(plan: &Plan, edge: &Edge) -> u64 {
     let (from, to) = (plan.node(edge.from).parallelism, plan.node(edge.to).parallelism);
     match edge.partition {
@@ -240,7 +239,6 @@ pub(crate) fn short(sql: &str) -> String {
     }
 }
 
-/// One line that says what a step does.
 pub(crate) fn describe(op: &Op) -> String {
     format!("{} {}", op.keyword(), operation(op).describe())
 }
@@ -249,7 +247,7 @@ pub(crate) fn list(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
 }
 
-/// The word of a choice as manifests spell it.
+/// The manifest spelling of an enum value.
 pub(crate) fn lowercase(choice: &impl std::fmt::Debug) -> String {
     format!("{choice:?}").to_lowercase()
 }

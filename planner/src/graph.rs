@@ -1,4 +1,4 @@
-//! A pipeline with its names resolved: Transforms written out, every step with the steps or sources it takes rows from.
+//! Name resolution: expands Transforms and links every step to the steps or sources that it reads from.
 
 mod count;
 mod order;
@@ -17,7 +17,7 @@ use crate::objects::{ObjectId, Objects};
 use crate::steps::merge::MERGE;
 use crate::steps::{Definition, Link};
 
-/// Most Transforms inside each other.
+/// Maximum nesting depth of Transforms.
 const MAX_NESTING: usize = 32;
 
 /// A pipeline whose names are resolved.
@@ -43,7 +43,7 @@ pub(crate) struct Graph {
 
 #[derive(Debug)]
 pub(crate) struct GraphStep {
-    /// Where the Transforms that it comes from were used: `geo.` or empty.
+    /// The name prefix of the enclosing Transforms: `geo.` or empty.
     pub(crate) scope: String,
     pub(crate) name: Option<String>,
     pub(crate) at: At,
@@ -93,16 +93,15 @@ struct Resolver<'a> {
     objects: &'a Objects,
     diags: &'a mut Diagnostics,
     pending: Vec<Pending>,
-    /// Full name (scope and name) to what it stands for.
+    /// Maps a full name (scope and name) to its definition.
     names: BTreeMap<String, (Vec<Ref>, At)>,
     scopes: BTreeSet<String>,
-    /// Transforms being written out.
+    /// Transforms being expanded.
     using: Vec<String>,
     lookups: BTreeMap<String, LookupDef>,
     used: BTreeSet<ObjectId>,
 }
 
-/// Resolves the names of a pipeline.
 pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnostics) -> Graph {
     let before = diags.errors();
     let mut r = Resolver {
@@ -212,7 +211,7 @@ impl Resolver<'_> {
         self.diags.error_help(code, &name.at, message, help);
     }
 
-    /// Gives a name its meaning; false if it is taken.
+    /// Defines a name; returns false if it is taken.
     fn define(&mut self, scope: &str, name: &Located<String>, refs: Vec<Ref>) -> bool {
         let full = format!("{scope}{}", name.value);
         if let Some((_, first)) = self.names.get(&full) {
@@ -228,7 +227,7 @@ impl Resolver<'_> {
         true
     }
 
-    /// What the first step takes: the sources as they arrive, or merged by event time.
+    /// The first step's input: the sources in arrival order, or merged by event time.
     fn merge(&mut self, def: &PipelineDef, sources: &[SourceDef], all: Vec<Ref>) -> Vec<Ref> {
         let Some(merge) = def.merge.as_ref().filter(|m| m.value.by_event_time && sources.len() > 1) else {
             return all;
@@ -246,7 +245,7 @@ impl Resolver<'_> {
         vec![to(From::Step(self.pending.len() - 1))]
     }
 
-    /// Writes steps out; returns what a step after the last one takes.
+    /// Expands steps and returns the input for a following step.
     fn steps(&mut self, steps: &[StepDef], scope: &str, input: Vec<Ref>) -> Vec<Ref> {
         let mut current = input;
         for def in steps {
@@ -399,7 +398,7 @@ impl Resolver<'_> {
             }
             let after_split = self.pending.last().is_some_and(is_split);
             let refs = match sink.from.is_empty() {
-                // What no branch takes.
+                // Rows that match no branch.
                 true if after_split && sink.otherwise.is_some() => {
                     vec![to(From::Step(self.pending.len() - 1))]
                 }

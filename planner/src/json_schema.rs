@@ -1,5 +1,5 @@
-//! JSON Schema of the manifests, made of the tables that the parser checks with, so that editors complete and check
-//! what the planner will accept.
+//! The JSON Schema of manifests. It is generated from the parser's own tables, so that editors complete and
+//! validate exactly what the planner accepts.
 
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use serde_json::{Map, Value as Json, json};

@@ -1,7 +1,7 @@
-//! YAML manifests in; diagnostics with line and column, plan, diff, picture and JSON Schema out.
+//! The planner: turns YAML manifests into located diagnostics, plans, diffs, diagrams and a JSON Schema.
 //!
-//! Everything here is a pure function: no file is opened, nothing is sent, nothing runs. The way is
-//! [`parse`] -> [`Objects::discoveries`] (the caller asks the connectors) -> [`compile`] -> [`diff`], [`explain`],
+//! Everything here is pure: nothing does I/O or runs a pipeline. The sequence is [`parse`] ->
+//! [`Objects::discoveries`] (the caller queries the connectors) -> [`compile`] -> [`diff`], [`explain`],
 //! [`graph`](fn@graph).
 
 // Unit tests share their support with the integration tests.

@@ -1,4 +1,4 @@
-//! Manifests to objects: the tables that say what is allowed, the check against them, and the reading.
+//! Parses manifests into objects: the schema tables, validation against them, and conversion to definitions.
 
 pub(crate) mod check;
 pub(crate) mod defs;

@@ -1,6 +1,6 @@
-//! Names that stay the same while what they name does.
+//! Stable generated names.
 
-/// Four hex digits of a hash (FNV-1a, fixed for all time: state is found by names made with it).
+/// Four hex digits of an FNV-1a hash. It must never change, because the names of stored state use it.
 pub(crate) fn short_hash(parts: &[&str]) -> String {
     let bytes: Vec<u8> = parts.iter().flat_map(|part| part.bytes().chain([0xff])).collect();
     let hash = conveyor_model::hash::fnv1a(bytes);

@@ -1,4 +1,4 @@
-//! Documents to objects: every document read, every object checked, every pipeline's names resolved.
+//! Parses documents into objects, validates them, and resolves each pipeline's names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,17 +26,17 @@ pub struct Document {
     pub text: String,
 }
 
-/// What was read, and what is wrong with it.
+/// The parsed objects and their diagnostics.
 #[derive(Debug)]
 pub struct Parsed {
     /// The objects, as far as they could be read.
     pub objects: Objects,
-    /// All findings of all documents, in their order.
+    /// The diagnostics of all documents, in order.
     pub diagnostics: Vec<Diagnostic>,
 }
 
 impl Parsed {
-    /// Whether anything is wrong.
+    /// Whether any diagnostic is an error.
     pub fn has_errors(&self) -> bool {
         self.diagnostics.iter().any(|d| d.severity == crate::Severity::Error)
     }
@@ -53,7 +53,7 @@ pub struct ObjectId {
     pub name: String,
 }
 
-/// What a pipeline needs to have looked up before it can be compiled.
+/// The discovery requests to run before a pipeline can be compiled.
 #[derive(Debug, Clone, Default)]
 pub struct Discoveries {
     /// Connector and request of every source; the answer goes to [`crate::Catalog::sources`] under `request.name`.
@@ -94,7 +94,7 @@ impl Objects {
         self.graphs.keys().cloned().collect()
     }
 
-    /// Where the name of an object stands.
+    /// The location of an object's name.
     pub(crate) fn place(&self, id: &ObjectId) -> Option<&At> {
         self.ids.get(id).map(|meta| &meta.at)
     }
@@ -107,7 +107,7 @@ impl Objects {
     /// A warning for each object that no pipeline uses.
     pub fn unused(&self) -> Vec<Diagnostic> {
         let mut diags = Diagnostics::new(self.files.clone());
-        // A pipeline whose names could not all be resolved may mean any of them.
+        // A pipeline with unresolved names might refer to any object.
         if self.graphs.is_empty() || self.graphs.values().any(|graph| graph.broken) {
             return Vec::new();
         }
@@ -124,7 +124,7 @@ impl Objects {
         diags.finish()
     }
 
-    /// A warning about a pipeline as a whole, at its place in the manifests; none if they do not hold it.
+    /// A warning about a whole pipeline, at its location in the manifests; `None` if they do not contain it.
     pub fn warning(
         &self,
         pipeline: &PipelineId,
@@ -141,7 +141,7 @@ impl Objects {
         diags.finish().pop()
     }
 
-    /// What must be looked up for this pipeline: its sources, and the lookups that its steps use.
+    /// The discovery requests for a pipeline's sources and for the lookups that its steps use.
     pub fn discoveries(&self, pipeline: &PipelineId) -> Discoveries {
         let Some(graph) = self.graphs.get(pipeline) else { return Discoveries::default() };
         let sources = graph.sources.iter().filter_map(|s| {
@@ -168,9 +168,9 @@ impl Objects {
     }
 }
 
-/// Reads manifests. All mistakes of all documents are reported at once; what is in order is kept.
+/// Parses manifests. Reports the errors of all documents at once, and keeps whatever is valid.
 pub fn parse(documents: &[Document], registry: &Registry) -> Parsed {
-    // Editors on Windows put a mark before the text.
+    // Windows editors add a byte order mark.
     let bare = |d: &Document| Document {
         name: d.name.clone(),
         text: d.text.strip_prefix('\u{feff}').unwrap_or(&d.text).to_owned(),
@@ -186,7 +186,7 @@ pub fn parse(documents: &[Document], registry: &Registry) -> Parsed {
     };
     for (file, document) in documents.iter().enumerate() {
         for root in crate::yaml::parse(file, &document.text, reader.diags) {
-            // An empty document, as between two `---`, is nothing.
+            // Skip empty documents, as between two `---`.
             if !matches!(root.value, crate::yaml::Value::Null) {
                 reader.object(&root);
             }
@@ -248,7 +248,7 @@ impl Reader<'_> {
         };
         let Some(kind) = kind else { return };
         let Some((namespace, name, labels)) = meta else {
-            // What it would be called is not known, but its mistakes are.
+            // It has no name, but its errors can still be reported.
             let nameless = Located { value: format!("line-{}", root.at.line), at: root.at.clone() };
             if let Read::Pipeline(mut def) = self.spec(kind, "default".to_owned(), nameless, spec) {
                 def.broken = true;
@@ -364,7 +364,7 @@ impl Reader<'_> {
             return None;
         };
         Checker { registry: self.registry, diags: self.diags }.object(node, &tables::METADATA);
-        // One that is no name has been reported; the object is looked at all the same.
+        // An invalid name has already been reported; check the object anyway.
         let name = read::text(node, "name")?;
         let namespace = read::text(node, "namespace").map_or_else(|| "default".to_owned(), |n| n.value);
         let labels = node.get("labels").map(Node::entries).unwrap_or_default().iter();

@@ -1,10 +1,10 @@
-//! A plan as a picture: Graphviz, Mermaid, or plain text.
+//! Renders a plan as a diagram: Graphviz, Mermaid or plain text.
 
 use std::fmt::Write;
 
 use conveyor_model::plan::{Edge, Node, NodeInput, NodeOutput, Plan};
 
-/// The language of a picture.
+/// The diagram format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GraphFormat {
     /// Graphviz.

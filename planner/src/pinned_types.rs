@@ -1,4 +1,4 @@
-//! Columns keep the types with which a pipeline began, whatever files that have come since would make of them.
+//! Pins columns to the types with which a pipeline started, whatever would be inferred from newer files.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use serde_json::Value;
 
 use crate::types::type_name;
 
-/// Gives the columns of a source the types that they have in `plan`, if the manifest asks for the same source as it did then. Columns that
-/// are new come behind the others. `connector` says which settings a look at the data adds to those that are written.
+/// Gives a source's columns the types they have in `plan`, if the manifest still describes the same source.
+/// New columns are appended. `connector` says which settings are sniffed rather than written.
 pub fn keep(plan: &Plan, connector: &dyn SourceConnector, request: &DiscoverRequest, found: &mut Examined) {
     if let Some(before) = same_source(plan, connector, request) {
         pin_types(before, found);
     }
 }
 
-/// The same for the order of the columns alone: rows that are added to a text must not have them in another.
+/// Likewise, but only for column order: rows appended to a text file must keep the same order.
 pub fn keep_order(
     plan: &Plan,
     connector: &dyn SourceConnector,

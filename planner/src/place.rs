@@ -1,7 +1,7 @@
-//! Which task runs where: a pure function of the plan and of what sidecars can do.
+//! Task placement: a pure function of the plan and the sidecars' capabilities.
 //!
-//! Subtasks of one node are spread evenly, so that a wide node has the cores of all. Beyond that a task goes to where the
-//! tasks before it are, so that rows stay in one process where they can; what is still open is decided by load.
+//! A node's subtasks are spread evenly, so that a wide node can use all cores. Next, a task is co-located
+//! with its upstream tasks, so that rows stay in one process where possible. Load breaks remaining ties.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,11 +25,11 @@ pub struct Site {
     pub lookups: BTreeSet<String>,
     /// Processors; 0 counts as 1.
     pub cores: u32,
-    /// Memory that its tasks may take together, in bytes; 0 where it is not known.
+    /// Total memory available to its tasks, in bytes; 0 if unknown.
     pub memory_bytes: u64,
     /// Tasks of other pipelines that it runs.
     pub tasks: u32,
-    /// Bytes that the credits of those tasks can take.
+    /// Bytes that the channel credits of those tasks may use.
     pub taken_bytes: u64,
 }
 
@@ -46,11 +46,11 @@ impl fmt::Display for Unplaced {
     }
 }
 
-/// Places all tasks of a plan. The same input gives the same placement, in whatever order the sites come; `current` is where
-/// tasks ran last, which decides between sites that are equal otherwise.
+/// Places all tasks of a plan. Deterministic, and independent of the order of `sites`. `current` is the
+/// previous placement, which breaks ties.
 ///
 /// # Errors
-/// If a node needs what no site has.
+/// If no site meets a node's requirements.
 pub fn place(plan: &Plan, sites: &[Site], current: Option<&Placement>) -> Result<Placement, Unplaced> {
     let wishes = &plan.placement;
     let mut sites: Vec<&Site> = sites.iter().collect();
@@ -69,7 +69,7 @@ pub fn place(plan: &Plan, sites: &[Site], current: Option<&Placement>) -> Result
     Ok(work.placed)
 }
 
-/// Bytes that the credits of all channels into one subtask of a node can take.
+/// Bytes that the credits of all channels into one subtask of a node may use.
 pub fn window_bytes(plan: &Plan, node: NodeId) -> u64 {
     let channels = |e: &Edge| match e.partition {
         Partition::Forward => 1,
@@ -78,7 +78,7 @@ pub fn window_bytes(plan: &Plan, node: NodeId) -> u64 {
     plan.inputs(node).map(|e| e.window_bytes.saturating_mul(channels(e))).sum()
 }
 
-/// Sites for each node of the plan.
+/// The eligible sites for each node.
 fn eligible<'a>(plan: &Plan, sites: &[&'a Site], wishes: &Wishes) -> Result<Vec<Vec<&'a Site>>, Unplaced> {
     if sites.is_empty() {
         return Err(Unplaced(vec!["no sidecar is attached that takes tasks".to_owned()]));
@@ -161,7 +161,7 @@ struct Work<'a> {
     by_site: BTreeMap<&'a str, Vec<TaskId>>,
 }
 
-/// Less is better; the first difference decides.
+/// Compared lexicographically; lower is better.
 struct Cost<'a> {
     crowd: usize,
     siblings: usize,
@@ -196,7 +196,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Tasks before this one, on other sites.
+    /// Number of upstream tasks on other sites.
     fn strangers(&self, task: TaskId, site: &Site) -> usize {
         let away = |from: TaskId| self.placed.get(&from).is_some_and(|s| *s != site.id);
         let count = |e: &Edge| match e.partition {
@@ -208,7 +208,7 @@ impl<'a> Work<'a> {
         self.plan.inputs(task.node).map(count).sum()
     }
 
-    /// Share of the site that is taken: of its processors or of its memory, whichever is more.
+    /// The site's utilization: CPU or memory, whichever is higher.
     fn load(&self, site: &Site, here: &[TaskId]) -> f64 {
         let tasks = f64::from(site.tasks) + here.len() as f64;
         let by_cores = tasks / f64::from(site.cores.max(1));

@@ -1,7 +1,8 @@
-//! What a plan has that the first release does not know.
+//! Finds settings in a plan that the first release does not support.
 //!
-//! That release passes over settings that it does not know, so it would run such a plan wrongly, and in silence. Therefore the plan gets a
-//! newer form, which it refuses by name; all others stay as they were, and run everywhere. The connectors say which settings of theirs are new.
+//! That release ignores unknown settings, so it would silently run such a plan wrongly. The plan therefore
+//! gets a newer format version, which it rejects; other plans keep the old one and run everywhere. Connectors
+//! report which of their settings are new.
 
 use std::fmt;
 
@@ -16,7 +17,7 @@ pub struct Newer {
     pub role: &'static str,
     /// Its name in the manifest.
     pub name: String,
-    /// The setting, with its value where only that is new.
+    /// The setting, with its value if only the value is new.
     pub setting: String,
 }
 
@@ -26,7 +27,7 @@ impl fmt::Display for Newer {
     }
 }
 
-/// What a plan has that the first release does not know.
+/// The settings in a plan that the first release does not support.
 pub fn newer(plan: &Plan, registry: &Registry) -> Vec<Newer> {
     let mut found = Vec::new();
     let mut add = |role, name: &str, settings: Vec<String>| {

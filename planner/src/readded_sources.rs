@@ -1,16 +1,16 @@
-//! Sources that an edit or a rollback brings back: where they had been read to was given up when they went.
+//! Detects sources re-added by an edit or rollback, whose positions were discarded when they were removed.
 
 use conveyor_model::plan::Plan;
 
 use crate::diff::{Action, ObjectKind, PlanDiff, StateChange, StateVerdict, sources};
 
 impl PlanDiff {
-    /// Whether a source is added that the plan before has not.
+    /// Whether the new plan adds a source.
     pub fn adds_source(&self) -> bool {
         self.objects.iter().any(|o| (o.kind, o.action) == (ObjectKind::Source, Action::Add))
     }
 
-    /// Names what is lost of the added sources that an `earlier` plan of the pipeline has read as well.
+    /// Records the lost positions of added sources that an `earlier` plan of the pipeline also read.
     pub fn returning(&mut self, earlier: &Plan, new: &Plan) {
         let (before, after) = (sources(earlier), sources(new));
         let added = self.objects.iter().filter(|o| (o.kind, o.action) == (ObjectKind::Source, Action::Add));

@@ -1,4 +1,4 @@
-//! Pages of the manual on connectors, steps and objects, printed from the tables that the parser checks with.
+//! Generates the reference pages for connectors, steps and objects from the parser's schema tables.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,7 +9,7 @@ use crate::manifest::check::specs;
 use crate::manifest::shape::{Forms, Role, Shape, Table};
 use crate::manifest::tables;
 
-/// A printed page: its path without an ending, as `steps/filter`, and its text in Markdown.
+/// A generated page: its path without extension, such as `steps/filter`, and its Markdown text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     /// The path.
@@ -18,7 +18,7 @@ pub struct Page {
     pub text: String,
 }
 
-/// A page for each connector of `registry` and each step, one for the keys of objects, one for object stores, and a list of them.
+/// A page per connector and step, one for object keys, one for object stores, and an index.
 pub fn reference(registry: &Registry) -> Vec<Page> {
     let mut pages = vec![objects(), stores()];
     let mut list = String::from(
@@ -112,7 +112,7 @@ fn stores() -> Page {
     Page { name: "object-stores".to_owned(), text }
 }
 
-/// Rows of a table of keys: name, what it takes, default, meaning.
+/// Rows of a settings table: name, type, default, description.
 #[derive(Default)]
 struct Rows(Vec<[String; 4]>);
 

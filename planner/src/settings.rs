@@ -1,5 +1,5 @@
-//! The settings file of a process: YAML with one value, list or mapping for each name. Read as manifests are, so that what is
-//! wrong is said with its place.
+//! Parses a process's settings file: YAML with a scalar, list or mapping per name. Uses the manifest parser,
+//! so errors have locations.
 
 use crate::diagnostic::{Diagnostics, Files, did_you_mean};
 use crate::yaml::{Node, Value, parse, shown};
@@ -14,10 +14,10 @@ pub struct Setting {
     pub values: Vec<String>,
 }
 
-/// Reads a settings file. `check` says what is wrong with a setting's values, for a name that is among `known`.
+/// Parses a settings file. `check` validates the values of each setting whose name is in `known`.
 ///
 /// # Errors
-/// Everything that is wrong with the file, each with its line and column.
+/// All errors in the file, each with its line and column.
 pub fn settings(
     document: &Document,
     known: &[String],

@@ -1,4 +1,4 @@
-//! What lost state means in rows: how many would come a second time, or not at all.
+//! Quantifies lost state: how many rows would be duplicated or lost.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use conveyor_model::plan::{Node, NodeInput, Plan, SourcePlan};
 use crate::diff::{ObjectKind, PlanDiff, StateChange, StateVerdict, sources};
 
 impl PlanDiff {
-    /// Says of lost state how many rows it stands for, by what the nodes of `old` have counted. Where a step that holds rows has none, nothing is lost.
+    /// Adds row counts to lost state, from the node counters of `old`. A step with an empty buffer loses
+    /// nothing.
     pub fn weigh(
         &mut self,
         old: &Plan,
@@ -41,7 +42,7 @@ impl PlanDiff {
     }
 }
 
-/// What it means for rows that a source has lost its positions, if `new` reads it again: under its name, or under another one.
+/// The effect of a source's lost positions if `new` reads the same data again, under any name.
 fn reread_reason(
     lost: &StateChange,
     (old, new): (&Plan, &Plan),
@@ -59,7 +60,7 @@ fn reread_reason(
     if after.contains_key(lost.name.as_str()) {
         return Some(format!("{}; {twice}", lost.reason));
     }
-    // What a look at the data has added to the settings may differ: newer files may be there.
+    // Sniffed settings may differ, because there may be newer files.
     let connector = registry.sources.get(gone.connector.as_str())?;
     let same = |source: &SourcePlan| {
         source.connector == gone.connector && connector.place(&source.config) == connector.place(&gone.config)

@@ -1,5 +1,5 @@
-//! YAML text to a tree of nodes that know their place. Refuses what makes manifests surprising or dangerous: anchors,
-//! aliases, merge keys, tags, duplicate keys, great depth and great size.
+//! Parses YAML into a tree with source locations. Rejects features that make manifests surprising or
+//! dangerous: anchors, aliases, merge keys, tags, duplicate keys, and excessive depth or size.
 
 mod commas;
 mod fixes;
@@ -10,19 +10,19 @@ use crate::diagnostic::{At, Diagnostics, Path};
 
 pub(crate) use fixes::quoted;
 
-/// Most bytes in a document.
+/// Maximum document size in bytes.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
-/// Most nested lists and mappings.
+/// Maximum nesting depth of lists and mappings.
 pub(crate) const MAX_DEPTH: usize = 64;
 
-/// A value of a manifest and its place.
+/// A YAML value with its location.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) at: At,
     pub(crate) value: Value,
 }
 
-/// What stands there. Scalars keep their text, because SQL and type names may look like numbers.
+/// A YAML value. Scalars keep their text, because SQL and type names may look like numbers.
 #[derive(Debug, Clone)]
 pub(crate) enum Value {
     Null,
@@ -34,11 +34,10 @@ pub(crate) enum Value {
     Map(Vec<Entry>),
 }
 
-/// A key and its value.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
     pub(crate) key: String,
-    /// Where the key stands.
+    /// The key's location.
     pub(crate) at: At,
     pub(crate) node: Node,
 }
@@ -69,7 +68,7 @@ impl Node {
         }
     }
 
-    /// Text proper: not what YAML reads as a number or a truth value.
+    /// The string, unless YAML reads the scalar as a number or boolean.
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.value {
             Value::Text(text) => Some(text),
@@ -141,7 +140,7 @@ pub(crate) fn parse(file: usize, text: &str, diags: &mut Diagnostics) -> Vec<Nod
             Err(error) => {
                 let marker = error.marker();
                 let at = At { line: marker.line(), column: marker.col() + 1, ..start };
-                // The scanner has a limit of its own for what has not become an event yet.
+                // The scanner has its own limit on input that has not yet become an event.
                 let (code, what) = match error.info() {
                     info if info.contains("recursion limit") => {
                         ("yaml-too-deep", "nested too deep to be read")
@@ -211,7 +210,7 @@ impl Builder<'_> {
             self.diags.error_help("yaml-anchor", &at, "anchors are not allowed in manifests", help);
         }
         if tag {
-            // Where nothing else stands behind it, the place is that of what follows.
+            // If nothing else is on the tag's line, the span is that of the following token.
             let has_tag = |line: &usize| self.lines.get(line - 1).is_some_and(|line| line.contains('!'));
             let line = (1..=at.line).rev().take(8).find(has_tag).unwrap_or(at.line);
             let at = if line == at.line { at } else { At { line, column: 1, length: usize::MAX, ..at } };
@@ -221,7 +220,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The place of the value that comes now.
+    /// The location of the next value.
     fn place(&self, span: Span) -> At {
         let path = match self.stack.last() {
             None => Path::default(),
@@ -267,7 +266,7 @@ impl Builder<'_> {
         self.value(Node { at, value });
     }
 
-    /// The whole of a value that a `#` within its quotes has cut.
+    /// Recovers a value that was truncated by a `#` inside its quotes.
     fn uncut(&mut self, text: &str, at: &At) -> Option<Value> {
         if !text.contains('\'') {
             return None;
@@ -290,7 +289,7 @@ impl Builder<'_> {
             return false;
         }
         if let Some(Frame { open: Open::Map { key: None, .. }, .. }) = self.stack.last() {
-            // What follows would be told apart from ordinary keys only with effort, and no manifest needs it.
+            // Complex keys are hard to distinguish from ordinary ones, and no manifest needs them.
             self.diags.error("yaml-key", &at, "a key must be text, not a list or a mapping");
             return false;
         }

@@ -1,4 +1,4 @@
-//! Conversions of what routers and sidecars say to each other.
+//! Conversions of the messages between routers and sidecars.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use conveyor_model::{Epoch, Error, Incarnation, Kind, NodeId, PipelineId, Result
 
 use crate::v1::{self, task_report::Report as R};
 
-/// The error for a message of a peer that lacks what it must have.
+/// The error for a peer's message that lacks a required field.
 fn broken(what: &str, why: &str) -> Error {
     Error::runtime("peer-malformed", format!("a {what} of another process {why}"))
         .help("do both processes run versions of conveyor that go together?")
@@ -202,10 +202,10 @@ impl v1::TaskReport {
         Ok(Self { pipeline: Some(pipeline.into()), incarnation: incarnation.0, report: Some(report) })
     }
 
-    /// Which incarnation it is about, and what it says.
+    /// Decodes the report, with its pipeline and incarnation.
     ///
     /// # Errors
-    /// `peer-malformed` if it lacks what it must have.
+    /// `peer-malformed` if a required field is missing.
     pub fn read(self) -> Result<(PipelineId, Incarnation, Report)> {
         let pipeline = pipeline_from_wire("report", self.pipeline)?;
         let report = match self.report.ok_or_else(|| broken("report", "says nothing that is known here"))? {

@@ -1,4 +1,4 @@
-//! Conversions of what the log remembers of a pipeline.
+//! Conversions of a pipeline's history.
 
 use conveyor_model::log::{Change, PlanVersion, What};
 use conveyor_model::{Error, Incarnation, Result};

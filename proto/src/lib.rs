@@ -1,8 +1,8 @@
-//! The wire: protobuf forms of what the log keeps, and the only conversions to and from `model`.
+//! Protobuf wire formats of the log's data, and the only conversions between them and `model`.
 //!
-//! Decoding refuses what it does not know. An unknown command, enum value or field is an error, never skipped: an old
-//! process that misread a newer log would apply another history than the one that was agreed. The messages of
-//! `control.proto` live as long as a connection, and are read leniently where that does no harm.
+//! Decoding is strict. An unknown command, enum value or field is an error rather than skipped, since an old
+//! process that misread a newer log would diverge from the agreed history. The messages of `control.proto`
+//! last only as long as a connection and are read leniently where that is harmless.
 
 mod control;
 mod convert;

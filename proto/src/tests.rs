@@ -379,7 +379,7 @@ fn with_life(at_us: i64) -> [Command; 2] {
     [Command::NewIncarnation { pipeline, expect, assignment, reason, life, at_us }, restore]
 }
 
-/// Commands that say what they were decided from.
+/// Commands with preconditions.
 fn expecting(at_us: i64) -> [Command; 4] {
     let pipeline = PipelineId::new("default", "orders");
     let put = Command::PutPlan {

@@ -1,4 +1,4 @@
-//! Bytes of commands, outcomes and snapshots.
+//! Encoding and decoding of commands, outcomes and snapshots.
 
 use std::collections::BTreeMap;
 
@@ -80,11 +80,11 @@ pub fn decode<M: Message + Default>(what: &str, bytes: &[u8]) -> Result<M> {
     strange.map_or(Ok(message), Err)
 }
 
-/// What is known of the message in `bytes`, and the error of [`decode`] if there is more in it: for messages whose head says what to
-/// do with those that cannot be read whole.
+/// Decodes the known fields of a message, and also returns the error of [`decode`] if it has others. For
+/// messages whose header says how to handle unknown fields.
 ///
 /// # Errors
-/// `Corrupt` with code `proto-malformed` for what is no such message.
+/// `Corrupt` with code `proto-malformed` if it is not such a message.
 pub fn decode_known<M: Message + Default>(what: &str, bytes: &[u8]) -> Result<(M, Option<Error>)> {
     let message =
         M::decode(bytes).map_err(|cause| malformed(what, "is not protobuf of its kind").because(cause))?;
@@ -93,13 +93,13 @@ pub fn decode_known<M: Message + Default>(what: &str, bytes: &[u8]) -> Result<(M
     Ok((message, (!whole).then(strange)))
 }
 
-/// The error for a message that lacks what it must have.
+/// The error for a message that lacks a required field.
 pub fn malformed(what: &str, why: &str) -> Error {
     Error::new(Kind::Corrupt, "proto-malformed", format!("a {what} of the log {why}"))
         .help("the bytes are damaged: restore the data directory from a backup")
 }
 
-/// The error for a form that this version does not know.
+/// The error for a format that this version does not know.
 pub fn unknown(what: &str, why: &str) -> Error {
     Error::new(Kind::Corrupt, "proto-unknown", format!("a {what} of the log {why}"))
         .help("it was written by a newer version: run that version or a later one")

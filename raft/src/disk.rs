@@ -1,4 +1,4 @@
-//! The few file operations that the log needs, as a seam: the real disk here, one that lies in the tests.
+//! The file operations that the log needs, behind a trait so that tests can inject disk faults.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -24,7 +24,6 @@ pub(crate) trait Disk: Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 }
 
-/// An open file.
 pub(crate) trait DiskFile: Send {
     /// Writes all bytes at `offset`.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
@@ -34,7 +33,6 @@ pub(crate) trait DiskFile: Send {
     fn sync(&mut self) -> io::Result<()>;
 }
 
-/// The operating system's file system.
 pub(crate) struct RealDisk;
 
 impl Disk for RealDisk {
@@ -107,7 +105,7 @@ pub(crate) fn create_dir(dir: &Path) -> Result<()> {
 pub(crate) struct DirLock(File);
 
 impl DirLock {
-    /// Takes the lock or says who has it.
+    /// Takes the lock, or reports which process holds it.
     pub(crate) fn take(dir: &Path) -> Result<Self> {
         let path = dir.join("LOCK");
         let failed = |e| crate::error::io("open its lock file", &path, e);
@@ -123,13 +121,14 @@ impl DirLock {
             Err(TryLockError::WouldBlock) => return Err(locked(dir, &mut file)),
             Err(TryLockError::Error(e)) => return Err(failed(e)),
         }
-        // The pid is for people only; the lock itself is the operating system's and dies with the process.
+        // The pid is informational; the lock itself is the operating system's and is released with the
+        // process.
         file.set_len(0).map_err(failed)?;
         file.write_at(0, std::process::id().to_string().as_bytes()).map_err(failed)?;
         Ok(Self(file))
     }
 
-    /// Whether the directory is still there: open files can be written without it, and nobody finds them again.
+    /// Whether the directory still exists. If not, writes to open files succeed but are lost.
     pub(crate) fn is_there(&self) -> bool {
         use std::os::unix::fs::MetadataExt as _;
         self.0.metadata().is_ok_and(|file| file.nlink() > 0)

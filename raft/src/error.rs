@@ -1,4 +1,4 @@
-//! Errors of the log, in the words of `model`.
+//! Constructors for the log's errors.
 
 use std::io;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub(crate) fn io(what: &str, path: &Path, cause: io::Error) -> Error {
     error.because(cause).in_split(path.display())
 }
 
-/// Bytes of the log that are not what was written.
+/// The error for corrupt log data.
 pub(crate) fn corrupt(path: &Path, offset: u64, why: impl Into<String>) -> Error {
     Error::new(Kind::Corrupt, "log-corrupt", format!("the log is damaged: {}", why.into()))
         .in_split(path.display())
@@ -29,8 +29,8 @@ pub(crate) fn corrupt(path: &Path, offset: u64, why: impl Into<String>) -> Error
         .help("acknowledged entries are lost or unreadable: restore the data directory from a backup")
 }
 
-/// What to do with a cluster's node that has not got what it acknowledged. An older copy of its directory has forgotten votes and entries that
-/// the others count on.
+/// Advice for a cluster node that has lost acknowledged data. An older copy of its directory lacks votes and
+/// entries that the others rely on.
 pub(crate) const REPLACE_NODE: &str = "`conveyorctl cluster remove` its number, and `cluster add` a router with a new number and an empty data directory; \
      never start one on an older copy of its directory. Where no majority is left, restore a backup into a new cluster";
 
@@ -39,7 +39,7 @@ pub(crate) fn of_node(error: Error) -> Error {
     if error.code() == "log-corrupt" { error.help(REPLACE_NODE) } else { error }
 }
 
-/// A form that this version does not know.
+/// The error for an unknown format version.
 pub(crate) fn version(path: &Path, version: u8) -> Error {
     Error::new(Kind::Corrupt, "log-version", format!("the log has the unknown format version {version}"))
         .in_split(path.display())

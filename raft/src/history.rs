@@ -1,9 +1,9 @@
-//! What the log remembers of a pipeline: a bounded number of changes and plan versions. Pure, as the state machine is.
+//! A pipeline's bounded history of changes and plan versions. Pure, like the state machine.
 
 use conveyor_model::log::{Change, HISTORY, PLANS, Phase, PipelineState, PlanVersion, REASON, What};
 use conveyor_model::manifest::ManifestRef;
 
-/// Notes a change that has been made.
+/// Records a change.
 pub(crate) fn note(state: &mut PipelineState, at_us: i64, what: What, reason: &str) {
     let change = Change {
         at_us,
@@ -17,7 +17,7 @@ pub(crate) fn note(state: &mut PipelineState, at_us: i64, what: What, reason: &s
     keep_last(&mut state.history, HISTORY);
 }
 
-/// Changes the phase and notes it, unless nothing changes.
+/// Sets the phase and records it, unless nothing changes.
 pub(crate) fn set_phase(state: &mut PipelineState, at_us: i64, phase: Phase, reason: &str) {
     if (state.phase, state.reason.as_str()) == (phase, reason) {
         return;
@@ -27,7 +27,7 @@ pub(crate) fn set_phase(state: &mut PipelineState, at_us: i64, phase: Phase, rea
     note(state, at_us, What::Phase, reason);
 }
 
-/// Notes the newest plan version.
+/// Records the newest plan version.
 pub(crate) fn planned(state: &mut PipelineState, at_us: i64, plan: &ManifestRef) {
     state.plans.push(PlanVersion { version: state.version, plan: plan.clone(), at_us });
     keep_last(&mut state.plans, PLANS);

@@ -1,8 +1,8 @@
-//! What is agreed: a pure state machine over [`conveyor_model::log::Command`]s, and the durable log under it.
+//! Consensus: a pure state machine over [`conveyor_model::log::Command`]s, and the durable log under it.
 //!
-//! [`ClusterState`] decides, and nothing else does: no clock, no randomness, no I/O, no hash-map order. The log makes
-//! commands durable before it applies them. [`SingleVoterLog`] is the log of one process, [`ReplicatedLog`] that of a
-//! cluster's nodes: the same state machine over the same records.
+//! All decisions are made by [`ClusterState`], which uses no clock, randomness, I/O or hash-map order. The
+//! log makes commands durable before applying them. [`SingleVoterLog`] serves one process and
+//! [`ReplicatedLog`] a cluster; both use the same state machine and record format.
 
 mod disk;
 mod error;

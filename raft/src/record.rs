@@ -1,12 +1,12 @@
-//! The bytes of one record of a segment.
+//! The binary format of a segment record.
 //!
-//! `length u32 | crc32 u32 | kind u8 | index u64 | term u64 | durable u64 | payload`, little-endian. `length` is the
-//! payload's; the checksum covers everything but itself. `durable` is the last index that had been fsynced when the record
-//! was written. That is what tells a torn tail from damage: a write is torn only while it is not yet acknowledged, so a
-//! valid record further on that says "durable up to here" proves that the broken one had once been whole.
+//! `length u32 | crc32 u32 | kind u8 | index u64 | term u64 | durable u64 | payload`, little-endian. `length`
+//! is the payload's; the checksum covers everything but itself. `durable` is the last index that was fsynced
+//! when the record was written. It distinguishes a torn tail from corruption: only unacknowledged writes can
+//! be torn, so a later valid record that declares a broken one durable proves that it was once intact.
 //!
-//! In a replicated log indices go back when a new leader's entries replace those of an old one, so that there `durable` counts
-//! the bytes of the segment, not entries.
+//! In a replicated log, indices go back when a new leader's entries replace an old one's, so there `durable`
+//! counts bytes of the segment rather than entries.
 
 /// Bytes before the payload.
 pub(crate) const HEADER: usize = 33;
@@ -15,25 +15,23 @@ pub(crate) const MAX_PAYLOAD: usize = 1 << 20;
 /// The only term of a single voter.
 pub(crate) const TERM: u64 = 1;
 
-/// What a record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A command.
     Entry = 1,
-    /// Says that what stands before it is durable; carries nothing. Single voter: `index` is the last entry. Replicated:
-    /// entries below `index` are committed.
+    /// A durability marker for the preceding records, without payload. Single voter: `index` is the last
+    /// entry. Replicated: entries below `index` are committed.
     Mark = 2,
-    /// A vote. Replicated only, as all that follow.
+    /// A vote. This and the following kinds occur only in replicated logs.
     Vote = 3,
     /// Entries from `index` on are void.
     Truncate = 4,
-    /// Entries up to and with `index` are covered by a snapshot.
+    /// Entries up to and including `index` are covered by a snapshot.
     Purge = 5,
-    /// What the segments before this one have led to.
+    /// The accumulated state of all earlier segments.
     Head = 6,
 }
 
-/// A record as read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record<'a> {
     pub(crate) kind: Kind,

@@ -1,4 +1,4 @@
-//! Opening a log: the newest snapshot, the entries after it, and the place where writing goes on.
+//! Recovers a log on open: the newest snapshot, the entries after it, and the write position.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(crate) struct Recovered {
     pub(crate) end: u64,
 }
 
-/// What the files of a log say, before anything is done about them.
+/// The result of reading a log's files, before any repair.
 pub(crate) struct Found {
     pub(crate) state: ClusterState,
     /// Index of the last entry in the newest snapshot, 0 without one.
@@ -36,7 +36,7 @@ pub(crate) struct Found {
     end: Scan,
 }
 
-/// Reads the log in `dir` and changes nothing.
+/// Reads the log in `dir` without modifying it.
 ///
 /// # Errors
 /// `Corrupt` if an acknowledged entry is damaged or missing, or if the log is of an unknown version.
@@ -118,7 +118,7 @@ fn cut_torn_tail(disk: &dyn Disk, path: &Path, end: &Scan) -> Result<Box<dyn Dis
         tracing::warn!(file = %path.display(), at = end.good, bytes = end.torn, "cutting off a write that was never acknowledged");
         file.truncate(end.good).map_err(failed)?;
     }
-    // Entries that were read but perhaps never fsynced are applied from here on, so they must be durable from here on.
+    // These entries may never have been fsynced, and must be durable before they are applied.
     file.sync().map_err(failed)?;
     Ok(file)
 }

@@ -1,7 +1,8 @@
-//! Takes a pipeline over from a backup. Pure, as the state machine is.
+//! Restores a pipeline from a backup. Pure, like the state machine.
 //!
-//! The lost cluster may have gone on after the backup was taken: its tasks may still run, and have written staged objects and
-//! ledgers. None of its numbers is to be given again, so counting goes on far above anything that it can have reached.
+//! The lost cluster may have advanced after the backup: its tasks may still run and have written staged
+//! objects and ledgers. To avoid reusing its numbers, counting resumes far above anything it can have
+//! reached.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use conveyor_model::{Incarnation, PipelineId};
 
 use crate::history;
 
-/// Enters the pipeline, unless one of this name was ever known. `backup` names where it comes from: the same one again, after its
-/// answer was lost, changes nothing. Only a pipeline that was left out when the same backup was restored comes in later, as long
-/// as nobody has applied another one under its name; and one whose name was used here and deleted, if the command
-/// knows of just that.
+/// Adds the pipeline, unless its name was ever used. `backup` identifies the source, so a retry after a lost
+/// response is a no-op. There are two exceptions: a pipeline left out of an earlier restore of the same
+/// backup, if no other has been applied under its name; and a name that was used and deleted here, if the
+/// command expects exactly that.
 pub(crate) fn restore(
     pipelines: &mut BTreeMap<PipelineId, PipelineState>,
     command: &Command,
@@ -29,7 +30,7 @@ pub(crate) fn restore(
         if !may {
             return Err(Refusal::StalePlan { got: 0, current: known.version });
         }
-        // A deletion forgets the history, so without a plan it was left out.
+        // Deletion clears the history, so an entry without a plan must have been left out.
         if from_here && (known.plan.is_some() || saved.plan.is_none()) {
             return Ok(Outcome::Done);
         }
@@ -41,7 +42,8 @@ pub(crate) fn restore(
     Ok(Outcome::Done)
 }
 
-/// Counts on above a deleted pipeline of the same name as well. Where the backup knows of no life, this one's may stand in the store already.
+/// Continues numbering above a deleted namesake too. If the backup has no life id, the store may hold that
+/// one's.
 fn outlive(state: &mut PipelineState, deleted: &PipelineState) {
     state.incarnation = state.incarnation.max(deleted.incarnation);
     state.next_epoch = state.next_epoch.max(deleted.next_epoch);
@@ -50,7 +52,7 @@ fn outlive(state: &mut PipelineState, deleted: &PipelineState) {
     }
     if state.life.is_empty() {
         state.life.clone_from(&deleted.life);
-        // What names no life may be of after the backup, too.
+        // Data without a life id may also postdate the backup.
         state.life_began = state.incarnation;
     }
 }
@@ -64,7 +66,7 @@ fn restored(saved: &PipelineState, backup: &str, at_us: i64) -> PipelineState {
     state.fail_streak = 0;
     state.phase = match state.phase {
         Phase::Pending | Phase::Running | Phase::Degraded => Phase::Pending,
-        // What was to stop has stopped, whether all of it was committed or not.
+        // A draining pipeline has stopped, whether or not everything was committed.
         Phase::Draining | Phase::Paused => Phase::Paused,
         Phase::Failed => Phase::Failed,
         Phase::Finished => Phase::Finished,

@@ -1,7 +1,7 @@
-//! Files that are written once and whole: snapshots, the identity of a node.
+//! Checksummed files that are written once, atomically: snapshots and the node identity.
 //!
-//! `magic 7 bytes | version u8 | length u64 | crc32 u32 | payload`, little-endian: written aside, fsynced, renamed, directory
-//! fsynced. What the payload means is the caller's affair.
+//! `magic 7 bytes | version u8 | length u64 | crc32 u32 | payload`, little-endian, with an opaque payload. A
+//! file is written under a temporary name, fsynced and renamed, and then its directory is fsynced.
 
 use std::path::Path;
 
@@ -54,7 +54,7 @@ pub(crate) fn open<'a>(form: Form, path: &Path, bytes: &'a [u8]) -> Result<&'a [
     Ok(payload)
 }
 
-/// Writes a file so that under its name it is only ever whole.
+/// Writes a file atomically.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, name: &str, form: Form, payload: &[u8]) -> Result<()> {
     write_bytes(disk, dir, name, form.what, &seal(form, payload))
 }

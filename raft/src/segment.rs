@@ -14,7 +14,7 @@ use crate::record::{self, Kind, Record, field};
 /// Bytes before the first record.
 pub(crate) const HEADER: usize = 20;
 const MAGIC: &[u8; 7] = b"CNVYLOG";
-/// Version of the single voter's form.
+/// Format version of the single voter's segments.
 pub(crate) const VERSION: u8 = 1;
 
 /// File name of the segment that starts with entry `first`.
@@ -27,7 +27,7 @@ pub(crate) fn parse_name(name: &str) -> Option<u64> {
     name.strip_prefix("log-")?.strip_suffix(".log").filter(|n| n.len() == 20)?.parse().ok()
 }
 
-/// Creates the segment that starts with entry `first`: written aside, fsynced, renamed, directory fsynced.
+/// Atomically and durably creates the segment that starts with entry `first`.
 pub(crate) fn create(disk: &dyn Disk, dir: &Path, first: u64) -> Result<Box<dyn DiskFile>> {
     create_as(disk, dir, &name(first), &header(VERSION, first))
 }
@@ -75,7 +75,6 @@ pub(crate) fn check_header(path: &Path, bytes: &[u8], version: u8, number: u64) 
     Ok(())
 }
 
-/// What reading a segment found.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Scan {
     /// The index after the last entry.
@@ -138,8 +137,8 @@ pub(crate) fn scan(
     Ok(Scan { next, good: at as u64, torn: (bytes.len() - at) as u64 })
 }
 
-/// Whether the next entry stands right after what would be a damaged mark. Marks carry nothing that is missed, and are
-/// not fsynced on their own, so that one can be lost where the entry behind it was written.
+/// Whether the next entry directly follows what could be a damaged mark. Marks carry no data and are not
+/// fsynced on their own, so one can be lost even though the next entry was written.
 fn follows_a_mark(bytes: &[u8], next: u64) -> bool {
     let after = bytes.get(record::HEADER..).and_then(record::read);
     after.is_some_and(|(r, _)| r.kind == Kind::Entry && r.index == next && r.durable + 1 == next)

@@ -1,4 +1,4 @@
-//! A disk that lies: it forgets what was not fsynced, tears writes, runs full, and stops at a chosen operation.
+//! A simulated disk that loses unsynced data, tears writes, fills up, and crashes at a chosen operation.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -11,7 +11,6 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::disk::{Disk, DiskFile};
 
-/// What goes wrong at an operation.
 #[cfg_attr(not(test), allow(dead_code, reason = "a simulation uses some"))]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -64,13 +63,13 @@ impl SimDisk {
         self.0.lock().operations
     }
 
-    /// Lets the operation with this number (from now on) go wrong.
+    /// Injects a fault `after` this many operations.
     pub(crate) fn plan(&self, after: u64, fault: Fault) {
         let mut sim = self.0.lock();
         sim.fault = Some((sim.operations + after, fault));
     }
 
-    /// What was planned and has not happened will not.
+    /// Cancels a pending fault.
     pub(crate) fn calm(&self) {
         self.0.lock().fault = None;
     }
@@ -79,7 +78,7 @@ impl SimDisk {
         self.0.lock().crashed
     }
 
-    /// The machine starts again: what was not fsynced is there whole, in part, or not at all.
+    /// Simulates a reboot: unsynced data survives in full, in part, or not at all.
     pub(crate) fn restart(&self, rng: &mut ChaCha8Rng) {
         const SECTOR: usize = 16;
         let mut sim = self.0.lock();

@@ -1,8 +1,8 @@
 //! The state machine: `apply` is a pure function of the state and a command.
 //!
-//! Rules kept here: epochs strictly grow and are never reused; the chain of parents is unbroken; only the current
-//! incarnation commits; the watermark never goes back; assignments change only together with the incarnation. A
-//! command that is repeated after its answer was lost gets the same answer and changes nothing.
+//! It enforces these invariants: epochs strictly increase and are never reused; the chain of parents is
+//! unbroken; only the current incarnation commits; the watermark never decreases; assignments change only
+//! with the incarnation. A command retried after a lost response gets the same outcome and changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use conveyor_model::{Epoch, Incarnation, PipelineId, Watermark, planted};
 
 use crate::{history, restore};
 
-/// What the log knows: the state of every pipeline that ever was, in order.
+/// The state of every pipeline that ever existed, in order.
 ///
-/// A deleted pipeline keeps an entry without a plan, so that none of its numbers is ever given again.
+/// A deleted pipeline keeps an entry without a plan, so that its numbers are never reused.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterState {
     pipelines: BTreeMap<PipelineId, PipelineState>,
@@ -83,7 +83,7 @@ impl ClusterState {
         if known.and_then(|p| p.plan.as_ref()).is_some_and(|p| p.sha256 == plan.sha256) {
             return Ok(Outcome::PlanVersion(current));
         }
-        // Who saw no plan may say 0 also where a deleted pipeline left its counters.
+        // A caller that saw no plan may pass 0 even if a deleted pipeline left its counters.
         let saw_none = expect == 0 && known.is_none_or(|p| p.plan.is_none());
         if expect != current && !saw_none {
             return Err(Refusal::StalePlan { got: expect, current });
@@ -120,8 +120,8 @@ impl ClusterState {
         state.assignment.clone_from(assignment);
         state.pending = None;
         state.fail_streak = 0;
-        // What a person has asked for, and what only a commit makes good, outlasts a new start: also one that a leader that is
-        // none any more has asked for before the pause, and that comes after it.
+        // Phases that a user requested, or that only a commit clears, survive a new start, even one that a
+        // deposed leader proposed before the pause and that is applied after it.
         if !matches!(state.phase, Phase::Draining | Phase::Paused | Phase::Degraded) {
             state.phase = Phase::Running;
             state.reason.clear();
@@ -133,7 +133,7 @@ impl ClusterState {
     fn begin(&mut self, pipeline: &PipelineId, incarnation: Incarnation) -> Answer {
         let state = self.current(pipeline, incarnation)?;
         if incarnation == Incarnation(0) {
-            // Nobody has started it: 0 is no token that tasks can hold.
+            // It has never been started, and 0 is not a valid fencing token.
             return Err(Refusal::Fenced { got: incarnation, current: incarnation });
         }
         if let Some(pending) = state.pending {
@@ -206,7 +206,8 @@ impl ClusterState {
             }
             return Ok(Outcome::Done);
         }
-        // The answer to an earlier abort may have been lost: the epoch was given out, is over, and did not commit.
+        // The response to an earlier abort may have been lost: the epoch was issued, has ended, and did not
+        // commit.
         let newest = state.committed.as_ref().map_or(Epoch(0), |c| c.epoch);
         if epoch > newest && epoch.0 < state.next_epoch {
             return Ok(Outcome::Done);
@@ -246,7 +247,7 @@ impl ClusterState {
         if let Some(got) = expect_version.filter(|got| *got != state.version) {
             return Err(Refusal::StalePlan { got, current: state.version });
         }
-        // A reset of what has no progress is one that is repeated.
+        // Resetting a pipeline without progress counts as a repeated reset.
         let before = (state.committed.is_some(), state.pending, state.phase);
         forget_progress(state);
         if before != (false, None, state.phase) {
@@ -258,7 +259,8 @@ impl ClusterState {
     fn delete(&mut self, pipeline: &PipelineId, expect: u64, published: bool) -> Answer {
         let state = self.pipelines.get_mut(pipeline).ok_or(Refusal::UnknownPipeline)?;
         if state.plan.is_none() {
-            // Deleting counts as a version, so a repeated delete is told from one by a caller that saw another plan.
+            // Deletion bumps the version, which distinguishes a retry from a delete by a caller that saw
+            // another plan.
             let repeated = expect.checked_add(1) == Some(state.version);
             return if repeated { Ok(Outcome::Done) } else { Err(Refusal::UnknownPipeline) };
         }
@@ -281,7 +283,7 @@ impl ClusterState {
     }
 }
 
-/// Back to before the first epoch; the counters stay, and so does a person's pause.
+/// Resets to before the first epoch, keeping the counters and a user's pause.
 fn forget_progress(state: &mut PipelineState) {
     state.forgotten = state.newest_published();
     state.committed = None;

@@ -1,4 +1,4 @@
-//! A log that is only looked at, also while another process writes it: no lock, no repair, nothing created.
+//! A read-only view of a log, even while another process writes it. No lock, repair or creation.
 
 use std::path::Path;
 
@@ -9,13 +9,13 @@ use conveyor_model::{Error, PipelineId, Result};
 use crate::disk::{Disk, RealDisk};
 use crate::{ClusterState, recover};
 
-/// Looks at files that change underneath before what they say is taken for damage.
+/// Read attempts before errors in concurrently changing files are treated as corruption.
 const READ_ATTEMPTS: usize = 8;
 
-/// The state of a log at the moment when it was opened.
+/// The state of a log at the time it was opened.
 ///
-/// A record at the end that is not whole is being written, or was torn by a crash: it is left out, and left alone. An
-/// entry that is whole but not yet acknowledged may be seen.
+/// An incomplete final record, either being written or torn by a crash, is ignored and left untouched. A
+/// complete but unacknowledged entry may be visible.
 pub struct LogView {
     state: ClusterState,
 }
@@ -33,8 +33,8 @@ impl LogView {
     pub(crate) fn open_on(disk: &dyn Disk, dir: &Path) -> Result<Self> {
         let mut result = recover::read_log(disk, dir);
         for _ in 1..READ_ATTEMPTS {
-            // A snapshot replaces segments, and a record may be half there, between two steps of one look. Damage looks
-            // the same every time.
+            // During a read, a snapshot may replace segments or a record may be half written. Real corruption
+            // gives the same error every time.
             match &result {
                 Err(_) => result = recover::read_log(disk, dir),
                 Ok(_) => break,

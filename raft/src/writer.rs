@@ -1,4 +1,4 @@
-//! The one place that appends: takes all waiting proposals, writes them, fsyncs once, applies, answers.
+//! The single voter's writer: writes all queued proposals, fsyncs once, applies them and responds.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,10 +15,9 @@ use crate::record::{Kind, Record, TERM};
 use crate::recover::Recovered;
 use crate::{ClusterState, error, segment, snapshot};
 
-/// Most proposals in one write.
+/// Maximum proposals per write.
 const GROUP: usize = 1024;
 
-/// A command on its way to the disk.
 pub(crate) struct Proposal {
     pub(crate) command: Command,
     pub(crate) bytes: Vec<u8>,
@@ -80,7 +79,7 @@ impl Writer {
         if let Err((kind, why)) = self.append(&group) {
             for proposal in group {
                 let failed = self.failure(kind, &why);
-                // A caller that no longer waits has given up its answer.
+                // The caller may have stopped waiting.
                 drop(proposal.answer.send(Err(failed)));
             }
             return;
@@ -121,8 +120,8 @@ impl Writer {
         }
         fail::fail_point!("raft-after-append");
         if let Err(cause) = self.file.sync() {
-            // After a failed fsync the kernel may have dropped the pages and forgotten the error: a second try would
-            // lie. Only a restart, which reads the file, knows what is there.
+            // After a failed fsync the kernel may drop the pages and clear the error, so a retry could
+            // falsely succeed. Only a restart, which rereads the file, can recover.
             let broken =
                 (cause.kind(), format!("fsync failed ({cause}); the log takes nothing more until a restart"));
             self.broken = Some(broken.clone());
@@ -172,7 +171,8 @@ impl Writer {
         match segment::create(self.disk.as_ref(), &self.dir, first) {
             Ok(file) => self.file = file,
             Err(cause) => {
-                // The new segment may exist or not; going on in the old one could give two that hold the same index.
+                // The new segment may or may not exist; continuing in the old one could put the same index in
+                // both.
                 self.broken = Some((
                     io::ErrorKind::Other,
                     format!("{cause}; the log takes nothing more until a restart"),

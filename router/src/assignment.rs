@@ -1,4 +1,4 @@
-//! Who runs which task of an incarnation: the text in the log that makes a start visible to every router.
+//! The assignment of an incarnation's tasks to sidecars, stored in the log so that every router can see it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,19 +8,19 @@ use conveyor_model::{NodeId, TaskId};
 use conveyor_planner::Placement;
 use serde::{Deserialize, Serialize};
 
-/// A process that takes part.
+/// A participating process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Assignee {
     /// The sidecar.
     pub(crate) sidecar: String,
-    /// Which start of it: another one has lost all that this one did.
+    /// The sidecar's boot id. A restarted sidecar has lost all its tasks.
     pub(crate) boot: String,
     /// Where its peers reach it.
     pub(crate) endpoint: String,
 }
 
-/// Who runs what. Members are numbered in the order of `members`.
+/// Which member runs which task. Members are numbered in the order of `members`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Assignment {
@@ -33,7 +33,7 @@ pub(crate) struct Assignment {
 }
 
 impl Assignment {
-    /// The assignment of a placement; `crewman` knows the sidecars.
+    /// Builds the assignment for a placement, using the callback to look up sidecars.
     pub(crate) fn new(version: u64, placement: &Placement, crewman: impl Fn(&str) -> Assignee) -> Self {
         let names: BTreeSet<&str> = placement.values().map(String::as_str).collect();
         let number: BTreeMap<&str, Member> = names.iter().copied().zip(0..).collect();
@@ -50,7 +50,7 @@ impl Assignment {
         serde_json::to_string(self).expect("names and numbers are JSON")
     }
 
-    /// The assignment in a text of the log; `None` for none, and for one that another kind of run has left.
+    /// Parses an assignment from the log; `None` if there is none or it is from another kind of run.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         serde_json::from_str(text).ok()
     }
@@ -63,7 +63,7 @@ impl Assignment {
         })
     }
 
-    /// As a placement, for the next one to keep to.
+    /// Converts it to a placement, which the next one tries to preserve.
     pub(crate) fn placement(&self) -> Placement {
         let name = |m: Member| self.members.get(m as usize).map(|c| c.sidecar.clone()).unwrap_or_default();
         self.placed().map(|(task, member)| (task, name(member))).collect()
@@ -74,7 +74,7 @@ impl Assignment {
         self.members.iter().zip(0..).find(|(c, _)| c.sidecar == sidecar).map(|(_, number)| number)
     }
 
-    /// Who publishes what: the member of a sink's first subtask that sink, the first member the dead letters.
+    /// Assigns each sink to the member of its first subtask, and the dead letters to the first member.
     pub(crate) fn publishes(&self, plan: &Plan) -> BTreeMap<Member, Publishes> {
         let mut all: BTreeMap<Member, Publishes> = BTreeMap::new();
         for node in plan.nodes.iter().filter(|n| matches!(n.output, NodeOutput::Sink(_))) {

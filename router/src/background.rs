@@ -1,9 +1,9 @@
-//! Work that outlives the request that has begun it, and ends with the process.
+//! Background work that outlives the request that started it and ends with the process.
 
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Where such work runs. Clones are the same place.
+/// Runs background work. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Background {
     pub(crate) tasks: TaskTracker,

@@ -1,4 +1,4 @@
-//! What a router is told, apart from what it is given.
+//! A router's settings and injected components.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,17 +14,17 @@ use conveyor_store::Place;
 /// Settings of a router.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Address of the gRPC service: other routers and sidecars come here.
+    /// Address of the gRPC service, for other routers and sidecars.
     pub grpc: SocketAddr,
     /// Address of the REST API, if it is to be served.
     pub http: Option<SocketAddr>,
     /// Name of the cluster; routers of different ones refuse each other.
     pub cluster: String,
-    /// Id of this router, never given to a second data directory.
+    /// This router's id, never reused for another data directory.
     pub node: u64,
     /// `host:port` at which others reach this router's gRPC service.
     pub advertise: String,
-    /// The first routers of the cluster, this one among them. Empty for one that is to be added to a cluster that runs.
+    /// The cluster's initial routers, including this one. Empty when joining a running cluster.
     pub peers: Vec<NodeAddress>,
     /// Folder of the log.
     pub data_dir: PathBuf,
@@ -32,7 +32,7 @@ pub struct Config {
     pub store: Place,
     /// Certificates of this process; without them everything is plain, which is allowed on loopback.
     pub tls: Option<TlsSettings>,
-    /// File of the tokens that people and tools show.
+    /// The file of tokens for users and tools.
     pub tokens: Option<PathBuf>,
     /// Allows addresses other than loopback without TLS and tokens.
     pub insecure: bool,
@@ -40,28 +40,29 @@ pub struct Config {
     pub settings: Settings,
 }
 
-/// Times and limits.
+/// Timeouts and limits.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The log's.
+    /// Settings of the replicated log.
     pub log: conveyor_raft::Settings,
     /// Time between two heartbeats of a sidecar.
     pub heartbeat: Duration,
-    /// A sidecar that has not been heard for this long is gone, and what it ran starts again elsewhere.
+    /// A sidecar that is silent for this long is considered lost, and its tasks restart elsewhere.
     pub lease: Duration,
-    /// The same once its connection has broken.
+    /// The same timeout after its connection has broken.
     pub broken_lease: Duration,
-    /// How long a sidecar of an earlier release is waited for that has gone, before the cluster writes what it cannot read.
+    /// How long to wait for a disconnected sidecar of an earlier release before writing formats that it
+    /// cannot read.
     pub older_away: Duration,
     /// How long the tasks of a pipeline may take to recover; twice as long after each failure.
     pub recovery: Duration,
-    /// How epochs go.
+    /// Settings of the epoch control loop.
     pub epoch: conveyor_epoch::Settings,
-    /// Pause before the second start of a pipeline that has failed; each further one is twice as long.
+    /// Delay before restarting a failed pipeline; doubles with each further failure.
     pub backoff: Duration,
-    /// Longest such pause.
+    /// Maximum retry delay.
     pub backoff_max: Duration,
-    /// Subtasks of a node where no manifest says how many.
+    /// Subtasks per node, unless the manifest sets it.
     pub parallelism: u32,
 }
 
@@ -82,14 +83,14 @@ impl Default for Settings {
     }
 }
 
-/// What a router is given.
+/// The external dependencies of a router.
 #[derive(Clone)]
 pub struct RouterComponents {
     /// Connectors, for checking and compiling manifests.
     pub registry: Registry,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// What the process says, for people who ask.
+    /// Recent log lines, for remote queries.
     pub journal: Arc<Journal>,
     /// Random text for the name of a new data directory.
     pub disk_name: String,

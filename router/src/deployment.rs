@@ -1,4 +1,4 @@
-//! The members of an incarnation, and what each is told.
+//! The members of an incarnation, and the messages sent to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) struct Deployment {
     life: Life,
     start: String,
     settled: bool,
-    /// The version of the forms that members may write.
+    /// The format version that members may write.
     level: u32,
     publishes: BTreeMap<Member, Publishes>,
 }
@@ -63,7 +63,7 @@ impl Deployment {
         }
     }
 
-    /// Tells a sidecar that is a member what it is to run, and how far things are.
+    /// Sends a member its deployment and the current progress.
     pub(crate) fn deploy_to(&self, sidecar: &str, boxes: &Outboxes) {
         let member = self.assignment.member_of(sidecar);
         if let (Some(member), Some(outbox)) = (member, boxes.get(sidecar)) {
@@ -71,21 +71,21 @@ impl Deployment {
         }
     }
 
-    /// Tells all members what they are to run.
+    /// Sends all members their deployments.
     pub(crate) fn deploy_to_all(&self, boxes: &Outboxes) {
         for member in &self.assignment.members {
             self.deploy_to(&member.sidecar, boxes);
         }
     }
 
-    /// Tells all members how far things are.
+    /// Sends the progress to all members.
     pub(crate) fn update_all(&self, progress: &Progress, boxes: &Outboxes) {
         for outbox in self.assignment.members.iter().filter_map(|m| boxes.get(&m.sidecar)) {
             outbox.update(&self.pipeline, self.incarnation, progress.into());
         }
     }
 
-    /// Tells one sidecar how far things are.
+    /// Sends the progress to one sidecar.
     pub(crate) fn update_one(&self, sidecar: &str, boxes: &Outboxes) {
         if let Some(outbox) = boxes.get(sidecar) {
             let progress = v1::ProgressUpdate::from(&*self.handle.progress.borrow());
@@ -106,7 +106,7 @@ impl Deployment {
         self.handle.progress.borrow().committed > before
     }
 
-    /// Whether an epoch is under way, so that what members were told is worth repeating.
+    /// Whether an epoch is in progress, so that updates are worth resending.
     pub(crate) fn is_busy(&self) -> bool {
         let p = self.handle.progress.borrow();
         !p.start || p.drain || p.inject > p.committed.max(p.aborted) || p.published < p.committed

@@ -1,4 +1,4 @@
-//! Relative paths of a pipeline that runs in a cluster: each process takes them from the folder that it was started in.
+//! Warns about relative paths in a cluster, where each process uses its own working directory.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ pub(crate) fn warning(objects: &Objects, plan: &Plan, registry: &Registry) -> Op
     objects.warning(&plan.pipeline, CODE, message, help.to_owned())
 }
 
-/// Whether a warning says nothing new to somebody who works in this folder: the cluster runs in the same one.
+/// Whether a warning is irrelevant to a user in this folder, because the cluster runs in the same one.
 pub fn is_known_in(folder: &Path, code: &str, message: &str) -> bool {
     code == CODE && message.ends_with(&taken_from(folder))
 }

@@ -1,4 +1,4 @@
-//! The place where services find the control loop, while this router leads.
+//! State shared by a router's services, including access to the control loop while this router leads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -40,11 +40,11 @@ impl Leading {
 pub(crate) struct Hub {
     log: Arc<ReplicatedLog>,
     leading: Mutex<Option<Arc<Leading>>>,
-    /// What this process says.
+    /// This process's recent log lines.
     pub(crate) journal: Arc<Journal>,
-    /// What sidecars have said to it.
+    /// Log lines received from sidecars.
     pub(crate) logs: Arc<Logs>,
-    /// What it was asked to restore.
+    /// Its restore requests.
     pub(crate) restores: Restores,
 }
 
@@ -53,7 +53,7 @@ impl Hub {
         Self { log, leading: Mutex::new(None), journal, logs: Arc::default(), restores: Restores::default() }
     }
 
-    /// The newest lines that are wanted of this process and of the sidecars that it has heard, oldest first.
+    /// The newest matching log lines of this process and its sidecars, oldest first.
     pub(crate) fn lines(&self, wanted: &LineFilter) -> Vec<LogLine> {
         let me = format!("router {}", self.log.identity().node);
         let own = |line: conveyor_net::journal::Line| LogLine {
@@ -76,7 +76,7 @@ impl Hub {
         &self.log
     }
 
-    /// The control loop, while this router leads and is ready to.
+    /// The control loop, if this router leads and is ready.
     pub(crate) fn leading(&self) -> Option<Arc<Leading>> {
         self.leading.lock().clone()
     }

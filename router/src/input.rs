@@ -1,4 +1,4 @@
-//! What the control loop of the leader hears.
+//! Inputs to the leader's control loop.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use crate::controller::view;
 use crate::sidecars::Outbox;
 use crate::sidecars::fleet::SessionId;
 
-/// News for the control loop.
+/// An input to the control loop.
 pub(crate) enum Input {
-    /// A sidecar has a stream.
+    /// A sidecar has connected.
     Attached { session: SessionId, hello: Box<v1::SidecarHello>, outbox: Arc<Outbox> },
-    /// It has said something on it.
+    /// It has sent a message.
     Said { session: SessionId, message: Box<v1::sidecar_message::Message> },
     /// The stream has ended.
     Detached { session: SessionId },
-    /// Somebody wants to see how things are.
+    /// A status query.
     Look(view::Question, oneshot::Sender<view::Answer>),
 }

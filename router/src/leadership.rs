@@ -1,4 +1,4 @@
-//! Watches who leads: begins the control loop when this router wins, and drops all of it when it loses.
+//! Follows leadership: starts the control loop when this router is elected, and drops it when deposed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +24,8 @@ pub(crate) async fn follow(world: LeaderContext, hub: Arc<Hub>, stop: Cancellati
         let change = world.log.leadership_change(&seen);
         let next = if seen.leads {
             let term = seen.term;
-            // The control loop is dropped as soon as anything else is true, wherever it is. Cancel-safe: what it has begun
-            // is a command in the log or is begun again.
+            // Drop the control loop as soon as the leadership changes. Cancel-safe: whatever it started is
+            // either a command in the log or will be started again.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
@@ -55,7 +55,7 @@ fn report(before: &Leadership, now: &Leadership) {
 /// Leads one term, until dropped.
 async fn lead(world: &LeaderContext, hub: &Arc<Hub>, term: u64) {
     loop {
-        // Only what is read after this leader's own first entry is what was agreed before it.
+        // Reads include all earlier commits only after this leader's first entry is applied.
         if let Err(error) = world.log.settle().await {
             tracing::warn!(%error, "the new leader cannot read the log yet");
             tokio::time::sleep(RETRY_INTERVAL).await;

@@ -1,7 +1,8 @@
-//! The control plane: accepts plans, places tasks, completes epochs, reports status. It never touches a batch.
+//! The control plane: accepts plans, places tasks, completes epochs and reports status. It handles no rows.
 //!
-//! [`run`] is the process. Every router holds the log; the one that leads also holds the control loop, which hears
-//! sidecars, decides with pure functions, and does. All of that is dropped the moment it leads no more.
+//! [`run`] is the process. Every router has a copy of the log. The leader also runs the control loop, which
+//! receives sidecar events, decides with pure functions, and acts. The loop is dropped as soon as leadership
+//! is lost.
 
 mod assignment;
 mod background;

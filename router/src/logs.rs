@@ -1,4 +1,4 @@
-//! The last lines that sidecars have sent: each process's own numbers tell what came twice.
+//! Recent log lines from sidecars, deduplicated by each process's line numbers.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 pub use conveyor_api::status::{LineFilter, LogLine};
 
-/// What sidecars have said to this router while it led.
+/// Log lines that sidecars sent to this router while it was the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Logs(Mutex<Buffer>);
 
@@ -20,7 +20,7 @@ struct Buffer {
 }
 
 impl Logs {
-    /// Takes note of what a sidecar has said. What was heard before is not taken twice, what is too long is cut.
+    /// Records a sidecar's lines, skipping duplicates and truncating long ones.
     pub(crate) fn append(&self, sidecar: &str, boot: &str, lines: Vec<v1::LogLine>) {
         if lines.is_empty() {
             return;
@@ -45,7 +45,7 @@ impl Logs {
             });
         }
         kept.seen.insert(sidecar.to_owned(), (boot.to_owned(), last));
-        // Sidecars come and go; a name that was given up long ago is not remembered for ever.
+        // Sidecars come and go, so do not remember their names forever.
         if kept.seen.len() > LINES {
             kept.seen.pop_first();
         }

@@ -1,4 +1,4 @@
-//! From manifest documents to compiled plans: asks connectors for schemas, and hands both to the planner.
+//! Compiles manifests into plans: discovers schemas through the connectors and passes both to the planner.
 
 use std::collections::BTreeMap;
 
@@ -11,47 +11,47 @@ use conveyor_planner::{Catalog, Compiled, Diagnostic, Document, Objects, Options
 /// Namespace of pipelines that name none.
 pub const NAMESPACE: &str = "default";
 
-/// Which pipelines of the manifests are meant, and how they are planned.
+/// Which pipelines of the manifests to compile, and how.
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
-    /// Only the pipeline of this name.
+    /// Only the pipeline with this name.
     pub pipeline: Option<String>,
     /// Only pipelines of this namespace; with a name, `default` by default.
     pub namespace: Option<String>,
-    /// Subtasks of a node where nothing else says how many.
+    /// Default number of subtasks per node.
     pub parallelism: u32,
-    /// Whether sources and lookups are asked for their schemas. Without that only declared columns are known.
+    /// Whether to run schema discovery on sources and lookups. Without it only declared columns are known.
     pub look_outside: bool,
-    /// Plans under which pipelines go on: inferred columns keep the types that they have there.
+    /// Plans that pipelines resume under; inferred columns keep their types from these.
     pub kept: BTreeMap<PipelineId, Plan>,
-    /// Plans of jobs that have ended and take new types: their columns keep their order.
+    /// Plans of finished jobs, whose columns may get new types but keep their order.
     pub ended: BTreeMap<PipelineId, Plan>,
-    /// Positions from which pipelines go on, of all their sources.
+    /// The resume positions of each pipeline's sources.
     pub restore: BTreeMap<PipelineId, Positions>,
 }
 
-/// Where all sources of a pipeline go on after an epoch.
+/// The resume positions of all sources after an epoch.
 pub fn positions(manifest: &Manifest) -> Positions {
     manifest.positions()
 }
 
-/// Compiled pipelines and what was said about them.
+/// Compiled pipelines and their warnings.
 #[derive(Debug)]
 pub struct Loaded {
     /// Compiled pipelines, in the order of the manifests.
     pub compiled: Vec<Compiled>,
     /// Warnings.
     pub warnings: Vec<Diagnostic>,
-    /// What the manifests hold.
+    /// The parsed objects.
     pub objects: Objects,
 }
 
-/// What can go wrong between manifests and plans.
+/// Why manifests could not be compiled.
 #[derive(Debug)]
 pub enum Failure {
-    /// Mistakes in the manifests, all of them.
+    /// All errors in the manifests.
     Diagnostics(Vec<Diagnostic>),
-    /// The manifests are right as far as could be seen, but a system that they name does not answer.
+    /// The manifests look valid, but a system that they refer to is unreachable.
     Unreachable(Vec<Diagnostic>),
     /// Anything else.
     Error(Error),
@@ -129,7 +129,7 @@ fn choose(objects: &Objects, selection: &Selection, clean: bool) -> Result<Vec<P
         return Ok(vec![wanted]);
     }
     if !clean {
-        // It may be in what cannot be read: that is what there is to say.
+        // The pipeline may be in the part that does not parse, so report only that.
         return Ok(Vec::new());
     }
     Err(unknown(&format!("no pipeline {wanted}"), &all))
@@ -141,7 +141,7 @@ fn unknown(what: &str, all: &[PipelineId]) -> Error {
         .help(format!("they hold: {}", names.join(", ")))
 }
 
-/// Asks the connectors of one pipeline for schemas. A failure is kept: the planner reports it at the object's place.
+/// Discovers one pipeline's schemas. Failures are kept for the planner to report at the object's location.
 async fn discover(objects: &Objects, id: &PipelineId, registry: &Registry, selection: &Selection) -> Catalog {
     let mut catalog = Catalog { registry: registry.clone(), ..Catalog::default() };
     if !selection.look_outside {

@@ -1,4 +1,4 @@
-//! What a changed plan takes over from the one before it, and what it leaves behind. `apply` and `conveyorctl run` ask here.
+//! Decides which state a changed plan inherits and which it discards. Used by `apply` and `conveyorctl run`.
 
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{PipelineState, What};
@@ -14,10 +14,10 @@ use crate::control::Accept;
 #[doc(hidden)]
 pub use self::migrate as succeed;
 
-/// What changes from the current plan `old` to `new`, with what becomes of sources that earlier versions have read.
+/// The diff from the current plan `old` to `new`, including sources that earlier versions have read.
 ///
 /// # Errors
-/// Those of the store.
+/// The store's errors.
 pub async fn diff(
     store: &Store,
     registry: &Registry,
@@ -31,7 +31,7 @@ pub async fn diff(
         unfinished.unfinished(old, new, registry);
         if unfinished != diff || !diff.loses_state().is_empty() {
             let manifest = store.read(&new.pipeline, &committed.manifest).await?;
-            // A job that has ended has put its output together.
+            // A finished job has already assembled its output.
             if !manifest.finished {
                 diff = unfinished;
             }
@@ -49,10 +49,10 @@ pub async fn diff(
     Ok(diff)
 }
 
-/// The plan as it is to be stored: with the state named that it leaves behind, or the current one if nothing changes.
+/// The plan to store, listing the state that it discards; or the current plan if nothing changes.
 ///
 /// # Errors
-/// `state-would-be-lost` if that is not accepted; those of the store.
+/// `state-would-be-lost` if that is not accepted, or the store's error.
 pub async fn migrate(
     store: &Store,
     registry: &Registry,
@@ -76,14 +76,14 @@ pub async fn migrate(
         ));
     }
     plan.forget = diff.forgets();
-    // What an earlier edit gave up is still what the committed epoch holds.
+    // The committed epoch may still hold state that an earlier edit discarded.
     if store.read(&plan.pipeline, &committed.manifest).await?.plan_version < state.version {
         plan.forget.extend(old.forget.clone());
     }
     Ok(plan)
 }
 
-/// SHA-256 in hex of what a plan does, whatever it leaves behind: `apply` of a saved plan compares it.
+/// The hex SHA-256 of a plan, ignoring the state that it discards. Applying a saved plan compares this.
 ///
 /// # Errors
 /// If the plan cannot be written as JSON.
@@ -92,7 +92,7 @@ pub fn fingerprint(plan: &Plan) -> Result<String> {
     Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// A plan without what it once left behind, in the form that is stored.
+/// A plan's stored form, without its list of discarded state.
 fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
     let plan = Plan { forget: Forget::default(), ..plan.clone() };
     serde_json::to_value(plan)

@@ -1,4 +1,4 @@
-//! How this router listens and reaches other processes: TLS, tokens and limits are the net crate's.
+//! This router's listeners and outgoing connections, using the net crate's TLS, tokens and limits.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! This router as a node of the log: its data directory, and how the cluster first comes to be.
+//! This router as a log node: opens its data directory and bootstraps the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::network::Net;
 use crate::transport::GrpcTransport;
 
-/// Pause between two tries to make the cluster while its routers are still starting.
+/// Delay between bootstrap attempts while the routers are starting.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 
 /// Opens the log, making its data directory first where there is none.
@@ -35,13 +35,13 @@ pub(crate) async fn open(config: &Config, net: Net, disk_name: &str) -> Result<A
             .in_split(config.data_dir.display())
             .help("give the id and the cluster that it was made with, or another directory"));
     }
-    // Who leads says more once it has heard the sidecars.
+    // The leader raises this once it has heard from the sidecars.
     log.set_readers(FIRST);
     Ok(Arc::new(log))
 }
 
-/// Makes the cluster of the first routers, once all of them answer. Only the one with the least id does it, so that a
-/// router whose directory is new can never make a second cluster beside one that runs.
+/// Bootstraps the cluster once all initial routers respond. Only the lowest id does so, so that a router with
+/// a new directory can never create a second cluster next to a running one.
 pub(crate) async fn bootstrap(log: Arc<ReplicatedLog>, peers: Vec<NodeAddress>, stop: CancellationToken) {
     let least = peers.iter().map(|m| m.id).min();
     if least != Some(log.identity().node) {
@@ -52,7 +52,7 @@ pub(crate) async fn bootstrap(log: Arc<ReplicatedLog>, peers: Vec<NodeAddress>, 
         if fresh.last.is_some() || fresh.term > 0 {
             return;
         }
-        // A cluster that runs has lost this router's disk: it joins again under a new id, and makes nothing.
+        // If the cluster already exists, this router has lost its disk and must rejoin under a new id.
         for peer in peers.iter().filter(|p| p.id != log.identity().node) {
             if log.is_initialized(peer).await.unwrap_or(false) {
                 tracing::error!(

@@ -1,4 +1,4 @@
-//! What is to be done about a pipeline: a pure function of what is agreed, who is alive and what runs.
+//! Decides what to do about a pipeline: a pure function of committed state, sidecars and runs.
 
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::{Incarnation, PipelineId};
@@ -6,33 +6,33 @@ use conveyor_model::{Incarnation, PipelineId};
 use crate::assignment::{Assignee, Assignment};
 use crate::sidecars::Fleet;
 
-/// What this leader runs of a pipeline.
+/// This leader's run of a pipeline.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Runner<'a> {
     /// Plan version.
     pub(crate) version: u64,
-    /// The incarnation, once the log has given it.
+    /// The incarnation, once the log has issued it.
     pub(crate) incarnation: Option<Incarnation>,
-    /// Who takes part.
+    /// Its members.
     pub(crate) members: &'a [Assignee],
     /// It was told to drain.
     pub(crate) draining: bool,
 }
 
-/// How a pipeline stands.
+/// The inputs of a decision.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Situation<'a> {
     pub(crate) id: &'a PipelineId,
     pub(crate) state: &'a PipelineState,
-    /// What the log says of who runs it.
+    /// The assignment recorded in the log.
     pub(crate) assignment: Option<&'a Assignment>,
     pub(crate) fleet: &'a Fleet,
     pub(crate) runner: Option<Runner<'a>>,
-    /// This leader has not yet had a hand in the incarnation that the log names.
+    /// The log's incarnation is from a previous leader, and this one has not yet acted on it.
     pub(crate) inherited: bool,
-    /// Not to be started before this time, after failures.
+    /// Restart backoff: do not start before this time.
     pub(crate) not_before_us: u64,
-    /// Until then, sidecars of the leader before may still be on their way to this one.
+    /// Until then, the previous leader's sidecars may still be reconnecting.
     pub(crate) grace_us: u64,
     /// Until then, a new leader waits for sidecars before it places anything.
     pub(crate) gather_us: u64,
@@ -50,15 +50,15 @@ pub(crate) enum Decision {
     Adopt,
     /// Place it and start a new incarnation.
     Start,
-    /// Leave what runs, at once, because that was agreed; the text says what.
+    /// Abandon the run immediately because the committed state requires it; the text says why.
     Stop(String),
-    /// Leave what runs, at once, because a process under it is lost; the text says which.
+    /// Abandon the run immediately because one of its processes is lost; the text says which.
     GiveUp(String),
-    /// Tell what runs to drain.
+    /// Drain the run.
     Drain,
-    /// Nothing runs that could be drained: it is paused.
+    /// There is no run to drain, so mark the pipeline as paused.
     Pause,
-    /// It has ended under an older version of its plan: this one is to be tried.
+    /// It ended under an older plan version; try this one.
     Try(u64),
 }
 
@@ -66,15 +66,15 @@ pub(crate) enum Decision {
 pub(crate) fn wants_run(state: &PipelineState) -> bool {
     let open = match state.phase {
         Phase::Pending | Phase::Running | Phase::Degraded | Phase::Draining => true,
-        // Its last epoch is committed, but nobody has noted that all targets have it.
+        // Its last epoch is committed but not recorded as published.
         Phase::Finished => !state.is_settled(),
         Phase::Paused | Phase::Failed => false,
     };
     open && state.plan.is_some()
 }
 
-/// Whether a pipeline has ended by itself under an older version of its plan than the current one, which nobody has tried yet. It may have
-/// ended while the new one was on its way to the log.
+/// Whether a pipeline ended by itself under an older plan version, and the current one has not been tried. It
+/// may have ended while the new version was being proposed.
 pub(crate) fn is_untried(state: &PipelineState) -> bool {
     let by_itself = matches!(state.phase, Phase::Failed | Phase::Finished) || state.paused_itself();
     let ended = state.history.iter().rev().find(|c| c.what == What::Phase && c.phase == state.phase);
@@ -99,7 +99,7 @@ fn with_runner(s: &Situation<'_>, runner: &Runner<'_>) -> Decision {
     if runner.incarnation.is_some_and(|i| i < s.state.incarnation) {
         return Decision::Stop(format!("incarnation {} is current", s.state.incarnation));
     }
-    // A start makes it running, and nothing but a reset makes it pending again: its progress was forgotten.
+    // A start sets it running and only a reset makes it pending again, so it has been reset.
     if runner.incarnation == Some(s.state.incarnation) && s.state.phase == Phase::Pending {
         return Decision::Stop("it was reset".into());
     }
@@ -136,11 +136,11 @@ fn without_runner(s: &Situation<'_>) -> Decision {
     if s.now_us < earliest { Decision::Wait(earliest) } else { Decision::Start }
 }
 
-/// Whether the incarnation of an earlier leader still runs whole.
+/// Decides whether an earlier leader's incarnation is still intact.
 fn inherit(s: &Situation<'_>) -> Option<Decision> {
     let assignment = s.assignment.filter(|a| s.inherited && a.version == s.state.version)?;
-    // The tasks of a job whose last epoch is committed have ended: only a new start publishes it for sure. And what is pending has to
-    // begin anew, whatever still runs of it.
+    // A job's tasks end with its last commit, so only a new start is sure to publish it. A pending pipeline
+    // must restart, whatever is still running.
     if matches!(s.state.phase, Phase::Finished | Phase::Pending) {
         return None;
     }

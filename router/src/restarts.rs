@@ -1,12 +1,12 @@
-//! When a pipeline that has failed is started again, and when it is not.
+//! The restart policy for failed pipelines.
 
 use conveyor_model::retry::RetryPolicy;
 use conveyor_model::{Error, Kind};
 
-/// Failures in a row after which a pipeline is called degraded.
+/// Consecutive failures after which a pipeline is degraded.
 pub(crate) const DEGRADED_AFTER: u32 = 5;
 
-/// Codes of errors that say that somebody else was first: there is nothing to wait for.
+/// Error codes for a lost race, which need no backoff.
 const OVERTAKEN: [&str; 3] = ["fenced", "start-refused", "stale-plan"];
 
 /// Failures of one pipeline since it last committed an epoch.
@@ -23,13 +23,13 @@ pub(crate) struct Restarts {
 /// What follows from the end of an incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is started again when the pause is over.
+    /// Restart after the backoff.
     Again,
-    /// The same, and it has failed so often that people should know.
+    /// Restart after the backoff, and mark the pipeline as degraded.
     Degraded,
     /// Starting it again cannot help.
     Failed,
-    /// Somebody else has acted: look again at what is agreed.
+    /// The state changed concurrently; re-evaluate it.
     Look,
 }
 
@@ -55,7 +55,8 @@ impl Restarts {
         }
     }
 
-    /// A process under it has gone. The first time that is its affair; again and again it may be the pipeline's.
+    /// Records a lost process. The first loss is not held against the pipeline; repeated ones may be its
+    /// fault.
     pub(crate) fn lost(&mut self, now_us: u64, progressed: bool, why: String, policy: RetryPolicy) {
         let first = progressed || self.failures == 0;
         self.count(now_us, progressed, why, policy);
@@ -64,7 +65,7 @@ impl Restarts {
         }
     }
 
-    /// It commits: all is well.
+    /// Clears the failures.
     pub(crate) fn succeeded(&mut self) {
         *self = Self::default();
     }
@@ -118,7 +119,7 @@ mod tests {
         restarts.succeeded();
         assert_eq!(restarts.failed(0, true, &error(Kind::Fenced, "fenced"), PAUSES), Verdict::Look);
         assert_eq!(restarts.failures, 0);
-        // Refused for another reason: at once again would be refused again.
+        // Refused for another reason, so an immediate retry would fail too.
         assert_eq!(restarts.failed(0, true, &error(Kind::Fenced, "log-refused"), PAUSES), Verdict::Again);
         assert!(restarts.not_before_us > 0);
     }

@@ -1,4 +1,4 @@
-//! The process: opens the log, serves, leads while it may, and stops when told.
+//! The router process: opens the log, serves requests, leads when elected, and shuts down on request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,13 +27,13 @@ use crate::sidecars::service::ControlService;
 use crate::transport::RaftService;
 use crate::{leadership, node};
 
-/// Time that open connections have to end by themselves when the router stops.
+/// Grace period for open connections at shutdown.
 const LET_GO: Duration = Duration::from_millis(500);
 
-/// Time between two looks whether the log's directory is there.
+/// Interval for checking that the log's directory still exists.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A router that runs.
+/// A running router.
 pub struct Router {
     log: Arc<ReplicatedLog>,
     hub: Arc<Hub>,
@@ -60,7 +60,7 @@ pub async fn run(config: Config, components: RouterComponents, shutdown: Cancell
     }
     let failure = router.failure.clone();
     router.shutdown().await?;
-    // Whoever supervises the process has to hear of it.
+    // Report the failure to the process's supervisor.
     failure.lock().take().map_or(Ok(()), Err)
 }
 
@@ -140,7 +140,7 @@ impl Router {
         self.http
     }
 
-    /// What can be done with the cluster through it.
+    /// Its façade for cluster operations.
     pub fn control(&self) -> &Control {
         &self.control
     }
@@ -155,10 +155,10 @@ impl Router {
         &self.log
     }
 
-    /// Ends everything and gives the data directory back.
+    /// Stops everything and releases the data directory.
     ///
     /// # Errors
-    /// None today; what was acknowledged stays in any case.
+    /// Currently none. Acknowledged changes are durable in any case.
     pub async fn shutdown(self) -> Result<()> {
         self.stop.cancel();
         self.tasks.close();

@@ -1,4 +1,4 @@
-//! Drives one incarnation: fences or takes over, tells members how far things are, notes how it ends.
+//! Drives one incarnation: starts or adopts it, sends progress to its members, and records how it ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use crate::assignment::Assignment;
 use crate::deployment::{Deployment, SharedDeployment};
 use crate::sidecars::Outboxes;
 
-/// Tells runs of one pipeline apart.
+/// Identifies a run of a pipeline.
 pub(crate) type RunId = u64;
 
-/// What the control loop hears of the tasks that work for it.
+/// Events from the control loop's background tasks.
 pub(crate) enum Event {
-    /// The log has given the incarnation: members can be told.
+    /// The log has issued the incarnation, so members can be deployed.
     Began { pipeline: PipelineId, run: RunId, deployment: SharedDeployment },
     /// A plan has come from the store.
     Loaded { pipeline: PipelineId, reference: ManifestRef, plan: Result<Arc<Plan>> },
-    /// The log has answered to a phase.
+    /// The log has responded to a phase change.
     Noted { pipeline: PipelineId },
     /// It is over.
     Ended { pipeline: PipelineId, run: RunId, end: Ended },
@@ -34,7 +34,7 @@ pub(crate) enum Event {
 
 /// How a run ended.
 pub(crate) struct Ended {
-    /// `None` if it was left on purpose.
+    /// `None` if it was abandoned deliberately.
     pub(crate) result: Option<Result<()>>,
     /// It has committed at least one epoch.
     pub(crate) progressed: bool,
@@ -42,9 +42,9 @@ pub(crate) struct Ended {
 
 /// Where a run begins.
 pub(crate) enum StartMode {
-    /// A new incarnation of this assignment, and why, where the pipeline's history does not say it already.
+    /// Start a new incarnation, with the reason unless the pipeline's history already gives it.
     Start(String),
-    /// The incarnation that the log names; `true` if all members have said that they run.
+    /// Adopt the log's incarnation; `running` if all members have reported that they are.
     Adopt { running: bool },
 }
 
@@ -62,9 +62,9 @@ pub(crate) struct Job {
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) drain: CancellationToken,
     pub(crate) stop: CancellationToken,
-    /// The version of the forms that members may write.
+    /// The format version that members may write.
     pub(crate) level: u32,
-    /// Longest time until all members have recovered.
+    /// Timeout for all members to recover.
     pub(crate) recovered_within: Duration,
 }
 
@@ -75,7 +75,7 @@ impl Job {
         let mut progressed = false;
         let result = self.stop.run_until_cancelled(self.drive(&mut progressed)).await;
         let ended = Event::Ended { pipeline, run: self.run, end: Ended { result, progressed } };
-        // Without a receiver the term is over, and nobody cares any more.
+        // Without a receiver the term is over.
         self.events.send(ended).await.ok();
     }
 
@@ -126,7 +126,7 @@ impl Job {
             // The driver's end of the channel lives as long as the driver.
             std::future::pending::<()>().await;
         };
-        // Stopping drops this future wherever it is; what it has committed by then is noted as it happens.
+        // Stopping drops this future at any point, so commits are recorded as they happen.
         let seen = async {
             last.clone().wait_for(|p| p.committed > first).await.is_ok().then(|| *progressed = true);
             std::future::pending::<()>().await;
@@ -147,14 +147,14 @@ impl Job {
         Ok(())
     }
 
-    /// The words with which it was asked to drain.
+    /// The reason given for the drain.
     async fn drain_reason(&self) -> String {
         let state = self.components.log.read(&self.plan.pipeline).await;
         let reason = state.ok().flatten().filter(|s| s.phase == Phase::Draining).map(|s| s.reason);
         reason.filter(|r| !r.is_empty()).unwrap_or_else(|| "drained".to_owned())
     }
 
-    /// Notes the end in the log. If that fails the state still says that the pipeline is to run, and it is tried again.
+    /// Records the end in the log. If that fails, the pipeline is still marked to run and is retried.
     async fn note(&self, driver: &Driver, incarnation: Incarnation, end: End) {
         let pipeline = &self.plan.pipeline;
         if let End::Paused(error) = end {
@@ -172,8 +172,8 @@ impl Job {
     }
 }
 
-/// Why a job that has ended has failed nevertheless; members judge only where they have seen many rows. One row may leave letters on
-/// several branches, so this goes by the fewest rows that can have left them.
+/// Checks an ended job's failure ratio, which members enforce only after many rows. One row may leave dead
+/// letters on several branches, so this uses the fewest rows that could have produced them.
 fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Option<Error> {
     let of = |sources: bool| {
         let nodes = plan.nodes.iter().filter(move |n| matches!(n.input, NodeInput::Source(_)) == sources);
@@ -190,7 +190,7 @@ fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Opt
     })
 }
 
-/// The error for a start that comes to no end: a member stands still, and says neither that it has recovered nor that it cannot.
+/// The error for a start that times out because a member reports neither recovery nor failure.
 fn start_timeout(within: Duration) -> Error {
     Error::new(
         Kind::Unavailable,

@@ -1,4 +1,4 @@
-//! What the targets of a pipeline say of it before it runs. Nothing is changed there.
+//! Read-only checks of a pipeline's targets before it runs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,19 +9,19 @@ use conveyor_model::plan::{Node, NodeOutput, Plan, SinkPlan};
 use conveyor_model::sink::{Committer, Holdings, NoStaging, SinkContext};
 use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result};
 
-/// A target that has had an epoch which the log does not know as published: of another cluster, of a `run`, or of after a backup.
-/// No pipeline writes to it.
+/// A target with an epoch that the log has not published: from another cluster, a `run`, or after a backup.
+/// Pipelines refuse to write to it.
 #[derive(Debug)]
 pub struct Ahead {
     /// The sink.
     pub sink: String,
     /// The newest epoch that its ledger names.
     pub epoch: Epoch,
-    /// Where the ledger lies.
+    /// The ledger's location.
     pub place: Option<String>,
 }
 
-/// Who asks.
+/// The context for querying targets.
 pub struct Targets<'a> {
     /// The connectors.
     pub registry: &'a Registry,
@@ -72,11 +72,11 @@ impl Targets<'_> {
         Ok(None)
     }
 
-    /// Refuses a reset after which the pipeline could not start, before anything is forgotten. A target that does not answer refuses nothing:
-    /// the start waits for it.
+    /// Rejects a reset after which the pipeline could not start, before anything is discarded. An unreachable
+    /// target passes, because the start waits for it.
     ///
     /// # Errors
-    /// What the start would be refused with, `target-exists` for example.
+    /// The error that the start would fail with, such as `target-exists`.
     pub async fn take_reset(&self, plan: &Plan, state: &PipelineState) -> Result<()> {
         let after = PipelineState { forgotten: state.newest_published(), committed: None, ..state.clone() };
         match self.ahead(plan, &after).await {
@@ -101,8 +101,8 @@ impl Targets<'_> {
         }
     }
 
-    /// Refuses targets that another log has written: what is a dead letter by this state may be a row there. A target that does not answer
-    /// refuses nothing.
+    /// Rejects targets written by another log, where these dead letters may already exist as rows. An
+    /// unreachable target passes.
     ///
     /// # Errors
     /// `target-taken`.
@@ -120,8 +120,8 @@ impl Targets<'_> {
         Ok(())
     }
 
-    /// The newest epoch that the ledger of each target names, and where it lies, with the name of the sink's node. Targets without a ledger, or
-    /// that do not answer, are left out.
+    /// Each target's newest ledger epoch and ledger location, with the sink's node name. Targets that have no
+    /// ledger or are unreachable are omitted.
     pub async fn ledgers(&self, plan: &Plan, state: &PipelineState) -> Vec<(String, Epoch, Option<String>)> {
         let mut all = Vec::new();
         for (node, sink) in sinks(plan) {
@@ -133,8 +133,8 @@ impl Targets<'_> {
         all
     }
 
-    /// What the target of each sink has of the pipeline's rows, with the name of the sink's node. Targets that cannot tell or do not answer are
-    /// left out.
+    /// Each target's counts of the pipeline's rows, with the sink's node name. Targets that cannot count or
+    /// are unreachable are omitted.
     pub async fn holdings(&self, plan: &Plan, state: &PipelineState) -> Vec<(String, Holdings)> {
         let mut all = Vec::new();
         for (node, sink) in sinks(plan) {
@@ -150,7 +150,8 @@ impl Targets<'_> {
         all
     }
 
-    /// Rows that a reset writes a second time, each with what can be done. `old` is the plan that has run so far.
+    /// Warnings, with remedies, about rows that a reset would duplicate. `old` is the plan that has run so
+    /// far.
     pub async fn doubled(
         &self,
         plan: &Plan,
@@ -186,7 +187,7 @@ fn sinks(plan: &Plan) -> impl Iterator<Item = (&Node, &SinkPlan)> {
     })
 }
 
-/// What a reset means for a target that keeps what it has: its rows stand there twice then.
+/// The warning for a target that keeps its rows, which a reset would duplicate.
 fn stays(held: &Holdings) -> Option<String> {
     (held.rows > 0 && !held.replaced).then(|| {
         format!(
@@ -196,11 +197,11 @@ fn stays(held: &Holdings) -> Option<String> {
     })
 }
 
-/// What can be done about that.
+/// The remedy for that.
 const REPLACE: &str =
     "`existing: replace` on the sink lets the old ones go once the new ones are there; or move them away";
 
-/// What an edit means for the rows that were read before it, and what can be done; nothing if there are none, or the edit does not touch them.
+/// A warning, with a remedy, about rows read before an edit; none if there are none or they are unaffected.
 pub fn edited(pipeline: &PipelineId, rows: u64, edits: &[String]) -> Option<(String, String)> {
     (rows > 0 && !edits.is_empty()).then(|| {
         let message = format!(

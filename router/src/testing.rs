@@ -1,4 +1,4 @@
-//! What stands in for other processes, for the tests of this crate and for measurements.
+//! Fakes of other processes, for this crate's tests and for benchmarks.
 
 mod sidecar;
 

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 
 use crate::network::Net;
 
-/// What shares a connection. A snapshot's piece of a mebibyte must not stand in front of a heartbeat.
+/// Traffic classes with separate connections, so that a 1 MiB snapshot chunk cannot delay a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lane {
     /// Heartbeats, entries, votes.
@@ -112,7 +112,7 @@ impl Raft for RaftService {
         self.guard.peer_of(request.extensions(), &[Role::Router])?;
         let log = self.log.clone();
         let request = request.into_inner().request;
-        // On a task of its own: that the caller no longer waits must not stop what has arrived halfway.
+        // Spawned, so that a request is not cancelled midway if the caller stops waiting.
         let answer = tokio::spawn(async move { log.serve(&request).await }).await;
         let answer = answer.map_err(|_| Status::internal("the request could not be served"))?;
         Ok(Response::new(v1::RaftAnswer { answer: answer.bytes, level: answer.level }))

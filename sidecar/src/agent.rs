@@ -1,4 +1,4 @@
-//! The agent: holds on to the router that leads, does what it says, and tells it what happens here.
+//! The agent: stays connected to the leading router, executes its commands, and reports back.
 
 mod search;
 mod session;
@@ -25,24 +25,22 @@ use crate::members::{MemberEvent, Members};
 use search::Search;
 use session::Session;
 
-/// Time without a router before that is worth a warning: an election takes as long.
+/// Time without a router before a warning is logged; an election takes about this long.
 const WARN_AFTER: Duration = Duration::from_secs(2);
 /// Time between two such warnings.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// Longest look at the store before a router is asked.
+/// Timeout for reading the store id before contacting a router.
 const STORE_WITHIN: Duration = Duration::from_secs(1);
-/// Metadata in which a router that does not lead names the one that does.
+/// The metadata key under which a follower names the leader.
 const LEADER: &str = "conveyor-leader";
 
-/// How a session ended.
 pub(crate) enum SessionEnd {
-    /// Nothing runs here, and nothing will: the process may go.
+    /// Nothing runs here any more, so the process may exit.
     Drained,
-    /// The connection is gone, or the router is not to be listened to.
+    /// The connection is lost, or the router must be ignored.
     Lost(Error),
 }
 
-/// The agent of this process.
 pub(crate) struct Agent {
     host: Arc<Host>,
     dialer: Dialer,
@@ -50,9 +48,9 @@ pub(crate) struct Agent {
     endpoint: String,
     members: Members,
     news: mpsc::UnboundedReceiver<MemberEvent>,
-    /// The highest term heard.
+    /// The highest term seen.
     term: u64,
-    /// What was found beside this process.
+    /// Services discovered on this host.
     services: watch::Receiver<Vec<v1::FoundService>>,
 }
 
@@ -68,10 +66,10 @@ impl Agent {
         Self { host, dialer, endpoint, members, news, term: 0, services }
     }
 
-    /// Serves the routers until the process may go, or `stop`.
+    /// Serves the routers until the process is drained, or until `stop`.
     ///
     /// # Errors
-    /// `drain-timeout` if the routers did not let the process go in time.
+    /// `drain-timeout` if the routers did not release the process in time.
     pub(crate) async fn run(&mut self, drain: CancellationToken, stop: CancellationToken) -> Result<()> {
         let within = self.host.config.drain_within;
         let late = async {
@@ -89,7 +87,7 @@ impl Agent {
         ended
     }
 
-    /// Session after session.
+    /// Runs one session after another.
     async fn serve(&mut self, drain: &CancellationToken) {
         let mut lost = None;
         while let Some(session) = self.seek(lost.take(), drain).await {
@@ -108,8 +106,8 @@ impl Agent {
         }
     }
 
-    /// Asks all routers until one takes this sidecar, last the one that was `lost`. `None` if the process is to go and nothing runs here:
-    /// then there is nothing to drain.
+    /// Tries all routers until one accepts this sidecar, the `lost` one last. `None` if the process is
+    /// shutting down and runs nothing, so that there is nothing to drain.
     async fn seek(&mut self, lost: Option<String>, drain: &CancellationToken) -> Option<Session> {
         let mut search = Search::new(Instant::now(), self.host.routers.all(), lost.as_deref(), jitter_seed());
         let mut asked = FuturesUnordered::new();
@@ -118,11 +116,11 @@ impl Agent {
             asked.extend(search.due(Instant::now()).into_iter().map(|router| self.ask(router)));
             let idle = self.members.running().is_empty();
             let next = search.next().map_or(warn_at, |next| next.min(warn_at));
-            // Every branch is cancel-safe: queues keep what is not taken, questions go on.
+            // Every branch is cancel-safe: queues keep their items, and pending requests continue.
             let (router, answer) = tokio::select! {
                 Some(answer) = asked.next() => answer,
                 Some(news) = self.news.recv() => {
-                    // It is said to the next router, as far as it still holds then.
+                    // It is sent to the next router if it is still valid then.
                     self.note(&news);
                     continue;
                 }
@@ -147,7 +145,7 @@ impl Agent {
         }
     }
 
-    /// Asks a router to take this sidecar, as it is now.
+    /// Asks a router to accept this sidecar in its current state.
     fn ask(&self, router: String) -> impl Future<Output = (String, Result<Session, Refused>)> + use<> {
         let (host, dialer, mut hello) = (self.host.clone(), self.dialer.clone(), self.hello());
         async move {
@@ -183,7 +181,7 @@ impl Agent {
         }
     }
 
-    /// Takes note of what a member says; the message to pass on, if there is a router to pass it to.
+    /// Records a member's event and returns the message to forward to the router, if any.
     fn note(&mut self, news: &MemberEvent) -> Option<ToRouter> {
         match news {
             MemberEvent::Report(id, incarnation, report) => {
@@ -196,7 +194,7 @@ impl Agent {
     }
 }
 
-/// The id in the store that this process uses, empty if it has none; `None` where it does not answer now.
+/// The id of this process's store, empty if it has none; `None` if the store is unavailable.
 async fn store_id(host: &Host) -> Option<String> {
     let found = tokio::time::timeout(STORE_WITHIN, host.store.id()).await;
     found.ok()?.ok().map(Option::unwrap_or_default)
@@ -212,10 +210,10 @@ fn client(channel: Channel) -> ControlClient<Channel> {
     ControlClient::new(channel).max_decoding_message_size(conveyor_net::limits::MAX_CONTROL_MESSAGE)
 }
 
-/// Why a router does not take this sidecar.
+/// Why a router rejected this sidecar.
 pub(crate) struct Refused {
     pub(crate) error: Error,
-    /// The router that leads, if it was named.
+    /// The leader, if the router named one.
     pub(crate) leader: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What a process that runs pipelines by itself offers to Arrow Flight clients: the same as a cluster's sidecars.
+//! The Arrow Flight API of a standalone process, which is the same as that of a cluster's sidecars.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use conveyor_model::{Clock, PipelineId, Result};
 use crate::directory::flights;
 use crate::service::{Listen, Service, Serving};
 
-/// Time for clients to hear of the last commits, and to hang up.
+/// Grace period for clients to receive the last acknowledgements and disconnect.
 const CLOSE_GRACE: Duration = Duration::from_secs(2);
 
 /// Whether clients have to feed a source of the plan.
@@ -22,7 +22,7 @@ pub fn is_fed(plan: &Plan) -> bool {
     plan.nodes.iter().any(|node| fed(&node.input))
 }
 
-/// Serves clients of pipelines that run here, all tasks of them.
+/// Serves Flight clients for pipelines that run entirely in this process.
 pub struct Clients {
     serving: Serving,
     exchange: Arc<FlightExchange>,
@@ -31,13 +31,13 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Binds the address and serves clients of these pipelines; each is there once it runs with what [`Self::connect`] has changed.
+    /// Binds the address and serves these pipelines. Each is available once it runs after [`Self::connect`].
     ///
     /// # Errors
-    /// `BadInput` for an address that is taken or too open.
+    /// `BadInput` if the address is in use or exposed without protection.
     pub async fn serve(listen: Listen, clock: Arc<dyn Clock>, plans: Vec<Plan>) -> Result<Self> {
         let scheme = if listen.tls.is_some() { "grpc+tls" } else { "grpc" };
-        // No other process has an edge to this one that would have to tell it from an older one.
+        // No other process has an edge to this one, so it needs no unique boot id.
         let service = Service::bind(listen, Settings::default(), clock, String::new()).await?;
         let uri = format!("{scheme}://{}", service.address()?);
         let (exchange, source) = (service.exchange().clone(), service.source());
@@ -45,7 +45,7 @@ impl Clients {
         Ok(Self { serving, exchange, source, uri })
     }
 
-    /// Where clients come: `grpc://host:port` or `grpc+tls://host:port`.
+    /// The URI for clients: `grpc://host:port` or `grpc+tls://host:port`.
     pub fn uri(&self) -> &str {
         &self.uri
     }
@@ -56,13 +56,13 @@ impl Clients {
         components.exchange = Some(self.exchange.clone());
     }
 
-    /// Ends the service once clients have heard what is committed.
+    /// Stops the service once clients have received their acknowledgements.
     pub async fn close(self) {
         self.serving.close(CLOSE_GRACE).await;
     }
 }
 
-/// All is here.
+/// A directory in which all flights are local.
 struct LocalDirectory {
     plans: Vec<Plan>,
     uri: String,

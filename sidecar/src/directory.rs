@@ -1,4 +1,4 @@
-//! Which edges and `flight` sources there are in the whole cluster, and where: the routers know what runs, the plans what it is.
+//! Locates the cluster's edges and `flight` sources, from the routers' assignments and the pipelines' plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,21 +25,19 @@ use crate::routers::Routers;
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Plans read at a time.
 const AT_A_TIME: usize = 16;
-/// A plan that nobody has asked for during this time is forgotten.
+/// A cached plan is evicted after being unused for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
-/// Code of the error for what a router has said itself.
+/// The code for an error returned by a router itself.
 const REFUSED: &str = "router-refused";
 
-/// Asks the routers.
 pub(crate) struct RouterDirectory {
     dialer: Dialer,
     routers: Arc<Routers>,
     store: Arc<Store>,
-    /// The last plan of each pipeline that was read: its object never changes.
+    /// The last plan read for each pipeline. Plan objects are immutable.
     plans: Mutex<BTreeMap<PipelineId, Known>>,
 }
 
-/// A plan that was read.
 struct Known {
     reference: ManifestRef,
     plan: Arc<Plan>,
@@ -58,7 +56,8 @@ impl RouterDirectory {
         for address in &self.routers.all() {
             match timeout(ANSWER_WITHIN, self.ask_one(address, pipeline)).await {
                 Ok(Ok(found)) => return Ok(found),
-                // What one router refuses the others refuse too. That somebody else is at an address says nothing of them.
+                // All routers would reject the same request, but a wrong peer at one address says nothing
+                // about the others.
                 Ok(Err(error)) if error.kind() == Kind::BadInput && error.code() == REFUSED => {
                     return Err(error);
                 }
@@ -201,7 +200,7 @@ mod tests {
         assert_eq!(*directory.plan(&id, first).await.unwrap(), plan(1));
         assert!(directory.plan(&id, second).await.is_err(), "another version is another object");
     }
-    /// Answers what runs, or that the question is no good.
+    /// A mock router that lists what runs or rejects the request.
     struct Router(Option<&'static str>);
 
     #[tonic::async_trait]

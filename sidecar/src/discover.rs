@@ -1,6 +1,6 @@
-//! Services beside this process: ports are tried, and what answers is asked what it is.
+//! Service discovery: probes local ports and identifies what is listening.
 //!
-//! A service that lists its gRPC services by reflection, or its flights, is known by them; any other open port is `tcp`.
+//! A service is identified by gRPC reflection or by listing its flights; any other open port is `tcp`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -17,7 +17,7 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
-/// Time between two looks at all ports.
+/// Interval between scans.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for a port to take a connection.
 const CONNECT_WITHIN: Duration = Duration::from_millis(200);
@@ -25,12 +25,12 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(200);
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// Ports tried at a time.
 const AT_A_TIME: usize = 32;
-/// Names that are taken from one service.
+/// Maximum names recorded per service.
 const MAX_NAMES: usize = 64;
 /// What Arrow Flight is called in reflection.
 const FLIGHT: &str = "arrow.flight.protocol.FlightService";
 
-/// Looks at the ports again and again, and tells what it finds. Ends when nobody wants to know.
+/// Scans the ports periodically and publishes the results, until there are no receivers.
 pub(crate) async fn scan_periodically(
     ports: RangeInclusive<u16>,
     own: SocketAddr,
@@ -38,7 +38,7 @@ pub(crate) async fn scan_periodically(
 ) {
     let mut ticks = interval(SCAN_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Both are cancel-safe: nothing is kept between two looks.
+    // Both are cancel-safe: no state is kept between scans.
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -55,7 +55,7 @@ pub(crate) async fn scan_periodically(
     }
 }
 
-/// One look at all ports of this host, in their order.
+/// Scans this host's ports once, in order.
 pub(crate) async fn scan(ports: RangeInclusive<u16>, own: SocketAddr) -> Vec<FoundService> {
     let addresses = ports
         .filter(|port| *port != own.port())

@@ -1,4 +1,4 @@
-//! Rows of clients for the `flight` sources that run here.
+//! Routes clients' rows to the `flight` sources that run here.
 
 use std::sync::Arc;
 

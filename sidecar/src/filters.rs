@@ -33,7 +33,7 @@ impl Filters for SqlFilters {
             }
         })?;
         Ok(Arc::new(move |rows| {
-            // A row for which it fails is none for which it holds.
+            // A row for which the predicate raises an error does not match.
             let holds = expr.evaluate(rows).values;
             filter_record_batch(rows, holds.as_boolean()).map_err(|e| {
                 Error::runtime("predicate-failed", "rows cannot be picked for a viewer").because(e)

@@ -1,4 +1,4 @@
-//! Who may call which part of the Arrow Flight service, and for how long.
+//! Authorization for the Arrow Flight service, including the revocation of running calls.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -13,7 +13,6 @@ use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response, header::AUTHORIZATION};
 use tonic::codegen::{Bytes, Service};
 
-/// Puts the guard in front of a service.
 #[derive(Clone)]
 pub(crate) struct GuardLayer(pub(crate) Guard);
 
@@ -25,23 +24,23 @@ impl<S> tower::Layer<S> for GuardLayer {
     }
 }
 
-/// A service behind the guard. A call whose token is taken back ends with it, within two looks at the file of tokens: streams of rows have no
-/// end of their own.
+/// A guarded service. Row streams never end by themselves, so a call whose token is revoked is terminated
+/// within two polls of the token file.
 #[derive(Clone)]
 pub(crate) struct Guarded<S> {
     guard: Guard,
     inner: S,
 }
 
-/// By what a caller may go on.
+/// The credential that authorizes a call.
 enum Credential {
-    /// By the certificate of the connection, for as long as that lasts.
+    /// The connection's certificate, valid as long as the connection.
     Certificate,
-    /// By a token, or because none is asked for.
+    /// A token, or none if tokens are not required.
     Token(TokenGrant),
 }
 
-/// A token that was shown, and what for.
+/// A presented token and the permission that it must have.
 struct TokenGrant {
     guard: Guard,
     header: Option<String>,
@@ -53,7 +52,7 @@ impl TokenGrant {
         self.guard.user(self.header.as_deref(), self.needed).map(drop)
     }
 
-    /// Waits until the token is none any more, or one for less.
+    /// Waits until the token is revoked or loses the permission.
     async fn revoked(self) -> Status {
         if !self.guard.has_tokens() {
             return std::future::pending().await;
@@ -72,7 +71,7 @@ impl TokenGrant {
 impl<S> Guarded<S> {
     fn check<B>(&self, request: &Request<B>) -> Result<Credential, Denied> {
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
-        // Rows between tasks: for sidecars alone, and a token does not help.
+        // Data exchange between tasks is only for sidecars; a token is not enough.
         if method == "DoExchange" {
             let info = request.extensions().get::<PeerInfo>();
             return self.guard.peer(info, &[Role::Sidecar]).map(|_| Credential::Certificate);
@@ -110,7 +109,7 @@ where
         let answer = self.inner.call(request);
         async move {
             let mut revoked = grant.revoked().boxed();
-            // A call that has not answered is dropped when its token is taken back, as if the caller had gone.
+            // If the token is revoked before the call responds, drop the call as if the client had gone.
             tokio::select! {
                 answer = answer => answer.map(|a| a.map(|body| Body::new(RevocableBody { body: Some(body), revoked }))),
                 status = &mut revoked => Ok(status.into_http()),
@@ -120,9 +119,9 @@ where
     }
 }
 
-/// An answer that ends when the caller may no longer have it.
+/// A response body that ends when the client's permission is revoked.
 struct RevocableBody {
-    /// Absent behind the end.
+    /// `None` after the end.
     body: Option<Body>,
     revoked: BoxFuture<'static, Status>,
 }
@@ -137,7 +136,7 @@ impl tonic::codegen::Body for RevocableBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         let Some(body) = &mut this.body else { return Poll::Ready(None) };
-        // First: there may always be more rows.
+        // Check this first, since more rows may always be ready.
         let Poll::Ready(status) = this.revoked.poll_unpin(context) else {
             return Pin::new(body).poll_frame(context);
         };
@@ -208,7 +207,7 @@ mod tests {
         timeout(4 * RELOAD_PERIOD, frames).await.unwrap_or(None)
     }
 
-    /// Time stands still but for waiting.
+    /// Time is paused.
     #[tokio::test(start_paused = true)]
     async fn a_token_that_is_taken_back_ends_its_streams() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,10 +1,11 @@
-//! What a heartbeat says: memory, and the counters of members.
+//! The contents of a heartbeat: memory usage and member metrics.
 
 use conveyor_engine::Snapshot;
 use conveyor_model::{Incarnation, PipelineId};
 use conveyor_proto::v1;
 
-/// Counters of one member, of the nodes that it has a part of: others would hold back watermarks with what they do not have.
+/// One member's metrics, only for nodes with a local subtask: the others have no watermark and would hold it
+/// back.
 pub(crate) fn member(id: &PipelineId, incarnation: Incarnation, snapshot: &Snapshot) -> v1::MemberMetrics {
     let nodes = snapshot.nodes.iter().filter(|node| node.here).map(|node| v1::NodeMetrics {
         name: node.name.clone(),

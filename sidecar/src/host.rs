@@ -1,4 +1,4 @@
-//! What members of this process share, and how one of them comes to work.
+//! Resources shared by this process's members, and the startup of a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use crate::config::{Config, SidecarComponents};
 use crate::routers::Routers;
 use crate::status::ProcessStatus;
 
-/// What members share.
 pub(crate) struct Host {
     pub(crate) config: Config,
     pub(crate) components: SidecarComponents,
@@ -29,8 +28,8 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Works as the member that a deployment describes, until it is stopped. What goes wrong before the tasks exist is reported
-    /// as well.
+    /// Runs the member that a deployment describes until it is stopped. Errors before its tasks exist are
+    /// reported too.
     pub(crate) async fn work(
         &self,
         deploy: v1::Deploy,
@@ -51,7 +50,7 @@ impl Host {
                 conveyor_engine::work(part, components, config, counters, place).await;
             }
             Some(Err(error)) => {
-                // When the agent is gone there is nobody to tell.
+                // The agent may be gone.
                 drop(reports.send(Report::Failed(error)));
                 stop.cancelled().await;
             }
@@ -120,7 +119,7 @@ impl Host {
             peers,
             publishes: deploy.publishes.into_iter().collect(),
             publishes_dead_letters: deploy.publishes_dead_letters,
-            // Sidecars of the first release name no life in what they write.
+            // Sidecars of the first release write no life id.
             life: Life { id: deploy.life, began: Incarnation(u64::MAX) },
             start: deploy.start,
             settled: deploy.settled,

@@ -1,4 +1,4 @@
-//! The port for people and tools: `/metrics`, `/healthz`, `/readyz`.
+//! The HTTP endpoints: `/metrics`, `/healthz` and `/readyz`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::heartbeat::resident_bytes;
 use crate::prometheus::{self, Gauge};
 use crate::status::ProcessStatus;
 
-/// What a request is answered from. Clones are the same one.
+/// The state behind the endpoints, shared by clones.
 #[derive(Clone)]
 pub(crate) struct Endpoints(pub(crate) Arc<Parts>);
 
@@ -51,9 +51,9 @@ impl Endpoints {
         })
     }
 
-    /// Metrics are for viewers, as the routers' are.
+    /// Metrics require the viewer role, as on the routers.
     fn refusal(&self, request: &Request<Incoming>) -> Option<Response<Full<Bytes>>> {
-        // What is no text is no token either.
+        // A header that is not text cannot be a valid token.
         let header = request.headers().get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default());
         let denied = self.0.guard.user(header, Access::Viewer).err()?;
         let status = match denied {

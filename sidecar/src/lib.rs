@@ -1,7 +1,8 @@
-//! The data plane: runs the tasks that it is told to run.
+//! The data plane: runs the tasks that the routers assign to it.
 //!
-//! A sidecar holds on to the router that leads ([`run`]), runs members of pipelines with the engine, and exchanges rows with
-//! other sidecars over Arrow Flight. It decides nothing about placement. [`Clients`] are those of a process without a cluster.
+//! A sidecar stays connected to the leading router ([`run`]), runs pipeline members on the engine, and
+//! exchanges rows with other sidecars over Arrow Flight. It makes no placement decisions. [`Clients`] serves
+//! standalone processes.
 
 mod agent;
 mod clients;

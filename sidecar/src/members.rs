@@ -1,4 +1,4 @@
-//! The members that run here: started, told, and ended as the routers say.
+//! The members that run here, which are started, updated and stopped on the routers' commands.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tracing::Instrument as _;
 use crate::host::Host;
 use crate::sticky::{Sticky, note};
 
-/// What members tell the agent.
+/// An event from a member to the agent.
 #[derive(Debug)]
 pub(crate) enum MemberEvent {
     /// A report of a member.
@@ -25,7 +25,7 @@ pub(crate) enum MemberEvent {
     Ended(PipelineId, Incarnation),
 }
 
-/// A member at work.
+/// A running member.
 struct MemberTask {
     incarnation: Incarnation,
     progress: watch::Sender<Progress>,
@@ -37,7 +37,6 @@ struct MemberTask {
     over: bool,
 }
 
-/// All members of this process.
 pub(crate) struct Members {
     host: Arc<Host>,
     compute: Compute,
@@ -47,7 +46,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// None yet; what they tell comes out at the other end.
+    /// Creates an empty set and the receiver for its events.
     pub(crate) fn new(host: Arc<Host>, compute: Compute) -> (Self, mpsc::UnboundedReceiver<MemberEvent>) {
         let (news, told) = mpsc::unbounded_channel();
         (Self { host, compute, running: BTreeMap::new(), news, tasks: TaskTracker::new() }, told)
@@ -64,12 +63,11 @@ impl Members {
             .collect()
     }
 
-    /// Reports that still hold.
+    /// Reports that are still valid.
     pub(crate) fn sticky(&self) -> impl Iterator<Item = &v1::TaskReport> {
         self.running.values().flat_map(|member| member.sticky.all())
     }
 
-    /// Counters of all members.
     pub(crate) fn metrics(&self) -> Vec<v1::MemberMetrics> {
         let now_us = self.host.components.clock.monotonic_us();
         self.running
@@ -82,8 +80,8 @@ impl Members {
             .collect()
     }
 
-    /// Runs a member; one that runs already is told how things stand. A member of an older incarnation is ended first, a
-    /// deployment of an older incarnation than the one that runs is not heard.
+    /// Starts a member, or updates its progress if it is already running. An older incarnation is stopped
+    /// first; a deployment older than the running incarnation is ignored.
     pub(crate) fn deploy(&mut self, id: &PipelineId, deploy: v1::Deploy) {
         let incarnation = Incarnation(deploy.incarnation);
         let told = Progress::from(deploy.progress.clone().unwrap_or_default());
@@ -119,7 +117,7 @@ impl Members {
                 }
             }
             host.work(deploy, place, metrics).await;
-            // When the agent is gone there is nobody to tell.
+            // The agent may be gone.
             drop(news.send(MemberEvent::Ended(of, incarnation)));
         };
         let work = self.tasks.spawn(work.instrument(span));
@@ -136,7 +134,7 @@ impl Members {
         self.running.insert(id.clone(), member);
     }
 
-    /// Tells a member how things stand.
+    /// Updates a member's progress.
     pub(crate) fn update(&self, id: &PipelineId, incarnation: Incarnation, progress: v1::ProgressUpdate) {
         if let Some(member) = self.running.get(id).filter(|m| m.incarnation == incarnation) {
             member.progress.send_replace(progress.into());
@@ -159,7 +157,7 @@ impl Members {
         }
     }
 
-    /// Keeps a report that may have to be said again, and gives its wire form; none for a member that is over.
+    /// Retains a report for resending and returns its wire form; `None` if the member has ended.
     pub(crate) fn note(
         &mut self,
         id: &PipelineId,
@@ -178,8 +176,8 @@ impl Members {
         Some(wire)
     }
 
-    /// A member's tasks have ended: whether it is over. One that has failed stays known until it is stopped, so that its failure can be said
-    /// again.
+    /// Handles the end of a member's tasks and returns whether it is over. A failed member is kept until it
+    /// is stopped, so that its failure can be resent.
     pub(crate) fn ended(&mut self, id: &PipelineId, incarnation: Incarnation) -> bool {
         let Some(member) = self.running.get_mut(id).filter(|m| m.incarnation == incarnation) else {
             // A newer one has taken its place.
@@ -203,7 +201,7 @@ impl Members {
     }
 }
 
-/// Hands reports on with the name of what they are about, until the member is gone.
+/// Forwards a member's reports, tagged with its pipeline and incarnation, until the member is gone.
 async fn forward(
     mut reports: mpsc::UnboundedReceiver<Report>,
     news: mpsc::UnboundedSender<MemberEvent>,

@@ -10,7 +10,7 @@ use conveyor_engine::Snapshot;
 
 pub use conveyor_api::metrics::CONTENT_TYPE;
 
-/// A number of the process itself.
+/// A process-level metric.
 #[derive(Debug, Clone, Copy)]
 pub struct Gauge {
     /// Its name after `conveyor_`, before the unit.
@@ -19,7 +19,7 @@ pub struct Gauge {
     pub help: &'static str,
     /// It counts bytes.
     pub bytes: bool,
-    /// What it is now.
+    /// Its current value.
     pub value: f64,
 }
 

@@ -1,5 +1,5 @@
-//! Which routers there are: those of the settings, and those that the leader has named since. All of the former may have been replaced
-//! while this process runs.
+//! The known routers: those configured and those since announced by the leader. All configured ones may be
+//! replaced while this process runs.
 
 use parking_lot::Mutex;
 
@@ -15,14 +15,14 @@ impl Routers {
         Self { given, named: Mutex::default() }
     }
 
-    /// Takes note of those that take part now.
+    /// Records the current members.
     pub(crate) fn name(&self, all: Vec<String>) {
         if !all.is_empty() {
             *self.named.lock() = all;
         }
     }
 
-    /// Those to ask, in this order: who takes part for all that is known, then who was given at first.
+    /// The routers to try, in order: the last known members, then the configured ones.
     pub(crate) fn all(&self) -> Vec<String> {
         let mut all = self.named.lock().clone();
         let others: Vec<String> = self.given.iter().filter(|given| !all.contains(given)).cloned().collect();

@@ -1,4 +1,4 @@
-//! The process: binds its port, serves Arrow Flight, and follows the routers until it is told to end.
+//! The sidecar process: binds its port, serves Arrow Flight, and follows the routers until shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,22 +22,23 @@ use crate::routers::Routers;
 use crate::service::{Listen, Service};
 use crate::status::ProcessStatus;
 
-/// How a sidecar is told to end.
+/// Shutdown signals for a sidecar.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown {
     /// What runs here moves elsewhere, then the process ends.
     pub drain: CancellationToken,
-    /// The process ends at once; what runs here begins anew elsewhere.
+    /// The process exits immediately; its tasks restart elsewhere.
     pub stop: CancellationToken,
 }
 
-/// Runs a sidecar until it is told to end. `ready` is called with its address once it listens.
+/// Runs a sidecar until shutdown. `ready` is called with its address once it is listening.
 ///
-/// Called within a multi-threaded tokio runtime, which does the control work; data tasks run on threads of their own.
+/// Must be called within a multi-threaded tokio runtime, which does the control work; data tasks get their
+/// own threads.
 ///
 /// # Errors
-/// `BadInput` for settings that cannot be: an address that is taken or too open, an id that its certificate does not have, a store
-/// that cannot be opened. `drain-timeout` if the routers did not let it go.
+/// `BadInput` for invalid settings: an address that is in use or unprotected, an id that its certificate does
+/// not name, or a store that cannot be opened. `drain-timeout` if the routers did not release it.
 pub async fn run(
     config: Config,
     mut components: SidecarComponents,
@@ -85,7 +86,7 @@ pub async fn run(
     over.cancel();
     serving.close(Duration::ZERO).await;
     if let Some(pages) = pages {
-        // It ends soon after `over`; how is of no use to anybody any more.
+        // It ends soon after `over`, and its result no longer matters.
         drop(pages.await);
     }
     ended

@@ -20,14 +20,14 @@ use crate::feed::Feeds;
 use crate::filters::SqlFilters;
 use crate::guard::GuardLayer;
 
-/// Where a process listens, and who may call.
+/// A process's listening address and access control.
 #[derive(Clone)]
 pub struct Listen {
-    /// Where.
+    /// The address to bind.
     pub address: SocketAddr,
     /// Identity towards clients; plain connections without it.
     pub tls: Option<Arc<Tls>>,
-    /// Tokens that clients show.
+    /// Tokens accepted from clients.
     pub tokens: Option<Arc<Tokens>>,
     /// Allows an address that is not loopback without TLS and tokens.
     pub insecure: bool,
@@ -55,10 +55,10 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Binds the port; nobody is served yet. `boot` tells this process from others of its name.
+    /// Binds the port without serving yet. `boot` distinguishes this process from others with its name.
     ///
     /// # Errors
-    /// `BadInput` for an address that is taken or too open.
+    /// `BadInput` if the address is in use or exposed without protection.
     pub(crate) async fn bind(
         listen: Listen,
         settings: Settings,
@@ -91,7 +91,6 @@ impl Service {
         self.listener.local_address()
     }
 
-    /// Who may do what here.
     pub(crate) fn guard(&self) -> &Guard {
         &self.guard
     }
@@ -127,7 +126,7 @@ impl Service {
     }
 }
 
-/// A service at work.
+/// A running service.
 pub(crate) struct Serving {
     exchange: Arc<FlightExchange>,
     over: CancellationToken,
@@ -136,18 +135,18 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// Waits for the end that nobody has asked for. Cancel-safe.
+    /// Waits for the server to stop unexpectedly. Cancel-safe.
     pub(crate) async fn broken(&mut self) -> Error {
         let served = (&mut self.served).await;
         Error::runtime("server-ended", "the Arrow Flight service ended")
             .because(served.map_or_else(|e| e.to_string(), |s| format!("{s:?}")))
     }
 
-    /// Takes no new calls, gives those under way so much time, and ends all edges.
+    /// Stops accepting calls, gives running ones a grace period, and closes all edges.
     pub(crate) async fn close(self, grace: Duration) {
         self.over.cancel();
         if !self.served.is_finished() {
-            // How it ends is of no use to anybody any more.
+            // Its result no longer matters.
             drop(timeout(grace, self.served).await);
         }
         self.exchange.close().await;

@@ -1,4 +1,4 @@
-//! What the process shows of itself: whether a router leads it, and the counters of its members.
+//! The process's status: whether it is attached to a router, and its members' metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 type Counters = watch::Receiver<Option<Arc<Metrics>>>;
 
-/// Written by the agent and its members, read by whoever asks.
+/// Written by the agent and its members, and read by status requests.
 #[derive(Debug, Default)]
 pub(crate) struct ProcessStatus {
     attached: AtomicBool,
@@ -19,17 +19,16 @@ pub(crate) struct ProcessStatus {
 }
 
 impl ProcessStatus {
-    /// Notes whether a router leads this process now.
+    /// Records whether this process is attached to a router.
     pub(crate) fn attach(&self, attached: bool) {
         self.attached.store(attached, Ordering::Release);
     }
 
-    /// Whether a router leads this process now.
     pub(crate) fn is_attached(&self) -> bool {
         self.attached.load(Ordering::Acquire)
     }
 
-    /// Notes a member's counters, in place of those of an older one.
+    /// Registers a member's metrics, replacing those of an older incarnation.
     pub(crate) fn enter(&self, id: &PipelineId, incarnation: Incarnation, counters: Counters) {
         self.members.lock().insert(id.clone(), (incarnation, counters));
     }
@@ -42,7 +41,7 @@ impl ProcessStatus {
         }
     }
 
-    /// What every member has counted by now (monotonic time in microseconds).
+    /// The current metrics of every member; `now_us` is monotonic time.
     pub(crate) fn snapshots(&self, now_us: u64) -> Vec<(String, Snapshot)> {
         let members = self.members.lock();
         let one = |(id, (_, counters)): (&PipelineId, &(Incarnation, Counters))| {

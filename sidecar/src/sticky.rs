@@ -1,4 +1,4 @@
-//! Which of a member's reports still hold, so that they can be said again to a router that did not hear them.
+//! Retains a member's reports that are still valid, to resend them to a router that missed them.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use conveyor_model::TaskId;
 use conveyor_proto::v1::TaskReport;
 use conveyor_proto::v1::task_report::Report as R;
 
-/// The reports of one member that still hold, newest of each kind, in the order in which they have to be heard.
+/// One member's valid reports: the newest of each kind, in the order in which they must be delivered.
 #[derive(Debug, Default)]
 pub(crate) struct Sticky {
     recovered: Option<TaskReport>,
@@ -42,14 +42,15 @@ pub(crate) fn note(sticky: &mut Sticky, of: Option<TaskId>, report: &TaskReport)
             map.insert(task, report.clone());
             return;
         }
-        // A refused epoch is given up by its control loop, or times out; a full budget is told again by the next read.
+        // A refused epoch is aborted by its control loop or times out; a full budget is reported again by the
+        // next read.
         R::Refused(_) | R::Full(_) => return,
     };
     *slot = Some(report.clone());
 }
 
 impl Sticky {
-    /// All that still holds.
+    /// All reports that are still valid.
     pub(crate) fn all(&self) -> impl Iterator<Item = &TaskReport> {
         [&self.recovered, &self.running, &self.published]
             .into_iter()

@@ -1,5 +1,5 @@
-//! Backups of a cluster's control state: whole documents under names, in a directory or an object store. And restores of them: what is to be
-//! entered, for as long as not all of it is.
+//! Stores backups of a cluster's control state as named documents in a directory or object store, and keeps a
+//! record of each restore until it completes.
 
 use std::sync::Arc;
 
@@ -11,22 +11,22 @@ use sha2::{Digest as _, Sha256};
 use crate::objects::{self, Objects};
 use crate::{Store, paths};
 
-/// A place where backups are kept.
+/// A backup location.
 #[derive(Clone)]
 pub struct Backups {
     objects: Arc<dyn Objects>,
 }
 
 impl Backups {
-    /// Opens a directory or an object-store URL to read.
+    /// Opens a directory or an object-store URL for reading.
     ///
     /// # Errors
-    /// `store-url` for a location that cannot be understood.
+    /// `store-url` for an invalid location.
     pub fn open(place: impl Into<Place>) -> Result<Self> {
         Ok(Self { objects: objects::open_existing(&place.into())? })
     }
 
-    /// Opens it to write, too.
+    /// Opens it for reading and writing.
     ///
     /// # Errors
     /// As [`Backups::open`], and if a directory cannot be created.
@@ -34,10 +34,10 @@ impl Backups {
         Ok(Self { objects: objects::open(&place.into())? })
     }
 
-    /// Writes a backup under a name that is free, and reads it back.
+    /// Writes a backup under an unused name and verifies it by reading it back.
     ///
     /// # Errors
-    /// `Fenced` if another one has the name; if it cannot be written, or is not there as it was written.
+    /// `Fenced` if a different backup has the name; also if the write or the verification fails.
     pub async fn write(&self, name: &str, bytes: Bytes) -> Result<()> {
         let key = paths::backup(name);
         objects::create_same(self.objects.as_ref(), &key, bytes.clone()).await.map_err(|e| {
@@ -60,10 +60,10 @@ impl Backups {
     /// Names and sizes in bytes, in order.
     ///
     /// # Errors
-    /// `no-backups` if nobody has ever kept any there; if the place cannot be read.
+    /// `no-backups` if the location has never held any; also if it cannot be read.
     pub async fn list(&self) -> Result<Vec<(String, u64)>> {
         let all = self.objects.list(paths::BACKUPS).await?;
-        // Object stores have no folders: a place without backups and one that was misspelt look the same.
+        // Object stores have no folders, so an empty location looks the same as a misspelt one.
         if all.is_empty() {
             return Err(Error::bad_input("no-backups", "there are no backups")
                 .in_split(self.objects.location())
@@ -90,28 +90,28 @@ impl Backups {
 }
 
 impl Store {
-    /// Keeps what is to be restored until it has ended, and gives the name under which it is kept.
+    /// Stores a restore request until it completes, and returns its name.
     ///
     /// # Errors
-    /// If the store does not take it.
+    /// If the write fails.
     pub async fn begin_restore(&self, order: Vec<u8>) -> Result<String> {
         let name = paths::hex(&Sha256::digest(&order));
         objects::create_same(self.objects.as_ref(), &paths::restore(&name), order.into()).await?;
         Ok(name)
     }
 
-    /// Forgets a restore that has ended.
+    /// Deletes the record of a completed restore.
     ///
     /// # Errors
-    /// If the store does not answer.
+    /// If the store is unavailable.
     pub async fn end_restore(&self, name: &str) -> Result<()> {
         self.objects.delete(&paths::restore(name)).await
     }
 
-    /// Restores that have begun and not ended, with their names.
+    /// Incomplete restores, with their names.
     ///
     /// # Errors
-    /// If the store does not answer.
+    /// If the store is unavailable.
     pub async fn open_restores(&self) -> Result<Vec<(String, Bytes)>> {
         let mut open = Vec::new();
         for (key, _) in self.objects.list(paths::RESTORES).await? {

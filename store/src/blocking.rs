@@ -1,12 +1,12 @@
-//! Work that takes a while, off the threads that drive tasks.
+//! Runs blocking work off the async threads.
 
 use conveyor_model::simulation;
 use tokio::task::{JoinError, spawn_blocking};
 
-/// Runs `work` on a thread that may be busy; in a simulation, which has one thread, at once.
+/// Runs `work` on a blocking thread, or inline in a simulation, which is single-threaded.
 ///
 /// # Errors
-/// When the process stops meanwhile, or the work panics.
+/// If the process is shutting down or the work panics.
 pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -1,4 +1,4 @@
-//! Deletes what no retained manifest names and nobody can name any more; never by age alone.
+//! Garbage collection: deletes objects that no retained or future manifest can refer to, never by age alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use conveyor_model::{Kind, PipelineId, Result};
 use crate::objects::Objects;
 use crate::{Store, paths};
 
-/// Keeps the last `keep` committed manifests and all that they name.
+/// Keeps the last `keep` committed manifests and everything they refer to.
 pub(crate) async fn clean_up(
     store: &Store,
     objects: &dyn Objects,
@@ -20,7 +20,7 @@ pub(crate) async fn clean_up(
     let Some((_, newest)) = retained.first() else { return Ok(()) };
     let named: BTreeSet<&str> = retained.iter().map(|(r, _)| r.key.as_str()).collect();
     for (key, _) in objects.list(&paths::manifests(pipeline)).await? {
-        // Epochs strictly grow: what is older than the committed one and not in its chain can never be committed.
+        // Epochs strictly increase, so an older one outside the committed chain can never be committed.
         let over = paths::manifest_epoch(&key).is_some_and(|epoch| epoch < newest.epoch);
         if over && !named.contains(key.as_str()) {
             objects.delete(&key).await?;
@@ -38,15 +38,15 @@ async fn delete_states(
     let Some((_, newest)) = retained.first() else { return Ok(()) };
     let refs = retained.iter().flat_map(|(_, m)| &m.tasks).flat_map(|t| t.ack.state.values());
     let named: BTreeSet<&str> = refs.map(|r| r.key.as_str()).collect();
-    // The oldest upload of each series (one step of one task in one incarnation) that is still named.
+    // The oldest referenced upload of each series (one step of one task in one incarnation).
     let mut oldest: BTreeMap<&str, u64> = BTreeMap::new();
     for (_, series, sequence) in named.iter().filter_map(|key| paths::parse_state(key)) {
         oldest.entry(series).and_modify(|s| *s = sequence.min(*s)).or_insert(sequence);
     }
     for (key, _) in objects.list(&paths::states(pipeline)).await? {
         let Some((incarnation, series, sequence)) = paths::parse_state(&key) else { continue };
-        // An incarnation before the one that committed last is fenced. In the same series a later upload is named, so
-        // an earlier one belongs to an epoch that was superseded; a later one may belong to the epoch under way.
+        // Incarnations before the last one to commit are fenced. Within a series, an upload older than a
+        // referenced one is superseded, while a newer one may belong to the epoch in progress.
         let fenced = incarnation < newest.incarnation;
         let superseded = oldest.get(series).is_some_and(|&s| sequence < s);
         if (fenced || superseded) && !named.contains(key.as_str()) {
@@ -72,7 +72,7 @@ async fn retained(
                 chain.push((reference, manifest));
             }
             Err(e) if e.kind() == Kind::Corrupt && !chain.is_empty() => {
-                // No run will go on from it. What is damaged is named, and does not keep all later epochs here for ever.
+                // No run will resume from it. Report the damage, but do not let it block clean-up forever.
                 if e.code() != "object-missing" {
                     tracing::warn!("an earlier epoch cannot be read any more: {e}");
                 }

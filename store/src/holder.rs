@@ -1,4 +1,4 @@
-//! Whose a pipeline's objects are: each start of a pipeline takes them, and the first one of all takes them for its life.
+//! Ownership of a pipeline's objects: every start claims them, and the first also does for its life.
 
 use bytes::Bytes;
 use conveyor_model::life::Holder;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::objects::Created;
 use crate::{Store, paths, store};
 
-/// Version of the objects' form.
+/// Format version of the ownership records.
 const FORMAT: u32 = 1;
 
-/// The life that has taken a pipeline's folder.
+/// The life that owns a pipeline's folder.
 #[derive(Serialize, Deserialize)]
 struct Owner {
     format: u32,
@@ -26,7 +26,8 @@ struct Started {
     holder: Holder,
 }
 
-/// The newest start that has taken the folder. The owner stands alone where the first one died between the two.
+/// The newest start that claimed the folder. There is only an owner record if the first start crashed in
+/// between.
 pub(crate) async fn holder(store: &Store, pipeline: &PipelineId) -> Result<Option<Holder>> {
     if let Some((key, _)) = store.objects.list(&paths::starts(pipeline)).await?.pop()
         && let Some(bytes) = store.objects.get(&key).await?
@@ -39,7 +40,7 @@ pub(crate) async fn holder(store: &Store, pipeline: &PipelineId) -> Result<Optio
     Ok(Some(Holder { life, incarnation: Incarnation(0), start: String::new() }))
 }
 
-/// Takes the folder for a start, unless another life or a later start has it; returns who has it then.
+/// Claims the folder for a start, unless another life or a later start has it; returns the resulting holder.
 pub(crate) async fn hold(store: &Store, pipeline: &PipelineId, by: &Holder) -> Result<Holder> {
     let key = paths::owner(pipeline);
     let owner = Owner { format: FORMAT, life: by.life.clone() };
@@ -53,7 +54,7 @@ pub(crate) async fn hold(store: &Store, pipeline: &PipelineId, by: &Holder) -> R
     let key = paths::start(pipeline, by.incarnation);
     let started = Started { format: FORMAT, holder: by.clone() };
     store.objects.create(&key, store::to_json("start", &started)?).await?;
-    // Whoever is newest has it, also where two have started at the same moment.
+    // The newest start wins, even if two started concurrently.
     let newest = holder(store, pipeline).await?.unwrap_or_else(|| by.clone());
     if newest == *by {
         for (older, _) in store.objects.list(&paths::starts(pipeline)).await? {

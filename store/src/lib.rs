@@ -1,7 +1,7 @@
-//! What must survive in object storage: manifests, plans, operator state, dead letters.
+//! Durable data in object storage: manifests, plans, operator state and dead letters.
 //!
-//! Only `paths` spells a key. Objects are written once, create-if-absent, and read with their hash. Deciding *when* to
-//! write, commit or clean up is not done here.
+//! Only `paths` builds keys. Objects are written once, create-if-absent, and verified by hash when read. This
+//! crate does not decide *when* to write, commit or clean up.
 
 mod backups;
 mod blocking;

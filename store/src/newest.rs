@@ -1,4 +1,4 @@
-//! How far a pipeline has come, by its store alone: for whoever has a log that is older.
+//! Finds a pipeline's progress from its store alone, for use when the log is out of date.
 
 use conveyor_model::manifest::{Manifest, ManifestRef};
 use conveyor_model::{PipelineId, Result};
@@ -7,13 +7,14 @@ use crate::store::sha256;
 use crate::{Store, paths};
 
 impl Store {
-    /// The newest epoch of a pipeline whose manifest is here.
+    /// The newest epoch of a pipeline that has a manifest in this store.
     ///
-    /// A manifest is written when all that it names is durable, and when the epoch before it is committed and published. So a pipeline can go on
-    /// from the newest one, whether its commit was agreed or not, if nobody has gone on from another since: then there would be a newer one.
+    /// A manifest is written only once everything it refers to is durable and the previous epoch is committed
+    /// and published. A pipeline can therefore resume from the newest one even if it was never committed: had
+    /// a run resumed from another epoch since, there would be a newer manifest.
     ///
     /// # Errors
-    /// `Corrupt` if it cannot be read; if the store does not answer.
+    /// `Corrupt` if it cannot be read; also if the store is unavailable.
     pub async fn newest(&self, pipeline: &PipelineId) -> Result<Option<(ManifestRef, Manifest)>> {
         let listed = self.objects.list(&paths::manifests(pipeline)).await?.into_iter();
         // Names sort as epochs do.

@@ -27,24 +27,21 @@
 use conveyor_model::{Epoch, Incarnation, PipelineId, TaskId};
 use sha2::{Digest, Sha256};
 
-/// Folder of everything about dead letters that readers of the Parquet files must not see.
+/// Folder for internal dead-letter files, hidden from readers of the Parquet files.
 pub(crate) const DLQ_HIDDEN: &str = "_conveyor";
 
-/// Tells one cluster's store from another's.
+/// Identifies a cluster's store.
 pub(crate) const STORE_ID: &str = "store-id";
 
-/// Folder of the backups of a place.
 pub(crate) const BACKUPS: &str = "backups/";
 
 /// Folder of the restores that have begun and not ended.
 pub(crate) const RESTORES: &str = "restores/";
 
-/// A restore that is being carried out.
 pub(crate) fn restore(sha256: &str) -> String {
     format!("{RESTORES}{sha256}.json")
 }
 
-/// A backup of a cluster's control state.
 pub(crate) fn backup(name: &str) -> String {
     format!("{BACKUPS}{}.json", part(name))
 }
@@ -68,7 +65,7 @@ pub(crate) fn part(text: &str) -> String {
         out = out.replace('.', "%2E") + "%";
     }
     if out.len() > LONGEST {
-        // A cut name keeps its uniqueness through a hash of the whole.
+        // A truncated name stays unique through a hash of the full text.
         let hash = hex(&Sha256::digest(text.as_bytes()));
         out.truncate(LONGEST - 33);
         out.push('~');
@@ -116,7 +113,7 @@ pub(crate) fn home(id: &PipelineId) -> String {
     format!("{}/", pipeline(id))
 }
 
-/// Says whose the pipeline's folder is.
+/// The owner record of a pipeline's folder.
 pub(crate) fn owner(id: &PipelineId) -> String {
     format!("{}/owner.json", pipeline(id))
 }
@@ -126,7 +123,6 @@ pub(crate) fn starts(id: &PipelineId) -> String {
     format!("{}/starts/", pipeline(id))
 }
 
-/// A start of the pipeline.
 pub(crate) fn start(id: &PipelineId, incarnation: Incarnation) -> String {
     format!("{}{:020}.json", starts(id), incarnation.0)
 }
@@ -136,23 +132,21 @@ pub(crate) fn plan(id: &PipelineId, sha256: &str) -> String {
     format!("{}/plans/{sha256}.json", pipeline(id))
 }
 
-/// Where a pipeline's manifests lie.
+/// Folder of a pipeline's manifests.
 pub(crate) fn manifests(id: &PipelineId) -> String {
     format!("{}/manifests/", pipeline(id))
 }
 
-/// A manifest.
 pub(crate) fn manifest(id: &PipelineId, epoch: Epoch, incarnation: Incarnation) -> String {
     format!("{}{:020}-{:020}.json", manifests(id), epoch.0, incarnation.0)
 }
 
-/// The epoch of a manifest's key.
 pub(crate) fn manifest_epoch(key: &str) -> Option<Epoch> {
     let name = key.rsplit('/').next()?.strip_suffix(".json")?;
     name.split_once('-')?.0.parse().ok().map(Epoch)
 }
 
-/// Where a pipeline's state lies.
+/// Folder of a pipeline's state.
 pub(crate) fn states(id: &PipelineId) -> String {
     format!("{}/state/", pipeline(id))
 }
@@ -169,7 +163,7 @@ pub(crate) fn state(
     format!("{}{:020}/{task}/{}/{sequence:020}-{random}.state", states(id), i.0, part(step))
 }
 
-/// What a state's key says: its incarnation, the key up to the sequence, the sequence.
+/// Parses a state key into its incarnation, its prefix up to the sequence, and the sequence.
 pub(crate) fn parse_state(key: &str) -> Option<(Incarnation, &str, u64)> {
     let (series, name) = key.rsplit_once('/')?;
     let sequence = name.strip_suffix(".state")?.split_once('-')?.0.parse().ok()?;
@@ -208,14 +202,14 @@ pub(crate) fn dlq_part(
     format!("part-{:020}-{}-{task}-{sequence}{}.parquet", epoch.0, incarnation.0, life_suffix(life))
 }
 
-/// Name of a file that holds what some others did, given the key of the newest of them.
+/// Name of a compacted file, from the key of its newest input.
 pub(crate) fn dlq_compacted(newest: &str, parts: usize, random: &str) -> String {
     let stem = newest.strip_suffix(".parquet").unwrap_or(newest);
     let stem = stem.split_once(KEPT).map_or(stem, |(stem, _)| stem);
     format!("{stem}{KEPT}j{parts}-{random}.parquet")
 }
 
-/// Name of what a purge leaves of a file. It may be purged again and again: its name does not grow.
+/// Name of the file left by a partial purge. Repeated purges do not lengthen it.
 pub(crate) fn dlq_kept(key: &str, random: &str) -> String {
     match parts_of(key) {
         Some(parts) => dlq_compacted(key, parts, random),
@@ -226,16 +220,16 @@ pub(crate) fn dlq_kept(key: &str, random: &str) -> String {
     }
 }
 
-/// Of how many files a published one was made; `None` of one that an epoch has written.
+/// The number of original files in a compacted file; `None` for one written by an epoch.
 pub(crate) fn parts_of(key: &str) -> Option<usize> {
     let (_, made) = key.rsplit('/').next()?.split_once(KEPT)?;
     made.strip_prefix('j')?.split('-').next()?.parse().ok()
 }
 
-/// Behind this stands what a purge has left of a file, or of how many files it was made.
+/// Precedes the suffix of a partly purged or compacted file.
 pub(crate) const KEPT: &str = ".kept-";
 
-/// What the key of a published file says.
+/// The parsed key of a published file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct DlqKey {
     pub(crate) pipeline: PipelineId,
@@ -247,7 +241,6 @@ pub(crate) struct DlqKey {
     pub(crate) life: String,
 }
 
-/// What a published file's key says.
 pub(crate) fn parse_dlq(key: &str) -> Option<DlqKey> {
     let mut parts = key.split('/');
     let (namespace, name) = parts.next()?.strip_prefix("pipeline=")?.split_once('.')?;
@@ -272,7 +265,6 @@ pub(crate) fn dlq_staging(id: &PipelineId) -> String {
     format!("{DLQ_HIDDEN}/staging/{}/", dotted(id))
 }
 
-/// A staged file of dead letters.
 pub(crate) fn dlq_staged(
     id: &PipelineId,
     i: Incarnation,
@@ -295,7 +287,7 @@ pub(crate) fn replayed(id: &PipelineId, life: &str) -> String {
     records("replayed", id, life)
 }
 
-/// Records of what replays that have not ended take of them.
+/// Claims of unfinished replays on those dead letters.
 pub(crate) fn replaying(id: &PipelineId, life: &str) -> String {
     records("replaying", id, life)
 }
@@ -305,7 +297,7 @@ fn records(kind: &str, id: &PipelineId, life: &str) -> String {
     format!("{DLQ_HIDDEN}/{kind}/{}/{life}{slash}", dotted(id))
 }
 
-/// The record of a replay in one of these folders. `since` is the last epoch before the pipeline began anew, 0 if it never did.
+/// A replay's record in one of these folders. `since` is the last epoch before a reset, or 0.
 pub(crate) fn replay_record(folder: &str, replay: &str, since: Epoch) -> String {
     format!("{folder}{}-{:020}.parquet", part(replay), since.0)
 }
@@ -321,27 +313,26 @@ pub(crate) fn purging() -> String {
     format!("{DLQ_HIDDEN}/purging/")
 }
 
-/// A purge under way.
 pub(crate) fn purge_intent(random: &str) -> String {
     format!("{}{random}.json", purging())
 }
 
-/// Says that a published file was purged, so that a repeated publish does not miss it.
+/// The marker of a purged file, so that a repeated publish does not report it missing.
 pub(crate) fn purged(key: &str) -> String {
     format!("{}{}", purged_files(), part(key))
 }
 
-/// All that say so.
+/// Folder of those markers.
 pub(crate) fn purged_files() -> String {
     format!("{DLQ_HIDDEN}/purged/")
 }
 
-/// Joins of files under way.
+/// Folder of pending compactions.
 pub(crate) fn compacting() -> String {
     format!("{DLQ_HIDDEN}/joining/")
 }
 
-/// The join under way in a folder of published files.
+/// The intent of the pending compaction in a folder of published files.
 pub(crate) fn compaction_intent(folder: &str) -> String {
     format!("{}{}.json", compacting(), part(folder))
 }

@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use crate::objects::{self, Objects};
 use crate::{clean, holder, paths};
 
-/// What stands before a checksum that is no SHA-256.
+/// Prefix of a checksum that is a CRC-32 rather than SHA-256.
 const CRC32: &str = "crc32:";
 
 /// Orders the uploads of this process; a task of one incarnation lives in one process.
@@ -31,11 +31,11 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens a directory (created if it does not exist) or an `s3://`, `gs://` or `az://` URL. A directory has to stay where it is: where
-    /// another one takes its place, nothing is read or written.
+    /// Opens a directory (creating it if needed) or an `s3://`, `gs://` or `az://` URL. If the directory is
+    /// later replaced by another, reads and writes fail.
     ///
     /// # Errors
-    /// `store-url` for a location that cannot be understood; an error of the file system for a directory.
+    /// `store-url` for an invalid location; a file system error for a directory.
     pub fn open(place: impl Into<Place>) -> Result<Self> {
         Ok(Self { objects: objects::open_held(&place.into())?, id: Arc::default() })
     }
@@ -53,10 +53,10 @@ impl Store {
         Self { objects, id: Arc::default() }
     }
 
-    /// What tells this store from others, if it was ever given an id.
+    /// The store's id, if it has one.
     ///
     /// # Errors
-    /// If the store does not answer.
+    /// If the store is unavailable.
     pub async fn id(&self) -> Result<Option<String>> {
         if let Some(known) = self.id.get() {
             return Ok(Some(known.clone()));
@@ -66,30 +66,30 @@ impl Store {
         Ok(Some(self.id.get_or_init(|| found).clone()))
     }
 
-    /// The same; a store without an id is given `new`.
+    /// The store's id, set to `new` if it has none.
     ///
     /// # Errors
-    /// If the store does not answer.
+    /// If the store is unavailable.
     pub async fn make_id(&self, new: &str) -> Result<String> {
         if let Some(found) = self.id().await? {
             return Ok(found);
         }
         self.objects.create(paths::STORE_ID, Bytes::from(format!("{new}\n"))).await?;
-        // Somebody else may have been faster.
+        // Another process may have won the race.
         Ok(self.id().await?.unwrap_or_default())
     }
 
-    /// Writes a plan under a name made of its hash; the same plan again gives the same reference.
+    /// Writes a plan under its content hash, so the same plan always gets the same reference.
     ///
     /// # Errors
-    /// If the store does not take it.
+    /// If the write fails.
     pub async fn put_plan(&self, plan: &Plan) -> Result<ManifestRef> {
         let bytes = to_json("plan", plan)?;
         let reference = Self::reference_of(plan)?;
         let create = || objects::create_same(self.objects.as_ref(), &reference.key, bytes.clone());
         let mut created = create().await;
         if created.as_ref().is_err_and(|e| e.code() == "object-exists") {
-            // Its name says what it has to hold: what is there is damaged.
+            // The key is a content hash, so the existing object must be damaged.
             self.objects.delete(&reference.key).await?;
             created = create().await;
         }

@@ -1,4 +1,4 @@
-//! The programs that are tested: built once per process, from this tree, with crash points compiled in.
+//! The binaries under test: built once per process from this tree, with crash points compiled in.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::workspace::{cache_dir, cargo, root};
 
-/// The program of the installation.
+/// The main binary.
 const CONVEYORCTL: &str = "conveyorctl";
 /// The program of `examples/own-connector`.
 const OWN_CONNECTOR: &str = "own-connector";

@@ -1,4 +1,4 @@
-//! Running `conveyorctl` with an eye on its memory, and an end to it if it hangs.
+//! Runs `conveyorctl` with memory monitoring and a timeout.
 
 use std::io::Read;
 use std::process::{Command, Stdio};

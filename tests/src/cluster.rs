@@ -1,4 +1,4 @@
-//! A cluster of real processes on loopback with TLS: routers and sidecars that a test starts, kills, stops and looks at.
+//! A cluster of real processes on loopback with TLS, which a test can start, kill, suspend and inspect.
 
 mod network;
 mod operate;
@@ -19,25 +19,25 @@ pub use network::{Faults, Network};
 pub use process::Process;
 pub use rest::Rest;
 
-/// Longest wait for anything that a cluster is to do.
+/// Timeout for any cluster operation.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// Pause between two looks.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(40);
 
-/// What a cluster is made of.
+/// The composition of a cluster.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Routers.
     pub routers: u32,
     /// Sidecars.
     pub sidecars: u32,
-    /// Routers that may be added later; they get certificates now.
+    /// Routers that may be added later; their certificates are issued up front.
     pub spare_routers: u32,
-    /// More settings of all processes, as variables of the environment.
+    /// Extra settings for all processes, as environment variables.
     pub settings: Vec<(String, String)>,
-    /// All processes reach each other by way of a network that can be cut.
+    /// Whether processes connect through a network that can be partitioned.
     pub faulty_network: bool,
-    /// Another program than the one that is tested, for the first start of all processes.
+    /// A binary other than the one under test, for the first start of all processes.
     pub program: Option<PathBuf>,
 }
 
@@ -54,7 +54,7 @@ impl Default for Options {
     }
 }
 
-/// A cluster at work. All its processes are killed when it is dropped.
+/// A running cluster. All its processes are killed when it is dropped.
 pub struct Cluster {
     folder: TempDir,
     work_dir: PathBuf,
@@ -77,8 +77,8 @@ fn address(port: u16) -> String {
 }
 
 impl Cluster {
-    /// Makes certificates and starts everything, in a folder of its own; processes run in `work_dir`, which relative paths of
-    /// manifests are looked up in.
+    /// Creates certificates and starts all processes, with data in a new folder. They run in `work_dir`,
+    /// against which relative paths in manifests are resolved.
     ///
     /// # Errors
     /// When a process cannot be started, or the cluster is not ready in time.
@@ -158,7 +158,7 @@ impl Cluster {
         })
     }
 
-    /// The port at which others reach a process that listens at this one.
+    /// The port at which others reach a process that listens on `port`.
     fn public(&self, name: &str, port: u16) -> Result<u16> {
         match &self.network {
             Some(network) => network.port(name, port),
@@ -179,7 +179,7 @@ impl Cluster {
         self.process(&name, "router", &settings.chain(more.iter().copied()).collect::<Vec<_>>())
     }
 
-    /// A process that is not started yet, with what all processes are told.
+    /// An unstarted process with the common settings.
     fn process(&self, name: &str, verb: &'static str, own: &[(&str, &str)]) -> Process {
         let base = self.folder.path();
         let cert = |file: &str| self.cert(file).display().to_string();
@@ -196,7 +196,7 @@ impl Cluster {
         Process::new(name, verb, settings, base.join(format!("{name}.log")), &self.work_dir)
     }
 
-    /// Starts one more router, which does not take part yet; its id, and where others reach it.
+    /// Starts another router that is not a member yet. Returns its id and address.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -210,7 +210,7 @@ impl Cluster {
         Ok((id as u64, reached))
     }
 
-    /// The network, where it can be cut.
+    /// The network, if it can be partitioned.
     pub fn network(&self) -> Option<&Network> {
         self.network.as_ref()
     }
@@ -260,10 +260,10 @@ impl Cluster {
         Ok(command)
     }
 
-    /// Runs `conveyorctl` and expects that it succeeds.
+    /// Runs `conveyorctl` and expects success.
     ///
     /// # Errors
-    /// When it does not.
+    /// When it fails.
     pub fn run(&self, arguments: &[&str]) -> Result<Output> {
         succeed(&mut self.ctl(arguments)?)
     }
@@ -276,7 +276,7 @@ impl Cluster {
         self.run(&["apply", "-f", &manifest.display().to_string()]).map(drop)
     }
 
-    /// A document of the REST API.
+    /// Fetches a document from the REST API.
     ///
     /// # Errors
     /// When no router answers.
@@ -292,10 +292,10 @@ impl Cluster {
         self.get(&format!("/v1/pipelines/default/{pipeline}/status"))
     }
 
-    /// Waits until something holds, and gives what it found.
+    /// Waits until a condition holds, and returns its value.
     ///
     /// # Errors
-    /// When it does not in time, with the ends of all logs.
+    /// On timeout, with the tails of all logs.
     pub fn wait<T>(&self, what: &str, mut holds: impl FnMut(&Self) -> Option<T>) -> Result<T> {
         let began = now();
         loop {
@@ -312,7 +312,7 @@ impl Cluster {
     /// Waits until a pipeline is in a phase.
     ///
     /// # Errors
-    /// When it fails, or the phase does not come in time.
+    /// When it fails, or on timeout.
     pub fn wait_phase(&self, pipeline: &str, phase: &str) -> Result<Value> {
         let found = self.wait(&format!("{pipeline} is {phase}"), |c| {
             let status = c.status(pipeline).ok()?;
@@ -323,10 +323,10 @@ impl Cluster {
         Ok(found)
     }
 
-    /// The router that leads, by its place in `routers`.
+    /// The index of the leader in `routers`.
     ///
     /// # Errors
-    /// When no router says who leads.
+    /// When no router reports a leader.
     pub fn leader(&self) -> Result<usize> {
         let leader = self.wait("a leader", |c| c.get("/v1/cluster").ok()?["leader"].as_u64())?;
         Ok(leader as usize - 1)
@@ -344,7 +344,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The ends of all logs.
+    /// The tails of all logs.
     pub fn logs(&self) -> String {
         self.routers.iter().chain(&self.sidecars).map(Process::tail).collect()
     }

@@ -1,11 +1,11 @@
-//! The examples of the documentation, run as a reader would: each page in order, in a folder that looks like a fresh clone.
+//! Runs the documentation's examples as a reader would: each page in order, in what looks like a fresh clone.
 //!
-//! A page's `sh` blocks are one session of a shell, and `python` blocks without one between them are one program. A `yaml` block begins
-//! with `# NAME.yaml` and is saved under that name; a manifest is checked as well. What cannot be run here is a line of
-//! `tests/docs-not-run.txt`, with its reason. An `output` block has lines that the commands must print, in any order.
+//! A page's `sh` blocks form one shell session, and `python` blocks with none between them one program. A
+//! `yaml` block starts with `# NAME.yaml` and is saved there; manifests are also validated. `output` blocks
+//! list lines that must be printed, in any order. `tests/docs-not-run.txt` lists what cannot run, and why.
 //!
-//! A page that names Kafka, a schema registry, PostgreSQL or the examples' bucket gets servers of its own; its calls of `tests/services`
-//! are left out.
+//! A page that mentions Kafka, a schema registry, PostgreSQL or the examples' bucket gets its own servers;
+//! its calls to `tests/services` are skipped.
 
 mod servers;
 
@@ -24,9 +24,9 @@ use servers::Servers;
 const PYARROW: &str = "pyarrow==26.0.1";
 /// Folders of the repository that a clone does not have.
 const NOT_CLONED: [&str; 4] = ["out", "target", ".git", ".conveyor"];
-/// Begins each script: it stops at the first failure, and ends what it has left in the background.
+/// The preamble of each script: stop at the first failure, and kill background jobs on exit.
 const STRICT: &str = "set -eu -o pipefail\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n";
-/// Longest time for a script, as `timeout` takes it.
+/// Time limit for a script, in the syntax of `timeout`.
 const PATIENCE: &str = "15m";
 
 /// A fenced block.
@@ -36,7 +36,7 @@ pub struct Block {
     pub language: String,
     /// Its line in the page, from 1.
     pub line: usize,
-    /// What stands in it.
+    /// Its content.
     pub text: String,
 }
 
@@ -107,7 +107,7 @@ fn commands(text: &str) -> Vec<String> {
 pub struct Checkout {
     folder: tempfile::TempDir,
     python: PathBuf,
-    /// Stands before the ports of the documentation, so that they are free: 7100 is 17100.
+    /// A prefix for the documentation's ports, so that they are free: 7100 becomes 17100.
     ports: u16,
     /// Keeps other checkouts off these ports, as in `ports.rs`.
     _claim: UdpSocket,
@@ -115,7 +115,7 @@ pub struct Checkout {
 }
 
 impl Checkout {
-    /// Makes one.
+    /// Creates the folder.
     ///
     /// # Errors
     /// When the program does not build, or a file cannot be written.
@@ -147,7 +147,7 @@ impl Checkout {
     /// Runs the examples of a page in order.
     ///
     /// # Errors
-    /// The page and line of the first one that fails, and what it said.
+    /// The page and line of the first one that fails, with its output.
     pub fn run(mut self, page: &str, exceptions: &[NotRun]) -> Result<()> {
         let text = std::fs::read_to_string(root().join(page)).with_context(|| page.to_owned())?;
         let all = blocks(&text);
@@ -194,7 +194,7 @@ impl Checkout {
                         writeln!(session, "'{}' '{}'", self.python.display(), file.display())?;
                     }
                 }
-                // What is printed, and drawings.
+                // Output and diagrams.
                 "" | "text" | "output" | "mermaid" => {}
                 _ if left_out(head) => {}
                 "yaml" => {
@@ -223,10 +223,10 @@ impl Checkout {
         self.folder.path().join(name)
     }
 
-    /// Runs commands in the folder, and gives what they print.
+    /// Runs commands in the folder, and returns their output.
     ///
     /// # Errors
-    /// When one fails; what it said is in the message.
+    /// When one fails; its output is in the message.
     pub fn output(&self, commands: &str) -> Result<String> {
         self.shell(&format!("{STRICT}{commands}"))
     }
@@ -256,7 +256,7 @@ impl Drop for Checkout {
     }
 }
 
-/// Builds nothing: the program that the tests have built is there already.
+/// A fake `cargo` that builds nothing, since the tests have already built the binary.
 const CARGO: &str = r#"#!/bin/sh
 case "$*" in
   "run --no-default-features -- "*) shift 3; exec conveyorctl "$@" ;;
@@ -274,7 +274,7 @@ esac
 /// When the tree cannot be listed.
 pub fn pages() -> Result<Vec<String>> {
     let all = files(&["md"])?.into_iter().map(|path| short(Path::new(&path)));
-    // Decisions and measured results are records, and examples' folders tell of their data.
+    // Decisions and measured results are records, and the examples' pages only describe their data.
     Ok(all
         .filter(|page| {
             !page.contains("/adr/") && !page.contains("/results/") && !page.starts_with("examples/")

@@ -1,4 +1,4 @@
-//! Running an example of the repository with its output in a folder of its own.
+//! Runs one of the repository's examples with its output redirected to a separate folder.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ pub fn moved(example: &str, out: &Path) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Runs a manifest to its end, with its data directory beside it; what it said on standard error.
+/// Runs a manifest to its end, with the data directory next to it. Returns its standard error.
 ///
 /// # Errors
 /// When the run fails.

@@ -1,4 +1,4 @@
-//! Running a command to its end, with everything it said in the error.
+//! Runs a command to completion, and includes its output in any error.
 
 use std::process::{Command, Output};
 

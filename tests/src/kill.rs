@@ -1,7 +1,7 @@
-//! Kills a running pipeline again and again, and compares what it published with an undisturbed run.
+//! Repeatedly kills a running pipeline, and compares its output with that of an undisturbed run.
 //!
-//! Two kinds of death: `SIGKILL` at seeded random moments, and an abort at a named place in the code (a crash point, just
-//! before or after a durable step). Between deaths nothing is cleaned up or repaired by hand.
+//! There are two kinds of kill: `SIGKILL` at seeded random moments, and an abort at a crash point, just
+//! before or after a durable step. Nothing is cleaned up or repaired between kills.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use crate::{binary, oracle};
 /// Longest time that a run may take before it counts as hung.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Input files and what an undisturbed run makes of them.
+/// Input files, and the output of an undisturbed run over them.
 pub struct Reference {
     mode: Mode,
     shape: Shape,
@@ -35,7 +35,7 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// Makes the input of `seed` and runs the pipeline over it once, undisturbed.
+    /// Generates the input for `seed` and runs the pipeline over it once, undisturbed.
     ///
     /// # Errors
     /// When the run fails.
@@ -72,7 +72,7 @@ impl Reference {
     /// Makes the runs that are killed write their output and dead letters into a bucket of an S3 server.
     ///
     /// # Errors
-    /// When the bucket cannot be made.
+    /// When the bucket cannot be created.
     pub fn into_bucket(self, server: S3) -> Result<Self> {
         let name = "killed".to_owned();
         server.bucket(&name)?;
@@ -95,7 +95,7 @@ impl Reference {
     }
 }
 
-/// What became of the rows of a run.
+/// The row counts of a run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Account {
     /// Rows that the sources read.
@@ -104,7 +104,7 @@ pub struct Account {
     pub out: u64,
     /// Dead letters.
     pub dead: u64,
-    /// Rows left out on purpose.
+    /// Rows filtered out.
     pub filtered: u64,
 }
 
@@ -133,7 +133,7 @@ struct Run {
     data: PathBuf,
     output: PathBuf,
     log: PathBuf,
-    /// Variables of the environment.
+    /// Environment variables.
     environment: Vec<(String, String)>,
 }
 
@@ -147,7 +147,7 @@ impl Run {
         Ok(Self { mode, shape, manifest, data, output, log, environment: Vec::new() })
     }
 
-    /// Turns the output to a prefix of a bucket that no other run uses.
+    /// Redirects the output to a bucket prefix that no other run uses.
     fn write_into(&mut self, server: &S3, bucket: &str, input: &Path) -> Result<()> {
         static RUNS: AtomicUsize = AtomicUsize::new(0);
         let prefix = format!("run-{}", RUNS.fetch_add(1, Ordering::Relaxed));
@@ -164,7 +164,7 @@ impl Run {
 
     fn command(&self) -> Result<Command> {
         let mut command = binary::command()?;
-        // Often enough that a short run comes by all that a snapshot does.
+        // Often enough that a short run reaches every step of a snapshot.
         command.env("CONVEYOR_SNAPSHOT_EVERY", "4");
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command.arg("run").arg("-f").arg(&self.manifest).arg("--data-dir").arg(&self.data);
@@ -174,7 +174,7 @@ impl Run {
         Ok(command)
     }
 
-    /// Starts a process that writes what it says into the log file.
+    /// Starts a process with its output going to the log file.
     fn start(&self, crash_at: Option<&str>) -> Result<Child> {
         let log = File::create(&self.log).context("cannot create the log file")?;
         let mut command = self.command()?;
@@ -211,13 +211,13 @@ impl Run {
     }
 }
 
-/// The machine's time. Moments of death are real ones: the kernel kills, and no clock of ours can stand in for it.
+/// The real time. The kernel does the killing, so a simulated clock cannot be used.
 #[allow(clippy::disallowed_methods)]
 pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Waits until the process ends, the deadline passes or `stop` says so; `None` says that it still runs.
+/// Waits until the process ends, the deadline passes or `stop` returns true; `None` if it is still running.
 ///
 /// # Errors
 /// When the process cannot be waited for.
@@ -233,12 +233,12 @@ pub fn wait_until(
         if now() >= deadline || stop() {
             return Ok(None);
         }
-        // The moments of death are what is tested, so time itself is the input here.
+        // The timing of kills is what is tested, so a real sleep is needed.
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// What a series of kills came to.
+/// The results of a series of kills.
 #[derive(Debug, Default)]
 pub struct Kills {
     /// Processes killed while they worked.
@@ -249,10 +249,10 @@ pub struct Kills {
     pub before_publishing: usize,
 }
 
-/// Kills processes at `kills` seeded moments. A pipeline that ends in spite of them is compared and a new one begun.
+/// Kills processes at `kills` seeded moments. A pipeline that finishes is compared, and a new one is started.
 ///
 /// # Errors
-/// When a run fails, hangs, or publishes something else than the undisturbed run.
+/// When a run fails, hangs, or its output differs from the undisturbed run's.
 pub fn random_kills(reference: &Reference, kills: usize, seed: u64) -> Result<Kills> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut report = Kills::default();
@@ -308,11 +308,11 @@ pub fn crash_points() -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Dies at the `count`-th passing of a crash point, starts again, finishes and compares. False if the point was not
-/// passed so often.
+/// Crashes on the `count`-th pass of a crash point, then restarts, finishes and compares. False if the point
+/// was not passed that often.
 ///
 /// # Errors
-/// When a run fails, hangs, or publishes something else than the undisturbed run.
+/// When a run fails, hangs, or its output differs from the undisturbed run's.
 pub fn crash_at(reference: &Reference, point: &str, count: u32) -> Result<bool> {
     let (_folder, run) = reference.victim()?;
     let mut child = run.start(Some(&format!("{point}:{count}")))?;

@@ -1,7 +1,7 @@
-//! Whole-system tests: the built `conveyorctl` against an independent oracle, under `kill -9`, and the house's own rules.
+//! Whole-system tests: the built `conveyorctl` against an independent oracle, under `kill -9`; style checks.
 //!
-//! Nothing here knows the inside of a crate. What a test needs from outside the workspace (DuckDB, servers of object
-//! stores) is installed once into a folder under cargo's target directory, and a test that cannot get it fails and says why.
+//! Nothing here depends on a crate's internals. External tools (DuckDB, object store servers) are installed
+//! once under cargo's target directory, and a test that cannot get one fails with the reason.
 
 pub mod binary;
 pub mod bounded;

@@ -1,7 +1,7 @@
-//! The fault matrix: a process in each role is killed, or stopped for longer than its lease, in each phase of an epoch's life.
+//! The fault matrix: in each phase of an epoch, a process in each role is killed or suspended past its lease.
 //!
-//! The moment is exact: the process in which the phase happens stops itself there (`CONVEYOR_STOP_FILE`); then the fault strikes
-//! the process in the role, which may be the same or another one; then the first one goes on.
+//! The timing is exact: the process in which the phase occurs suspends itself there (`CONVEYOR_STOP_FILE`),
+//! the fault hits the process in the role, which may be the same one, and then the first process resumes.
 
 mod cell;
 mod members;
@@ -32,32 +32,32 @@ const ROWS: usize = 60_000;
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(15);
 /// Longer than a lease, which is 3 seconds.
 const STOPPED_FOR: Duration = Duration::from_secs(4);
-/// Time for the moment of a phase to come.
+/// Timeout for a phase to be reached.
 const MOMENT_WITHIN: Duration = Duration::from_secs(30);
-/// Entries of the log between two snapshots: few, so that short jobs come by them.
+/// Log entries between two snapshots: few, so that short jobs reach one.
 const SNAPSHOT_EVERY: u64 = 16;
-/// Routers that vote all the time.
+/// Number of permanent voters.
 const ROUTERS: usize = 3;
-/// Changes of the membership that one cluster can be tried with: each needs a certificate.
+/// Membership changes that one cluster supports, since each needs a certificate.
 const SPARE_ROUTERS: u32 = 16;
 
-/// What was seen of a cell whose output was right.
+/// Observations of a cell whose output was correct.
 #[derive(Debug, Clone, Copy)]
 pub struct Seen {
-    /// The moment came before the job had ended.
+    /// Whether the phase was reached before the job ended.
     pub happened: bool,
     /// Time from the end of the fault to the end of the job.
     pub recovered: Duration,
 }
 
 impl Seen {
-    /// The job took longer than it may after a fault. On a machine that does other work at the same time it says little.
+    /// Whether recovery took too long. This means little on a machine that is busy with other work.
     pub fn is_late(&self) -> bool {
         self.recovered > CAUGHT_UP_WITHIN
     }
 }
 
-/// A cluster, an input, and what an undisturbed `run` makes of it.
+/// A cluster, an input, and the output of an undisturbed `run` over it.
 pub struct Matrix {
     cluster: Cluster,
     folder: TempDir,
@@ -66,10 +66,10 @@ pub struct Matrix {
 }
 
 impl Matrix {
-    /// Starts a cluster, makes the input of `seed` and runs the pipeline over it once, in one process.
+    /// Starts a cluster, generates the input for `seed` and runs the pipeline over it once, in one process.
     ///
     /// # Errors
-    /// When anything of that fails.
+    /// When any of that fails.
     pub fn new(seed: u64) -> Result<Self> {
         let folder = tempfile::tempdir().context("cannot create a folder")?;
         traffic::write_input(folder.path(), ROWS, seed)?;
@@ -95,8 +95,8 @@ impl Matrix {
         Ok(matrix)
     }
 
-    /// A small pipeline takes its place on the first sidecar, whose name makes it publish the dead letters of every other
-    /// pipeline: so sources go elsewhere, and the four roles of sidecars are four processes.
+    /// Places a small pipeline on the first sidecar, which by its name publishes all other pipelines' dead
+    /// letters. Sources then go elsewhere, so the four sidecar roles are four processes.
     fn occupy_first_sidecar(&self) -> Result<()> {
         let folder = self.folder.path().join("occupied");
         fs::create_dir_all(folder.join("in"))?;
@@ -125,10 +125,10 @@ impl Matrix {
         self.cluster.keep_logs(folder)
     }
 
-    /// Tries one cell: a pipeline of its own over the same input, the fault, and the comparison.
+    /// Runs one cell: a new pipeline over the same input, the fault, and the comparison.
     ///
     /// # Errors
-    /// When rows were lost or doubled, or the job does not end at all.
+    /// When rows were lost or duplicated, or the job never ends.
     pub fn try_cell(&mut self, cell: &Cell) -> Result<Seen> {
         self.tried += 1;
         let name = format!("cell-{}", self.tried);
@@ -165,7 +165,7 @@ impl Matrix {
             )
     }
 
-    /// Arranges the scene, starts the pipeline and strikes when the moment comes; whether it came.
+    /// Sets up the scene, starts the pipeline and injects the fault. Returns whether the phase was reached.
     fn play(&mut self, cell: &Cell, name: &str, manifest: &Path) -> Result<(bool, Option<Coming>)> {
         match cell.phase.scene {
             Scene::Plain => {
@@ -198,11 +198,11 @@ impl Matrix {
         self.cluster.wait("an epoch is committed", committed).map(drop)
     }
 
-    /// Makes the log grow so much that who is away needs a snapshot.
+    /// Grows the log until an absent router needs a snapshot.
     fn outgrow(&self) -> Result<()> {
         let last = |c: &Cluster| c.get("/v1/cluster").ok()?["lastEntry"].as_u64();
         let began = self.cluster.wait("a leader", last)?;
-        // One snapshot interval until the next snapshot is made, and what is kept behind it.
+        // One interval until the next snapshot, plus the entries retained before it.
         let enough = began + 2 * SNAPSHOT_EVERY + SNAPSHOT_EVERY / 4;
         while self.cluster.wait("a leader", last)? < enough {
             self.cluster.run(&["pause", "occupied"])?;
@@ -213,26 +213,26 @@ impl Matrix {
         Ok(())
     }
 
-    /// Tells the processes where to stop.
+    /// Sets the point at which processes suspend themselves.
     fn arm(&self, cell: &Cell, name: &str) -> Result<()> {
         let Some(point) = cell.phase.point else { return Ok(()) };
-        // The name makes the line a new one, so that passes are counted anew. It appears whole.
+        // The name makes the line differ, which resets the pass count. It is written atomically.
         let fresh = self.stop_file.with_extension("new");
         fs::write(&fresh, format!("{point}:{}:{name}", cell.pass()))?;
         Ok(fs::rename(&fresh, &self.stop_file)?)
     }
 
-    /// Nobody stops any more, and who has stopped goes on.
+    /// Clears the stop point and resumes any suspended process.
     fn disarm(&self) -> Result<()> {
         match fs::remove_file(&self.stop_file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
-            // Whoever stopped has taken it.
+            // The process that stopped has removed it.
             _ => {}
         }
         self.let_go_all()
     }
 
-    /// Waits for the moment and does it; whether the moment came.
+    /// Waits for the phase and injects the fault. Returns whether the phase was reached.
     fn strike(&mut self, cell: &Cell, name: &str) -> Result<bool> {
         let began = now();
         let watch = Watch::start(self.cluster.client()?, name);
@@ -250,7 +250,7 @@ impl Matrix {
                 self.hit(cell.fault, victim)?;
                 return Ok(true);
             }
-            // A router stops after a job that is over, too, to clean up or to install a snapshot.
+            // A router may also stop after the job is over, while cleaning up or installing a snapshot.
             let over = seen.as_ref().is_some_and(|status| status["phase"] == "finished");
             let late = began.elapsed() > MOMENT_WITHIN;
             if (over && cell.phase.scene == Scene::Plain) || late {
@@ -288,7 +288,7 @@ impl Matrix {
         }
     }
 
-    /// A router that takes part all the time and does not lead.
+    /// A permanent voter that is not the leader.
     fn follower(&self) -> usize {
         (self.leader_by_log() + 1) % ROUTERS
     }
@@ -297,8 +297,8 @@ impl Matrix {
     fn victim(&self, role: Role, status: Option<&Value>) -> Result<Victim> {
         let tasks = status.and_then(|s| s["tasks"].as_array()).cloned().unwrap_or_default();
         let of = |node: u64| tasks.iter().find(|t| t["node"].as_u64() == Some(node));
-        // Nodes are numbered in the order of the rows' way: the source, its steps, one sink, the other. The first member by
-        // name publishes the dead letters. Before a pipeline is placed, it is where it will most likely be.
+        // Nodes are numbered in flow order: the source, its steps, then the two sinks. The first member by
+        // name publishes the dead letters. Before placement, the most likely sidecar is assumed.
         let (sidecar, likely) = match role {
             Role::Leader => return Ok(Victim::Router(self.leader_by_log())),
             Role::Follower => return Ok(Victim::Router(self.follower())),
@@ -312,7 +312,7 @@ impl Matrix {
         Ok(Victim::Sidecar(found.with_context(|| format!("there is no {name}"))?))
     }
 
-    /// The router that said last that it leads.
+    /// The router that most recently logged that it leads.
     fn leader_by_log(&self) -> usize {
         let when = |log: &str| {
             let line = log.lines().rev().find(|l| l.contains("the leadership has changed"))?;
@@ -336,7 +336,7 @@ impl Matrix {
         Ok(stopped)
     }
 
-    /// Lets every stopped process go on; again and again, since one may pass the point just now.
+    /// Resumes every suspended process, repeatedly, since one may be just passing the point.
     fn let_go_all(&self) -> Result<()> {
         let began: Instant = now();
         while began.elapsed() < Duration::from_millis(100) {

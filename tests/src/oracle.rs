@@ -1,4 +1,4 @@
-//! DuckDB as an independent judge of what a pipeline wrote: Python scripts under `tests/oracle`.
+//! DuckDB as an independent oracle for a pipeline's output: Python scripts under `tests/oracle`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,7 +20,7 @@ pub fn python() -> Result<PathBuf> {
     python::with(DUCKDB)
 }
 
-/// Runs `tests/oracle/<script>` with these arguments; it prints what differs and ends with another code than 0 then.
+/// Runs `tests/oracle/<script>` with these arguments. On a mismatch it prints the differences and fails.
 ///
 /// # Errors
 /// When the outputs differ, with the script's explanation.

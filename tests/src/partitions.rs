@@ -1,7 +1,7 @@
-//! Partitions: the network of a cluster of processes is cut in several ways while a job runs.
+//! Network partitions: a cluster's network is cut in several ways while a job runs.
 //!
-//! In each case: one leader a term, a new leader soon where the old one is cut off, and in the end the rows and dead letters of
-//! one undisturbed run.
+//! Each case checks for one leader per term, a prompt new leader if the old one is cut off, and the same rows
+//! and dead letters as an undisturbed run.
 
 mod terms;
 
@@ -18,7 +18,7 @@ use crate::traffic::{self, Mode, Shape};
 use crate::{binary, oracle};
 use terms::Terms;
 
-/// Rows of the input, and how many a second are let through: a job lasts a few seconds.
+/// Input rows, and the rate limit per second, so that a job lasts a few seconds.
 const ROWS: usize = 40_000;
 const ROWS_PER_SECOND: usize = 10_000;
 /// Longer than a lease, which is 3 seconds.
@@ -32,19 +32,19 @@ const FLAP: Duration = Duration::from_millis(300);
 pub enum Case {
     /// The leader from the two other routers; sidecars reach all three. The job ends while it is cut off.
     LeaderFromMajority,
-    /// What the leader says does not arrive; what the others say does.
+    /// The leader's messages are lost; those to it arrive.
     LeaderUnheard,
-    /// What the others say does not arrive at the leader; what it says does.
+    /// Messages to the leader are lost; its own arrive.
     LeaderDeaf,
     /// A sidecar from the other sidecars, but not from the routers.
     SidecarFromPeers,
     /// A sidecar from the routers, but not from the other sidecars. The job ends while it is cut off.
     SidecarFromRouters,
-    /// What a sidecar says does not arrive at the routers; what they say does.
+    /// A sidecar's messages to the routers are lost; theirs arrive.
     SidecarUnheard,
-    /// Connections between two sidecars break and are refused, again and again.
+    /// Connections between two sidecars repeatedly break and are refused.
     FlappingEdge,
-    /// The leader is cut off and reached again, again and again.
+    /// The leader is repeatedly cut off and reconnected.
     FlappingLeader,
 }
 
@@ -60,16 +60,16 @@ pub const CASES: &[Case] = &[
     Case::FlappingLeader,
 ];
 
-/// What was seen of a case that went well.
+/// Observations of a case that passed.
 #[derive(Debug, Clone, Copy)]
 pub struct Seen {
     /// Time from the cut to a new leader, where there had to be one.
     pub new_leader: Option<Duration>,
-    /// Time from the cut, or from its end where the job could not go on before, to the end of the job.
+    /// Time to the end of the job, from the cut, or from its end if it blocked the job.
     pub finished: Duration,
 }
 
-/// A cluster whose network can be cut, an input, and what an undisturbed run makes of it.
+/// A cluster whose network can be cut, an input, and the output of an undisturbed run over it.
 pub struct Partitions {
     cluster: Cluster,
     folder: TempDir,
@@ -78,10 +78,10 @@ pub struct Partitions {
 }
 
 impl Partitions {
-    /// Starts a cluster and makes the reference.
+    /// Starts a cluster and generates the reference output.
     ///
     /// # Errors
-    /// When anything of that fails.
+    /// When either fails.
     pub fn new(seed: u64) -> Result<Self> {
         let folder = tempfile::tempdir().context("cannot create a folder")?;
         traffic::write_input(folder.path(), ROWS, seed)?;
@@ -96,10 +96,10 @@ impl Partitions {
         Ok(made)
     }
 
-    /// Tries a case.
+    /// Runs a case.
     ///
     /// # Errors
-    /// When rows are lost or doubled, a term has two leaders, or anything that has to happen does not.
+    /// When rows are lost or duplicated, a term has two leaders, or an expected event does not happen.
     pub fn try_case(&mut self, case: Case) -> Result<Seen> {
         self.tried += 1;
         let name = format!("case-{}", self.tried);

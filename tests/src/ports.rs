@@ -1,8 +1,8 @@
-//! Ports for servers that start later, or start again.
+//! Reserves ports for servers that start later, or restart.
 //!
-//! A port that the system chose is free for all once its listener is closed: another listener or an outgoing connection may get it next.
-//! These ports lie below those that systems choose from, and each is given once. A process owns a block of them as long as it holds the
-//! UDP port of the block's first number; `tests/services` follows the same rule.
+//! An OS-assigned port can be taken by another listener or an outgoing connection once its listener closes.
+//! These ports are below the ephemeral range, and each is handed out once. A process owns a block of them
+//! while it holds the UDP port of the block's first number; `tests/services` follows the same rule.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};

@@ -9,8 +9,8 @@ use anyhow::{Context, Result};
 use crate::failure::succeed;
 use crate::workspace::cache_dir;
 
-/// A Python interpreter that has `requirement` (`name==version`, or several with blanks between them), installed from the Python
-/// registry the first time.
+/// A Python interpreter that has `requirement` (`name==version`, or several separated by spaces), installed
+/// from PyPI on first use.
 ///
 /// # Errors
 /// When there is no `python3`, or the registry cannot be reached the first time.

@@ -1,4 +1,4 @@
-//! The reference of the manual: pages that `conveyorctl` prints of its tables, each with an example that is run, and the index of error codes.
+//! Generates the reference: the pages that `conveyorctl` prints, with tested examples, and the error index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -14,10 +14,10 @@ use crate::workspace::root;
 
 pub mod codes;
 
-/// Folder of the examples, one file for each page: a manifest that is run, or the text of the example as a whole.
+/// Folder of the examples, one file per page: a manifest that is run, or the example's full text.
 const EXAMPLES: &str = "examples/reference";
 
-/// All pages as they are now, by path below `docs/reference`.
+/// Generates all pages, by path below `docs/reference`.
 ///
 /// # Errors
 /// When an example is missing or fails.
@@ -71,7 +71,7 @@ impl Runner {
         let manifest = std::fs::read_to_string(file("yaml")).with_context(|| {
             format!("write {EXAMPLES}/{name}.yaml, a manifest that shows what `{name}` does")
         })?;
-        // An example that is not run by the usual command says so in its first line.
+        // An example that needs a different command gives it in its first line.
         let (first, rest) = manifest.split_once('\n').unwrap_or((&manifest, ""));
         let usual = format!("conveyorctl run {name}.yaml");
         let (command, manifest) = match first.strip_prefix("# run: ") {
@@ -89,7 +89,7 @@ impl Runner {
         Ok(text)
     }
 
-    /// Runs an example and gives what it has written.
+    /// Runs an example and returns its output.
     fn run(&mut self, name: &str, command: &str, manifest: &str) -> Result<String> {
         for (kind, usual) in Kind::USUAL.into_iter().filter(|(_, usual)| manifest.contains(usual)) {
             if !self.servers.iter().any(|(known, _)| *known == usual) {
@@ -124,7 +124,7 @@ impl Runner {
     }
 }
 
-/// Rows in an order of their own, behind the names of the columns: a sink may write them in another one.
+/// Sorts the rows after the header, since a sink may write them in any order.
 fn sorted(text: &str) -> String {
     let mut lines: Vec<&str> = text.lines().collect();
     let header = usize::from(!text.starts_with('{'));
@@ -145,7 +145,7 @@ fn inputs(text: &str) -> Vec<String> {
     words(text).filter(|word| word.starts_with(EXAMPLES) && seen.insert(word.clone())).collect()
 }
 
-/// What each kind of failure means: its word, the exit code, and what to do where the table says nothing.
+/// Each kind of failure: its name, its exit code, and the default advice.
 const KINDS: [(&str, &str, &str, &str); 8] = [
     ("BadInput", "input", "2", "Correct what the message names. Retrying without a change cannot help"),
     (

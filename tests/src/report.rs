@@ -1,4 +1,4 @@
-//! Markdown tables, so that a harness prints what a page of the docs can take as it is.
+//! Markdown tables, so that a harness's output can be pasted into the docs.
 
 /// A table with left-aligned columns.
 pub fn markdown(head: &[&str], rows: &[Vec<String>]) -> String {

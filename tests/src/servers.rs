@@ -22,10 +22,10 @@ pub mod s3;
 pub mod service;
 pub mod unreliable;
 
-/// Longest time until a server takes connections.
+/// Timeout for a server to accept connections.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A running server with a folder of its own. It ends with its owner.
+/// A running server with its own folder, stopped on drop.
 pub struct Server {
     child: Child,
     folder: TempDir,
@@ -34,10 +34,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts what `command` makes of a free port and an empty folder, and waits until it takes connections.
+    /// Starts the command built from a free port and an empty folder, and waits until it accepts connections.
     ///
     /// # Errors
-    /// When it ends or does not listen; what it said is in the message.
+    /// When it exits or does not listen; its output is in the message.
     pub fn start(command: impl FnOnce(SocketAddr, &Path) -> Result<Command>) -> Result<Self> {
         let folder = tempfile::tempdir().context("cannot create a folder for a server")?;
         let address = free_address()?;
@@ -64,7 +64,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Nothing can be done about a server that does not die, and it holds nothing that anyone needs.
+        // Nothing can be done if the server does not die, and it holds nothing important.
         drop(self.child.kill());
         drop(self.child.wait());
     }

@@ -1,4 +1,4 @@
-//! Just enough of Rust's lexical form to measure functions and to look for words outside comments and literals.
+//! A minimal Rust lexer, for measuring functions and finding words outside comments and literals.
 
 /// A function found in a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ fn raw_string(bytes: &[u8], at: usize) -> usize {
     i
 }
 
-/// A character literal, told from a lifetime by its closing quote.
+/// A character literal, distinguished from a lifetime by its closing quote.
 fn character(bytes: &[u8], at: usize) -> usize {
     match bytes.get(at + 1) {
         Some(b'\\') => {

@@ -1,8 +1,8 @@
-//! Made-up events with a fixed seed, and the pipelines that the kill harness runs over them.
+//! Seeded synthetic events, and the pipelines that the kill harness runs over them.
 //!
-//! Duplicates agree in every column that reaches a sink, and all event times lie within the window of the dedupe step, so
-//! the right output does not depend on which of two duplicates is read first. Every other kind of row (bad JSON, wrong
-//! types, late, broken rules, lookup misses, failing casts) meets its fate before the dedupe step, by itself alone.
+//! Duplicates agree in every column that reaches a sink, and all event times are within the dedupe window, so
+//! the expected output does not depend on which duplicate is read first. Every other kind of row (bad JSON,
+//! wrong types, late, rule violations, lookup misses, failing casts) is decided on its own, before dedupe.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// Whether the pipeline runs on or ends by itself.
+/// Whether the pipeline is streaming or a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// A folder is watched; sinks are folders.
@@ -20,7 +20,7 @@ pub enum Mode {
     Job,
 }
 
-/// How a pipeline is run, which must not change what comes out.
+/// How a pipeline is run, which must not affect its output.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
     /// Subtasks of each node that can have several.
@@ -64,7 +64,7 @@ pub fn write_input(folder: &Path, rows: usize, seed: u64) -> Result<()> {
 
 /// One line, and now and then a second one with the same id.
 fn push_record(text: &mut String, id: usize, n: usize, random: &mut ChaCha8Rng) -> Result<()> {
-    // Ten milliseconds apart, so that all rows of a run lie within the hour that dedupe remembers.
+    // Ten milliseconds apart, so that all rows of a run are within the one-hour dedupe window.
     let late = if random.random_ratio(1, 200) { 30_000 } else { 0 };
     let at = (60_000 + n as i64 * 10 - late).max(0);
     let ts = format!(

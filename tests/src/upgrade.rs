@@ -1,6 +1,6 @@
-//! A cluster of an older version is upgraded process by process, while pipelines run over files that come meanwhile.
+//! A rolling upgrade of a cluster from an older version, while pipelines read continuously arriving files.
 //!
-//! In any order, and also there and back: no pipeline may stop, and in the end each row is in the output or among the dead letters once.
+//! In any order, even with rollbacks, no pipeline may stop, and each row is output or a dead letter, once.
 
 mod feed;
 mod load;
@@ -20,21 +20,21 @@ pub use load::PIPELINES;
 
 /// Rows of the input.
 const ROWS: usize = 12_000;
-/// Sidecars: while one is being replaced, the others have a choice.
+/// Enough sidecars that placement has a choice while one is being replaced.
 const SIDECARS: u32 = 3;
 /// Time without new rows after which no more will come.
 const STILL: Duration = Duration::from_secs(20);
-/// Time for a process to end. Routers of the first release may forget to let a sidecar go, which then ends by itself after a minute.
+/// Time for a process to exit. A sidecar that a first-release router fails to release takes a minute.
 const ENDS_WITHIN: Duration = Duration::from_secs(90);
-/// Pause between two looks.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The older version.
 #[derive(Debug, Clone)]
 pub enum Old {
-    /// Its program.
+    /// The older version's binary.
     Program(PathBuf),
-    /// The tested program, whose processes are told to write and to read no more than that version.
+    /// The binary under test, restricted to reading and writing that version's formats.
     Told,
 }
 
@@ -53,7 +53,7 @@ pub enum Step {
 
 use Step::{Router, RouterBack, Sidecar, SidecarBack};
 
-/// Orders of an upgrade by their names: as documented, the other way round, and mixed; with processes that go there and back.
+/// Named upgrade orders: as documented, reversed and mixed, including rollbacks.
 pub const ORDERS: &[(&str, &[Step])] = &[
     (
         "routers-first",
@@ -80,21 +80,21 @@ pub const ORDERS: &[(&str, &[Step])] = &[
     ),
 ];
 
-/// What was seen of a step that went well.
+/// Observations of a step that succeeded.
 #[derive(Debug, Clone, Copy)]
 pub struct Seen {
     /// The step.
     pub step: Step,
-    /// It was the router that led.
+    /// Whether it was the leading router.
     pub led: bool,
     /// The longest time between two commits of a pipeline meanwhile.
     pub pause: Duration,
 }
 
-/// Upgrades a cluster in this order under load. Input and output lie in `folder`; where it fails, the logs of all processes, too.
+/// Upgrades a cluster in this order under load. `folder` gets input and output and, on failure, all logs.
 ///
 /// # Errors
-/// When a pipeline stops or fails, a process ends by itself, or rows are lost or doubled.
+/// When a pipeline stops or fails, a process exits by itself, or rows are lost or duplicated.
 pub fn upgrade(old: &Old, order: &[Step], folder: &Path) -> Result<Vec<Seen>> {
     let reference = reference(folder)?;
     let mut cluster = start(old, folder)?;
@@ -138,7 +138,7 @@ fn is_new(seen: &[Seen], step: Step) -> bool {
     seen.iter().rev().find(|s| s.step == step || back(s.step)).is_some_and(|s| s.step == step)
 }
 
-/// What one undisturbed run makes of the whole input.
+/// The output of one undisturbed run over the whole input.
 fn reference(folder: &Path) -> Result<PathBuf> {
     traffic::write_input(folder, ROWS, 1)?;
     feed::cut(folder)?;
@@ -158,7 +158,7 @@ fn start(old: &Old, folder: &Path) -> Result<Cluster> {
         Old::Told => None,
     };
     let mut options = Options { sidecars: SIDECARS, program, ..Options::default() };
-    // Snapshots are part of what the versions have to read of each other.
+    // The versions must also read each other's snapshots.
     options.settings.push(("CONVEYOR_SNAPSHOT_EVERY".to_owned(), "64".to_owned()));
     if let Old::Told = old {
         options.settings.push(("CONVEYOR_LOG_VERSION".to_owned(), "1".to_owned()));
@@ -170,7 +170,7 @@ fn start(old: &Old, folder: &Path) -> Result<Cluster> {
 fn take(cluster: &mut Cluster, old: &Old, step: Step, led: bool) -> Result<()> {
     end(cluster, step)?;
     if led {
-        // A leader that is back at once goes on leading.
+        // A leader that returns at once stays the leader.
         cluster.wait("another leader", |c| c.get("/v1/cluster").ok()?["leader"].as_u64())?;
     }
     let (process, back) = process(cluster, step);

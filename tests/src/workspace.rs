@@ -1,4 +1,4 @@
-//! What cargo says about this workspace: its root, its target directory, its packages.
+//! Cargo's view of this workspace: its root, target directory and packages.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,8 +14,8 @@ pub fn root() -> &'static Path {
 
 /// The cargo that runs this test, or the one on the path.
 ///
-/// What cargo tells a running test about its own package is left out: some build scripts watch those variables, and half
-/// of the dependencies would be compiled again.
+/// Cargo's variables for the running test's package are removed: some build scripts watch them, and half of
+/// the dependencies would be rebuilt.
 pub fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
@@ -47,7 +47,7 @@ pub fn metadata() -> Result<&'static Value> {
     Ok(METADATA.get_or_init(|| value))
 }
 
-/// A folder of this crate under the target directory, for what is made once and kept.
+/// This crate's folder under the target directory, for cached artifacts.
 ///
 /// # Errors
 /// When it cannot be created.

@@ -1,4 +1,4 @@
-//! Running again: a finished job with new input, with an edited manifest, after a reset; and files that are added to.
+//! Rerunning a finished job with new input, an edited manifest, or after a reset; and appending to files.
 
 use std::fs;
 use std::path::Path;
@@ -45,7 +45,7 @@ impl Folder {
         self.command(steps, sinks, flags).output().expect("conveyorctl starts")
     }
 
-    /// What a run says that succeeds.
+    /// The output of a successful run.
     #[track_caller]
     fn said(&self, steps: &str, sinks: &str, flags: &[&str]) -> String {
         let output = self.run(steps, sinks, flags);
@@ -142,7 +142,7 @@ fn a_reset_is_refused_for_all_pipelines_or_for_none() {
     let sink = |name: &str| format!("    - {{name: out, file: {{path: OUT/{name}, format: ndjson}}}}\n");
     folder.ok(KEEP, &sink("all"), &[]);
     let first = fs::read_to_string(folder.path().join("p.yaml")).expect("a manifest");
-    // The second one makes a file that is there by then.
+    // The second one writes a file that already exists.
     let second = first.replace("name: again}", "name: later}").replace("/all,", "/one.ndjson,");
     fs::write(folder.path().join("q.yaml"), &second).expect("a manifest");
     let run = |flags: &[&str]| {
@@ -163,7 +163,7 @@ fn a_reset_is_refused_for_all_pipelines_or_for_none() {
     assert_eq!(folder.ids("all"), [0, 1, 2], "the first one was not reset either");
 }
 
-/// A folder whose files of before give way to those of a run that begins anew.
+/// A folder whose earlier files are replaced by those of a run after a reset.
 const REPLACED: &str =
     "    - {name: all, file: {path: OUT/all, format: ndjson, existing: replace, partitionBy: [part]}}\n";
 const PARTS: &str = "[{select: [id]}, {compute: {part: id % 2}}]";
@@ -189,7 +189,7 @@ fn a_folder_is_replaced_file_by_file_and_others_stay_also_when_the_run_is_killed
     folder.ok(PARTS, REPLACED, &[]);
     let all = folder.path().join("all");
     fs::write(all.join("of-others.ndjson"), "{\"id\":99}\n").expect("a file");
-    // What is new adds to it.
+    // New input is appended.
     folder.input("b.ndjson", 4..6);
     folder.ok(PARTS, REPLACED, &[]);
     assert_eq!(below(&all), [0, 1, 2, 3, 4, 5, 99]);
@@ -210,7 +210,7 @@ fn a_folder_is_replaced_file_by_file_and_others_stay_also_when_the_run_is_killed
         folder.ok(PARTS, REPLACED, &[]);
         assert_eq!(below(&all), [0, 1, 2, 3, 4, 5, 99], "{point}");
     }
-    // Without the setting the files stay, and that is said.
+    // Without the setting the files stay, and this is reported.
     let said = folder.said(PARTS, &REPLACED.replace(", existing: replace", ""), &["--reset"]);
     assert!(said.contains("keeps 6 rows"), "{said}");
     assert_eq!(below(&all), [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 99]);
@@ -269,7 +269,7 @@ fn an_output_that_is_gone_is_named_and_never_left_empty() {
         );
         assert!(!folder.path().join("one.csv").exists(), "no file without its rows");
     }
-    // What is new is written, and what it lacks is said.
+    // New input is written, and the missing rows are reported.
     folder.input("b.ndjson", 3..4);
     let said = folder.said(KEEP, one, &[]);
     assert!(said.contains("held 3 more rows"), "{said}");

@@ -1,4 +1,4 @@
-//! What people are told of a cluster of real processes: who is there and who is not, and what became of rows that failed.
+//! What a real cluster reports to users: which processes are present, and what happened to failed rows.
 
 use std::path::{Path, PathBuf};
 
@@ -7,14 +7,14 @@ use conveyor_tests::cluster::{Cluster, Options};
 use conveyor_tests::failure::succeed;
 use serde_json::Value;
 
-/// A refusal of `conveyorctl`: its exit code, and that it says all of this.
+/// Asserts that `conveyorctl` fails with this exit code and prints all these texts.
 fn refused(cluster: &Cluster, line: &[&str], code: i32, told: &[&str]) {
     let (ended, said) = cluster.refused(line).expect("a refusal");
     assert_eq!(ended, Some(code), "{line:?}: {said}");
     told.iter().for_each(|part| assert!(said.contains(part), "{line:?} does not say `{part}`: {said}"));
 }
 
-/// What `conveyorctl` prints for people.
+/// The text output of `conveyorctl`.
 fn shown(cluster: &Cluster, line: &[&str]) -> String {
     String::from_utf8(cluster.run(line).expect("it is done").stdout).expect("text")
 }
@@ -37,7 +37,7 @@ fn a_router_that_is_dead_is_shown_and_without_a_majority_it_is_said_who_is_missi
     let table = shown(&cluster, &["cluster", "status"]);
     assert!(row(&table, &number(leader)).contains("leads"), "{table}");
     assert!(row(&table, &number(first)).contains("answers"), "{table}");
-    // Every router has lines of its own, whoever leads.
+    // Every router has its own lines, whichever is the leader.
     let of_follower = format!("router {}", number(first));
     let lines = cluster.json(&["logs", "--process", &of_follower]).expect("lines");
     let all = lines.as_array().expect("a list");
@@ -61,7 +61,7 @@ fn a_router_that_is_dead_is_shown_and_without_a_majority_it_is_said_who_is_missi
         let all = cluster.json(&["get", "-n", namespace]).expect("a list");
         assert_eq!(all.as_array().map(Vec::len), Some(found), "{all}");
     }
-    // What is not there is no empty list.
+    // An unknown name is an error, not an empty list.
     refused(&cluster, &["logs", "nobody"], 2, &["unknown-pipeline", "default/nobody"]);
     refused(&cluster, &["logs", "--process", "router 9"], 2, &["unknown-process"]);
     let nowhere = folder.path().join("nowhere").display().to_string();
@@ -229,7 +229,7 @@ fn rows_that_failed_in_a_cluster_are_replayed_beside_it_and_purged() {
     let options = Options { routers: 1, sidecars: 2, ..Options::default() };
     let cluster = Cluster::start(&options, at).expect("a cluster");
     cluster.apply(&manifest(at, 3)).expect("the pipeline is taken");
-    // What only a router can find is shown where it stands.
+    // An error that only a router can find is shown at its location.
     let text = std::fs::read_to_string(manifest(at, 3)).expect("a manifest");
     let wrong = at.join("wrong.yaml").display().to_string();
     std::fs::write(&wrong, text.replace("n > 3", "nn > 3")).expect("a manifest");
@@ -266,7 +266,7 @@ fn rows_that_failed_in_a_cluster_are_replayed_beside_it_and_purged() {
     assert_eq!(written(at), [2, 4, 5], "once");
     assert_eq!(cluster.status("strict").expect("a status")["phase"], "running", "the pipeline goes on");
 
-    // A replay from elsewhere breaks off: what it has taken is left to it.
+    // A replay from elsewhere is interrupted, and keeps the dead letters that it claimed.
     let elsewhere = at.join("elsewhere").display().to_string();
     let mended = manifest(at, 0).display().to_string();
     let other = ["dlq", "replay", "-f", &mended, "--data-dir", &elsewhere, "--where", "row_json LIKE '%1%'"];

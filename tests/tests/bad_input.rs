@@ -1,4 +1,4 @@
-//! Bad input of every kind: a clear error or a dead letter, never a panic, a hang or memory without bound.
+//! Bad input of every kind gives a clear error or a dead letter, never a panic, a hang or unbounded memory.
 
 mod bombs;
 mod case;
@@ -36,7 +36,7 @@ fn truncated_and_corrupt_columnar_files_stop_with_their_name() {
     for (format, name) in [("parquet", "bad.parquet"), ("ipc", "bad.arrow"), ("avro", "bad.avro")] {
         let good = good_file(format);
         let mut flipped = good.clone();
-        // Values in an IPC file have no checksum: another one is as good. Its footer is at the end.
+        // IPC values have no checksum, so a changed one goes unnoticed. Corrupt the footer, at the end.
         let at = if format == "ipc" { good.len() - 128 } else { good.len() / 2 };
         flipped[at..at + 64].iter_mut().for_each(|b| *b ^= 0xff);
         for (what, bytes) in

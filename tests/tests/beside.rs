@@ -1,4 +1,4 @@
-//! What can be looked at beside a running pipeline, and what must wait for its end.
+//! What can be inspected while a pipeline is running, and what must wait until it ends.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A streaming pipeline that has committed rows and dead letters, and runs on.
+/// A streaming pipeline that has committed rows and dead letters, and is still running.
 struct Running {
     folder: TempDir,
     child: Child,
@@ -107,7 +107,7 @@ fn a_running_pipeline_can_be_looked_at() {
     assert_eq!(dry.code, Some(0), "{}", dry.stderr);
     assert!(dry.stderr.contains("would re-enter"), "{}", dry.stderr);
 
-    // What was looked at goes on as before.
+    // Inspection does not disturb the pipeline.
     write(running.folder.path(), "in/2.ndjson", "{\"id\":-4}\n");
     running.wait_for(|r| r.dead_letters() == 3);
 }
@@ -142,7 +142,7 @@ fn a_purge_works_beside_a_run_and_a_replay_says_what_to_do() {
 fn a_pipeline_without_anything_new_commits_nothing() {
     let mut running = Running::start();
     let looks = std::cell::RefCell::new(Vec::new());
-    // An epoch is due every 50 ms, and a look takes about as long.
+    // An epoch is due every 50 ms, and an inspection takes about as long.
     running.wait_for(|r| {
         let mut looks = looks.borrow_mut();
         looks.push(r.ctl(&["get", "-o", "json"]).stdout);

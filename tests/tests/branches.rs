@@ -1,4 +1,4 @@
-//! A row that fails in the condition of one branch: it takes all others, and its dead letter goes into that branch alone.
+//! A row that fails in one branch's condition takes all other branches, and is replayed into that one alone.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use conveyor_tests::{binary, workspace};
 use tempfile::TempDir;
 
-/// Runs `conveyorctl` in a folder; whether it ended well, and all that it said.
+/// Runs `conveyorctl` in a folder. Returns whether it succeeded, and its output.
 fn run(place: &TempDir, args: &str) -> (bool, String) {
     let mut command = binary::command().expect("conveyorctl builds");
     let output = command.current_dir(place.path()).args(args.split_whitespace()).output();
@@ -28,7 +28,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Five numbers go to `all`, and some of them to `some`; the condition fails for 3. The folder has what the first release made of it.
+/// The first release's state after five numbers went to `all` and some to `some`; the condition fails for 3.
 fn released() -> TempDir {
     let place = tempfile::tempdir().expect("a temporary folder");
     copy(&workspace::root().join("tests/released-branches"), place.path());
@@ -45,7 +45,7 @@ fn ids(place: &TempDir, sink: &str) -> Vec<String> {
     ids
 }
 
-/// The condition no longer fails.
+/// Fixes the condition.
 fn mend(place: &TempDir) {
     let manifest = place.path().join("pipeline.yaml");
     let text = fs::read_to_string(&manifest).expect("a manifest");

@@ -4,7 +4,7 @@ use conveyor_tests::cluster::{Cluster, Options};
 use conveyor_tests::matrix::{Cell, Fault, Matrix, phase_named, role_named};
 use conveyor_tests::{examples, oracle, workspace};
 
-/// Tries of a cell until its moment comes.
+/// Attempts per cell until its phase is reached.
 const TRIES: usize = 3;
 
 #[test]
@@ -15,7 +15,7 @@ fn the_flights_pipeline_spread_over_four_sidecars_makes_the_rows_that_duckdb_say
     let spread = text.replacen("spec:\n", "spec:\n  placement: {spread: true}\n", 1);
     assert_ne!(text, spread);
     std::fs::write(&manifest, spread).expect("the manifest is written");
-    // All other tests leave rows as they are on their way.
+    // All other tests leave edges uncompressed.
     let settings = vec![("EDGE_COMPRESSION".to_owned(), "zstd".to_owned())];
     let cluster =
         Cluster::start(&Options { settings, ..Options::default() }, workspace::root()).expect("a cluster");
@@ -49,7 +49,7 @@ fn what_is_killed_or_stopped_at_any_moment_loses_and_doubles_nothing() {
         let role = role_named(role).expect("a role");
         let phase = phase_named(phase).expect("a phase");
         let cell = Cell { role, phase, fault, seed: 2 };
-        // A machine under load may end a job in fewer epochs than its moment needs; not three times.
+        // A loaded machine may finish a job in too few epochs to reach the phase, but not three times.
         let came =
             (0..TRIES).any(|_| matrix.try_cell(&cell).unwrap_or_else(|e| panic!("{cell}: {e:#}")).happened);
         assert!(came, "{cell}: the moment did not come");

@@ -1,4 +1,4 @@
-//! Credits across processes: a slow sink holds back the fastest source, and nobody's memory grows; a diamond does not deadlock.
+//! Backpressure across processes: a slow sink throttles any source in bounded memory, even in a diamond.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,15 +10,15 @@ use tempfile::TempDir;
 
 /// Memory that tasks of a sidecar may take together.
 const BUDGET_MIB: u64 = 64;
-/// What a process may take beside that.
+/// What a process may use in addition to that.
 const BESIDE_MIB: u64 = 64;
 /// Pipelines that run side by side.
 const PIPELINES: usize = 10;
-/// Epochs of all of them that are measured.
+/// Number of epochs measured across all of them.
 const EPOCHS: u64 = 50;
-/// Time between two epochs of one.
+/// The checkpoint interval.
 const INTERVAL: &str = "2500ms";
-/// Twice that, as the bucket is called in which 99 of 100 epochs have to be.
+/// Twice that: the label of the histogram bucket that must hold 99 % of the epochs.
 const IN_TIME: &str = "5.0";
 
 fn cluster(sidecars: u32) -> (Cluster, TempDir) {
@@ -141,7 +141,8 @@ fn lines(folder: &Path) -> usize {
     files.map(|file| fs::read_to_string(file).expect("a file of the output").lines().count()).sum()
 }
 
-/// By rows, not by time: an epoch has about as many as the slow sink takes in its interval, 600, however fast the source and the other sink are.
+/// Measured in rows: an epoch has about the 600 that the slow sink takes per interval, however fast the
+/// source and the other sink are.
 #[test]
 fn a_slow_sink_beside_a_fast_one_makes_epochs_small_and_not_long() {
     const MOST_ROWS: u64 = 4000;

@@ -1,4 +1,4 @@
-//! Days of a person with one pipeline: whatever happens, every row is in the output once, and what is refused says why.
+//! Simulated days of a user with one pipeline: every row is output once, and every refusal gives a reason.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use conveyor_tests::day;
 
 /// Days of the ordinary run.
 const DAYS: u64 = 100;
-/// Days at once. A run waits for the disk and for its pace more than it works.
+/// Days run in parallel. A run mostly waits for the disk and its rate limit.
 const AT_ONCE: u64 = 4;
 
 #[test]

@@ -1,4 +1,4 @@
-//! What dead letters hold, what a replay makes of them, and that nothing of killed runs stays among them.
+//! The content of dead letters, their replay, and that killed runs leave none behind.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -59,7 +59,7 @@ impl Case {
         lines
     }
 
-    /// What `dlq query` answers.
+    /// The output of `dlq query`.
     fn query(&self, sql: &str) -> String {
         let mut command = binary::command().expect("conveyorctl builds");
         command.args(["dlq", "query", sql, "-o", "json", "--data-dir"]).arg(self.path("data"));
@@ -161,7 +161,7 @@ fn nothing_of_killed_runs_stays_staged_and_nothing_committed_is_lost() {
         if point.starts_with("epoch-all-acked") {
             assert!(case.staged() > 0, "a run that dies before its commit leaves staged letters");
         }
-        // A second death of the same kind: letters of two incarnations lie there.
+        // A second crash of the same kind leaves dead letters of two incarnations.
         case.conveyorctl(&["run"], &manifest, Some(point));
         case.run(&["run"], &manifest);
         assert_eq!(case.query("SELECT count(*) AS n FROM dead_letters"), r#"[{"n":2}]"#, "{point}");

@@ -1,4 +1,4 @@
-//! What `deploy` gives `conveyorctl` is what it knows: commands, variables, values, and the names of certificates.
+//! Checks that `deploy` uses only commands, variables, values and certificate names that `conveyorctl` knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,7 +18,7 @@ fn conveyorctl(arguments: &[String]) -> Command {
     command
 }
 
-/// The variables that a verb knows, by its help.
+/// The variables that a command accepts, according to its help.
 fn known(verb: &str) -> BTreeSet<String> {
     let help = succeed(&mut conveyorctl(&[verb.to_owned(), "--help".to_owned()])).expect("help");
     let help = String::from_utf8(help.stdout).expect("text");
@@ -26,7 +26,7 @@ fn known(verb: &str) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Variables that neither a verb knows nor a client of its cluster. Those of AWS are the object store's.
+/// Variables unknown to both a command and its cluster's clients. AWS ones belong to the object store.
 fn strange<'a>(verb: &str, names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut known = known(verb);
     assert!(known.len() > 3, "{verb} tells of its variables: {known:?}");
@@ -38,7 +38,7 @@ fn texts(list: &Value) -> Vec<String> {
     list.as_array().expect("a list").iter().map(|t| t.as_str().expect("text").to_owned()).collect()
 }
 
-/// What a service is told by its environment, with its certificates in another folder.
+/// A service's environment, with its certificates in another folder.
 fn environment(service: &Value, certs: &Path) -> BTreeMap<String, String> {
     let certs = certs.display().to_string();
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -102,7 +102,7 @@ fn the_units_say_what_conveyorctl_knows() {
 #[test]
 fn a_cluster_on_this_machine_starts_in_any_folder_and_ends() {
     let folder = tempfile::tempdir().expect("a folder");
-    // Nothing that this is told to start stays: it is no router.
+    // The stand-in program is not a router, so nothing that is started keeps running.
     let program = folder.path().join("program");
     std::fs::write(&program, "#!/bin/sh\n[ \"$1\" = certs ]\n").expect("a program");
     let rights = std::os::unix::fs::PermissionsExt::from_mode(0o755);

@@ -1,4 +1,4 @@
-//! Nothing that is committed is lost between its commit and its targets, whatever is done to the pipeline meanwhile.
+//! Committed rows always reach their targets, whatever is done to the pipeline between commit and publishing.
 
 use std::fs;
 use std::path::{Path, PathBuf};

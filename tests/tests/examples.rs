@@ -1,5 +1,5 @@
-//! The smaller examples: each is run as it stands, and its complete output compared with DuckDB's or Python's answer. And the examples of
-//! the documentation.
+//! Runs each of the smaller examples unchanged, and compares its complete output with DuckDB's or Python's.
+//! Also runs the documentation's examples.
 
 use conveyor_tests::{docs, examples, oracle, workspace};
 

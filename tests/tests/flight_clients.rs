@@ -1,5 +1,5 @@
-//! A cluster, a single process, and a foreign Arrow Flight client, pyarrow's: it lists and watches edges, slow or not, and feeds
-//! a source.
+//! A third-party Arrow Flight client (pyarrow) against a cluster and a single process: it lists and watches
+//! edges, slowly or not, and feeds a source.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -78,7 +78,7 @@ fn apply(cluster: &Cluster, folder: &Path, name: &str, text: &str) {
     cluster.wait_phase(name, "running").expect("it runs");
 }
 
-/// A client that is told what to do.
+/// A client that runs the given action.
 fn client(cluster: &Cluster, what: &str) -> Command {
     let sidecars = cluster.get("/v1/sidecars").expect("the sidecars are known");
     let endpoints = sidecars["items"].as_array().expect("a list").iter().map(|s| s["endpoint"].as_str());
@@ -99,14 +99,14 @@ fn run(cluster: &Cluster, what: &str) -> Vec<Value> {
     said(&mut client(cluster, what), || cluster.logs())
 }
 
-/// What a client says, all of it.
+/// A client's complete output.
 fn said(client: &mut Command, logs: impl Fn() -> String) -> Vec<Value> {
     let said = succeed(client).unwrap_or_else(|e| panic!("{e:#}\n{}", logs()));
     let said = String::from_utf8_lossy(&said.stdout).into_owned();
     said.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
-/// A client that goes on while the test does something else.
+/// A client that runs in the background.
 struct Background {
     child: Child,
     tell: ChildStdin,
@@ -123,7 +123,7 @@ impl Background {
         Self { child, tell, said }
     }
 
-    /// What it says next; none at its end.
+    /// Its next output; `None` at its end.
     fn next(&mut self) -> Option<Value> {
         let mut line = String::new();
         let read = self.said.read_line(&mut line).expect("it can be heard");
@@ -175,7 +175,7 @@ fn edges_are_named_and_watched_and_a_slow_viewer_slows_nothing() {
 
     let mut viewer = Background::start(&cluster, "stall");
     assert_eq!(viewer.next(), Some(json!({"watching": true})));
-    // Far more than its connection and its queue hold goes past a viewer that reads nothing: some 40 MB.
+    // About 40 MB pass a viewer that reads nothing, far more than its connection and queue hold.
     let most = edge_rows(&cluster) + 250_000;
     cluster.wait("the pipeline goes on", |c| (edge_rows(c) > most).then_some(())).expect("it does");
     viewer.tell.write_all(b"\n").expect("it listens");

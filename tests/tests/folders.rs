@@ -1,4 +1,4 @@
-//! What people do with the folders that a pipeline reads, between two runs and while it runs: every row is in the output once.
+//! Changes to a pipeline's input folders, between runs and during one: every row is output once.
 
 use std::fs;
 use std::io::Write as _;
@@ -48,7 +48,7 @@ impl Project {
         command
     }
 
-    /// Runs it to its end. What it says, and the ids in the output.
+    /// Runs it to its end. Returns its messages and the ids in the output.
     fn run(&self) -> (String, Vec<usize>) {
         let streams = fs::read_to_string(self.at("p.yaml")).expect("a manifest").contains("mode: streaming");
         let flags: &[&str] = if streams { &["--drain-when-idle", "1s"] } else { &[] };
@@ -133,7 +133,7 @@ fn a_folder_that_is_away_and_comes_back_while_the_pipeline_runs_is_known() {
         }
     };
     rows(400);
-    // What was written last is read when all before it is seen.
+    // Once the last file is read, all earlier changes have been seen.
     for (id, script) in [
         (400, "mv in away; mkdir in"),
         (401, "rmdir in || mv in/*.csv away; rm -rf in; mv away in"),
@@ -169,7 +169,7 @@ fn a_file_that_was_set_aside_stays_so_until_it_is_mended_or_declared() {
             std::thread::yield_now();
         }
     };
-    // It comes once the columns are planned, and is set aside before the last epoch.
+    // It arrives after the columns are planned, and is skipped before the last epoch.
     rows(1);
     fs::write(project.at("in/0stray.csv"), "id,colour\n7,red\n").expect("a file");
     for id in 1..3 {

@@ -1,5 +1,5 @@
-//! HTTP/2 as no honest client speaks it, against real processes: whoever floods a port neither takes its process's memory nor
-//! keeps it from answering others. Everything is bounded in number and time.
+//! HTTP/2 floods against real processes: a flood must neither exhaust a process's memory nor keep it from
+//! serving others. Every flood is bounded in size and time.
 
 mod frames;
 
@@ -15,13 +15,13 @@ use frames::{
     frame, header, remembered,
 };
 
-/// What floods may cost a process, all together.
+/// Total memory that floods may cost a process.
 const COST: u64 = 64 << 20;
 /// Connections that flood at a time.
 const CALLERS: usize = 2;
 /// Longest time of a flood.
 const FLOOD_FOR: Duration = Duration::from_secs(2);
-/// Longest time in which others get their answer meanwhile.
+/// Other clients must get a response within this time during a flood.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes that a caller writes at a time.
 const CHUNK: usize = 64 << 10;
@@ -31,14 +31,14 @@ const FRAME: usize = 16 << 10;
 /// A way to misbehave.
 struct Flood {
     name: &'static str,
-    /// What comes first, for a path.
+    /// The opening frames, for a path.
     first: fn(&str) -> Vec<u8>,
-    /// What comes again and again, with a new stream's number.
+    /// The repeated frames, each time with a new stream id.
     again: fn(&str, u32) -> Vec<u8>,
     times: u32,
 }
 
-/// Headers of so many bytes.
+/// Headers of this many bytes.
 fn padding(bytes: usize) -> Vec<u8> {
     header("x-long", &"x".repeat(bytes - 16))
 }
@@ -145,13 +145,13 @@ impl Flood {
     }
 }
 
-/// A port, and who calls there.
+/// A port, and the identity that connects to it.
 struct Target<'a> {
     what: &'static str,
     process: &'a Process,
     address: SocketAddr,
     path: &'static str,
-    /// Where certificates are, and the name of the one that is shown.
+    /// The certificate folder, and the name of the certificate presented.
     certs: PathBuf,
     name: Option<&'static str>,
 }
@@ -174,7 +174,7 @@ impl<'a> Target<'a> {
         Caller::connect(self.address, &self.certs, self.name).expect("a connection")
     }
 
-    /// Floods the port, while others ask there; what is wrong with that.
+    /// Floods the port while other clients call it. Returns the problem, if any.
     fn flood(&self, flood: &Flood, allowed: u64) -> Option<String> {
         let (mut most, mut slowest) = (0, Duration::ZERO);
         let ends = thread::scope(|scope| {

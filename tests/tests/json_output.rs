@@ -1,7 +1,7 @@
 //! The shape of everything that `conveyorctl … -o json` prints: keys and types, pinned in `json-output.txt`.
 //!
-//! A line is a verb, the way to a value, and its type; `?` marks what may be missing or null. `UPDATE_GOLDEN=1` adds what is new to the
-//! list; what is gone, or optional, is edited by hand: scripts of other people rely on it.
+//! Each line has a command, a value's path and its type; `?` marks what may be missing or null. Users'
+//! scripts rely on it, so `UPDATE_GOLDEN=1` only adds entries; removed or optional ones are edited by hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use conveyor_tests::failure::succeed;
 use conveyor_tests::workspace::root;
 use serde_json::Value;
 
-/// A pipeline that copies numbers; one row of its input is none.
+/// A pipeline that copies numbers; one input row is not a number.
 fn manifest(folder: &Path, name: &str, mode: &str) -> PathBuf {
     std::fs::write(folder.join("numbers.csv"), "n\n1\n2\nx\n").expect("the input");
     let text = format!(
@@ -28,9 +28,9 @@ fn manifest(folder: &Path, name: &str, mode: &str) -> PathBuf {
     path
 }
 
-/// Every value of a document: its way and its type. Names of members that are data stand for themselves as `*`.
+/// The path and type of every value in a document. Member names that are data are written as `*`.
 fn lines(way: &str, value: &Value, into: &mut BTreeSet<String>) {
-    // These are keyed by what people name.
+    // These are keyed by user-chosen names.
     const FREE: &[&str] = &["labels", "rejected", "schema", "fields", "config", "before", "after", "plan"];
     let kind = match value {
         Value::Null => return,

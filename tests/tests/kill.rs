@@ -19,7 +19,7 @@ fn random_kills_change_nothing() {
 fn crash_points_change_nothing() {
     let reference = Reference::new(Mode::Job, 8_000, 12).expect("the undisturbed run");
     let points = kill::crash_points().expect("this build has crash points");
-    // A fixed share spread over all of them; the kill matrix goes through the rest.
+    // A fixed sample across all of them; the kill matrix covers the rest.
     let step = points.len().div_ceil(8).max(1);
     let mut died = 0;
     for point in points.iter().step_by(step) {

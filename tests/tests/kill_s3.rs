@@ -21,7 +21,7 @@ fn random_kills_change_nothing_in_a_bucket() {
 #[test]
 fn crash_points_of_the_file_sink_change_nothing_in_a_bucket() {
     let reference = reference(Mode::Job, 2_000, 22);
-    // What only a local folder needs is not passed here: names are durable as soon as the server says so.
+    // Crash points that only a local folder needs are not passed: the server makes names durable at once.
     let local_only: [&str; 0] = [];
     let points = kill::crash_points().expect("this build has crash points");
     let points: Vec<_> = points.iter().filter(|p| p.starts_with("file-")).collect();

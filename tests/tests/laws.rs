@@ -1,5 +1,5 @@
-//! The laws over the whole system: what is published and what is kept dead depends on the input alone, not on parallelism, on the
-//! length of epochs, or on where a run was killed; and no row is unaccounted for.
+//! Whole-system properties: output and dead letters depend only on the input, not on parallelism, epoch
+//! length or where a run was killed; and every row is accounted for.
 
 use conveyor_tests::kill::{self, Reference};
 use conveyor_tests::traffic::{Mode, Shape};

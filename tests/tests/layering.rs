@@ -1,5 +1,5 @@
-//! Who may depend on whom, and who may know whom: the star of `ARCHITECTURE.md`, the one door of each foreign crate, and the words that belong
-//! to connectors, as data.
+//! The layering rules of `ARCHITECTURE.md` as data: dependencies between our crates, which of them may use
+//! each third-party crate, and the words reserved for connectors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,7 @@ const ANYTHING: &[&str] = &[
     "cli",
 ];
 
-/// Foreign crates with one door: only these crates of ours may name them, also for tests.
+/// Restricted third-party crates: only these crates of ours may depend on them, even for tests.
 const DOORS: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
     ("arrow-flight", &["flight"]),
@@ -74,7 +74,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("anyhow", &["cli", "router", "sidecar", "tests", "benches"]),
 ];
 
-/// Crates that wait for nothing: they have no runtime.
+/// Crates that never block, and so have no runtime.
 const WITHOUT_TOKIO: &[&str] = &["model", "formats", "expr", "planner"];
 
 /// Dependencies of all kinds, by crate, names without `conveyor-` for ours.
@@ -196,7 +196,7 @@ fn groups_of_the_file_connector_import_from_lower_groups_only() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Words that are a connector's name or setting and mean something else in a file: the file, the word, what it is there.
+/// Connector names or settings that mean something else in a file: the file, the word, and its meaning there.
 const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("api/src/client.rs", "http", "the scheme of a URL"),
     ("api/src/metrics.rs", "kind", "of a node"),
@@ -265,7 +265,7 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("store/src/holder.rs", "start", "of a pipeline"),
 ];
 
-/// Names of all connectors and of their settings, without those that say how an object store is reached: others have them, too.
+/// Names of all connectors and their settings, except object store settings, which other crates also use.
 fn words_of_connectors() -> BTreeSet<&'static str> {
     let registry = conveyor_connectors::registry();
     let specs: Vec<&'static ConnectorSpec> = (registry.sources.values().map(|c| c.spec()))
@@ -301,7 +301,7 @@ fn only_the_connectors_know_connectors_and_their_settings_by_name() {
             continue;
         }
         let text = std::fs::read_to_string(&path).expect("a source file");
-        // Unit tests stand at the end of a file.
+        // Unit tests are at the end of a file.
         let code = strings_only(text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default());
         let used_here =
             |word: &&&str| code.contains(&format!("\"{word}\"")) && !is_own_setting(&name, &text, word);

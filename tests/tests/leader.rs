@@ -1,4 +1,4 @@
-//! The leading router is lost: killed, frozen, or gone without a word. What runs goes on.
+//! Losing the leading router (killed, frozen or silently gone) does not disturb running pipelines.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,10 +7,10 @@ use conveyor_tests::cluster::{Cluster, Faults, Options};
 use serde_json::Value;
 
 const PIPELINES: [&str; 4] = ["p1", "p2", "p3", "p4"];
-/// Tries to have the first router lead.
+/// Attempts to make the first router the leader.
 const TRIES: usize = 12;
 
-/// Manifests of pipelines that run on and on.
+/// Manifests of endless pipelines.
 fn manifests(folder: &Path) {
     for name in PIPELINES {
         let text = format!(
@@ -36,7 +36,7 @@ fn stand(cluster: &Cluster) -> Option<Stand> {
     all["items"].as_array()?.iter().map(one).collect()
 }
 
-/// Waits until all pipelines have committed epochs after those of `before`, and says how they stand then.
+/// Waits until all pipelines have committed epochs after those of `before`, and returns their new state.
 fn after(cluster: &Cluster, before: &Stand) -> Stand {
     let newer = |now: &Stand| {
         PIPELINES.iter().all(|name| {
@@ -52,7 +52,7 @@ fn places(stand: &Stand) -> Vec<(u64, &str)> {
     stand.values().map(|(started, _, sidecar)| (*started, sidecar.as_str())).collect()
 }
 
-/// Has the first router lead, which sidecars know as the first of all.
+/// Makes the first router, which sidecars list first, the leader.
 fn let_the_first_lead(cluster: &Cluster) {
     for _ in 0..TRIES {
         let leader = cluster.leader().expect("a leader");

@@ -1,4 +1,4 @@
-//! Limits: what a plan may hold can be read again, and what is over a limit is refused by a sentence that names it.
+//! Limits: anything that a plan may hold can be read back, and exceeding a limit gives an error naming it.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -92,7 +92,7 @@ fn a_deeper_record_is_refused_with_the_limit_or_is_one_dead_letter() {
         assert_eq!(refused.code, Some(2), "{}", refused.stderr);
         let said = format!("{levels} levels deep; a column may have 64");
         assert!(refused.stderr.contains(&said), "{levels}: {}", refused.stderr);
-        // Among others it says nothing about the columns.
+        // Among other records, it does not affect the inferred columns.
         case.write(
             "in.ndjson",
             &format!("{{\"id\":1,\"a\":{{\"a\":2}}}}\n{}{{\"id\":2,\"a\":{{\"a\":3}}}}\n", nested(levels)),
@@ -163,7 +163,7 @@ fn a_damaged_plan_hides_no_other_and_is_reset() {
     let letters = case.succeeds(&["dlq", "ls"], None);
     assert!(letters.stderr.contains("default/one"), "the damaged one is named: {}", letters.stderr);
     assert!(letters.stdout.contains("20"), "{}", letters.stdout);
-    // The same manifest makes the plan again; another one needs a reset.
+    // The same manifest rebuilds the plan; a different one needs a reset.
     case.pipeline(
         "one",
         "generator: {rows: 11}",
@@ -263,7 +263,7 @@ fn records_longer_than_a_range_are_read_once_each() {
 #[test]
 fn dead_letters_are_queried_shown_and_replayed_in_bounded_memory() {
     const LETTERS: usize = 100_000;
-    /// A tenth of what as many letters take in memory, and the program itself.
+    /// A tenth of what this many dead letters would take in memory, plus the program itself.
     const MOST_MIB: u64 = 260;
     /// The 256 MiB that a sort may take, and the program itself.
     const SORTING_MIB: u64 = 400;
@@ -372,7 +372,7 @@ fn a_name_that_first_appears_behind_the_sample_is_told_once() {
     let late = "{\"id\":2,\"at\":{\"city\":\"x\",\"zip\":7},\"refund\":true}\n";
     case.write("in.ndjson", &[&usual(2300), late, late, &usual(4000)].concat());
     case.pipeline("json", "file: {path: $/in.ndjson}", "sink: {file: {path: $/out/}}");
-    // Of 600 files the third is not looked at.
+    // Of 600 files, the third is not sampled.
     for (name, text) in [("usual", usual(1).as_str()), ("late", late)] {
         case.write("one.ndjson", text);
         case.pipeline(

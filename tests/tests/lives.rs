@@ -1,4 +1,4 @@
-//! Several logs that meet: on one store, on one target, on one folder of dead letters. And logs that are moved, copied and brought back.
+//! Several logs sharing a store, target or dead-letter folder; and logs that are moved, copied and restored.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,7 @@ impl Place {
         place
     }
 
-    /// What the first release has left: a job that was drained, with dead letters, one of which a replay is stuck at.
+    /// State left by the first release: a drained job with dead letters, one of which has a stuck replay.
     fn released() -> Self {
         let place = Self(tempfile::tempdir().expect("a temporary folder"));
         copy(&workspace::root().join("tests/released"), place.0.path());
@@ -34,7 +34,7 @@ impl Place {
         fs::write(self.path("in").join(name), text).expect("an input file");
     }
 
-    /// A job over all that lies in `in`; rows from `least` on are dead letters.
+    /// A job over all files in `in`; rows from `least` on are dead letters.
     fn manifest(&self, least: u32, out: &str) {
         let text = format!(
             "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec:\n  mode: job\n  source:\n    name: in\n    \
@@ -130,7 +130,7 @@ fn a_second_log_on_one_store_is_refused_and_the_first_goes_on() {
     place.manifest(9, "a");
     place.ok("run -f p.yaml --data-dir da --store s");
     assert_eq!(place.ids("a"), [0, 1, 2, 3, 4]);
-    // The first log is gone for good: as the message says.
+    // Remove the first log permanently, as the message advises.
     fs::remove_dir_all(place.path("da")).expect("it is there");
     fs::remove_dir_all(place.path("s/pipelines/default/p")).expect("it is there");
     place.manifest(9, "b");
@@ -188,7 +188,7 @@ fn a_second_log_on_one_target_is_refused_before_it_writes() {
     let place = Place::new();
     place.input("0", 0..2);
     place.manifest(9, "a");
-    // Its number of starts is higher, and its epochs are as far: only the life tells it.
+    // It has more starts and as many epochs, so only the life distinguishes it.
     place.manifest(9, "b");
     place.ok("run -f p.yaml --data-dir db");
     place.ok("run -f p.yaml --data-dir db --reset");
@@ -221,7 +221,7 @@ fn dead_letters_outlive_their_log_and_stay_apart_from_those_of_the_next() {
     place.input("0", 0..4);
     place.manifest(3, "a");
     place.ok("run -f p.yaml --data-dir d");
-    // Begun anew on purpose: the same epochs and incarnations come again.
+    // A deliberate fresh start reuses the same epoch and incarnation numbers.
     for gone in ["d", "a"] {
         fs::remove_dir_all(place.path(gone)).expect("it is there");
     }
@@ -236,7 +236,7 @@ fn dead_letters_outlive_their_log_and_stay_apart_from_those_of_the_next() {
     assert!(said.contains("1 dead letters re-enter") && said.contains("--life"), "{said}");
     assert_eq!(place.ids("a"), [0, 1, 2, 3]);
     assert!(place.ok("dlq replay -f p.yaml --data-dir d").contains("no dead letter to replay"));
-    // Those of the other log are taken when they are asked for.
+    // The other log's dead letters are included on request.
     let own = place.ok("dlq ls --data-dir d");
     let other = lives.iter().find(|life| own.contains(&life[..8])).expect("the table names the other life");
     place.ok(&format!("dlq replay -f p.yaml --data-dir d --life {}", &other[..6]));

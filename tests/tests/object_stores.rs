@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Names of the environment by which a machine's own clouds could come into a test.
+/// Environment prefixes through which a machine's own cloud credentials could leak into a test.
 const CLOUDS: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 
 fn run_with(args: &[&str], folder: &Path, reach: impl FnOnce(&mut Command)) -> Outcome {
@@ -42,7 +42,7 @@ fn write(folder: &Path, name: &str, text: &str) -> std::path::PathBuf {
     path
 }
 
-/// Orders in two folders, of which a wildcard names one; some of them do not parse, some name no customer.
+/// Orders in two folders, one of which a glob matches; some do not parse, and some have no customer.
 fn input(folder: &Path) {
     for part in 0..3 {
         let mut text = String::new();
@@ -72,7 +72,7 @@ fn manifest(from: &str, to: &str, settings: &str) -> String {
     )
 }
 
-/// Local files into a local folder: what every store must come to.
+/// The reference run, from local files to a local folder, which every store must match.
 fn undisturbed() -> TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
     input(folder.path());
@@ -105,7 +105,7 @@ fn fetch(from: &str, to: &Path, reach: impl Fn(&mut Command)) {
 fn round_trip(url: &str, settings: &str, reach: impl Fn(&mut Command)) {
     let expected = undisturbed();
     let folder = tempfile::tempdir().expect("a temporary folder");
-    // The input gets into the store by a pipeline too: names with blanks and `=` in them.
+    // A pipeline also uploads the input, including names with spaces and `=`.
     upload(expected.path(), url, folder.path(), &reach);
     let manifest = write(folder.path(), "pipeline.yaml", &manifest(url, &format!("{url}/out"), settings));
     for round in 0..2 {
@@ -124,7 +124,7 @@ fn upload(from: &Path, url: &str, folder: &Path, reach: impl Fn(&mut Command)) {
         ["day=00/orders 0.ndjson", "day=01/orders 1.ndjson", "day=02/orders 2.ndjson", "day=00/notes.txt"];
     let mut text = String::new();
     for (number, name) in names.iter().chain(&["customers.csv"]).enumerate() {
-        // As lines whatever it is: not a byte changes.
+        // Copy as plain lines, so that no byte changes.
         text.push_str(&format!(
             "---\napiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: put-{number}}}\nspec:\n  mode: job\n  source:\n    \
              file: {{path: '{}/in/{name}', format: lines}}\n  sink:\n    file: {{path: '{url}/in/{name}', format: lines}}\n",
@@ -281,7 +281,7 @@ fn a_server_that_is_ill_for_a_while_is_waited_for() {
     let server = S3::start().expect("an S3 server");
     let bucket = server.bucket("flow").expect("a bucket");
     write(&bucket, "t.csv", "a,b\n1,x\n2,y\n");
-    // Ill when the file is first looked at, when it is read, and when the rows are written.
+    // Fail when the file is first listed, when it is read, and when the rows are written.
     for well in [0, 2, 4, 6, 8] {
         let between = Unreliable::start(server.address(), well, 3).expect("a proxy");
         let folder = tempfile::tempdir().expect("a temporary folder");
@@ -314,7 +314,7 @@ fn a_server_that_stays_away_ends_with_3_and_a_later_run_goes_on() {
     for told in ["s3://flow/t.csv", "store-unavailable", "refused", "endpoint"] {
         assert!(done.stderr.contains(told), "{told} is not told: {}", done.stderr);
     }
-    // It goes away in the middle: what was read cannot be written.
+    // The server goes down midway, so what was read cannot be written.
     let between = Unreliable::start(server.address(), 4, usize::MAX).expect("a proxy");
     let done = run(&manifest, |command| {
         server.reach_at(command, &format!("http://{}", between.address));

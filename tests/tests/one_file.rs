@@ -1,4 +1,4 @@
-//! A job that makes one file and is edited before it has ended: the edit is refused, or a new file begins without what was written
+//! Editing an unfinished single-file job: the edit is refused, or a new file starts without the rows written
 //! for the old one.
 
 use std::fs;
@@ -101,7 +101,7 @@ fn the_plan_of_before_ends_the_job_with_all_rows() {
     assert!(said(&refused).contains("let the job end under the plan of before first"), "{}", said(&refused));
     let done = job.run(COLUMNS, "out/x.parquet", &[]);
     assert!(done.status.success(), "{}", said(&done));
-    // Now that it has ended there is nothing to lose, and the file says what does not fit.
+    // Once it has ended there is nothing to lose, and the mismatch with the file is reported.
     let wider = job.run("{compute: {w: id + 1}}, {select: [id, user_id, w]}", "out/x.parquet", &[]);
     assert!(said(&wider).contains("target-columns"), "{}", said(&wider));
     assert_eq!(job.left(), 0);

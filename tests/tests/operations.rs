@@ -1,4 +1,4 @@
-//! What an operator does to a cluster of real processes: settings, routers that come and go, lost disks, backups, metrics.
+//! Operating a real cluster: settings, routers that join and leave, lost disks, backups and metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -114,7 +114,7 @@ fn routers_come_and_go_and_a_lost_disk_comes_back_as_a_new_router() {
         .expect("it takes part");
     assert_eq!(members(&cluster), Some(voters(&[1, 2, 3, 4])));
 
-    // The leader goes, and another one leads.
+    // The leader leaves, and another takes over.
     let leader = cluster.leader().expect("a leader");
     assert!(leader < 3, "the fourth router has not been asked to lead");
     cluster.run(&["cluster", "remove", &(leader + 1).to_string()]).expect("it is removed");
@@ -154,7 +154,7 @@ fn routers_come_and_go_and_a_lost_disk_comes_back_as_a_new_router() {
     let now: Vec<u64> = left.iter().copied().filter(|id| *id != lost).chain([5]).collect();
     assert_eq!(members(&cluster), Some(voters(&now)));
 
-    // The last of the first three goes. The sidecar was given only those, and has been told of the others.
+    // The last original router leaves. The sidecar was given only those, and has learned of the others.
     let last = left.iter().copied().find(|id| ![lost, 4].contains(id)).expect("one of the first");
     cluster.run(&["cluster", "remove", &last.to_string()]).expect("it is removed");
     cluster.routers[last as usize - 1].kill().expect("it ends");
@@ -174,7 +174,7 @@ fn restore(at: &str, name: &str) -> Vec<String> {
     ["backup", "restore", name, "--at", at].map(str::to_owned).to_vec()
 }
 
-/// A job beside it that has soon finished.
+/// A second job that finishes quickly.
 fn still(copy: &Copy) -> PathBuf {
     let text = std::fs::read_to_string(copy.manifest()).expect("a manifest");
     let text = text.replace("name: copy}", "name: still}").replace("spec:\n", "spec:\n  mode: job\n");
@@ -184,7 +184,7 @@ fn still(copy: &Copy) -> PathBuf {
     path
 }
 
-/// Takes a backup of a cluster whose pipeline stands still, and gives its name.
+/// Backs up a cluster whose pipeline is idle, and returns the backup's name.
 fn back_up(cluster: &Cluster, at: &str) -> String {
     cluster.run(&["pause", "copy"]).expect("a pause");
     cluster.wait_phase("copy", "paused").expect("it stands still");
@@ -192,13 +192,13 @@ fn back_up(cluster: &Cluster, at: &str) -> String {
     made[0]["name"].as_str().expect("a name").to_owned()
 }
 
-/// Takes a backup of a cluster at work.
+/// Backs up a busy cluster.
 fn back_up_at_work(cluster: &Cluster, at: &str) -> String {
     let made = cluster.json(&["backup", "create", "--at", at]).expect("a backup");
     made[0]["name"].as_str().expect("a name").to_owned()
 }
 
-/// The store is brought back from a copy that is as old as the backup: what `copy` has committed since is not in it.
+/// Rolls the store back to the time of the backup, dropping what `copy` has committed since.
 fn age_the_store(cluster: &Cluster, at: &str, backup: &str) {
     let text = std::fs::read_to_string(format!("{at}/backups/{backup}.json")).expect("a backup");
     let known: Value = serde_json::from_str(&text).expect("JSON");
@@ -237,9 +237,9 @@ fn all_routers_are_lost_and_a_backup_brings_the_pipeline_back_with_what_it_did_s
         assert!(code.is_some_and(|c| c == 1 || c == 2), "{code:?} {said}");
         said
     };
-    // The cluster lives.
+    // The cluster is still running.
     assert!(refusal(&cluster, &newest).contains("cluster-not-empty"));
-    // One byte is another one.
+    // One byte is corrupted.
     let good = std::fs::read_to_string(format!("{at}/backups/{newest}.json")).expect("a backup");
     std::fs::write(format!("{at}/backups/torn.json"), good.replacen("sha256\":\"", "sha256\":\"0", 1))
         .expect("a file");
@@ -261,13 +261,13 @@ fn all_routers_are_lost_and_a_backup_brings_the_pipeline_back_with_what_it_did_s
     cluster.lose_all_routers(&[("CLUSTER_NAME", "another")]).expect("another cluster");
     assert!(refusal(&cluster, &newest).contains("backup-other-cluster"));
     cluster.lose_all_routers(&[]).expect("a new cluster");
-    // The pipeline has committed several epochs after this backup, and even its epoch of then is cleaned up.
+    // The pipeline has committed several epochs since this backup, whose own epoch has been cleaned up.
     let line = restore(&at, &old);
     let line: Vec<&str> = line.iter().map(String::as_str).collect();
     cluster.run(&[&line[..], &["--validate-only"]].concat()).expect("it can be restored");
     assert_eq!(cluster.json(&["get"]).expect("a list"), Value::Array(Vec::new()), "nothing was restored yet");
     cluster.run(&line).expect("it is restored");
-    // Said again, it changes nothing.
+    // Repeating it changes nothing.
     cluster.run(&line).expect("it is restored");
     // It ran, so it runs again.
     copy.feed();
@@ -315,7 +315,7 @@ fn a_pipeline_whose_target_is_ahead_is_left_out_of_a_restore_and_may_come_later(
     };
     assert_eq!(names(&cluster), ["still"]);
 
-    // Its target is moved away, and it goes on from the backup into a new one.
+    // Its target is moved away, and it resumes from the backup into a new one.
     std::fs::rename(copy.path("out"), copy.path("before")).expect("it is moved");
     cluster.run(&[&line[..], &["--only", "copy"]].concat()).expect("what was left out is restored");
     assert_eq!(names(&cluster), ["copy", "still"]);
@@ -390,7 +390,7 @@ fn named(text: &str) -> BTreeSet<String> {
     text.split(word).filter(|w| w.starts_with("conveyor_")).map(str::to_owned).collect()
 }
 
-/// What a sidecar answers at a path: the status and the text.
+/// A sidecar's response for a path: the status and the body.
 fn ask_sidecar(cluster: &Cluster, path: &str, token: Option<&str>) -> (u32, String) {
     let settings = cluster.sidecars[0].settings();
     let port =
@@ -446,7 +446,7 @@ fn dashboards_and_docs_name_metrics_that_there_are_and_a_sidecar_tells_of_itself
     }
     let dashboard = std::fs::read_to_string(root().join("deploy/compose/grafana/dashboards/conveyor.json"));
     serde_json::from_str::<Value>(&dashboard.expect("a file")).expect("JSON");
-    // Nobody leads it any more.
+    // The cluster has lost its leader.
     let mut cluster = cluster;
     cluster.routers[0].kill().expect("it ends");
     cluster

@@ -1,11 +1,11 @@
-//! Sinks that take what no other sink takes, and rows that none takes.
+//! `otherwise` sinks, which take the rows that no other sink takes, and rows that match no sink.
 
 use std::fs;
 use std::path::Path;
 
 use conveyor_tests::binary;
 
-/// Runs a job over ten numbers with these steps and sinks; its exit code, and what it says.
+/// Runs a job over ten numbers with these steps and sinks. Returns its exit code and output.
 fn run(folder: &Path, steps: &str, sinks: &str) -> (Option<i32>, String) {
     let numbers: String = (0..10).map(|n| format!("{n},{}\n", if n == 5 { "" } else { "x" })).collect();
     fs::write(folder.join("numbers.csv"), format!("n,t\n{numbers}")).expect("the input");

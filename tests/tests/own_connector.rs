@@ -1,4 +1,4 @@
-//! A program with a connector of its own is a whole Conveyor, and tries of connections tell what is missing.
+//! A program with a custom connector is a complete Conveyor, and connection tests report what is missing.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -35,7 +35,7 @@ fn a_program_with_its_own_connector_runs_pipelines() {
     assert_eq!(people.len(), 3, "{contacts}");
     assert!(people[0].contains("Ada Lovelace") && people[0].contains("ada@engine.example"), "{contacts}");
     assert!(people[2].contains("NASA Langley Research Center, Flight Dynamics Branch"), "{contacts}");
-    // The card without a name is kept, is replayed by the connector, and fails once more.
+    // The card without a name becomes a dead letter, is replayed by the connector, and fails again.
     let letters = run(&own, &["dlq", "replay", "-f", &manifest, "--data-dir", &data]);
     assert!(text(&letters.stderr).contains("1 dead letters re-enter at cards"), "{}", text(&letters.stderr));
     let letters = text(&run(&own, &["dlq", "show", "--data-dir", &data, "-o", "json"]).stdout);

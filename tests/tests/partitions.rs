@@ -1,4 +1,4 @@
-//! A cluster of real processes whose network is cut: one leader a term, a new one soon, and the same rows.
+//! A real cluster under network partitions: one leader per term, prompt elections, and the same rows.
 
 use conveyor_tests::partitions::{Case, Partitions};
 

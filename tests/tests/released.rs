@@ -1,12 +1,12 @@
-//! What the first release has left halfway is opened and ended, and what it took and told is taken and told. `tests/released` has both, with
-//! the scripts that made them.
+//! Compatibility with the first release: its unfinished state can be opened and completed, and its accepted
+//! input and its output are unchanged. `tests/released` has both, with the scripts that made them.
 
 use std::process::Command;
 
 use conveyor_tests::failure::succeed;
 use conveyor_tests::{binary, workspace::root};
 
-/// Runs a script over the tested program; what it says.
+/// Runs a script against the binary under test, and returns its output.
 fn script(name: &str, argument: &str) -> String {
     let mut script = Command::new("python3");
     script.arg(root().join("tests/released").join(name)).arg(binary::conveyorctl().expect("it builds"));

@@ -1,4 +1,4 @@
-//! `docs/repair.md` as a reader follows it: every command, in order, and what comes of it.
+//! Follows `docs/repair.md` as a reader would: runs every command in order, and checks the results.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ fn commands(page: &str) -> Vec<String> {
     blocks.map(str::to_owned).collect()
 }
 
-/// A shell in a folder, which finds the program under its name.
+/// Runs a shell script in a folder, with the binary on its path.
 fn shell(folder: &Path, script: &str) -> String {
     let bin = folder.join("bin");
     if !bin.exists() {
@@ -65,7 +65,7 @@ fn the_page_about_repair_works_as_it_stands() {
     shell(here, letters);
     assert_eq!(rows(here), ["1,9.5,DE", "2,10.5,FR", "4,3.25,DE"]);
     assert_eq!(open(), 1);
-    // The same letters are no longer open.
+    // The same dead letters no longer await replay.
     let again = shell(here, "conveyorctl dlq replay -f orders.yaml --from letters.ndjson");
     assert!(
         again.contains("no dead letter to replay") && again.contains("1 of the corrected letters"),

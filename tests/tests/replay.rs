@@ -1,10 +1,10 @@
-//! Dead letters under a repaired manifest: they end in the same sinks, each once, also when a replay is killed.
+//! Replay under a fixed manifest: each dead letter reaches the same sinks once, even if a replay is killed.
 
 use std::path::Path;
 
 use conveyor_tests::{binary, examples, failure::succeed};
 
-/// Runs `conveyorctl dlq <verb>` on the data directory beside the manifest; standard output and standard error.
+/// Runs a `dlq` subcommand on the data directory next to the manifest. Returns stdout and stderr.
 fn dlq(manifest: &Path, args: &[&str], crash_at: Option<&str>) -> (bool, String, String) {
     let data = manifest.parent().expect("a folder").join("data");
     let mut command = binary::command().expect("conveyorctl builds");
@@ -108,7 +108,7 @@ fn after_a_reset_the_letters_of_the_new_life_are_replayed_and_no_others() {
     reset("fourth");
     assert_eq!(replayed("fourth"), 3, "one letter of two lives re-enters once");
 
-    // A replay breaks off, and the pipeline begins anew: what it was at belongs to the life before.
+    // A replay is interrupted and the pipeline is reset: its dead letters belong to the earlier life.
     reset("fifth");
     write(0, "fifth");
     let (ok, _, said) = dlq(&manifest, &["replay", "-f", file], Some("file-ledger-before-write:1"));

@@ -1,5 +1,5 @@
-//! The REST API of a real router with TLS and tokens, against its own OpenAPI document: a property-based client finds nothing
-//! that the document does not say, and every change is guarded.
+//! Tests a real router's REST API, with TLS and tokens, against its OpenAPI document: a property-based client
+//! finds no undocumented behaviour, and every change is guarded.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 /// The property-based client that is installed from the Python registry.
 const SCHEMATHESIS: &str = "schemathesis==4.32.5";
 
-/// Requests that are made up for each operation; with those that follow from the document there are a few thousand.
+/// Generated requests per operation; with those derived from the document there are a few thousand.
 const EXAMPLES: &str = "25";
 
 fn one_router() -> (Cluster, TempDir) {
@@ -68,7 +68,7 @@ fn a_property_based_client_finds_what_the_document_says() {
     run.args(["--max-examples", EXAMPLES, "--seed", "1", "--generation-database", "none"]);
     run.args(["--suppress-health-check", "all", "--tls-verify"]).arg(cluster.cert("ca.crt"));
     run.args(["--header", &format!("Authorization: Bearer {}", token.trim())]);
-    // The machine's own authorities and proxies do not come into it.
+    // Ignore the machine's own CAs and proxies.
     for name in
         ["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"]
     {

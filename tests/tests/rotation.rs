@@ -39,7 +39,7 @@ fn ids(folder: &Path) -> Vec<usize> {
     ids
 }
 
-/// Waits for this many rows, and a moment more for those that should not come.
+/// Waits for this many rows, and a little longer to catch unexpected ones.
 fn rows(folder: &Path, wanted: usize) {
     let deadline = now() + PATIENCE;
     while ids(folder).len() < wanted {
@@ -114,7 +114,7 @@ fn each_line_of_a_rotated_log_comes_once() {
         running = start(folder);
         rows(folder, log.written);
     }
-    // A drain commits what else has come.
+    // A drain commits any other rows that have arrived.
     stop(running, "-INT");
     assert_eq!(ids(folder), (0..log.written).collect::<Vec<_>>());
 }

@@ -1,4 +1,4 @@
-//! The servers that tests start: they answer, and keep what they stored when they are stopped, killed and started again.
+//! The test servers: they respond, and keep their data when stopped, killed and restarted.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

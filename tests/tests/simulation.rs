@@ -1,4 +1,4 @@
-//! Clusters in simulation: seeds that must hold, seeds that repeat, planted bugs that must be found.
+//! Simulated clusters: seeds must pass and be reproducible, and planted bugs must be found.
 
 use std::process::{Command, Output};
 

@@ -1,5 +1,5 @@
-//! Folders that cannot be used, a data directory of a newer version, a damaged log, a cluster that is not there: what, where, why
-//! and what next.
+//! Startup errors (unusable folders, a newer data directory, a corrupt log, a missing cluster) report what
+//! failed, where, why, and what to do next.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -62,13 +62,13 @@ impl Case {
     }
 }
 
-/// The exit code, and everything that must be said.
+/// Asserts the exit code, and that all these texts are printed.
 fn says(done: &Outcome, code: i32, all: &[&str]) {
     assert_eq!(done.code, Some(code), "{}", done.stderr);
     for told in all {
         assert!(done.stderr.contains(told), "`{told}` is not told: {}", done.stderr);
     }
-    // What to do next stands behind a semicolon, or in the lines of a diagnostic.
+    // The suggested fix follows a semicolon, or is in the lines of a diagnostic.
     assert!(done.stderr.contains("]; ") || done.stderr.contains("= help: "), "no next step: {}", done.stderr);
 }
 
@@ -112,7 +112,7 @@ fn folders_that_cannot_be_written() {
     says(&case.ctl("run", &dlq, &case.path("data-2")), 2, &["store-unwritable", "a-file/dlq"]);
     let data = case.ctl("run", &case.good(), &file.join("data"));
     says(&data, 2, &["unwritable-data-dir", "a-file/data", "--data-dir"]);
-    // /proc takes no folders, from nobody: what a read-only mount is like, for tests that run as root.
+    // Not even root can create folders in /proc, so it stands in for a read-only mount.
     let read_only = case.ctl("run", &case.good(), Path::new("/proc/conveyor-data"));
     says(&read_only, 2, &["unwritable-data-dir", "/proc/conveyor-data", "--data-dir"]);
     let sink = case.manifest(&case.path("in.csv"), Path::new("/proc/conveyor-out"), &case.path("dlq"));

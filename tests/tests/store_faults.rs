@@ -1,4 +1,4 @@
-//! The layer of object stores against real servers, with something in between that fails in the middle.
+//! The object store layer against real servers, through a fault-injecting proxy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -42,7 +42,7 @@ fn on_s3(endpoint: &str) -> Folder {
     folder("s3://flow/Größe~1", endpoint, "S3_KEY", "S3_SECRET")
 }
 
-/// Lets a fault happen to the first requests whose head begins so.
+/// Injects a fault into the first requests whose head starts with `method`.
 fn first(times: usize, method: &'static str, fault: Fault) -> impl Fn(&str) -> Option<Fault> {
     let seen = Arc::new(AtomicUsize::new(0));
     move |head| {
@@ -70,7 +70,7 @@ async fn a_fault_in_any_request_costs_nothing_but_time() {
             let folder = on_s3(&format!("http://{}", between.address));
             let name = |name: &str| format!("{method}-{number}/{name}");
             let failed = |e: Error| panic!("{case}: {e}");
-            // After a lost answer the object is found.
+            // After a lost response, the object is found.
             folder.put_new(&name("50%"), b"first".to_vec()).await.unwrap_or_else(failed);
             assert!(!folder.put_new(&name("50%"), b"second".to_vec()).await.unwrap_or_else(failed), "{case}");
             assert_eq!(folder.read(&name("50%")).await.unwrap_or_else(|e| panic!("{case}: {e}")), "first");
@@ -110,7 +110,7 @@ async fn a_conflict_is_told_apart_from_a_name_that_is_taken() {
     assert!(folder.put_new("x", b"1".to_vec()).await.expect("created"), "no one had written it");
     assert!(!folder.put_new("x", b"1".to_vec()).await.expect("answered"));
 
-    // Azure says 409 of a name that is taken.
+    // Azure returns 409 for a name that is taken.
     let server = Azure::start().expect("an Azure server");
     server.container("flow").expect("a container");
     let url = format!("abfss://flow@{}.dfs.core.windows.net/a b", azure::ACCOUNT);

@@ -1,4 +1,4 @@
-//! Files that do not belong into a folder: a watched one goes on without them and says which, a job names them.
+//! Stray files in a folder: a watching source skips and reports them, and a job names them in its error.
 
 use std::fs;
 use std::process::Command;

@@ -218,11 +218,11 @@ fn a_run_that_is_stopped_at_once_says_so() {
     };
     let told = until("metrics at http://");
     let address = told.trim().rsplit_once("http://").expect("an address").1.trim_end_matches("/metrics");
-    // More than the sink takes at once: a drain has no end.
+    // More than the sink accepts at once, so that a drain does not finish.
     while read_so_far(address) < 300.0 {}
     interrupt();
     until("draining");
-    // One that comes within a moment belongs to the first.
+    // A signal right after the first counts as the same one.
     let ended = loop {
         interrupt();
         let soon = now() + Duration::from_millis(100);
@@ -236,7 +236,7 @@ fn a_run_that_is_stopped_at_once_says_so() {
     assert!(rest.contains("slow stopped in") && rest.contains("last committed epoch"), "{rest}");
 }
 
-/// Rows that the sources of a run have read, as its metrics say.
+/// Rows that a run's sources have read, according to its metrics.
 fn read_so_far(address: &str) -> f64 {
     let mut stream = TcpStream::connect(address).expect("metrics are served");
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: here\r\n\r\n").expect("they can be asked for");
@@ -246,7 +246,7 @@ fn read_so_far(address: &str) -> f64 {
     rows.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
-/// Rows without end.
+/// An endless pipeline.
 fn endless(case: &Case) -> PathBuf {
     let spec =
         "spec:\n  source: {name: in, generator: {rowsPerSecond: 1000}}\n  sink: {name: out, blackhole: {}}\n";
@@ -295,7 +295,7 @@ fn a_context_that_a_flag_names_is_meant_although_a_variable_names_it_too() {
         command.env("CONVEYOR_CONTEXTS", &contexts).env_remove("CONVEYOR_ENDPOINT");
         command
     };
-    // All at once: none undoes what another one does.
+    // Run concurrently: none may undo another's change.
     let names: Vec<String> = (1..=8).map(|n| format!("c{n}")).collect();
     let set = |name: &String| {
         let endpoint = format!("http://127.0.0.1:{}", &name[1..]);
@@ -313,7 +313,7 @@ fn a_context_that_a_flag_names_is_meant_although_a_variable_names_it_too() {
     assert!(got.contains("127.0.0.1:3") && !got.contains("127.0.0.1:9"), "{got}");
 }
 
-/// Interrupts as soon as the process has its data directory: by then it listens to signals.
+/// Interrupts as soon as the data directory exists, by which time the process handles signals.
 fn interrupt_when_ready(data: &Path, interrupt: &impl Fn()) {
     let deadline = now() + PATIENCE;
     while !data.join("log").exists() {

@@ -1,4 +1,4 @@
-//! The connectors of other systems against real servers, in `run` and in a cluster.
+//! Connectors for external systems against real servers, in `run` and in a cluster.
 //!
 //! `SYSTEMS_ROWS`, `SYSTEMS_KILLS`, `SYSTEMS_RESTARTS` and `SYSTEMS_SEED` make the kill tests larger.
 

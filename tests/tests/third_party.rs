@@ -1,5 +1,5 @@
-//! A connector that is not ours, in the conformance suite, as its author would write it: docs/connectors.md shows this file.
-//! And what the suite says when a connector breaks the contract, for a suite that lets everything pass is worth nothing.
+//! A third-party connector in the conformance suite, written as its author would: docs/connectors.md shows
+//! this file. Also checks that the suite fails connectors that break the contract.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,7 +25,7 @@ use serde_json::json;
 /// Numbers up to a limit, in two splits: the even and the odd ones.
 #[derive(Default)]
 struct Numbers {
-    /// A mistake to make: restored positions are not looked at.
+    /// A planted bug: ignore restored positions.
     forgets: bool,
 }
 
@@ -33,7 +33,7 @@ struct Counting {
     context: SourceContext,
     schema: SchemaRef,
     limit: i64,
-    /// Of each split of this subtask the next number.
+    /// The next number of each of this subtask's splits.
     next: BTreeMap<&'static str, i64>,
     draining: bool,
 }
@@ -126,7 +126,7 @@ struct Table {
 #[derive(Clone, Default)]
 struct Memory {
     table: Arc<Mutex<Table>>,
-    /// A mistake to make: the ledger is not looked at.
+    /// A planted bug: ignore the ledger.
     repeats: bool,
 }
 
@@ -217,8 +217,8 @@ impl Committer for MemoryCommitter {
     }
 }
 
-/// A sink into a table that shows at once what is written to it: rows and ledger change in one transaction, and wait in the engine's
-/// staging until then.
+/// A sink for a table that shows writes immediately: rows wait in the engine's staging, and are written with
+/// the ledger in one transaction.
 #[derive(Clone, Default)]
 struct Database(Arc<Mutex<Table>>);
 
@@ -297,7 +297,7 @@ impl Committer for Transactions {
             return Err(Error::new(Kind::Fenced, "fenced", "a newer incarnation has taken over"));
         }
         let mut rows = Vec::new();
-        // Of an epoch that is applied nothing may be left.
+        // The staged rows of an applied epoch may already be gone.
         if self.ledger().await? < Some(epoch) {
             for one in staged {
                 rows.extend(self.staging.get(one).await?);
@@ -352,7 +352,7 @@ async fn a_sink_without_a_place_for_uncommitted_rows_conforms() {
     check_sink(&case_of(Arc::new(database.clone()), database.0)).await;
 }
 
-/// What the suite says of a connector that breaks the contract.
+/// The suite's failure message for a connector that breaks the contract.
 fn complaint(suite: impl Future<Output = ()>) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let panic =

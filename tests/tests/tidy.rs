@@ -27,7 +27,7 @@ fn is_test_code(path: &Path) -> bool {
         .any(|part| part == "tests" || part == "benches" || part == "tests.rs" || part == "testing")
 }
 
-/// What is longer than it should be: `file <path>` or `function <path> <name>`, and its length.
+/// The items over their limit, `file <path>` or `function <path> <name>`, with their lengths.
 fn too_long() -> BTreeMap<String, usize> {
     let mut found = BTreeMap::new();
     for (path, text) in rust_files() {
@@ -147,7 +147,7 @@ fn no_file_names_a_place_on_one_machine() {
         for (number, line) in read(&path).lines().enumerate() {
             let starts = |place: &String| {
                 line.match_indices(place.as_str()).any(|(at, _)| {
-                    // `https://example/work/x` and `{root}/work/` are other things than a path from the root.
+                    // `https://example/work/x` and `{root}/work/` are not absolute paths.
                     !line[..at].ends_with(|c: char| {
                         c.is_alphanumeric() || ['.', '}', '_', '-', '*', '>', '/'].contains(&c)
                     })
@@ -199,7 +199,7 @@ fn links(text: &str) -> Vec<String> {
     found
 }
 
-/// Words that are not used, and what is written instead: `tests/words.txt`.
+/// Banned words and their replacements, from `tests/words.txt`.
 fn unused_words() -> Vec<(String, String)> {
     let list = read(&root().join("tests/words.txt"));
     let lines = list.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
@@ -207,7 +207,7 @@ fn unused_words() -> Vec<(String, String)> {
     pairs.map(|(word, instead)| (word.to_owned(), instead.to_owned())).collect()
 }
 
-/// The unused words of a text, with their lines.
+/// The banned words in a text, with their lines.
 fn quaint(text: &str, words: &[(String, String)]) -> Vec<(usize, String)> {
     let apart = |c: Option<char>| c.is_none_or(|c| !c.is_alphanumeric() && c != '_' && c != '-');
     let mut found = Vec::new();
@@ -240,10 +240,10 @@ fn docs_help_and_messages_use_plain_words() {
         }
     }
     for (path, text) in rust_files().into_iter().filter(|(path, _)| !is_test_code(path)) {
-        // Unit tests stand at the end of a file.
+        // Unit tests are at the end of a file.
         let text = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
         look(&path, &strings_only(text));
-        // What is said of an option is its help.
+        // An option's doc comment is its help text.
         if short(&path).starts_with("cli/src/args") {
             let help = |line: &str| {
                 if line.trim_start().starts_with("///") { line.to_owned() } else { String::new() }

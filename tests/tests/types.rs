@@ -1,5 +1,5 @@
-//! Every type of Arrow, Parquet and Avro from each format into each: a cell is what it was, as other programs read it, or its column is
-//! refused by name before anything runs.
+//! Every Arrow, Parquet and Avro type from each format into each: other programs read the same value, or the
+//! column is rejected by name before anything runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,15 +9,15 @@ use conveyor_tests::failure::succeed;
 use conveyor_tests::{binary, python, workspace};
 use tempfile::TempDir;
 
-/// What makes the inputs and judges the outputs.
+/// The tools that generate the inputs and check the outputs.
 const TOOLS: &str = "pyarrow==26.0.1 duckdb==2.0.0 fastavro==1.14.0 numpy==2.4.6";
 
 const FORMATS: [&str; 5] = ["parquet", "arrow", "avro", "ndjson", "csv"];
 
-/// Columns of which Avro has room for most values only; rows with others become dead letters.
+/// Columns for which Avro can hold only most values; rows with others become dead letters.
 const PARTLY_IN_AVRO: [&str; 2] = ["uint64", "time_ns"];
 
-/// What is refused: where from and to, and the columns.
+/// The rejected conversions: from, to, and the columns.
 const REFUSED: [&str; 15] = [
     "file.arrow avro: dense_union map_of_integers union",
     "file.arrow csv: dense_union duration_ms duration_ns duration_s duration_us interval map_of_integers union",
@@ -132,7 +132,7 @@ fn every_type_goes_into_every_format_or_is_refused_by_name() {
     assert_eq!(table, REFUSED);
 }
 
-/// Watches a folder until nothing new comes, and returns what it says.
+/// Watches a folder until it is idle, and returns the run's messages.
 fn watch(folder: &Path, schema: &str) -> String {
     let text = format!(
         "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: watched}}\nspec:\n  parallelism: 1\n  dlq: {{maxRatio: 1.0}}\n  \

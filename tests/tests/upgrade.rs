@@ -1,6 +1,6 @@
-//! Routers that know only the first version of the log are replaced by those of today, one by one, while pipelines run.
+//! Routers that support only log version 1 are replaced by current ones, one by one, while pipelines run.
 //!
-//! `cargo run -p conveyor-tests --bin upgrade` does the same with the program of an earlier release.
+//! `cargo run -p conveyor-tests --bin upgrade` does the same with the binary of an earlier release.
 
 use conveyor_tests::upgrade::{Old, Step, upgrade};
 

@@ -197,7 +197,7 @@ impl Client {
     /// A backup of the control state, in the newest format that the router has. It is opaque: a checksum covers the document.
     pub async fn backup(&self) -> Result<Value> {
         match self.get("/v1/cluster/backup?format=2").await {
-            // A router of the first release knows one form.
+            // A first-release router supports only one format.
             Err(error) if error.code() == "query-invalid" => self.get("/v1/cluster/backup").await,
             document => document,
         }

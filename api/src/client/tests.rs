@@ -1,11 +1,11 @@
-//! Routers that are silent, that answer, and that speak TLS.
+//! Client tests against routers that are silent, respond, or use TLS.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
 
-/// A client of a router that takes connections and says nothing, and of one that answers.
+/// A client for one router that accepts connections but never responds, and one that responds.
 async fn of_a_silent_router_and_another() -> (Client, [TcpListener; 2]) {
     let bind = || async { TcpListener::bind("127.0.0.1:0").await.expect("a port") };
     let listeners = [bind().await, bind().await];
@@ -57,7 +57,7 @@ async fn a_plain_request_to_a_port_with_tls_is_told_so() {
             let (mut stream, _) = listener.accept().await.expect("asked");
             let mut request = [0; 1024];
             assert!(stream.read(&mut request).await.expect("a request") > 0);
-            // "Unexpected message", as OpenSSL and rustls say it.
+            // The "unexpected message" alert, as OpenSSL and rustls send it.
             stream.write_all(&[0x15, 0x03, 0x03, 0, 2, 2, 10]).await.expect("answered");
         }
     });
@@ -73,7 +73,7 @@ async fn without_a_majority_it_is_said_who_answers_and_who_does_not() {
     let [gone, here] = [&away, &other].map(|l| l.local_addr().expect("bound").to_string());
     drop(away);
     let answering = tokio::spawn(async move {
-        // What was asked for, and then how it stands.
+        // The request itself, then the status check.
         for _ in 0..2 {
             let (mut stream, _) = other.accept().await.expect("asked");
             let mut request = [0; 1024];

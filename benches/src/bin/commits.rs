@@ -1,8 +1,8 @@
-//! Commits per second of a replicated log of three nodes against the fsyncs per second of the disk it lies on.
+//! Compares the commits per second of a three-node replicated log with the fsyncs per second of its disk.
 //!
-//! `commits <directory> [pairs] [seconds]`: in turn the bare disk (256 bytes appended, fsync, again) and the cluster, whose nodes
-//! share the disk and the machine; medians with minimum and maximum, and the ratio. One epoch is `BeginEpoch` and
-//! `CommitEpoch`; only the second is counted.
+//! `commits <directory> [pairs] [seconds]` alternates between the bare disk (append 256 bytes, fsync) and the
+//! cluster, whose nodes share the disk and machine. It prints medians with minimum and maximum, and the
+//! ratio. An epoch is `BeginEpoch` and `CommitEpoch`; only the second is counted.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -59,7 +59,7 @@ fn tempfile_in(parent: &Path) -> Result<std::path::PathBuf> {
     Ok(dir)
 }
 
-/// What the disk can do: small appends, each made durable.
+/// The disk's baseline: small appends, each fsynced.
 #[allow(clippy::disallowed_methods, reason = "a measurement reads the machine's clock")]
 fn fsyncs(dir: &Path, span: Duration) -> Result<f64> {
     let mut file = OpenOptions::new().create(true).append(true).open(dir.join("fsync"))?;
@@ -120,7 +120,7 @@ async fn start(log: &ReplicatedLog, n: u64) -> Result<()> {
     Ok(())
 }
 
-/// Every pipeline commits one epoch after the other, all at once; how many a second.
+/// Commits per second, with all pipelines committing epochs concurrently.
 #[allow(clippy::disallowed_methods, reason = "a measurement reads the machine's clock")]
 async fn commits(log: &Arc<ReplicatedLog>, span: Duration) -> Result<f64> {
     let started = Instant::now();

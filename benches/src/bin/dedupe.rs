@@ -1,7 +1,7 @@
-//! What a `dedupe` step costs, and how long it holds up rows at most, by how many keys it remembers.
+//! Measures a `dedupe` step's cost and worst-case latency by the number of keys that it holds.
 //!
-//! `dedupe [keys …]` (by default 10,000, 100,000, 1,000,000 and 5,000,000): batches of 100 rows with a new key each and a watermark
-//! behind each batch, for five windows; once a window a snapshot is taken, and written down by another thread, as the engine does it.
+//! `dedupe [keys …]` (default 10,000, 100,000, 1M and 5M): five windows of 100-row batches of new keys, each
+//! followed by a watermark. Once per window another thread writes a snapshot, as in the engine.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;

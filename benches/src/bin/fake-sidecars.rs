@@ -1,7 +1,7 @@
-//! Sidecars that speak the protocol and run nothing, to measure routers with: `fake-sidecars COUNT SOURCE SINK ROUTER…`.
+//! Fake sidecars for benchmarking routers, which run nothing: `fake-sidecars COUNT SOURCE SINK ROUTER…`.
 //!
-//! They say that they have the connectors `SOURCE` and `SINK`, attach to the routers at these addresses (gRPC without TLS), and
-//! acknowledge every epoch at once. Ends when its standard input does.
+//! They advertise the connectors `SOURCE` and `SINK`, attach to the routers at these addresses (gRPC without
+//! TLS), and acknowledge every epoch at once. The program ends when its standard input does.
 
 use anyhow::{Context, Result, ensure};
 use conveyor_router::testing::Fake;
@@ -18,7 +18,7 @@ async fn main() -> Result<()> {
     let fakes: Vec<Fake> = (1..=count)
         .map(|n| Fake::start_with(&format!("fake-{n}"), "1", routers.clone(), (&source, &sink)))
         .collect();
-    // Nothing is sent: the end of the input is the end.
+    // Standard input carries no data; closing it ends the program.
     tokio::io::stdin().read_to_end(&mut Vec::new()).await.context("cannot read the standard input")?;
     drop(fakes);
     Ok(())

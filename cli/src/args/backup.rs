@@ -7,7 +7,7 @@ use super::{ClusterArgs, Format};
 /// `backup …`.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Takes the control state of a running cluster, and keeps it.
+    /// Backs up the control state of a running cluster.
     Create {
         /// Where backups are kept.
         #[command(flatten)]
@@ -15,23 +15,24 @@ pub enum BackupCommand {
         /// Which cluster.
         #[command(flatten)]
         cluster: ClusterArgs,
-        /// Its name; the cluster's name and the time by default.
+        /// Name of the backup. Defaults to the cluster's name and the time.
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
-        /// Form of the answer.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t = Format::Text)]
         output: Format,
     },
-    /// Lists backups, and whether each is whole. Needs no cluster.
+    /// Lists backups, and whether each is complete. Needs no cluster.
     List {
         /// Where backups are kept.
         #[command(flatten)]
         place: BackupPlace,
-        /// Form of the list.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t = Format::Text)]
         output: Format,
     },
-    /// Brings a backup into a new cluster without pipelines, on the same object store. Refused where a target is ahead of it.
+    /// Restores a backup into a new, empty cluster on the same object store. Fails if a sink's destination is
+    /// ahead of the backup.
     Restore {
         /// Its name, as `list` shows it.
         #[arg(value_name = "NAME")]
@@ -42,16 +43,16 @@ pub enum BackupCommand {
         /// Which cluster.
         #[command(flatten)]
         cluster: ClusterArgs,
-        /// Restores all pipelines but this one, `name` or `namespace/name`. May be repeated.
+        /// Restores all pipelines except this one, `name` or `namespace/name`. May be repeated.
         #[arg(long, value_name = "PIPELINE")]
         except: Vec<String>,
-        /// Restores only this pipeline. May be repeated; also for one that was left out before.
+        /// Restores only this pipeline, even one that was excluded earlier. May be repeated.
         #[arg(long, value_name = "PIPELINE")]
         only: Vec<String>,
-        /// Checks everything, and changes nothing.
+        /// Runs all checks without changing anything.
         #[arg(long)]
         validate_only: bool,
-        /// Form of the answer.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t = Format::Text)]
         output: Format,
     },

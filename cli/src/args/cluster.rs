@@ -1,4 +1,4 @@
-//! Verbs on a cluster, and which cluster is meant.
+//! Cluster commands, and the options that select a cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,20 +7,20 @@ use clap::{Args as ClapArgs, Subcommand};
 
 use super::{Files, Flags, Format, NAMESPACE, parse_duration};
 
-/// Which cluster is meant.
+/// Selects a cluster.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub struct ClusterArgs {
-    /// What was given as a flag.
+    /// The options that were given as flags.
     #[command(flatten)]
     pub flags: Flags,
-    /// A context of the cluster, as `context set` made it; the current one by default.
+    /// A context created with `context set`. Defaults to the current one.
     #[arg(long, env = "CONVEYOR_CONTEXT", value_name = "NAME")]
     pub context: Option<String>,
-    /// `https://host:port` of routers, some or all, separated by commas; instead of a context. For `tap` also the
-    /// `grpc://host:port` of a `run`.
+    /// Routers to use instead of a context: one or more `https://host:port`, separated by commas. `tap` also
+    /// accepts the `grpc://host:port` of a `run`.
     #[arg(long, env = "CONVEYOR_ENDPOINT", value_name = "URL", value_delimiter = ',')]
     pub endpoint: Vec<String>,
-    /// Certificate of the cluster's authority, PEM.
+    /// The cluster's CA certificate, PEM.
     #[arg(long, env = "CONVEYOR_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// File with a bearer token.
@@ -34,19 +34,19 @@ pub struct PipelineArg {
     /// The pipeline, `name` or `namespace/name`.
     #[arg(value_name = "PIPELINE")]
     pub name: String,
-    /// Its namespace, where the name says none.
+    /// Its namespace, unless the name includes one.
     #[arg(short, long, default_value = NAMESPACE, value_name = "NAME")]
     pub namespace: String,
 }
 
 impl PipelineArg {
-    /// Which one is meant.
+    /// The pipeline's id.
     pub fn id(&self) -> conveyor_model::PipelineId {
         pipeline_id(&self.name, &self.namespace)
     }
 }
 
-/// `name` of a namespace, or `namespace/name`.
+/// Resolves `name` within a namespace, or `namespace/name`.
 pub fn pipeline_id(name: &str, namespace: &str) -> conveyor_model::PipelineId {
     match name.split_once('/') {
         Some((namespace, name)) => conveyor_model::PipelineId::new(namespace, name),
@@ -57,7 +57,8 @@ pub fn pipeline_id(name: &str, namespace: &str) -> conveyor_model::PipelineId {
 /// `apply`.
 #[derive(Debug, ClapArgs)]
 pub struct ApplyArgs {
-    /// Manifests as with `-f`, or a plan of `plan --out`: exactly that is applied, or it is refused if the cluster has changed since.
+    /// Manifests as with `-f`, or a plan from `plan --out`. A plan is applied exactly, or refused if the
+    /// cluster has changed since.
     #[arg(value_name = "MANIFEST|PLAN", required_unless_present = "files")]
     pub named: Vec<PathBuf>,
     /// Manifests.
@@ -66,42 +67,43 @@ pub struct ApplyArgs {
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Says what would change, and changes nothing.
+    /// Shows what would change, without changing anything.
     #[arg(long)]
     pub validate_only: bool,
-    /// Refused unless the pipeline has this version.
+    /// Fails unless the pipeline has this version.
     #[arg(long, value_name = "N")]
     pub if_version: Option<u64>,
-    /// Goes on with a changed manifest although the named state is lost.
+    /// Continues with a changed manifest even though the reported state is lost.
     #[arg(long)]
     pub accept_state_loss: bool,
-    /// Forgets positions and state and starts from the beginning. What sinks have published stays.
+    /// Discards positions and state and starts from the beginning. Published output is kept.
     #[arg(long)]
     pub reset: bool,
-    /// Ends only once a job has finished, and any other pipeline runs and has committed or read all that there is; at most so long.
+    /// Waits up to this long until a job has finished, or any other pipeline is running and has committed or
+    /// caught up.
     #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "validate_only")]
     pub wait: Option<Duration>,
-    /// Form of the answer.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
 
-/// Manifests, where they need not be given.
+/// Manifests, for commands where they are optional.
 #[derive(Debug, Clone, ClapArgs)]
 pub struct OptionalFiles {
     /// A manifest file, a folder of them, or `-` for standard input. May be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE|DIR|-")]
     pub files: Vec<PathBuf>,
-    /// Only the pipeline of this name.
+    /// Only the pipeline with this name.
     #[arg(long, value_name = "NAME")]
     pub pipeline: Option<String>,
-    /// Only pipelines of this namespace; with `--pipeline`, `default` by default.
+    /// Only pipelines in this namespace. With `--pipeline` it defaults to `default`.
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
 }
 
 impl OptionalFiles {
-    /// The same in the form of other verbs, with what was `named` without `-f`.
+    /// Converts to the form that other commands use, adding the paths `named` without `-f`.
     pub fn files(&self, named: Vec<PathBuf>) -> Files {
         Files {
             files: self.files.clone(),
@@ -113,7 +115,7 @@ impl OptionalFiles {
     }
 }
 
-/// Whether a word that may name a pipeline can only be a manifest: names have no dots, and one slash at most.
+/// Whether an argument must be a manifest path: pipeline names have no dots, and at most one slash.
 pub fn is_manifest(word: &str) -> bool {
     let file = [".yaml", ".yml"].iter().any(|ending| word.ends_with(ending));
     file || word == "-"
@@ -122,7 +124,7 @@ pub fn is_manifest(word: &str) -> bool {
         || word.matches('/').count() > 1
 }
 
-/// A verb that changes one pipeline.
+/// Arguments of a command that changes one pipeline.
 #[derive(Debug, ClapArgs)]
 pub struct ActArgs {
     /// Which.
@@ -131,24 +133,24 @@ pub struct ActArgs {
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Says whether it could be done, and changes nothing.
+    /// Checks whether it would succeed, without changing anything.
     #[arg(long)]
     pub validate_only: bool,
-    /// Refused unless the pipeline has this version.
+    /// Fails unless the pipeline has this version.
     #[arg(long, value_name = "N")]
     pub if_version: Option<u64>,
-    /// Form of the answer.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
 
-/// A verb that changes whether a pipeline runs.
+/// Arguments of a command that starts or stops a pipeline.
 #[derive(Debug, ClapArgs)]
 pub struct PhaseArgs {
     /// Which, and how.
     #[command(flatten)]
     pub act: ActArgs,
-    /// Ends only once the pipeline is paused, or runs again and has committed or read all that there is; at most so long.
+    /// Waits up to this long until the pipeline is paused, or runs again and has committed or caught up.
     #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "validate_only")]
     pub wait: Option<Duration>,
 }
@@ -159,22 +161,22 @@ pub struct DeleteArgs {
     /// The pipeline, `name` or `namespace/name`, or a manifest as with `-f`.
     #[arg(value_name = "PIPELINE|MANIFEST", conflicts_with = "files", required_unless_present = "files")]
     pub name: Option<String>,
-    /// The pipelines of manifests instead. May be repeated.
+    /// Deletes the pipelines in these manifests instead. May be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE|DIR|-")]
     pub files: Vec<PathBuf>,
-    /// Its namespace, `default` by default; with `-f` only pipelines of this namespace.
+    /// Its namespace, `default` by default. With `-f`, only pipelines in this namespace.
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Says whether it could be done, and changes nothing.
+    /// Checks whether it would succeed, without changing anything.
     #[arg(long)]
     pub validate_only: bool,
-    /// Refused unless the pipeline has this version.
+    /// Fails unless the pipeline has this version.
     #[arg(long, value_name = "N", conflicts_with = "files")]
     pub if_version: Option<u64>,
-    /// Does not drain it first: what is committed and not yet in the targets is lost.
+    /// Skips draining. Rows that are committed but not yet published are lost.
     #[arg(long)]
     pub force: bool,
 }
@@ -185,18 +187,18 @@ pub struct RollbackArgs {
     /// Which pipeline.
     #[command(flatten)]
     pub act: ActArgs,
-    /// The version whose plan becomes the newest; `history` shows them.
+    /// The version to roll back to, as listed by `history`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub to: u64,
-    /// Goes on although the named state is lost.
+    /// Continues even though the reported state is lost.
     #[arg(long)]
     pub accept_state_loss: bool,
-    /// Forgets positions and state and starts from the beginning. What sinks have published stays.
+    /// Discards positions and state and starts from the beginning. Published output is kept.
     #[arg(long)]
     pub reset: bool,
 }
 
-/// A verb that looks at one pipeline.
+/// Arguments of a command that inspects one pipeline.
 #[derive(Debug, ClapArgs)]
 pub struct OnePipelineArgs {
     /// Which.
@@ -205,7 +207,7 @@ pub struct OnePipelineArgs {
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Form of the answer.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -216,13 +218,13 @@ pub struct TopArgs {
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Time between two looks.
+    /// Time between two samples.
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = parse_pause)]
     pub every: Duration,
-    /// How often to show what flows.
+    /// Number of updates to show.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub count: u64,
-    /// Form of the list; with `--count`, JSON is one document a line for each look.
+    /// Output format. With `--count`, JSON is one document per line for each update.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -230,28 +232,28 @@ pub struct TopArgs {
 /// `logs`.
 #[derive(Debug, ClapArgs)]
 pub struct LogsArgs {
-    /// Only what is about this pipeline, `name` or `namespace/name`.
+    /// Only lines about this pipeline, `name` or `namespace/name`.
     #[arg(value_name = "PIPELINE")]
     pub name: Option<String>,
-    /// Its namespace, where the name says none.
+    /// Its namespace, unless the name includes one.
     #[arg(short, long, value_name = "NAME", requires = "name")]
     pub namespace: Option<String>,
-    /// Only what is about this node of its plan, as `describe` calls it.
+    /// Only lines about this node of its plan, as named by `describe`.
     #[arg(long, value_name = "NODE", requires = "name")]
     pub step: Option<String>,
-    /// Only what this process says: a sidecar's name, or `router N`.
+    /// Only lines from this process: a sidecar's name, or `router N`.
     #[arg(long, value_name = "NAME")]
     pub process: Option<String>,
-    /// At most so many lines, the newest.
+    /// Shows at most this many of the newest lines.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub limit: u32,
-    /// Goes on with what comes, until Ctrl-C.
+    /// Keeps showing new lines until Ctrl-C.
     #[arg(long)]
     pub follow: bool,
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Form of the lines.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -271,13 +273,13 @@ pub struct TapArgs {
     /// Only these columns, separated by commas.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub columns: Vec<String>,
-    /// Only rows for which this SQL condition holds; it is evaluated where the edge starts.
+    /// Only rows that match this SQL condition. It is evaluated where the edge starts.
     #[arg(long = "where", value_name = "SQL")]
     pub filter: Option<String>,
-    /// Ends after so many rows.
+    /// Stops after this many rows.
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
-    /// Form of the rows: a table a batch, one JSON document (with `--limit`), or one JSON object a line.
+    /// Output format: a table per batch, one JSON document (with `--limit`), or one JSON object per line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -285,28 +287,29 @@ pub struct TapArgs {
 /// `cluster …`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Routers, sidecars, and who leads.
+    /// Shows routers, sidecars and the leader.
     Status {
         /// Which cluster.
         #[command(flatten)]
         cluster: ClusterArgs,
-        /// Form of the answer.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t = Format::Text)]
         output: Format,
     },
-    /// Lets a router take part that was started with a new number and an empty data directory: it learns all, then it votes.
+    /// Adds a router that was started with a new number and an empty data directory. It catches up, then
+    /// becomes a voter.
     Add(AddRouterArgs),
-    /// Removes a router for good. Its number is never used again.
+    /// Removes a router permanently. Its number is never reused.
     Remove(RemoveRouterArgs),
 }
 
 /// `cluster add`.
 #[derive(Debug, ClapArgs)]
 pub struct AddRouterArgs {
-    /// Its number, never used before.
+    /// Its number, which must not have been used before.
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
-    /// `host:port` at which its gRPC service is reached.
+    /// `host:port` of its gRPC service.
     #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
     pub address: String,
     /// How the change is made.
@@ -337,16 +340,16 @@ pub struct RemoveRouterArgs {
     pub change: MembershipArgs,
 }
 
-/// A change of who takes part.
+/// Options for a membership change.
 #[derive(Debug, ClapArgs)]
 pub struct MembershipArgs {
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Says whether it could be done, and changes nothing.
+    /// Checks whether it would succeed, without changing anything.
     #[arg(long)]
     pub validate_only: bool,
-    /// Form of the answer.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -356,7 +359,7 @@ pub struct MembershipArgs {
 pub enum ContextCommand {
     /// Lists contexts; a star marks the current one.
     Ls {
-        /// Form of the list.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t = Format::Text)]
         output: Format,
     },
@@ -365,7 +368,7 @@ pub enum ContextCommand {
         /// Its name.
         name: String,
     },
-    /// Makes or changes a context; the first one becomes the current one.
+    /// Creates or changes a context. The first one becomes the current one.
     Set {
         /// Its name.
         name: String,

@@ -12,18 +12,18 @@ use super::{ClusterArgs, DataDir, Files, Format};
 pub enum DlqCommand {
     /// Counts dead letters by pipeline, step and code.
     Ls(DlqArgs),
-    /// Shows the dead letters that wait for a repair, newest first.
+    /// Shows the dead letters that have not been replayed, newest first.
     Show {
         /// Which.
         #[command(flatten)]
         dlq: DlqArgs,
-        /// Only those for which this SQL condition holds.
+        /// Only dead letters that match this SQL condition.
         #[arg(long = "where", value_name = "SQL")]
         filter: Option<String>,
-        /// Also those that were replayed, and those of before the last reset.
+        /// Includes those that were replayed, and those from before the last reset.
         #[arg(long)]
         all: bool,
-        /// At most so many; 20 as text, otherwise all.
+        /// Shows at most this many. Defaults to 20 as text, otherwise all.
         #[arg(long)]
         limit: Option<usize>,
     },
@@ -41,35 +41,36 @@ pub enum DlqCommand {
         /// Manifests: the plan that the rows re-enter.
         #[command(flatten)]
         files: Files,
-        /// Data directory; with a cluster, where the replay's own log is kept.
+        /// Data directory. With a cluster, it holds the replay's own log.
         #[command(flatten)]
         data: DataDir,
         /// Which cluster, instead of a data directory.
         #[command(flatten)]
         cluster: ClusterArgs,
-        /// Those of another life of the pipeline, that is of another log: the id that `dlq ls` shows or its first characters, `none` for
-        /// those that name no life, `all` for all of them together with its own.
+        /// Replays those of another life of the pipeline (from another log): an id from `dlq ls` or a prefix
+        /// of it, `none` for those without a life, or `all` for every life including the current one.
         #[arg(long, value_name = "ID")]
         life: Option<Lives>,
-        /// Only those for which this SQL condition holds.
+        /// Only dead letters that match this SQL condition.
         #[arg(long = "where", value_name = "SQL")]
         filter: Option<String>,
-        /// Only the letters in this file, as they stand there: lines of `dlq show -o ndjson` in which `raw` or `row_json` was corrected.
+        /// Only the dead letters in this file, as edited there: lines of `dlq show -o ndjson` in which `raw`
+        /// or `row_json` was corrected.
         #[arg(long, value_name = "FILE")]
         from: Option<PathBuf>,
-        /// Says what would be replayed and changes nothing.
+        /// Shows what would be replayed, without changing anything.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Deletes dead letters for good.
+    /// Deletes dead letters permanently.
     Purge {
         /// Which.
         #[command(flatten)]
         dlq: DlqArgs,
-        /// Only those for which this SQL condition holds; without it, all of the pipeline.
+        /// Only those that match this SQL condition. Without it, all of the pipeline's.
         #[arg(long = "where", value_name = "SQL")]
         filter: Option<String>,
-        /// Does it without asking.
+        /// Does not ask for confirmation.
         #[arg(long)]
         yes: bool,
     },
@@ -78,16 +79,17 @@ pub enum DlqCommand {
 /// Which dead letters.
 #[derive(Debug, Clone, ClapArgs)]
 pub struct DlqArgs {
-    /// The pipeline; all of the data directory by default.
+    /// The pipeline. Defaults to all in the data directory.
     #[arg(long, value_name = "NAME")]
     pub pipeline: Option<String>,
-    /// Only pipelines of this namespace; with `--pipeline`, `default` by default.
+    /// Only pipelines in this namespace. With `--pipeline` it defaults to `default`.
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
     /// Folder or object-store URL of the dead letters, instead of the one in the data directory's plan.
     #[arg(long, value_name = "URL")]
     pub path: Option<String>,
-    /// Only those of this life of a pipeline: the id that `dlq ls` shows or its first characters, `none` for those that name no life.
+    /// Only those of this life of a pipeline: an id from `dlq ls` or a prefix of it, or `none` for those
+    /// without a life.
     #[arg(long, value_name = "ID")]
     pub life: Option<Lives>,
     /// Data directory.
@@ -96,7 +98,7 @@ pub struct DlqArgs {
     /// Which cluster, instead of a data directory.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Form of the rows.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }

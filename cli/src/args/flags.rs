@@ -1,12 +1,12 @@
-//! What stands on the command line itself.
+//! Tracks which options were given on the command line itself.
 
 use std::collections::BTreeSet;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
-/// The options of a verb that were given as flags, and not by the environment or a settings file. It stands before the options that it
-/// is asked about: what has been read is not known any more.
+/// The options given as flags, rather than by the environment or a settings file. It must be declared before
+/// the options that it tracks, because parsing consumes them.
 #[derive(Debug, Clone, Default)]
 pub struct Flags(BTreeSet<String>);
 

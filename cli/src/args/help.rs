@@ -1,5 +1,5 @@
-//! Help as it is shown: verbs in groups, options under headings, lines of at most 80 columns, and usage without what the environment may
-//! give. [`command`] is the command line that has all of this.
+//! Formats help: grouped commands, options under headings, at most 80 columns, and usage lines without what
+//! the environment may supply. [`command`] builds the command line with all of this applied.
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -7,10 +7,10 @@ use clap::{Arg, Command, CommandFactory as _};
 
 use super::Args;
 
-/// Columns of a line of help.
+/// Width of help text, in columns.
 pub const WIDTH: usize = 80;
 
-/// The verbs as `--help` lists them.
+/// The command groups that `--help` lists.
 const GROUPS: [(&str, &[&str]); 4] = [
     ("On this machine", &["new", "run", "validate", "plan", "doctor", "graph", "get", "schema"]),
     (
@@ -24,7 +24,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ("Set-up", &["router", "sidecar", "certs", "context", "completion"]),
 ];
 
-/// Options that many verbs have, and the heading that they stand under.
+/// Options shared by many commands, with their headings.
 const HEADINGS: [(&str, &[&str]); 4] = [
     ("Which cluster", &["context", "endpoint", "ca", "token_file"]),
     ("Data directory", &["data_dir", "store", "store_settings"]),
@@ -32,7 +32,7 @@ const HEADINGS: [(&str, &[&str]); 4] = [
     ("Messages", &["verbose", "quiet", "log_json", "no_color"]),
 ];
 
-/// What other tools call a verb.
+/// Other tools' names for our commands.
 const SYNONYMS: [(&str, &[&str]); 17] = [
     ("new", &["init", "example", "scaffold"]),
     ("get", &["status", "list", "ls", "ps", "state"]),
@@ -53,7 +53,7 @@ const SYNONYMS: [(&str, &[&str]); 17] = [
     ("certs", &["cert", "tls"]),
 ];
 
-/// The command line with its help in order.
+/// The command line, with its help formatted.
 pub fn command() -> Command {
     let command = with_usage(Args::command().term_width(WIDTH), "conveyorctl").mut_args(under_heading);
     let header = command.get_styles().get_header();
@@ -83,7 +83,7 @@ fn under_heading(option: Arg) -> Arg {
     }
 }
 
-/// Gives all verbs below a command a usage line of their own: clap's names what the environment gives as if it had to be typed.
+/// Sets a custom usage line on all subcommands: clap's shows options from the environment as required.
 fn with_usage(command: Command, path: &str) -> Command {
     command.mut_subcommands(|verb| {
         let path = format!("{path} {}", verb.get_name());
@@ -91,7 +91,7 @@ fn with_usage(command: Command, path: &str) -> Command {
             return with_usage(verb, &path);
         }
         let verb = verb.mut_args(under_heading);
-        // Those that take manifests say it themselves.
+        // Commands that take manifests set their own usage.
         let own = verb.clone().render_usage().to_string().contains(" -f <");
         if own { verb } else { verb.clone().override_usage(usage(&verb, &path)) }
     })
@@ -115,7 +115,7 @@ fn usage(verb: &Command, path: &str) -> String {
     text
 }
 
-/// Names the verb that was probably meant, where there is none of the name that was typed.
+/// Suggests the intended command when an unknown one was typed.
 pub fn suggest(error: &mut clap::Error, line: &[std::ffi::OsString]) {
     let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(typed))) =
         (error.kind(), error.get(ContextKind::InvalidSubcommand))
@@ -137,7 +137,7 @@ pub fn suggest(error: &mut clap::Error, line: &[std::ffi::OsString]) {
     let meant = match verb_of(&typed) {
         None if manifest && names.contains(&"run") => Some("run"),
         None => nearest(&typed, &names).or_else(|| {
-            // Also a misspelt word of other tools.
+            // Also match misspellings of other tools' names.
             let words = synonyms.clone().flat_map(|(_, others)| others.iter().copied());
             conveyor_expr::nearest(&typed, words.filter(|word| word.len() > 4)).and_then(verb_of)
         }),
@@ -152,11 +152,11 @@ pub fn suggest(error: &mut clap::Error, line: &[std::ffi::OsString]) {
     }
 }
 
-/// The verb with the fewest letters that are wrong, at most half of them; of equally near ones that which begins in the same way.
+/// The command with the fewest wrong letters, at most half of them. Ties go to the one with the same start.
 fn nearest<'a>(typed: &str, names: &[&'a str]) -> Option<&'a str> {
     let near = conveyor_expr::nearest(typed, names.iter().copied());
     let swapped = || {
-        // Of three letters two that have changed places are many.
+        // In a three-letter word, one transposition would exceed the limit.
         let mut letters: Vec<char> = typed.chars().collect();
         letters.sort_unstable();
         names.iter().copied().find(|name| {
@@ -169,7 +169,7 @@ fn nearest<'a>(typed: &str, names: &[&'a str]) -> Option<&'a str> {
     swapped().or(near).or_else(begins)
 }
 
-/// A text with its long lines broken, below where their last column begins. Escape sequences take no room.
+/// Wraps long lines, indenting to the start of their last column. Escape sequences have no width.
 pub fn fitted(text: &str) -> String {
     let mut all = String::with_capacity(text.len() + 64);
     for (number, line) in text.split('\n').enumerate() {
@@ -181,7 +181,7 @@ pub fn fitted(text: &str) -> String {
     all
 }
 
-/// Characters that are seen.
+/// Number of visible characters.
 fn visible_width(text: &str) -> usize {
     let mut seen = 0;
     let mut escaped = false;
@@ -196,7 +196,7 @@ fn visible_width(text: &str) -> usize {
     seen
 }
 
-/// The words of a text; `[env: NAME=]` is one, as it is looked for.
+/// Splits a text into words. `[env: NAME=]` is kept as one, so that it can be searched for.
 fn words(text: &str) -> Vec<&str> {
     let mut all = Vec::new();
     let mut left = text.trim();
@@ -211,14 +211,14 @@ fn words(text: &str) -> Vec<&str> {
 
 fn wrap(line: &str) -> String {
     let begin = line.len() - line.trim_start().len();
-    // The last column begins behind two spaces.
+    // The last column starts after two spaces.
     let column = line[begin..].find("  ").map(|at| {
         let gap = &line[begin + at..];
         begin + at + gap.len() - gap.trim_start().len()
     });
     let indent = column.map_or(begin, |at| visible_width(&line[..at]));
     let (indent, mut text) = match column {
-        // Too little room is left behind a long option.
+        // A long option leaves too little room after it.
         Some(at) if indent > WIDTH / 2 => (10, format!("{}\n{}", line[..at].trim_end(), " ".repeat(10))),
         Some(at) => (indent, line[..at].to_owned()),
         None => (indent, line[..begin].to_owned()),

@@ -1,4 +1,4 @@
-//! Arguments of the verbs that look at manifests and run nothing: `validate`, `plan`, `doctor`, `graph`.
+//! Arguments of the commands that only inspect manifests: `validate`, `plan`, `doctor`, `graph`.
 
 use std::path::PathBuf;
 
@@ -12,10 +12,10 @@ pub struct ValidateArgs {
     /// Manifests.
     #[command(flatten)]
     pub files: Files,
-    /// Checks without looking at the sources: no inferred schemas, so only declared columns are known.
+    /// Checks without accessing the sources. Schemas are not inferred, so only declared columns are known.
     #[arg(long)]
     pub offline: bool,
-    /// Form of the diagnostics.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -26,22 +26,22 @@ pub struct PlanArgs {
     /// Manifests.
     #[command(flatten)]
     pub files: Files,
-    /// Data directory whose plan this one is compared with, where no cluster is named.
+    /// Data directory whose plan this one is compared with, if no cluster is given.
     #[command(flatten)]
     pub data: DataDir,
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Writes the plan into a file for `apply FILE`; only with a cluster.
+    /// Writes the plan to a file for `apply FILE`. Requires a cluster.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Tries the connection of every source, lookup and sink from this machine, too, as `doctor` does.
+    /// Also tests the connection of every source, lookup and sink from this machine, as `doctor` does.
     #[arg(long)]
     pub check: bool,
-    /// 0 nothing to do, 1 error, 2 changes.
+    /// Exits with 0 for no changes, 1 for an error, and 2 for changes.
     #[arg(long)]
     pub detailed_exitcode: bool,
-    /// Form of the plan.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = PlanFormat::Text)]
     pub output: PlanFormat,
 }
@@ -52,7 +52,7 @@ pub struct DoctorArgs {
     /// Manifests.
     #[command(flatten)]
     pub files: Files,
-    /// Form of the findings.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -66,43 +66,43 @@ pub struct GraphArgs {
     /// Manifests.
     #[command(flatten)]
     pub files: OptionalFiles,
-    /// Subtasks a node where the manifest does not say; the number of processors by default.
+    /// Subtasks per node, unless the manifest sets it. Defaults to the number of processors.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub parallelism: Option<u32>,
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Language of the drawing.
+    /// Diagram format.
     #[arg(long, value_enum, default_value_t = GraphFormat::Ascii)]
     pub format: GraphFormat,
 }
 
-/// Language of a drawing.
+/// A diagram format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum GraphFormat {
     /// Graphviz.
     Dot,
     /// Mermaid.
     Mermaid,
-    /// Plain characters.
+    /// Plain text.
     Ascii,
 }
 
-/// Form of a plan.
+/// The output format of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PlanFormat {
-    /// For people: what each step does to the columns.
+    /// Text that shows what each step does to the columns.
     Text,
-    /// For people: all schemas whole.
+    /// Text that shows all schemas in full.
     Wide,
-    /// One JSON document; stable.
+    /// One JSON document, in a stable format.
     Json,
     /// One JSON object a line.
     Ndjson,
 }
 
 impl PlanFormat {
-    /// The form of documents, if it is not for people.
+    /// The machine-readable format, if this is one.
     pub fn documents(self) -> Option<Format> {
         match self {
             Self::Text | Self::Wide => None,

@@ -11,12 +11,12 @@ use super::{RouterArgs, SidecarArgs, TlsArgs};
 /// The store and the security of a cluster's process.
 #[derive(Debug, Clone, ClapArgs)]
 pub struct ProcessArgs {
-    /// Object store of plans, manifests and state, the same for all processes of the cluster: a directory or `s3://`,
+    /// Object store for plans, manifests and state, shared by the whole cluster: a directory or `s3://`,
     /// `gs://`, `az://`.
     #[arg(long, env = "CONVEYOR_STORE", value_name = "URL")]
     pub store: String,
-    /// How the object store is reached, `KEY=VALUE`, separated by commas: the settings that manifests have for object stores. What is not
-    /// said comes from the environment.
+    /// Object store settings, the same as in manifests: `KEY=VALUE`, separated by commas. Others are taken
+    /// from the environment.
     #[arg(long, env = "CONVEYOR_STORE_SETTINGS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_store_setting)]
     pub store_settings: Vec<StoreSetting>,
     /// Certificates.
@@ -25,7 +25,7 @@ pub struct ProcessArgs {
     /// File with the hashes of the tokens that clients use.
     #[arg(long, env = "TOKENS_FILE", value_name = "FILE")]
     pub tokens: Option<PathBuf>,
-    /// Allows addresses that are not loopback, without TLS and tokens.
+    /// Allows non-loopback addresses without TLS and tokens.
     #[arg(long, env = "INSECURE")]
     pub insecure: bool,
 }

@@ -18,27 +18,28 @@ pub struct RouterArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,
-    /// Id of this router, from 1. Never given to a second data directory: a router that lost its disk gets another one.
+    /// Id of this router, from 1. Never reuse it with another data directory: a router that lost its disk
+    /// needs a new id.
     #[arg(long, env = "RAFT_NODE_ID", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub node_id: u64,
-    /// The first routers of the cluster, this one among them: `1=host:port,2=host:port,3=host:port`. Empty for a router
-    /// that is added to a cluster with `cluster add`.
+    /// The cluster's initial routers, including this one: `1=host:port,2=host:port,3=host:port`. Leave it
+    /// empty for a router that joins with `cluster add`.
     #[arg(long, env = "RAFT_PEERS", value_name = "ID=ADDR", value_delimiter = ',', value_parser = parse_peer)]
     pub peers: Vec<(u64, String)>,
-    /// Name of the cluster: routers of different ones refuse each other.
+    /// Name of the cluster. Routers of different clusters reject each other.
     #[arg(long, env = "CLUSTER_NAME", value_name = "NAME", default_value = "conveyor")]
     pub cluster_name: String,
-    /// Address to listen at.
+    /// Address to listen on.
     #[arg(long, env = "BIND_ADDRESS", value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     pub bind: IpAddr,
-    /// Port of the gRPC service, to which routers and sidecars come.
+    /// Port of the gRPC service, to which routers and sidecars connect.
     #[arg(long, env = "GRPC_PORT", value_name = "PORT", default_value_t = 7070)]
     pub grpc_port: u16,
     /// Port of the REST API, the metrics and the health checks.
     #[arg(long, env = "HTTP_PORT", value_name = "PORT", default_value_t = 8080)]
     pub http_port: u16,
-    /// `host:port` at which others reach the gRPC service; that of this id in `--peers` by default, or else what it listens
-    /// at.
+    /// `host:port` at which others reach the gRPC service. Defaults to this id's entry in `--peers`, or else
+    /// the listen address.
     #[arg(long, env = "ADVERTISE_ADDRESS", value_name = "ADDR")]
     pub advertise: Option<String>,
     /// Directory of this router's log.
@@ -50,14 +51,14 @@ pub struct RouterArgs {
     /// Time between two heartbeats of a sidecar.
     #[arg(long, env = "SIDECAR_HEARTBEAT", value_name = "DURATION", default_value = "500ms", value_parser = parse_duration)]
     pub heartbeat: Duration,
-    /// A sidecar that is silent for this long is gone, and what it ran starts again elsewhere.
+    /// A sidecar that is silent for this long is considered lost, and its tasks restart elsewhere.
     #[arg(long, env = "SIDECAR_LEASE", value_name = "DURATION", default_value = "3s", value_parser = parse_duration)]
     pub lease: Duration,
-    /// Time after which an epoch is given up; by default ten checkpoint intervals of the pipeline, and at least a minute. Its rows go
-    /// into the next epoch.
+    /// Time after which a checkpoint is aborted and its rows go into the next. Defaults to ten checkpoint
+    /// intervals of the pipeline, and at least a minute.
     #[arg(long, env = "EPOCH_TIMEOUT", value_name = "DURATION", value_parser = parse_duration)]
     pub epoch_timeout: Option<Duration>,
-    /// Subtasks of a node where no manifest says how many.
+    /// Subtasks per node, unless the manifest sets it.
     #[arg(long, env = "PARALLELISM", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     pub parallelism: u32,
 }

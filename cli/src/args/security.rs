@@ -6,10 +6,10 @@ use clap::Args as ClapArgs;
 use conveyor_model::{Error, Result};
 use conveyor_net::TlsSettings;
 
-/// Who a process is and whom it believes; all three or none. `conveyorctl certs` makes them.
+/// A process's TLS identity and trusted CAs: give all three or none. `conveyorctl certs` creates them.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub struct TlsArgs {
-    /// Certificates of the trusted authorities, PEM.
+    /// Trusted CA certificates, PEM.
     #[arg(long, env = "TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
     /// This process's certificate, PEM.
@@ -24,7 +24,7 @@ impl TlsArgs {
     /// The settings, if there are any.
     ///
     /// # Errors
-    /// `tls-incomplete` if some are given and others not, wherever they come from: it is no way to go without TLS.
+    /// `tls-incomplete` if only some are given, from whatever source. That must not silently disable TLS.
     pub fn settings(&self) -> Result<Option<TlsSettings>> {
         match (&self.tls_ca, &self.tls_cert, &self.tls_key) {
             (None, None, None) => Ok(None),

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args as ClapArgs;
 
-/// Where settings come from that neither a flag nor the environment gives.
+/// The source of settings that neither a flag nor the environment gives.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub struct SettingsFile {
-    /// Settings file, YAML: the flags' names in camel case. A flag wins over the environment, the environment over the file.
+    /// YAML settings file, with the flags' names in camel case. Flags override the environment, which
+    /// overrides the file.
     #[arg(long, env = "CONVEYOR_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
 }

@@ -20,34 +20,35 @@ pub struct SidecarArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,
-    /// Name in the cluster, the one that its certificate has.
+    /// Name in the cluster. It must match the certificate.
     #[arg(long, env = "SIDECAR_ID", value_name = "NAME")]
     pub id: String,
-    /// Routers, `host:port`, some or all, separated by commas.
+    /// One or more routers, `host:port`, separated by commas.
     #[arg(long, env = "CLUSTER_ENDPOINT", value_name = "HOST:PORT", value_delimiter = ',', required = true, value_parser = parse_address)]
     pub routers: Vec<String>,
-    /// Address to listen at.
+    /// Address to listen on.
     #[arg(long, env = "BIND_ADDRESS", value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     pub bind: IpAddr,
-    /// Port of the Arrow Flight service; 0 takes a free one.
+    /// Port of the Arrow Flight service; 0 picks a free one.
     #[arg(long, env = "GRPC_PORT", value_name = "PORT", default_value_t = 7070)]
     pub grpc_port: u16,
-    /// Port of metrics and health checks; without it there are none.
+    /// Port for metrics and health checks. They are disabled without it.
     #[arg(long, env = "HTTP_PORT", value_name = "PORT")]
     pub http_port: Option<u16>,
-    /// `host:port` at which other sidecars and viewers reach the Arrow Flight service; what it listens at by default.
+    /// `host:port` at which other sidecars and viewers reach the Arrow Flight service. Defaults to the listen
+    /// address.
     #[arg(long, env = "ADVERTISE_ADDRESS", value_name = "ADDR")]
     pub advertise: Option<String>,
     /// Store, certificates and tokens.
     #[command(flatten)]
     pub process: ProcessArgs,
-    /// Labels that placement looks at, `key=value`, separated by commas.
+    /// Labels for placement, `key=value`, separated by commas.
     #[arg(long = "label", env = "LABELS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_label)]
     pub labels: Vec<(String, String)>,
-    /// Memory that its tasks may take together, in MiB; half of the machine's by default.
+    /// Total memory for its tasks, in MiB. Defaults to half of the machine's.
     #[arg(long, env = "MEMORY_MIB", value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..))]
     pub memory_mib: Option<u64>,
-    /// Threads for data tasks; the number of processors by default.
+    /// Threads for data tasks. Defaults to the number of processors.
     #[arg(long, env = "WORKER_THREADS", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub threads: Option<u16>,
     /// Ports on this host that are searched for services, `first-last`.
@@ -56,13 +57,14 @@ pub struct SidecarArgs {
     /// How long a drain (SIGTERM) may take.
     #[arg(long, env = "DRAIN_WITHIN", default_value = "60s", value_name = "DURATION", value_parser = parse_duration)]
     pub drain_within: Duration,
-    /// Compression of rows on their way to other sidecars: `none`, `lz4` or `zstd`. For slow networks; it costs processor time.
+    /// Compression of rows sent to other sidecars: `none`, `lz4` or `zstd`. Helps on slow networks, but costs
+    /// CPU time.
     #[arg(long, env = "EDGE_COMPRESSION", default_value = "none", value_name = "KIND", value_parser = parse_compression)]
     pub edge_compression: Compression,
 }
 
 impl SidecarArgs {
-    /// Labels by key; the last one of a key counts.
+    /// Labels by key; the last value of a key wins.
     pub fn labels(&self) -> BTreeMap<String, String> {
         self.labels.iter().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! `--store-settings`: how a process's object store is reached, in the words that manifests have for it.
+//! `--store-settings`: a process's object store settings, with the same names as in manifests.
 
 use std::path::Path;
 
@@ -39,7 +39,7 @@ pub(super) fn parse_store_setting(text: &str) -> Result<StoreSetting, String> {
         }
         FieldKind::Secret => match value.split_once(':') {
             Some((place @ ("env" | "file"), name)) => json!({ "secret": { place: name } }),
-            // Refused later: an error here would show the value.
+            // Rejected later, because an error here would print the value.
             _ => Value::Null,
         },
         _ => value.into(),
@@ -50,7 +50,7 @@ pub(super) fn parse_store_setting(text: &str) -> Result<StoreSetting, String> {
 /// A store with its settings.
 ///
 /// # Errors
-/// `bad-secret` for a key that is given itself, and not by the name of its variable or file.
+/// `bad-secret` for a key given as a literal instead of a variable or file name.
 pub fn place(location: String, settings: &[StoreSetting]) -> Result<Place, Error> {
     if let Some(secret) = settings.iter().find(|s| s.value.is_null()) {
         let key = secret.key;

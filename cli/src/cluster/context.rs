@@ -1,4 +1,4 @@
-//! Which cluster is meant: by flag, by environment, or by a named context of a file.
+//! Selects the cluster: by flag, environment variable, or a named context from a file.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -11,11 +11,11 @@ use crate::args::{ClusterArgs, DataDir};
 
 pub use conveyor_api::Target;
 
-/// The contexts of a person.
+/// A user's contexts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Contexts {
-    /// The one that is used where none is named.
+    /// The context used if none is named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<String>,
     /// By name.
@@ -23,7 +23,7 @@ pub struct Contexts {
     pub contexts: BTreeMap<String, Target>,
 }
 
-/// The file of contexts: `CONVEYOR_CONTEXTS`, or `conveyor/contexts.json` in the folder for settings.
+/// The contexts file: `CONVEYOR_CONTEXTS`, or `conveyor/contexts.json` in the user's config folder.
 fn path() -> Result<PathBuf> {
     let set = |name: &str| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
     if let Some(path) = set("CONVEYOR_CONTEXTS") {
@@ -38,10 +38,10 @@ fn path() -> Result<PathBuf> {
 }
 
 impl Contexts {
-    /// Keeps other processes from changing the file until the answer is dropped.
+    /// Locks the file against other processes until the result is dropped.
     ///
     /// # Errors
-    /// If there can be no lock beside it.
+    /// If the lock file cannot be created.
     pub fn lock() -> Result<std::fs::File> {
         let path = path()?;
         let lock = || {
@@ -55,7 +55,7 @@ impl Contexts {
         lock().map_err(|e: std::io::Error| unusable(&path, "locked").because(e))
     }
 
-    /// Reads the file; none has no contexts.
+    /// Reads the file. A missing file has no contexts.
     ///
     /// # Errors
     /// If it cannot be read, or holds something else.
@@ -71,7 +71,7 @@ impl Contexts {
         })
     }
 
-    /// Replaces the file, whole or not at all; for the owner alone.
+    /// Replaces the file atomically, accessible only to its owner.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -109,7 +109,7 @@ pub fn is_named(args: &ClusterArgs) -> bool {
     args.flags.has("context") || args.flags.has("endpoint")
 }
 
-/// The cluster that is meant; none where a flag names a data directory and no flag a cluster, whatever cluster is the usual one.
+/// The selected cluster; `None` if flags name a data directory but no cluster, even with a default cluster.
 ///
 /// # Errors
 /// As [`target`].
@@ -117,13 +117,13 @@ pub fn target_unless(data: &DataDir, args: &ClusterArgs) -> Result<Option<Target
     if data.flags.has("data_dir") && !is_named(args) { Ok(None) } else { target(args) }
 }
 
-/// The cluster that is meant; none where nothing names one.
+/// The selected cluster, if any.
 ///
-/// A context that a flag names is taken as it is: variables that name another cluster, its authority and a token for it have
-/// nothing to do with it.
+/// A context named by a flag is used as is: environment variables for another cluster's endpoint, CA and
+/// token are ignored.
 ///
 /// # Errors
-/// If a context is named that is not there, or the file cannot be read.
+/// If the named context does not exist, or the file cannot be read.
 pub fn target(args: &ClusterArgs) -> Result<Option<Target>> {
     let flagged = args.flags.has("context") && !args.flags.has("endpoint");
     if !flagged && !args.endpoint.is_empty() {

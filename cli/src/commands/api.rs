@@ -1,10 +1,10 @@
-//! `api`: a document of the REST API as it is.
+//! `api`: prints a raw REST API response.
 
 use crate::args::ApiArgs;
 use crate::manifests::Failure;
 use crate::output;
 
-/// Shows what a path answers.
+/// Prints the response for a path.
 pub(super) async fn run(args: &ApiArgs) -> Result<(), Failure> {
     output::json(&super::client(&args.cluster)?.get(&args.path).await?)?;
     Ok(())

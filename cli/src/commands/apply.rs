@@ -1,4 +1,4 @@
-//! `apply`: makes or changes the pipelines of a cluster as manifests say.
+//! `apply`: creates or updates a cluster's pipelines from manifests.
 
 use conveyor_api::client::{ChangeOptions, ManifestOrigin as _, Typed};
 use conveyor_api::open::{AppliedPipeline, Open};
@@ -15,7 +15,7 @@ use crate::cluster::Client;
 use crate::manifests::{self, Failure};
 use crate::output::{self, talk};
 
-/// Applies all pipelines; one that fails does not keep the others back, and the first failure is the outcome.
+/// Applies all pipelines, continuing after a failure, and returns the first error.
 pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) -> Result<(), Failure> {
     let wanted = match args.named.as_slice() {
         [path] if args.files.files.is_empty() && ApplySet::is_in(path) => {
@@ -28,7 +28,7 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
             }
             ApplySet::read(path, registry)?
         }
-        // Mistakes that need no look at the sources are found here, before any network.
+        // Find errors that need no source access here, before using the network.
         named => ApplySet::of(manifests::checked(&args.files.files(named.to_vec()), registry)?),
     };
     let client = super::client(&args.cluster)?;
@@ -52,7 +52,7 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
         manifests::show_warnings(&warnings);
     }
     if let Some(within) = args.wait {
-        // All were applied before, so they have come up side by side.
+        // All were applied first, so they start concurrently.
         let end = Instant::now() + within;
         for id in applied {
             let left = end.saturating_duration_since(Instant::now());

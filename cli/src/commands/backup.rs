@@ -73,7 +73,7 @@ async fn create(
     Ok(())
 }
 
-/// `conveyor-20260101T120000.000Z`: names sort as times do.
+/// `conveyor-20260101T120000.000Z`: names sort chronologically.
 fn name_of(backup: &Backup) -> String {
     let time = Watermark(backup.taken_at_us).to_string().replace(['-', ':'], "");
     format!("{}-{time}", backup.cluster)
@@ -132,7 +132,7 @@ async fn list(location: &str, format: Format) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Sends a backup that is whole to the cluster, and waits until it is restored.
+/// Sends a complete backup to the cluster, and waits until it is restored.
 async fn restore(
     global: &Global,
     location: &str,
@@ -148,7 +148,7 @@ async fn restore(
         .map_err(|e| Error::runtime("not-json", "a backup cannot be written as JSON").because(e))?;
     loop {
         match client.restore(&document, only, except, validate_only).await {
-            // It takes longer than a request may. The same again waits on.
+            // The restore outlasts a request. Repeating the request keeps waiting.
             Err(error) if error.code() == "restore-goes-on" => {
                 if !global.quiet {
                     talk(format_args!("{}", error.message()));

@@ -1,4 +1,4 @@
-//! `certs`: a development authority, with certificates, keys and tokens of a cluster.
+//! `certs`: creates a development CA, and a cluster's certificates, keys and tokens.
 
 use conveyor_engine::SystemClock;
 use conveyor_model::Clock as _;
@@ -23,7 +23,7 @@ pub(super) fn run(global: &Global, args: CertsArgs) -> Result<(), Failure> {
         days: args.days,
         renew: args.renew,
         force: args.force,
-        // A clock before 1970 makes certificates that hold for nobody, which the first process to read one says.
+        // A clock before 1970 gives invalid certificates, which the first process to read one reports.
         now: u64::try_from(SystemClock::new().wall_us() / 1_000_000).unwrap_or_default(),
     };
     for path in write_certs(&certs)? {

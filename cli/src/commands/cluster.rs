@@ -1,4 +1,4 @@
-//! `cluster status|add|remove`: routers, sidecars, who leads, and who takes part.
+//! `cluster status|add|remove`: shows routers, sidecars and the leader, and changes membership.
 
 use conveyor_api::client::Typed;
 use conveyor_api::status::{ClusterStatus, RouterStatus, SidecarStatus};
@@ -9,7 +9,7 @@ use crate::args::{ClusterArgs, ClusterCommand, Format, Global};
 use crate::manifests::Failure;
 use crate::output::{self, or_dash, talk};
 
-/// Shows the cluster, or changes who takes part.
+/// Shows the cluster, or changes its membership.
 pub(super) async fn run(global: &Global, command: &ClusterCommand) -> Result<(), Failure> {
     let (done, args) = match command {
         ClusterCommand::Status { cluster, output } => return status(cluster, *output).await,
@@ -32,7 +32,7 @@ pub(super) async fn run(global: &Global, command: &ClusterCommand) -> Result<(),
     Ok(())
 }
 
-/// Whether a router leads, answers, or has not for how long.
+/// Whether a router is the leader, is responding, or has been silent and for how long.
 fn state(router: &RouterStatus, leader: Option<u64>) -> String {
     match (router.answers, router.silent_seconds) {
         _ if Some(router.id) == leader => "leads".to_owned(),
@@ -42,7 +42,7 @@ fn state(router: &RouterStatus, leader: Option<u64>) -> String {
     }
 }
 
-/// What is not as it is most of the time: an upgrade or a change of members under way, a leader that gets nothing agreed.
+/// Unusual conditions: an upgrade or membership change in progress, or a leader that cannot commit.
 fn remarks(cluster: &Typed<ClusterStatus>, sidecars: &[Typed<SidecarStatus>]) -> Vec<String> {
     let mut all = Vec::new();
     let now = cluster.log_version;
@@ -59,7 +59,7 @@ fn remarks(cluster: &Typed<ClusterStatus>, sidecars: &[Typed<SidecarStatus>]) ->
             behind.join(" and ")
         ));
     }
-    // Routers of the first release do not name a version.
+    // First-release routers do not report a version.
     let leaving = sidecars.iter().filter(|s| s.draining && s.log_version.is_none());
     let leaving: Vec<&str> = leaving.map(|s| s.id.as_str()).collect();
     if cluster.is_of_first_release() && !leaving.is_empty() {

@@ -1,4 +1,4 @@
-//! `context`: named clusters of a person.
+//! `context`: manages a user's named clusters.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::cluster::{Client, Contexts, Target};
 use crate::manifests::Failure;
 use crate::output::{self, talk};
 
-/// Lists, chooses, makes and deletes contexts.
+/// Lists, selects, creates and deletes contexts.
 pub(super) fn run(global: &Global, command: &ContextCommand) -> Result<(), Failure> {
     let changes = !matches!(command, ContextCommand::Ls { .. });
     let _alone = changes.then(Contexts::lock).transpose()?;
@@ -31,7 +31,7 @@ pub(super) fn run(global: &Global, command: &ContextCommand) -> Result<(), Failu
                 ca: cluster.ca.as_ref().map(absolute),
                 token_file: cluster.token_file.as_ref().map(absolute),
             };
-            // What cannot be a client is no context either.
+            // Reject a context from which no client can be built.
             Client::new(&target)?;
             if !global.quiet {
                 talk(describe(name, &target, cluster));
@@ -50,7 +50,7 @@ pub(super) fn run(global: &Global, command: &ContextCommand) -> Result<(), Failu
     Ok(())
 }
 
-/// What a context keeps, and what of it comes from the environment, where nobody has written it on this command line.
+/// Describes a context, noting the values that came from the environment rather than the command line.
 fn describe(name: &str, target: &Target, given: &ClusterArgs) -> String {
     let whence = |flag: &str, variable: &str| {
         if given.flags.has(flag) { String::new() } else { format!(" (from {variable})") }

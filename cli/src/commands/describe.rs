@@ -1,4 +1,4 @@
-//! `describe`: all that is known of a pipeline of a cluster.
+//! `describe`: shows the details of a cluster's pipeline.
 
 use conveyor_api::open::PipelineStatus;
 use conveyor_model::{Result, Watermark};
@@ -7,7 +7,7 @@ use crate::args::{Format, OnePipelineArgs};
 use crate::manifests::Failure;
 use crate::output;
 
-/// Shows how it stands, then its tasks, nodes, dead letters and edges.
+/// Shows its status, then its tasks, nodes, dead letters and edges.
 pub(super) async fn run(args: &OnePipelineArgs) -> Result<(), Failure> {
     let client = super::client(&args.cluster)?;
     let id = args.pipeline.id();
@@ -55,7 +55,7 @@ fn table<const N: usize>(header: &[&'static str; N], rows: impl Iterator<Item = 
     if rows.peek().is_none() { Ok(()) } else { output::table(header, rows) }
 }
 
-/// What is said in a line each.
+/// The facts shown on one line each.
 fn facts(status: &PipelineStatus) -> Vec<(&'static str, String)> {
     let PipelineStatus { summary, live, .. } = status;
     let fields = [
@@ -71,7 +71,7 @@ fn facts(status: &PipelineStatus) -> Vec<(&'static str, String)> {
     if in_a_row > 0 {
         all.push(("failures", format!("{in_a_row} since the last commit")));
     }
-    // Of what has failed for good the reason says it already.
+    // After a permanent failure, the reason already includes it.
     if let Some(last) = live.last_failure.as_ref().filter(|_| live.last_failure != summary.reason) {
         let healed = if in_a_row == 0 { "; it has gone on since" } else { "" };
         all.push(("last failure", format!("{last}{healed}")));
@@ -88,14 +88,14 @@ fn facts(status: &PipelineStatus) -> Vec<(&'static str, String)> {
     all
 }
 
-/// How long ago a pipeline that runs has committed an epoch.
+/// How long ago a running pipeline last committed an epoch.
 pub(super) fn last_commit(status: &PipelineStatus) -> Option<String> {
     let epochs = status.live.epochs.as_ref()?;
     if status.summary.epoch.is_none() {
         return Some("never".to_owned());
     }
     let age = output::span(epochs.age_seconds);
-    // The leader that runs it now has not seen a commit: the age is that of its start.
+    // If the current leader has not seen a commit, the age counts from its start.
     Some(if epochs.commits == 0 { format!("over {age} ago") } else { format!("{age} ago") })
 }
 

@@ -20,13 +20,13 @@ use crate::output::{self, Rows, talk};
 use crate::replay::LetterChoice;
 use crate::replay::corrections::Corrections;
 
-/// Letters that are shown as text.
+/// Default number of dead letters shown as text.
 const DEFAULT_LIMIT: usize = 20;
 
-/// Memory that a query may take, in bytes.
+/// Memory limit for a query, in bytes.
 const QUERY_MEMORY: usize = 256 << 20;
 
-/// Runs one of the verbs.
+/// Runs a `dlq` subcommand.
 pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registry) -> Result<(), Failure> {
     match command {
         DlqCommand::Ls(args) => Ok(ls::run(&args).await?),
@@ -106,7 +106,7 @@ fn format_letter(letters: &RecordBatch, row: usize, lines: &mut Lines) -> String
     )
 }
 
-/// A record without the lines before it that say how its file is written; each of them begins with a byte order mark.
+/// Strips a record's dialect prefix lines, each of which starts with a byte order mark.
 fn strip_header_lines(mut raw: &[u8]) -> &[u8] {
     while raw.starts_with("\u{feff}".as_bytes())
         && let Some(end) = raw.iter().position(|byte| *byte == b'\n')
@@ -146,7 +146,7 @@ async fn purge(args: &DlqArgs, filter: Option<&str>, yes: bool) -> Result<()> {
     passed.end()
 }
 
-/// Asks on a terminal; elsewhere nobody can answer.
+/// Asks for confirmation, which is only possible on a terminal.
 fn confirmed(rows: u64, files: usize) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
         return Err(Error::bad_input(

@@ -1,4 +1,4 @@
-//! `doctor`: whether pipelines could run from here: their manifests, and the systems that they name.
+//! `doctor`: checks whether pipelines could run from here, by their manifests and the systems that they use.
 
 use conveyor_model::connector::Registry;
 

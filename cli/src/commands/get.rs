@@ -1,4 +1,4 @@
-//! `get`: pipelines of a data directory or of a cluster, and where they stand.
+//! `get`: lists the pipelines of a data directory or cluster, with their status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::output::{self, Listing, or_dash, talk};
 
 const HEADER: [&str; 6] = ["PIPELINE", "PHASE", "PLAN", "EPOCH", "WATERMARK", "REASON"];
 
-/// Time between two looks of `--watch`.
+/// Polling interval for `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One pipeline, as it is shown.
@@ -30,7 +30,7 @@ struct Row {
     document: Value,
 }
 
-/// Lists pipelines; with `--watch` it goes on until it is interrupted.
+/// Lists pipelines; with `--watch`, continues until interrupted.
 pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
     let client =
         context::target_unless(&args.data, &args.cluster)?.map(|target| Client::new(&target)).transpose()?;
@@ -42,7 +42,7 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
     if !args.watch {
         return show(&mut listing, &all, args.output);
     }
-    // Documents that come one by one make no array.
+    // A stream of documents cannot be one array.
     let format = if args.output == Format::Text { Format::Text } else { Format::Ndjson };
     show(&mut listing, &all, format)?;
     let mut before: BTreeMap<PipelineId, Row> = all.into_iter().map(|one| (one.id.clone(), one)).collect();
@@ -58,7 +58,7 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
     }
 }
 
-/// Lists what pipelines are made of.
+/// Lists the components of pipelines.
 async fn parts(args: &GetArgs, kind: ObjectKind, client: Option<&Client>) -> Result<(), Failure> {
     let all: Vec<PlanObject> = match client {
         Some(client) => client.objects(kind).await?.into_iter().map(|object| object.value).collect(),
@@ -84,7 +84,7 @@ async fn parts(args: &GetArgs, kind: ObjectKind, client: Option<&Client>) -> Res
     Ok(Listing::new(["NAME", "TYPE", "USED BY"]).show(rows)?)
 }
 
-/// What is new, stands otherwise than before, or is gone. Epochs and watermarks go on all the time and are no change.
+/// Pipelines that were added, changed or removed. Advancing epochs and watermarks are not changes.
 fn changes(before: &BTreeMap<PipelineId, Row>, now: &BTreeMap<PipelineId, Row>) -> Vec<Row> {
     let stands =
         |[_, phase, version, _, _, reason]: &[String; 6]| [phase, version, reason].map(String::clone);
@@ -111,7 +111,7 @@ async fn fetch(args: &GetArgs, client: Option<&Client>) -> Result<Vec<Row>> {
         talk(format_args!("nothing has run on the data directory {}", args.data.data_dir.display()));
         return Ok(Vec::new());
     };
-    // What was deleted keeps its counters in the log, but is no pipeline any more.
+    // A deleted pipeline keeps its counters in the log, but is not listed.
     let all = node.log.list().await?.into_iter().filter(|(_, state)| state.plan.is_some());
     Ok(all.map(|(id, state)| Row::of_folder(id, &state)).collect())
 }
@@ -162,7 +162,7 @@ fn cells(
     [id.to_string(), phase, version, or_dash(epoch), or_dash(watermark), advice_first(reason)]
 }
 
-/// Those of all pipelines that the arguments mean. Where a namespace has none, that is said.
+/// The pipelines that the arguments select. Reports a namespace that has none.
 fn select(args: &GetArgs, all: Vec<Row>) -> Result<Vec<Row>> {
     let (meant, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| args.means(&one.id));
     if !meant.is_empty() {
@@ -180,10 +180,10 @@ fn select(args: &GetArgs, all: Vec<Row>) -> Result<Vec<Row>> {
     Ok(meant)
 }
 
-/// A reason on one line, what to do about it first.
+/// Formats a reason on one line, with the suggested fix first.
 fn advice_first(reason: &str) -> String {
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-    // An error says what is wrong, then its code in brackets, then what to do.
+    // An error is the message, its code in brackets, then the suggested fix.
     match line.rsplit_once("]; ") {
         Some((why, advice)) => format!("{advice} | {why}]"),
         None => line,

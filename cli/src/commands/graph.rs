@@ -1,4 +1,4 @@
-//! `graph`: the compiled DAG as a drawing, of manifests or of what a cluster runs.
+//! `graph`: draws the compiled DAG of manifests, or of a cluster's pipeline.
 
 use std::path::{Path, PathBuf};
 
@@ -34,7 +34,7 @@ pub(super) async fn run(args: &GraphArgs, registry: &Registry) -> Result<(), Fai
     Ok(())
 }
 
-/// Whether a word without `-f` is a manifest. What could be either is a pipeline where a cluster is known, and a file or folder where not.
+/// Whether an argument without `-f` is a manifest. If ambiguous, it is one unless a cluster is configured.
 fn means_manifest(args: &GraphArgs, word: &str) -> bool {
     is_manifest(word) || Path::new(word).exists() && matches!(context::target(&args.cluster), Ok(None))
 }

@@ -1,4 +1,4 @@
-//! `logs`: what the processes of a cluster have said lately.
+//! `logs`: shows recent log lines from a cluster's processes.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use crate::args::{Format, LogsArgs, NAMESPACE, pipeline_id};
 use crate::manifests::Failure;
 use crate::output;
 
-/// Pause between two looks of `--follow`.
+/// Polling interval for `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time by which a line may come late from its process, in microseconds.
+/// How late a line may arrive from its process, in microseconds.
 const LATE_US: i64 = 10_000_000;
 
-/// Shows lines, and with `--follow` those that come.
+/// Shows log lines, and with `--follow` keeps showing new ones.
 pub(super) async fn run(args: &LogsArgs) -> Result<(), Failure> {
     let client = super::client(&args.cluster)?;
     let namespace = args.namespace.as_deref().unwrap_or(NAMESPACE);
@@ -39,7 +39,7 @@ pub(super) async fn run(args: &LogsArgs) -> Result<(), Failure> {
         if !args.follow {
             return Ok(());
         }
-        // What is older than the look back does not come again.
+        // Lines older than the look-back window are not returned again.
         shown = all.into_iter().map(|line| line.value).collect();
         filter.after_us = Some(newest - LATE_US);
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -36,7 +36,7 @@ pub(super) async fn run(global: &Global, args: &PlanArgs, registry: &Registry) -
     }
 }
 
-/// Tries the connections. What is seen goes where the plan goes, unless that is a document.
+/// Tests the connections. Results are printed with the plan, unless that is machine-readable.
 async fn check(args: &PlanArgs, registry: &Registry) -> Result<(), Failure> {
     let loaded = manifests::load(&args.files, registry, true).await?;
     let tried = probes::try_all(&loaded, registry).await;
@@ -56,7 +56,7 @@ async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result
             .into());
     }
     let checked = manifests::checked(&args.files, registry)?;
-    // What several pipelines name is sent once.
+    // Objects shared by several pipelines are sent once.
     let manifest = Bundle::of(&checked.pipelines.into_values().flatten().collect::<BTreeSet<_>>());
     let body = PlanBody { manifest: manifest.text.clone() };
     let planned = client.dry_run(&body).await.map_err(|rejection| manifest.locate(rejection))?;

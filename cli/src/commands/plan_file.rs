@@ -1,4 +1,4 @@
-//! Plans in files: `plan --out FILE`, then `apply FILE` runs exactly that, or is refused if the cluster has changed since.
+//! Saved plans: after `plan --out FILE`, `apply FILE` applies exactly that, unless the cluster has changed.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::manifests::{self, Bundle, Checked, Failure};
 
-/// Version of the file's form.
+/// File format version.
 const FORMAT: u64 = 2;
 
 /// What is to be applied.
@@ -29,11 +29,11 @@ pub(super) struct Candidate {
     pub(super) id: PipelineId,
     /// Its manifests.
     pub(super) manifest: Bundle,
-    /// What was seen of it, where a plan was made before.
+    /// Its state when the plan was made, if there is a saved plan.
     pub(super) seen: Option<Baseline>,
 }
 
-/// What a plan has shown of a pipeline.
+/// The state of a pipeline that a plan was based on.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Baseline {
@@ -53,14 +53,14 @@ struct PlanFile {
 }
 
 impl ApplySet {
-    /// Manifests as they are now, whatever the cluster has.
+    /// Takes the current manifests, with no baseline from the cluster.
     pub(super) fn of(checked: Checked) -> Self {
         let one =
             |(id, parts): (PipelineId, Vec<_>)| Candidate { id, manifest: Bundle::of(&parts), seen: None };
         Self { pipelines: checked.pipelines.into_iter().map(one).collect(), warnings: checked.unused }
     }
 
-    /// Whether a file is a plan, of whatever version of this program, and no manifest.
+    /// Whether a file is a saved plan, from any version of this program, rather than a manifest.
     pub(super) fn is_in(path: &Path) -> bool {
         let read = || serde_json::from_slice::<Value>(&std::fs::read(path).ok()?).ok();
         path.is_file() && read().is_some_and(|value| value.get("format").is_some())
@@ -69,7 +69,7 @@ impl ApplySet {
     /// Reads a file.
     ///
     /// # Errors
-    /// If it cannot be read, or is no plan.
+    /// If it cannot be read, or is not a plan.
     pub(super) fn read(path: &Path, registry: &Registry) -> Result<Self, Failure> {
         let bytes = std::fs::read(path).map_err(|e| {
             Error::bad_input("plan-file", "the plan cannot be read").in_split(path.display()).because(e)

@@ -1,4 +1,4 @@
-//! Verbs on one pipeline of a cluster: delete, pause, resume, drain, rollback, history.
+//! Commands on one pipeline of a cluster: delete, pause, resume, drain, rollback, history.
 
 use std::path::PathBuf;
 
@@ -30,7 +30,7 @@ pub(super) async fn act(global: &Global, args: &PhaseArgs, action: Action) -> Re
     show(global, args, action.name(), done)
 }
 
-/// `delete`. One that fails does not keep the others back, and the first failure is the outcome.
+/// `delete`. Continues after a failure, and returns the first error.
 pub(super) async fn delete(global: &Global, args: &DeleteArgs, registry: &Registry) -> Result<(), Failure> {
     let meant = match &args.name {
         Some(name) if !is_manifest(name) => {

@@ -21,7 +21,7 @@ use crate::output::talk;
 use crate::replay::{Checkpoint, LetterChoice, Observer, Replay};
 use crate::{exit, progress, summary};
 
-/// Replays.
+/// Runs the replay.
 pub(super) async fn run(
     global: &Global,
     files: &Files,
@@ -61,8 +61,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Replays dead letters of a cluster's pipeline here, beside it, into the same sinks: a log of the replay's own under the data
-/// directory, everything else where the cluster has it.
+/// Replays a cluster pipeline's dead letters from this process into the same sinks. The replay has its own
+/// log in the data directory, and uses the cluster's storage for everything else.
 async fn in_cluster(
     global: &Global,
     client: &Client,
@@ -87,7 +87,7 @@ async fn in_cluster(
     replay.run(condition, wanted).await
 }
 
-/// In another folder than the cluster's, rows would go to a second target and still count as replayed.
+/// From a different folder than the cluster's, rows would go to another target but count as replayed.
 fn check_folder(storage: &ClusterStorage, plan: &Plan, registry: &Registry) -> Result<()> {
     let here = std::env::current_dir().ok();
     let Some(there) = storage.folder.as_ref().filter(|there| Some(*there) != here.as_ref()) else {
@@ -105,7 +105,7 @@ fn nothing_to_replay(data: &DataDir) -> Error {
         .help("give the run's with --data-dir")
 }
 
-/// A replay runs sinks and commits epochs, which one process at a time may do.
+/// A replay runs sinks and commits epochs, which only one process at a time may do.
 fn explain_lock(error: Error) -> Error {
     match error.code() {
         "data-dir-locked" => {

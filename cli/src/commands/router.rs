@@ -1,4 +1,4 @@
-//! `router`: a process of the control plane, until it is told to end.
+//! `router`: runs a control plane process until it is stopped.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ use crate::output::talk;
 use crate::signals::Signals;
 use crate::{metrics_server, output, progress, summary};
 
-/// Where `flight` sources take rows if nobody says it: the port of sidecars.
+/// Default address for `flight` sources: the sidecars' port.
 const FLIGHT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7070);
 
 /// Runs all pipelines of the manifests and waits for their end.
@@ -60,7 +60,7 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
         accepted.push(Accepted::check(&node, registry, compiled.plan.clone(), args).await?);
     }
     let room = MemoryBudget::new(Machine::here().memory().bytes / 4, node.scratch());
-    // From here on something changes: nothing is refused any more.
+    // Changes start here, so all checks must come before this.
     for one in accepted {
         let (plan, version, outputs) = one.register(&node, global.quiet).await?;
         let metrics = Arc::new(Metrics::new(&plan));
@@ -98,7 +98,7 @@ struct PipelineRun {
     version: u64,
     metrics: Arc<Metrics>,
     room: MemoryBudget,
-    /// Outputs of the last run of which something is gone.
+    /// Outputs of the last run that are partly or wholly missing.
     outputs: Vec<Output>,
     destinations: String,
 }
@@ -131,7 +131,7 @@ impl PipelineRun {
     }
 }
 
-/// Serves Arrow Flight where somebody asks for it, or a source cannot do without.
+/// Serves Arrow Flight if requested, or if a source requires it.
 async fn serve_clients(args: &RunArgs, all: &[Compiled]) -> Result<Option<Clients>> {
     let fed = all.iter().any(|compiled| conveyor_sidecar::is_fed(&compiled.plan));
     let Some(address) = args.flight.or_else(|| fed.then_some(FLIGHT_ADDRESS)) else { return Ok(None) };
@@ -149,7 +149,7 @@ async fn serve_clients(args: &RunArgs, all: &[Compiled]) -> Result<Option<Client
     Ok(Some(clients))
 }
 
-/// Standard input and standard output serve one purpose each: manifests or rows, a summary or rows.
+/// Standard input carries either manifests or rows, and standard output either a summary or rows.
 fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Result<()> {
     let nodes = || all.iter().flat_map(|c| c.plan.nodes.iter().map(|n| (&c.plan.pipeline, n)));
     let reader = nodes().find_map(|(id, node)| match &node.input {
@@ -186,7 +186,7 @@ fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Resul
     }
 }
 
-/// Shows all summaries, then reports the first error. The summary for people is talk, the one for programs is data.
+/// Shows all summaries, then reports the first error. A text summary is a message; a JSON one is output.
 fn conclude(
     global: &Global,
     args: &RunArgs,
@@ -251,7 +251,7 @@ async fn drain_when_idle(after: Duration, all: Vec<(PipelineId, Arc<Metrics>)>, 
     let look = || {
         let snapshots: Vec<_> = all.iter().map(|(_, m)| m.snapshot()).collect();
         let rows: u64 = snapshots.iter().map(|s| s.source_rows()).sum();
-        // A source that has not looked yet is not idle: a slow start must not end a run that has read nothing.
+        // A source that has not polled yet is not idle: a slow start must not end a run before it reads.
         (snapshots.iter().all(|s| s.sources_idle()), rows)
     };
     let mut ticks =

@@ -1,4 +1,4 @@
-//! `tap`: the rows that pass on an edge of a pipeline of a cluster or of a `run`, from now on.
+//! `tap`: streams the rows passing on an edge of a pipeline, in a cluster or a `run`.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use crate::cluster::{Client, context as contexts};
 use crate::manifests::Failure;
 use crate::output::{self, talk};
 
-/// Pause before the edge is looked for again after its tasks have moved.
+/// Delay before locating the edge again after its tasks have moved.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How often an edge of a `run` is looked for that has just been started.
+/// Attempts to find an edge of a `run` that has just started.
 const MAX_ATTEMPTS: u32 = 20;
 
 /// Shows rows until there are enough of them, or the pipeline ends.
@@ -63,27 +63,27 @@ fn view(args: &TapArgs) -> View {
 struct Tap {
     client: Client,
     id: PipelineId,
-    /// What is still wanted.
+    /// The remaining request.
     view: View,
     /// Rows that are shown at the end.
     shown: Vec<arrow::array::RecordBatch>,
     missed: u64,
-    /// Nothing is said but errors.
+    /// Print only errors.
     quiet: bool,
 }
 
-/// How a pipeline stands to somebody who watches it.
+/// A pipeline's state, as it matters to a viewer.
 #[derive(Debug, PartialEq)]
 enum TapState {
-    /// It runs, or is on its way from one sidecar to another.
+    /// It is running, or moving between sidecars.
     Runs,
-    /// Nobody runs it yet; the sentence says why.
+    /// It is not running yet, for this reason.
     Waits(String),
     /// It has ended after it was watched.
     Over(String),
 }
 
-/// Whether there will be rows. That there will be none is an error, unless some were to be seen before the end.
+/// Whether more rows can come. If not, that is an error unless the pipeline was watched before it ended.
 fn tap_state(id: &PipelineId, status: &PipelineStatus, watched: bool) -> Result<TapState> {
     let phase = &status.summary.phase;
     let reason = status.summary.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
@@ -103,7 +103,7 @@ fn tap_state(id: &PipelineId, status: &PipelineStatus, watched: bool) -> Result<
 }
 
 impl Tap {
-    /// Watches the edge wherever its tasks are, and again where they have gone to.
+    /// Watches the edge, following its tasks when they move.
     async fn follow(&mut self, args: &TapArgs) -> Result<()> {
         let (mut watched, mut told) = (false, String::new());
         loop {
@@ -115,7 +115,7 @@ impl Tap {
                 Err(error) if error.kind() != Kind::Unavailable && error.code() != "edge-unknown" => {
                     return Err(error);
                 }
-                // On its way from one sidecar to another an edge is nowhere.
+                // An edge is unavailable while it moves between sidecars.
                 Err(error) => tracing::debug!(%error, "the edge cannot be watched now"),
             }
             if self.view.limit == Some(0) {
@@ -137,7 +137,7 @@ impl Tap {
         }
     }
 
-    /// Talk, which is none of the rows.
+    /// Prints a status message, apart from the rows.
     fn notice(&self, what: &str) {
         if !self.quiet {
             talk(what);
@@ -170,7 +170,7 @@ impl Tap {
         Ok(streams)
     }
 
-    /// Where the edge starts, as the first sidecar that answers says.
+    /// Where the edge starts, according to the first sidecar that responds.
     async fn locations(&self) -> Result<Vec<String>> {
         let mut last = None;
         for sidecar in self.client.sidecars().await? {
@@ -189,7 +189,7 @@ impl Tap {
         }))
     }
 
-    /// Why there is no such edge: the plan has others, or nobody runs it now.
+    /// Explains why the edge was not found: it is not in the plan, or is not running.
     async fn unknown(&self) -> Result<Error> {
         let document = self.client.plan(&self.id).await?;
         let names = document.edge_names();
@@ -210,7 +210,7 @@ impl Tap {
         Flight::new(channel, self.client.token())
     }
 
-    /// Shows what comes until one of the streams ends or enough is shown.
+    /// Shows rows until a stream ends or the limit is reached.
     async fn show(&mut self, mut streams: Vec<Passing>, args: &TapArgs) -> Result<()> {
         let mut missed = vec![0; streams.len()];
         while !streams.is_empty() && self.view.limit != Some(0) {

@@ -1,4 +1,4 @@
-//! `top`: what flows, how far behind it is, and which edge is slow, by name.
+//! `top`: shows throughput, lag, and which edge is slow.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::cluster::Client;
 use crate::manifests::Failure;
 use crate::output;
 
-/// Looks twice, `args.every` apart, and shows the difference; again and again on request.
+/// Takes two samples, `args.every` apart, and shows the difference; repeatedly if requested.
 pub(super) async fn run(args: &TopArgs) -> Result<(), Failure> {
     let client = super::client(&args.cluster)?;
     let mut before = fetch(&client).await?;
@@ -35,15 +35,15 @@ pub(super) async fn run(args: &TopArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What one pipeline did between two looks.
+/// What one pipeline did between two samples.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Flow {
     pipeline: String,
     phase: String,
-    /// Seconds by which the committed event time is behind now, where there is event time.
+    /// Seconds by which the committed event time lags the wall clock, if there is event time.
     watermark_lag_seconds: Option<f64>,
-    /// Seconds since the last commit, where there was one.
+    /// Seconds since the last commit, if there was one.
     commit_age_seconds: Option<f64>,
     /// The same in words.
     #[serde(skip)]
@@ -52,7 +52,7 @@ struct Flow {
     edges: Vec<Edge>,
 }
 
-/// What one edge did between two looks.
+/// What one edge did between two samples.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Edge {
@@ -61,7 +61,7 @@ struct Edge {
     rows_per_second: f64,
     bytes_per_second: f64,
     credits_available: u64,
-    /// Share of the time that a sender waited for credit, on average; 1 at most.
+    /// Backpressure: the average share of time that a sender waited for credit, at most 1.
     starved_share: f64,
 }
 
@@ -133,7 +133,7 @@ fn edges(before: &[EdgeStatus], now: &[EdgeStatus], every: Duration) -> Vec<Edge
             rows_per_second: rate(|e| e.rows as f64),
             bytes_per_second: rate(|e| e.bytes as f64),
             credits_available: edge.credits_available,
-            // Counters come with heartbeats, so what has grown may be of a little more than the time between two looks.
+            // Counters arrive with heartbeats, so a delta may cover slightly more than the sampling interval.
             starved_share: (rate(|e| e.starved_seconds) / f64::from(edge.senders.max(1))).min(1.0),
         }
     };
@@ -163,7 +163,7 @@ mod tests {
         let slow = &seen[0].edges[0];
         assert_eq!((slow.name.as_str(), slow.rows_per_second), ("b", 0.0));
         assert!((slow.starved_share - 0.9).abs() < 1e-9);
-        // Two tasks that wait all the time wait all the time, not twice that.
+        // Two tasks that always wait give a share of 100 %, not 200 %.
         let mut two = status(1, 0.0, 4.4);
         two.live.edges[1].senders = 2;
         assert_eq!(

@@ -1,4 +1,4 @@
-//! `validate`: every mistake of all manifests at once.
+//! `validate`: reports all errors in all manifests at once.
 
 use conveyor_model::connector::Registry;
 use conveyor_planner::{Diagnostic, Severity};

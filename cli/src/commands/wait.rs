@@ -1,4 +1,4 @@
-//! `--wait`: a change is done once the cluster has done it, not once it was taken.
+//! `--wait`: waits until the cluster has carried out a change, not just accepted it.
 
 use std::time::Duration;
 
@@ -12,22 +12,22 @@ use crate::manifests::Failure;
 use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a pipeline without rows has to stay well. A source may rest before a sink on another sidecar has said that it cannot be opened.
+/// How long an idle pipeline must stay healthy: a source may idle before a remote sink fails to open.
 const IDLE_FOR: Duration = Duration::from_secs(3);
 
 /// What is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Until {
-    /// It runs under its newest version, or has finished; a job has finished.
+    /// It runs its newest version or has finished; a job must have finished.
     Done,
-    /// It is paused, and its targets have all that is committed.
+    /// It is paused, and everything committed is published.
     Paused,
 }
 
-/// Waits until a pipeline is as was asked for.
+/// Waits until a pipeline reaches the requested state.
 ///
 /// # Errors
-/// `pipeline-stopped` with the reason, `not-there-yet` if `within` does not suffice, or that the cluster does not answer.
+/// `pipeline-stopped` with the reason, `not-there-yet` after `within`, or if the cluster is unavailable.
 pub(super) async fn wait(
     client: &Client,
     id: &PipelineId,
@@ -44,7 +44,7 @@ pub(super) async fn wait(
         let now = client.status(id).await?;
         let PipelineSummary { phase, reason, incarnation, .. } = &now.summary;
         let epoch = now.summary.epoch.unwrap_or_default();
-        // What was paused before stays so, whatever is applied.
+        // A paused pipeline stays paused, whatever is applied.
         if *phase == Phase::Failed || (*phase == Phase::Paused && until == Until::Done && ran) {
             let reason = reason.as_deref().unwrap_or("no reason is known");
             let why = format!("the pipeline has stopped and is {phase}: {reason}");
@@ -83,14 +83,14 @@ pub(super) async fn wait(
     }
 }
 
-/// Whether the incarnation that runs was started with the newest version: until then the one before it is being left.
+/// Whether the running incarnation was started with the newest version, rather than being replaced.
 fn runs_newest(history: &History, now: &PipelineSummary) -> bool {
     let last = history.changes.iter().rfind(|change| change.what == What::Start);
-    // What is not remembered any more was long ago.
+    // A change that is no longer in the history happened long ago.
     last.is_none_or(|last| last.incarnation == now.incarnation && last.version == now.version)
 }
 
-/// Whether this incarnation has read all that there is.
+/// Whether this incarnation has read all available input.
 fn is_idle(incarnation: u64, now: &PipelineStatus) -> bool {
     now.summary.incarnation == incarnation && now.live.nodes.iter().any(|node| node.idle)
 }

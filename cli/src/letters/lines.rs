@@ -1,4 +1,4 @@
-//! The line at which a record of a text file begins: letters name its byte, which no editor shows.
+//! Finds a record's line number in a text file: dead letters give a byte offset, which editors do not show.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -6,18 +6,18 @@ use std::io::{BufReader, Read, Seek, SeekFrom};
 
 use percent_encoding::percent_decode_str;
 
-/// Endings of files whose records are no lines of text, and of those that are packed.
+/// Extensions of non-text and compressed files.
 const NO_TEXT: [&str; 9] =
     [".parquet", ".arrow", ".feather", ".ipc", ".avro", ".gz", ".zst", ".arrows", ".pq"];
 /// Bytes that are read at a time.
 const PIECE: usize = 1 << 20;
 
-/// Lines of the files that were looked at: how far, and how many.
+/// For each file scanned so far, the offset reached and its line count.
 #[derive(Debug, Default)]
 pub struct Lines(HashMap<String, (u64, u64)>);
 
 impl Lines {
-    /// The line at which the record at `position` of a split begins, from 1. `None` where that is no local text, or not the one that was read.
+    /// The line, from 1, of the record at `position` in a split, if it is still the same local text file.
     pub fn of(&mut self, split: &str, position: u64, raw: Option<&[u8]>) -> Option<u64> {
         let url = split.split_once('#').map_or(split, |(url, _)| url);
         let path = percent_decode_str(url.strip_prefix("file://")?).decode_utf8().ok()?;
@@ -37,7 +37,7 @@ impl Lines {
             last = bytes[read - 1];
             at += read as u64;
         }
-        // A byte-order mark stands before the first line.
+        // A byte order mark may precede the first line.
         if last != b'\n' && position > 3 {
             return None;
         }

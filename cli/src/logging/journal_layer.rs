@@ -1,4 +1,4 @@
-//! Notes the lines of the log in the process's journal, with the pipeline and the step that they are about.
+//! Records log lines in the process's journal, tagged with their pipeline and step.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
-/// The layer that notes.
+/// The tracing layer that writes to the journal.
 pub(super) struct JournalLayer(pub(super) Arc<Journal>);
 
-/// What an event or a span says.
+/// The fields of an event or a span.
 #[derive(Debug, Default, Clone)]
 struct EventFields {
     pipeline: Option<String>,

@@ -1,4 +1,4 @@
-//! How much memory a plan may take, about: enough to tell a machine that is too small.
+//! Estimates a plan's memory use, well enough to detect a machine that is too small.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,14 @@ use conveyor_model::sink::Held;
 
 use super::Machine;
 
-/// The program itself, its log, and what is planned.
+/// The program itself, its log, and planning.
 const BASE: u64 = 96 << 20;
-/// What a source reads ahead, and the rows of which it makes batches.
+/// A source's read-ahead, and the rows from which it builds batches.
 const SOURCE: u64 = 8 << 20;
-/// Rows that wait before a task and behind it.
+/// Rows queued before and after a task.
 const TASK: u64 = 2 << 20;
 
-/// Bytes that the tasks of a plan may hold at once. Tables of lookups and keys of `dedupe` are not in it: they are as large as the data.
+/// Bytes that a plan's tasks may hold at once, excluding data-dependent lookup tables and `dedupe` keys.
 pub fn need(plan: &Plan, registry: &Registry) -> u64 {
     let nodes = plan.nodes.iter().map(|node| {
         let input = if matches!(node.input, NodeInput::Source(_)) { SOURCE } else { 0 };
@@ -36,7 +36,7 @@ fn held(output: &NodeOutput, registry: &Registry) -> Held {
         .unwrap_or_default()
 }
 
-/// Says that the plans may need more memory together than there is, and what lowers it.
+/// Warns if the plans together may need more memory than is available, and says how to reduce it.
 pub fn warning<'a>(
     plans: impl IntoIterator<Item = &'a Plan>,
     registry: &Registry,

@@ -1,7 +1,7 @@
-//! Ends the process with a sentence where it would end without one: too little memory, or no room for one more thread.
+//! A watchdog that exits with a clear message when the process is about to run out of memory or threads.
 //!
-//! An allocation that fails aborts a program, and the system kills one that exceeds its control group. Both are safe, as any crash is, but
-//! neither says what was missing. So a thread looks at the memory that is left, where there is a limit at all.
+//! A failed allocation aborts the program, and the OS kills one that exceeds its cgroup. Both are safe, like
+//! any crash, but neither explains the cause. So if there is a limit, a thread monitors the remaining memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::{Bound, Machine};
 use crate::exit;
 
-/// Time between two looks.
+/// Time between two samples.
 const EVERY: Duration = Duration::from_millis(20);
 /// Address space that the allocator may ask for at once.
 const PIECE: u64 = 48 << 20;
@@ -23,7 +23,7 @@ const PLANNING_STACK: usize = 64 << 20;
 /// Threads that every command may start at once, in addition to those of tasks.
 const FEW: usize = 8;
 
-/// Settings of the allocators: they take memory in small pieces, and reserve little address space for later.
+/// Allocator settings: take memory in small pieces, and reserve little address space.
 const SPARING: [(&str, &str); 4] = [
     ("MIMALLOC_ARENA_RESERVE", "65536"),
     ("MIMALLOC_ARENA_EAGER_COMMIT", "0"),
@@ -31,8 +31,8 @@ const SPARING: [(&str, &str); 4] = [
     ("MALLOC_ARENA_MAX", "1"),
 ];
 
-/// Starts the program again with sparing allocators where its address space or data is limited: they read their settings before `main`.
-/// Otherwise they reserve over 1 GiB that is never used.
+/// Re-executes the program with frugal allocator settings, which are read before `main`, if its address space
+/// or data is limited. Otherwise the allocators reserve over 1 GiB that is never used.
 pub fn spare(machine: &Machine) {
     use std::os::unix::process::CommandExt as _;
     let limited = [("address space", "ulimit -v"), ("data size", "ulimit -d")];
@@ -57,7 +57,7 @@ struct WatchedLimit {
     left: u64,
 }
 
-/// Looks at the memory of this process from now on, if it is limited.
+/// Starts monitoring this process's memory, if it is limited.
 pub fn watch(machine: &Machine) {
     let limit = |counts, bound: Option<Bound>, left| bound.map(|bound| WatchedLimit { counts, bound, left });
     let group = machine.group_memory();
@@ -73,7 +73,7 @@ pub fn watch(machine: &Machine) {
     if watched.is_empty() {
         return;
     }
-    // Without the thread the program runs as well.
+    // The program also works without the thread.
     drop(std::thread::Builder::new().name("memory".to_owned()).stack_size(256 << 10).spawn(move || {
         loop {
             let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -103,10 +103,10 @@ fn out_of_memory(used: u64, bound: &Bound) -> Error {
     )
 }
 
-/// Makes sure that the threads of a run can be started: later it could not be told.
+/// Checks up front that a run's threads can be started, since a later failure could not be reported.
 ///
 /// # Errors
-/// `threads-short`, with what there was.
+/// `threads-short`, with the number available.
 pub fn check_threads(machine: &Machine, tasks: usize) -> Result<()> {
     let count = tasks + FEW;
     let gate = Arc::new(Mutex::new(()));
@@ -115,7 +115,7 @@ pub fn check_threads(machine: &Machine, tasks: usize) -> Result<()> {
     let stack = |nth: usize| if nth == 0 { PLANNING_STACK } else { 64 << 10 };
     for nth in 0..count {
         let wait = gate.clone();
-        // All are there at the same time.
+        // All threads must exist at the same time.
         let thread = std::thread::Builder::new().stack_size(stack(nth)).spawn(move || drop(wait.lock()));
         match thread {
             Ok(thread) => started.push(thread),

@@ -1,4 +1,4 @@
-//! Rows on standard output as they come, so that a result of any length takes the memory of a few batches.
+//! Streams rows to standard output, so that a result of any size needs memory for only a few batches.
 
 use std::io::Write;
 
@@ -12,15 +12,15 @@ use crate::args::Format;
 
 /// Rows that are turned into text at a time.
 const AT_ONCE: usize = 1024;
-/// Bytes of rows that become one table for people.
+/// Bytes of rows per text table.
 const TABLE: u64 = 8 << 20;
-/// What a row takes there in addition to its values.
+/// Overhead per row of a text table.
 const ROW: u64 = 400;
 
-/// Rows in one of the formats.
+/// A writer for rows in one of the output formats.
 pub struct Rows {
     format: Format,
-    /// Something was written.
+    /// Whether anything has been written.
     begun: bool,
     /// Rows of the next table.
     held: Vec<RecordBatch>,
@@ -28,12 +28,12 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Nothing is written yet.
+    /// Creates it without writing anything.
     pub fn new(format: Format) -> Self {
         Self { format, begun: false, held: Vec::new(), bytes: 0 }
     }
 
-    /// Writes rows. Those for people wait until they fill a table.
+    /// Writes rows. Text output is buffered until it fills a table.
     ///
     /// # Errors
     /// If a column cannot be shown or standard output cannot be written.
@@ -54,7 +54,7 @@ impl Rows {
         Ok(())
     }
 
-    /// Writes what is left; `empty` has the columns of a result without rows.
+    /// Writes what is left; `empty` supplies the columns for a result without rows.
     ///
     /// # Errors
     /// As for `write`.
@@ -86,7 +86,7 @@ impl Rows {
             .and_then(|()| writer.finish())
             .map_err(|e| Error::runtime("show-rows", "the rows cannot be shown").because(e))?;
         if format == Format::Json {
-            // Within an object a new line is escaped.
+            // Line breaks within an object are escaped.
             let between = if self.begun { b',' } else { b'[' };
             let lines = lines.strip_suffix(b"\n").unwrap_or(&lines);
             let list: Vec<u8> = lines.iter().map(|b| if *b == b'\n' { b',' } else { *b }).collect();

@@ -1,22 +1,22 @@
-//! The table of all settings for the documentation, made from the command line's own definition.
+//! Generates the documentation's table of settings from the command line definition.
 
 use clap::{Arg, CommandFactory as _};
 
 use super::{VERBS, key, settings_of};
 use crate::args::Args;
 
-/// A verb whose options say which cluster is meant; all verbs on a cluster have the same.
+/// A command with the options that select a cluster; all cluster commands have the same ones.
 const CLIENT: &str = "describe";
 
-/// What the table says of one option.
+/// The table's row for one option.
 struct Row {
     option: Arg,
     key: String,
     of: Vec<&'static str>,
 }
 
-/// A Markdown table with a row for each setting: its flag, its variable, its key in a settings file, the verbs that have it, its
-/// default, and what it is.
+/// A Markdown table with a row per setting: flag, variable, settings file key, commands, default and
+/// description.
 pub fn table() -> String {
     let mut text =
         String::from("| flag | variable | in the file | of | default | what |\n|---|---|---|---|---|---|\n");
@@ -48,7 +48,7 @@ fn rows() -> Vec<Row> {
             let key = if option.get_id() == super::FILE { String::new() } else { key(&option) };
             let same = |row: &&mut Row| row.option.get_env() == option.get_env();
             match rows.iter_mut().find(same) {
-                // One row says it for all, as long as the default is the same.
+                // Commands share a row as long as the default is the same.
                 Some(row) if row.option.get_default_values() == option.get_default_values() => {
                     row.of.push(verb)
                 }

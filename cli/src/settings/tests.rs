@@ -1,4 +1,4 @@
-//! Tests of settings files. That a flag wins over the environment is shown with a real process, in `tests`.
+//! Tests of settings files. That flags override the environment is tested with a real process, in `tests`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The `blackhole` sink: takes rows and forgets them, at a bounded rate if asked to.
+//! The `blackhole` sink: discards rows, optionally at a limited rate.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub struct Config {
     bytes_per_second: Option<u64>,
 }
 
-/// Forgets rows. Exactly once, trivially: no row is ever seen, let alone twice.
+/// Discards rows. Trivially exactly-once, since no row is ever visible.
 #[derive(Debug, Default)]
 pub struct Blackhole;
 

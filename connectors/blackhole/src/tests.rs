@@ -43,7 +43,7 @@ async fn a_black_hole_takes_only_so_much_a_second() {
         let origin = conveyor_model::Origin::new("s".into(), "x".into(), ids);
         assert!(hole.write(conveyor_model::Batch::new(batch.clone(), origin)).await.unwrap().is_empty());
     }
-    // The last batch is taken before it is paid for.
+    // The last batch is accepted before the rate limit delays for it.
     let paid = hole.bytes() * 4 / 5;
     let seconds = began.elapsed().as_secs_f64();
     assert!(paid > 4000 && (seconds - paid as f64 / 1000.0).abs() < 0.1, "{paid} bytes in {seconds} s");

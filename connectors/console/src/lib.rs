@@ -1,4 +1,4 @@
-//! The `console` sink: the first rows as a table that a person can read, and at the end how many there were.
+//! The `console` sink: prints the first rows as a table, and the row count at the end.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,11 +30,11 @@ pub struct Config {
     limit: usize,
 }
 
-/// Rows of one sink that are not printed yet, gathered from all its subtasks.
+/// A sink's unprinted rows, collected from all its subtasks.
 #[derive(Debug, Default)]
 struct Gathered {
     waiting: Vec<RecordBatch>,
-    /// Rows taken for printing, printed or not.
+    /// Rows accepted for printing, whether printed yet or not.
     taken: usize,
     rows: u64,
 }
@@ -72,7 +72,7 @@ struct ConsoleSink {
     bytes: u64,
 }
 
-/// Prints what waits, and returns its length.
+/// Prints the pending rows and returns the length of the output.
 fn print(output: &Output, gathered: &Shared) -> Result<u64> {
     let waiting = std::mem::take(&mut gathered.lock().unwrap_or_else(PoisonError::into_inner).waiting);
     if waiting.is_empty() {

@@ -1,7 +1,7 @@
-//! The committer of a file sink: staged objects get their final names, then the epoch gets its entry in the ledger.
+//! The file sink's committer: renames staged objects to their final names, then writes the ledger entry.
 //!
-//! Every step may be repeated: a staged object that is gone and has its final name was renamed before. An epoch without
-//! objects gets no entry (the ledger may trail the log, never lead it).
+//! Every step is idempotent: a staged object that is gone while its final name exists was already renamed. An
+//! epoch without objects gets no entry (the ledger may trail the log, but never lead it).
 
 mod append_lock;
 mod compact;
@@ -31,7 +31,7 @@ use crate::write::layout::{Layout, STAGING};
 use crate::write::publish::publish;
 use crate::write::target::Target;
 
-/// Code of the error that refuses a file of others.
+/// Error code for an existing file that this sink did not create.
 const EXISTS: &str = "target-exists";
 
 /// Commits epochs of one file sink.
@@ -43,9 +43,9 @@ pub(crate) struct FileCommitter {
     ledger: Ledger,
     /// The newest entry, once the ledger was read.
     newest: Option<Option<(Epoch, Incarnation)>>,
-    /// What older incarnations left behind was deleted.
+    /// Whether leftovers of older incarnations have been deleted.
     cleaned: bool,
-    /// Files whose place this run takes are written down.
+    /// Whether the files that this run replaces have been recorded.
     noted: bool,
 }
 
@@ -87,7 +87,7 @@ impl FileCommitter {
         }
     }
 
-    /// Epochs of before a reset are none of ours.
+    /// Epochs from before a reset are not ours.
     fn is_ours(&self, epoch: Epoch) -> bool {
         self.context.forgotten.is_none_or(|forgotten| epoch > forgotten)
     }
@@ -98,7 +98,7 @@ impl FileCommitter {
         Ok(all.into_iter().rev().filter(|epoch| self.is_ours(*epoch)).collect())
     }
 
-    /// Whether a run of this sink has made the file, or a replay of its pipeline's dead letters.
+    /// Whether this sink, or a replay of its pipeline's dead letters, created the file.
     async fn has_made(&self, name: &str) -> Result<bool> {
         for epoch in self.epochs().await? {
             if self.ledger.entry(epoch).await?.joined.as_deref() == Some(name) {
@@ -108,7 +108,7 @@ impl FileCommitter {
         Ok(self.context.forgotten.is_none() && self.target.exists(&self.layout.made(name)).await?)
     }
 
-    /// Refuses to touch a file that no run of this sink has made, and to add rows to a table of other columns.
+    /// Refuses to modify a file that this sink did not create, or to append to one with different columns.
     async fn check_file(&self) -> Result<()> {
         let Some(name) = &self.plan.single else { return self.check_types().await };
         let ours = self.target.exists(name).await? && self.has_made(name).await?;
@@ -123,7 +123,7 @@ impl FileCommitter {
         if ours || self.plan.config.existing == Existing::Append {
             return self.check_columns(name).await;
         }
-        // With a base the file is of a run of ours that died while it put the file together.
+        // If a base exists, the file is from one of our runs that died while assembling it.
         let base = self.layout.base(self.context.forgotten);
         if self.plan.config.existing == Existing::Error && !self.target.exists(&base).await? {
             return Err(Error::bad_input(EXISTS, "the file that the sink is to make is there already")
@@ -136,10 +136,10 @@ impl FileCommitter {
         Ok(())
     }
 
-    /// Waits until no other sink adds rows to the one file, and looks at what is there by then.
+    /// Takes the append lock on the single output file, then checks the file's current state.
     async fn acquire_append_lock(&self, name: &str, continued: bool) -> Result<()> {
         if append_lock::take(&self.target, name, self.layout.owner()).await? {
-            // Left only where somebody has ended a turn of ours: others may have added rows since.
+            // A base remains only if our lock was removed externally: others may have appended since.
             self.target.delete(&self.layout.base(self.context.forgotten)).await?;
         }
         let checked = self.check_there(name, continued).await;
@@ -149,7 +149,7 @@ impl FileCommitter {
         checked
     }
 
-    /// Rows are added only to a file of the same columns.
+    /// Appending requires the same columns.
     async fn check_columns(&self, name: &str) -> Result<()> {
         let (there, ours) = match &self.plan.encoding {
             Encoding::Text(TextFormat::Csv(csv), Compression::None) if csv.header => {
@@ -208,7 +208,7 @@ impl FileCommitter {
         if staged.is_empty() && !last {
             return Ok(());
         }
-        // Two copies of a data directory may run at once: the one that is late publishes nothing.
+        // Two copies of a data directory may run at once; the slower one publishes nothing.
         if self.target.exists(&self.layout.manifest(epoch)).await? {
             self.ledger.check_same(epoch, staged).await?;
         }
@@ -228,8 +228,8 @@ impl FileCommitter {
         self.clean_staging(staged, last).await
     }
 
-    /// The parts of the run that ends now, those since the last entry that ended a run, and their bytes. Those that were made for
-    /// another file, before the plan was edited, are none of them.
+    /// The parts of the finishing run (those since the last entry that ended a run) and their total size.
+    /// Parts made for a different file, before the plan was edited, are excluded.
     async fn parts(&mut self, staged: &[StagedRef]) -> Result<(Vec<String>, u64)> {
         let mut parts: Vec<String> = staged.iter().map(|s| s.publish.clone()).collect();
         let mut size = staged.iter().map(|s| s.bytes).sum();
@@ -250,11 +250,11 @@ impl FileCommitter {
         Ok((parts, size))
     }
 
-    /// Keeps what was committed and is no part of the file that is made now.
+    /// Preserves committed parts that do not belong in the file being assembled.
     async fn leave(&self, parts: &[String]) -> Result<()> {
         let folder = self.layout.parts();
         for name in self.target.names(&folder).await? {
-            // Neither what was in the file before nor parts of before a reset, which were written anew since.
+            // Excludes the file's previous content, and parts from before a reset, which were rewritten.
             let epoch = name.split('-').next().and_then(|epoch| epoch.parse().ok()).map(Epoch);
             let part = format!("{folder}/{name}");
             if epoch.is_some_and(|epoch| self.is_ours(epoch))
@@ -269,7 +269,7 @@ impl FileCommitter {
         Ok(())
     }
 
-    /// Makes one file of all parts, in single-file mode, behind what an earlier run or somebody else has put there.
+    /// In single-file mode, merges all parts into the file, after any existing content.
     async fn join(&mut self, staged: &[StagedRef]) -> Result<Option<String>> {
         let Some(name) = self.plan.single.clone() else { return Ok(None) };
         let continued = self.has_made(&name).await?;
@@ -281,9 +281,9 @@ impl FileCommitter {
             Pieces { head: crate::write::encode::head(&self.plan)?, parts, size, ..Pieces::default() };
         if continued || self.plan.config.existing != Existing::Replace {
             let base = self.layout.base(self.context.forgotten);
-            // A base from before a crash stands: the file itself may hold this run's rows by now.
+            // Keep a base from before a crash: the file itself may already contain this run's rows.
             let there = self.target.exists(&base).await?;
-            // Nothing is new: a file that somebody has taken away is not made anew without its rows.
+            // With nothing new, do not recreate a removed file without its rows.
             if !there && pieces.parts.is_empty() && (continued || self.target.exists(&name).await?) {
                 return Ok(Some(name));
             }
@@ -292,7 +292,7 @@ impl FileCommitter {
             }
             let size = self.target.size(&base).await?;
             if size == 0 && self.layout.replays() {
-                // The pipeline itself adds to it later.
+                // The pipeline itself appends to it later.
                 self.target.put_new(&self.layout.made(&name), Vec::new()).await?;
             }
             if size > 0 {
@@ -317,7 +317,7 @@ impl FileCommitter {
         matches!(self.plan.encoding, Encoding::Text(_, Compression::None))
     }
 
-    /// Deletes the parts that the one file was made of, and what a reset has left of an earlier run. Then others may add to it.
+    /// Deletes the merged parts and any left from before a reset. Other sinks may then append to the file.
     async fn clean_parts(&self) -> Result<()> {
         let Some(name) = &self.plan.single else { return Ok(()) };
         let folder = self.layout.parts();
@@ -329,9 +329,9 @@ impl FileCommitter {
         append_lock::end(&self.target, name, self.layout.owner()).await
     }
 
-    /// Deletes what was staged and never committed. Epochs are committed in order, and those of older incarnations
-    /// before any of this one: an epoch that is all ours says that the rest of theirs is waste. At the end of a
-    /// pipeline the same is true of our own.
+    /// Deletes staged objects that were never committed. Epochs commit in order, older incarnations first, so
+    /// once an epoch is entirely ours, their remaining objects are garbage. When the pipeline finishes, so
+    /// are our own.
     async fn clean_staging(&mut self, staged: &[StagedRef], last: bool) -> Result<()> {
         let ours = self.context.incarnation;
         let named =
@@ -366,7 +366,7 @@ impl Committer for FileCommitter {
     }
 
     async fn holdings(&mut self) -> Result<Option<Holdings>> {
-        // Without a ledger nobody knows which files are whose.
+        // Without a ledger, file ownership is unknown.
         if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() {
             return Ok(None);
         }

@@ -8,12 +8,12 @@ use super::overlap;
 use crate::base::config::{Format, SourceConfig, by_name};
 use crate::base::decompress::Compression;
 
-/// Settings that say what a source reads.
+/// Settings that select the files to read.
 const PLACES: [&str; 2] = ["path", "paths"];
-/// Settings that let a file be read as a whole alone.
+/// Settings that prevent splitting a file into ranges.
 const WHOLE: [&str; 2] = ["multiline", "follow"];
 
-/// What becomes of the positions of a source.
+/// How the edit affects a source's positions.
 pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {
     if counts_otherwise(before, after) {
         return Survival::Lost(
@@ -32,14 +32,14 @@ pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {
     Survival::Partly(reason)
 }
 
-/// Whether an edit of `format` or `compression` changes what positions are counted in: bytes of a text, of a decompressed text, or rows.
-/// To write down what the files' names say already changes nothing.
+/// Whether an edit of `format` or `compression` changes the unit of positions: text bytes, decompressed
+/// bytes, or rows. Spelling out what the file names already imply changes nothing.
 fn counts_otherwise(before: &Value, after: &Value) -> bool {
     let edited = ["format", "compression"].iter().any(|setting| before[setting] != after[setting]);
     edited && units(before) != units(after)
 }
 
-/// Format and compression, by the files' names where the settings do not say them.
+/// Format and compression from the settings, falling back on the file names.
 fn units(config: &Value) -> (Option<Format>, Compression) {
     let patterns = SourceConfig::from_config(config).and_then(|config| config.patterns());
     let (format, compression) = by_name(patterns.unwrap_or_default().first().map_or("", String::as_str));
@@ -52,14 +52,14 @@ fn units(config: &Value) -> (Option<Format>, Compression) {
     (Format::parse(&config["format"]).ok().or(format), compression)
 }
 
-/// What tells a sink's target from others: its path, however that is written, and whether it is a folder. How the store is reached is
-/// no part of it.
+/// The identity of a sink's target: its normalized path and whether it is a folder. Connection settings are
+/// not part of it.
 pub(crate) fn target(path: &str) -> Value {
     let name = overlap::name(None, path).unwrap_or_else(|| path.to_owned());
     json!([name.trim_end_matches('/'), is_one_file(path)])
 }
 
-/// Whether a sink with this path makes one file.
+/// Whether a sink with this path writes a single file.
 pub(crate) fn is_one_file(path: &str) -> bool {
     by_name(path).0.is_some() && !path.ends_with('/')
 }

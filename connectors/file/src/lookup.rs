@@ -1,4 +1,4 @@
-//! Files as lookup tables: the same readers as the source's, and no tolerance for rows that do not parse.
+//! Files as lookup tables. Uses the source's readers, but any row that does not parse is an error.
 
 use std::sync::Arc;
 

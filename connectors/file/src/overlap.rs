@@ -1,4 +1,4 @@
-//! Whether a sink and a source, or two sinks, mean the same files: told by their settings and by where links lead, before anything is opened.
+//! Detects from settings and symlinks alone whether a sink and a source, or two sinks, use the same files.
 
 use std::path::{Path as FsPath, PathBuf};
 
@@ -7,8 +7,8 @@ use glob::Pattern;
 use crate::base::listing::{MATCH, is_pattern};
 use crate::base::store::{local, unescape};
 
-/// The name of a path or URL that every way of writing it has in common, with the endpoint where one is set. `None` if it
-/// cannot be a path.
+/// The canonical form of a path or URL, including the endpoint if one is set. `None` if it is not a valid
+/// path.
 pub(crate) fn name(endpoint: Option<&str>, path: &str) -> Option<String> {
     let path = path.strip_prefix("file://").map(unescape).unwrap_or_else(|| path.to_owned());
     if path.contains("://") {
@@ -18,7 +18,7 @@ pub(crate) fn name(endpoint: Option<&str>, path: &str) -> Option<String> {
     local(&linked(FsPath::new(&path))).ok().map(|location| format!("/{}", location.path))
 }
 
-/// A path without symbolic links, as far as it exists.
+/// Resolves symlinks in the existing part of a path.
 fn linked(path: &FsPath) -> PathBuf {
     let Ok(whole) = std::path::absolute(path) else { return path.to_owned() };
     let found = whole
@@ -30,12 +30,12 @@ fn linked(path: &FsPath) -> PathBuf {
     )
 }
 
-/// Whether a source of these files, given as [`name`] has them, reads the file of this name.
+/// Whether a source with this pattern, canonicalized by [`name`], reads the file of this name.
 pub(crate) fn covers(pattern: &str, name: &str) -> bool {
     if !pattern.split('/').any(is_pattern) {
         return name == pattern || FsPath::new(name).starts_with(pattern);
     }
-    // Names may hold what looks like a wildcard.
+    // Literal names may contain glob characters.
     let same = pattern.split('/').zip(name.split('/')).take_while(|(part, name)| part == name).count();
     let rest = |path: &str| path.split('/').skip(same).collect::<Vec<_>>().join("/");
     let (pattern, name) = (rest(pattern), &rest(name));

@@ -1,4 +1,4 @@
-//! Tries of the real place: whether files are there and may be read, and whether a folder may be written. Nothing is left there.
+//! Probes a location: whether files exist and are readable, and whether a folder is writable. Leaves nothing.
 
 use std::fs::OpenOptions;
 use std::hash::{BuildHasher as _, RandomState};
@@ -15,16 +15,16 @@ use crate::base::config::SourceConfig;
 use crate::base::listing::is_pattern;
 use crate::base::store::{StoreOptions, locate};
 
-/// Looks whether the folders that a source watches are there, where no file is in them yet.
+/// Checks that a source's watched folders exist, when they have no files yet.
 ///
 /// # Errors
-/// `folder-not-found`, or what the store says.
+/// `folder-not-found`, or the store's error.
 pub(crate) async fn watched(config: &SourceConfig, secrets: &dyn Secrets) -> Result<()> {
     for (pattern, location) in config.patterns()?.iter().zip(config.locations(secrets)?) {
         let Some(path) = location.local_path() else { continue };
         let fixed = path.components().take_while(|part| !is_pattern(&part.as_os_str().to_string_lossy()));
         let fixed: PathBuf = fixed.collect();
-        // A path without wildcards may be a file that is to come.
+        // A path without wildcards may be a file that does not exist yet.
         let folder =
             if fixed == path && !pattern.ends_with('/') { fixed.parent().unwrap_or(&fixed) } else { &fixed };
         if !folder.is_dir() {
@@ -36,10 +36,10 @@ pub(crate) async fn watched(config: &SourceConfig, secrets: &dyn Secrets) -> Res
     Ok(())
 }
 
-/// Tries to write to a folder and to list it. One that is not there yet is made by the sink: then this is tried where it would be.
+/// Tries to write to and list a folder. The sink creates a missing one, so its nearest ancestor is tried.
 ///
 /// # Errors
-/// What is missing, with the place.
+/// What is missing, and where.
 pub(crate) async fn writable(folder: &str, store: &StoreOptions, secrets: &dyn Secrets) -> Result<Probe> {
     let location = locate(folder, store, secrets)?;
     if let Some(path) = location.local_path() {
@@ -95,12 +95,12 @@ async fn local(path: PathBuf) -> Result<Probe> {
     Err(Error::bad_input(code, why).in_split(there.display()).because(error).help(help))
 }
 
-/// Other sinks and other processes may try the same place at the same time.
+/// A unique name, since other sinks and processes may probe the same place concurrently.
 fn probe_name() -> String {
     format!("probe-{:016x}", RandomState::new().hash_one(std::process::id()))
 }
 
-/// Lists a folder and makes a file there, which is gone at once.
+/// Lists a folder, then creates and deletes a file in it.
 fn try_folder(folder: &Path) -> std::io::Result<()> {
     std::fs::read_dir(folder)?.next().transpose()?;
     let file = folder.join(format!("_conveyor-{}", probe_name()));

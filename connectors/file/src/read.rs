@@ -1,4 +1,4 @@
-//! What reads one split, whatever its format.
+//! The format-independent interface for reading one split.
 
 pub(crate) mod avro;
 mod conflicts;
@@ -31,11 +31,11 @@ use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::Compression;
 use crate::base::listing::SourceFile;
 
-/// What a reader says.
+/// The result of one read.
 pub(crate) enum Next {
     /// Rows.
     Rows(Piece),
-    /// Nothing for now; only from a file that may grow.
+    /// No data yet; only from a file that may grow.
     Wait,
     /// The split is read to its end.
     End,
@@ -47,26 +47,26 @@ pub(crate) trait SplitReader: Send {
     /// The next rows, at most `rows` of them.
     ///
     /// # Errors
-    /// When the file cannot be read on.
+    /// When the file cannot be read.
     async fn next(&mut self, rows: usize) -> Result<Next>;
 
-    /// Where to go on after what was delivered.
+    /// The position to resume from after the rows delivered.
     fn position(&self) -> u64;
 
-    /// The file now has `size` bytes, more than before.
+    /// Notifies the reader that the file has grown to `size` bytes.
     fn grown(&mut self, _size: u64) {}
 
-    /// What the file was read up to [`SplitReader::position`] is known by, where it may be renamed.
+    /// Fingerprints of the file up to [`SplitReader::position`], if it may be renamed.
     fn marks(&self) -> Signature {
         Signature::default()
     }
 
-    /// What was read since it was opened; `None` where it does not read a file from its start to its end.
+    /// Fingerprint of what was read since opening; `None` if the reader is not sequential.
     fn content(&self) -> Option<Content> {
         None
     }
 
-    /// Looks at what lies before the position to go on from: whether it is what was read, as far as these marks tell.
+    /// Checks that the bytes before the resume position match these fingerprints.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -74,30 +74,30 @@ pub(crate) trait SplitReader: Send {
         Ok(true)
     }
 
-    /// Whether it is the very file that lies where `file` says now, and is read on there.
+    /// Whether the open file has moved to `file`'s path. If so, reading continues there.
     ///
     /// # Errors
-    /// When the file cannot be looked at.
+    /// When the file's metadata cannot be read.
     async fn moved(&mut self, _file: &Arc<SourceFile>) -> Result<bool> {
         Ok(false)
     }
 
-    /// No name leads to the file any more: whether there is more of it to read. `None` if it cannot be read without a name.
+    /// Called when the file has lost its name: returns whether more can be read. `None` if it needs a name.
     ///
     /// # Errors
-    /// When the file cannot be looked at.
+    /// When the file's metadata cannot be read.
     async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
         Ok(None)
     }
 
-    /// Ends where the file ends now.
+    /// Treats the file's current end as final.
     fn stop_following(&mut self) {}
 }
 
 /// Opens the reader of a split at a position (0 at first).
 ///
 /// # Errors
-/// `BadInput` if the file is not what its format says.
+/// `BadInput` if the file is not in the expected format.
 pub(crate) async fn open(
     split: &Split,
     config: &SourceConfig,

@@ -21,8 +21,8 @@ use crate::commit::ledger::Whole;
 use crate::write::FileSink;
 use crate::write::config::{Encoding, SinkConfig, SinkPlan};
 
-/// Points in the file sink at which a test can stop the process, with the cargo feature `failpoints`: before and after
-/// every step that outlives it.
+/// Points at which a test can stop the process (cargo feature `failpoints`): before and after every durable
+/// step of the file sink.
 pub const FAILPOINTS: [&str; 14] = [
     "file-stage-before-sync",
     "file-stage-after-sync",
@@ -40,10 +40,10 @@ pub const FAILPOINTS: [&str; 14] = [
     "file-clean-after-delete",
 ];
 
-/// Such points that only come where a ledger has become long.
+/// Failpoints reached only when a long ledger is compacted.
 pub const LEDGER_FAILPOINTS: [&str; 2] = ["ledger-join-before", "ledger-join-after"];
 
-/// Such a point that only comes where a name is given by copying: in object stores.
+/// Failpoints reached only in object stores, where a rename is a copy.
 pub const REMOTE_FAILPOINTS: [&str; 1] = ["file-publish-after-copy"];
 
 /// Writes files.
@@ -93,7 +93,7 @@ impl TypedSink for FileSinkConnector {
         let path = config.path.as_str();
         TargetInfo {
             identity: Some(edit::target(path)),
-            // A query may hold a token.
+            // The query string may contain a token.
             description: path.split('?').next().map(str::to_owned),
             memory_estimate: match config.format.or(by_name(path).0) {
                 Some(Format::Parquet) => {
@@ -101,7 +101,7 @@ impl TypedSink for FileSinkConnector {
                 }
                 _ => Held::default(),
             },
-            // A sink that makes one file has made it.
+            // A single-file sink has already created its file.
             replay_overrides: vec![("existing", "append".into())],
             parts_location: edit::is_one_file(path)
                 .then_some("as parts below its `_conveyor/` unless the job has ended"),

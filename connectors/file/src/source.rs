@@ -1,4 +1,4 @@
-//! The file source as a connector: its settings, and the schema of the files that they name.
+//! The file source connector: its settings, and schema discovery.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ impl Default for FileSourceConnector {
 }
 
 impl FileSourceConnector {
-    /// Looks at all files but those that were set aside.
+    /// Examines all files except the skipped ones.
     async fn examine_without(
         &self,
         config: &SourceConfig,
@@ -67,7 +67,7 @@ impl TypedSource for FileSourceConnector {
     ) -> Result<Examined> {
         let aside = Known::of(restored);
         match self.examine_without(config, request, &aside).await {
-            // It may be declared for one of them.
+            // The column may be declared for a skipped file.
             Err(e) if e.code() == "column-unknown" && !aside.is_empty() => {
                 self.examine_without(config, request, &Known::default()).await
             }

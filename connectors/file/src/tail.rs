@@ -1,6 +1,6 @@
-//! Files that grow and are rotated, as logs are: each is read once, whatever its name is by now.
+//! Follows growing, rotated files such as logs. Each is read once, regardless of renames.
 //!
-//! One subtask reads them all. Only who knows all of them can tell a file that was renamed from a new one.
+//! One subtask reads them all: distinguishing a renamed file from a new one requires seeing every file.
 
 mod older;
 mod scan;
@@ -33,41 +33,41 @@ pub(crate) struct LogSource {
     context: SourceContext,
     config: SourceConfig,
     wanted: Arc<ReadRequest>,
-    /// Rows to aim at in one read.
+    /// Target number of rows per read.
     batch_rows: usize,
     locations: Vec<Location>,
-    /// By their splits.
+    /// Keyed by split id.
     logs: BTreeMap<Arc<str>, Log>,
-    /// Restored splits of files that were read in pieces, and are not there.
+    /// Restored splits of missing files that were read in ranges.
     pieces: Positions,
-    /// All files that the last look has found, by URL.
+    /// All files found by the last scan, by URL.
     listed: BTreeMap<Arc<str>, Arc<SourceFile>>,
     /// Logs that have more to read.
     turns: VecDeque<Arc<str>>,
-    /// Compressed files that somebody may still be writing.
+    /// Compressed files that may still be being written.
     packing: Quiescence,
-    /// Files that may be copies of a log, made to cut it or to compress it.
+    /// Files that may be copies of a log, made to truncate or compress it.
     copies: Quiescence,
     next_look_us: u64,
     draining: bool,
 }
 
-/// One log: what was written into one growing file.
+/// One log: the data written to one growing file.
 struct Log {
-    /// As positions have it.
+    /// Its state as stored in the positions.
     state: SplitState,
     at: Progress,
-    /// The URL at which it lies; `None` where no name leads to it that we know.
+    /// Its current URL; `None` if no known name refers to it.
     place: Option<Arc<str>>,
-    /// As it was listed last, under the name that its rows are known by. `None` until a look finds it.
+    /// Its latest listing, under the name used in its rows' identity. `None` until a scan finds it.
     file: Option<Arc<SourceFile>>,
     reader: Option<Box<dyn SplitReader>>,
-    /// Where that was opened.
+    /// The position at which the reader was opened.
     from: Option<Progress>,
     pauses: Pauses,
-    /// Since when it has neither a name nor more to read, in monotonic microseconds.
+    /// Since when it has had no name and no unread data, in monotonic microseconds.
     lost_us: Option<u64>,
-    /// The rest of it was looked for among files that the path does not name.
+    /// Whether files outside the path have been searched for the rest of it.
     sought: bool,
 }
 
@@ -76,14 +76,14 @@ struct Log {
 enum Done {
     /// There may be more.
     No,
-    /// There may be more, but nobody waits for it.
+    /// There may be more, but it does not hold back the watermark.
     Rotated,
-    /// It has an end.
+    /// It is finished.
     Ended,
 }
 
 impl Log {
-    /// A log of which a part was read.
+    /// Restores a partly read log.
     fn restored(id: &str, state: SplitState) -> Result<Self> {
         let at = Progress::read(id, &state)?;
         let pauses = Pauses::read(&state);
@@ -100,7 +100,7 @@ impl Log {
         })
     }
 
-    /// Notes how far it is read.
+    /// Records the read position.
     fn note(&mut self, split: &Split, done: Done) {
         if let Some(reader) = &self.reader {
             let marks = Some(reader.marks()).filter(|marks| !marks.are_none()).unwrap_or(self.at.marks);
@@ -119,10 +119,10 @@ impl Log {
 }
 
 impl LogSource {
-    /// Opens a subtask: finds the logs that were read before, whatever happened to them meanwhile.
+    /// Opens a subtask and locates the logs read earlier, even if they have been rotated since.
     ///
     /// # Errors
-    /// `BadInput` if the files cannot be listed, or one of them was half read in pieces.
+    /// `BadInput` if the files cannot be listed, or one was partly read in ranges.
     pub(crate) async fn open(
         config: SourceConfig,
         mut context: SourceContext,
@@ -172,10 +172,10 @@ impl LogSource {
         }
         for url in urls {
             let Some(newest) = self.newest(&url) else { continue };
-            // Earlier versions kept the others as they were when the process had started, finished or not.
+            // Earlier versions left older generations as they were at process start, finished or not.
             let is_old = |id: &str| identity::generation(id).is_some_and(|(of, n)| of == url && n < newest);
             self.logs.retain(|id, log| !is_old(id) || log.at.marks.have_head());
-            // The newest has the name, as far as we know.
+            // Assume that the newest generation still has the name.
             if let Some(log) = self.logs.get_mut(&*identity::id(&url, newest)) {
                 log.place = Some(url.into());
             }
@@ -191,21 +191,21 @@ impl LogSource {
         later.max().or_else(|| self.logs.contains_key(url).then_some(0))
     }
 
-    /// Whether a log has lost the name under which it was first read: little is to be expected of it, and nobody waits for its
-    /// event time.
+    /// Whether a log has lost its original name. Little more data is expected, so it does not hold back the
+    /// watermark.
     fn is_rotated(&self, id: &str) -> bool {
         let newest = identity::generation(id).is_some_and(|(url, n)| self.newest(url) == Some(n));
         !newest || self.logs.get(id).is_none_or(|log| log.place.as_deref() != Some(url_of(id)))
     }
 
-    /// Has a log read on when its turn comes.
+    /// Queues a log for further reading.
     fn queue(&mut self, id: &Arc<str>) {
         if !self.turns.contains(id) {
             self.turns.push_back(id.clone());
         }
     }
 
-    /// Opens a log where it is to be read on. False if another file lies there by now: the next look tells more.
+    /// Opens a log at its position. False if a different file is there; the next scan resolves that.
     async fn open_log(&mut self, id: &Arc<str>) -> Result<bool> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(false) };
         let Some(file) = log.file.clone().filter(|_| log.place.is_some()) else { return Ok(false) };
@@ -214,7 +214,7 @@ impl LogSource {
         let mut reader = read::open(&split, &self.config, &self.wanted, from).await?;
         let known = match from {
             Some(_) => reader.matches_signature(&log.at.marks).await?,
-            // Logs may be rotated between a look and their turn.
+            // A log may be rotated between the scan and its turn.
             None => !file.store.local || file.now().await?.inode() == file.inode(),
         };
         if known {
@@ -226,7 +226,7 @@ impl LogSource {
         Ok(known)
     }
 
-    /// Reads on in a log; `None` if it has nothing more for now.
+    /// Reads more of a log; `None` if no data is available.
     async fn read_log(&mut self, id: &Arc<str>) -> Result<Option<Read>> {
         let opened = match self.logs.get(id).is_some_and(|log| log.reader.is_some()) {
             true => Ok(true),

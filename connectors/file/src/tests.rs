@@ -36,7 +36,7 @@ use serde_json::Value;
 
 use crate::FileSourceConnector;
 
-/// Rows as a source hands them on.
+/// Wraps rows as a source's output.
 fn batch_of(rows: RecordBatch) -> Batch {
     let ids = RowIds::Range { start: 0, len: rows.num_rows() };
     Batch::new(rows, Origin::new("s".into(), "x".into(), ids))
@@ -75,7 +75,7 @@ async fn open_declared(
     connector.open(SourceContext { ordered, ..context(examined, mode, restore) }).await
 }
 
-/// What opens the one subtask of a file source on all columns.
+/// The context for a file source's only subtask, with all columns.
 fn context(examined: Examined, mode: Mode, restore: Positions) -> SourceContext {
     let found = examined.discovered;
     SourceContext {
@@ -108,7 +108,7 @@ async fn drain(source: &mut dyn Source) -> (Vec<String>, Option<Error>) {
     }
 }
 
-/// All rows that a path names, as text; none if nothing is there.
+/// All rows under a path, as text; empty if there are no files.
 async fn read_path(config: &Value) -> Vec<String> {
     match open(config, Mode::Job, Positions::new()).await {
         Ok(mut source) => {

@@ -53,10 +53,10 @@ use crate::base::store::Store;
 use crate::read::fingerprint::Whole;
 use crate::read::split::{Progress, Split};
 
-/// A file of a listing, in few bytes.
+/// A compact listing entry.
 pub(crate) struct Found {
     known: Known,
-    /// Which of the local paths names it.
+    /// Index of the local path that matches it.
     place: u32,
     store: Arc<Store>,
     folder: Arc<str>,
@@ -64,12 +64,12 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// What it is known by.
+    /// The file's identity.
     pub(crate) fn known(&self) -> &Known {
         &self.known
     }
 
-    /// When its content was changed, when anything about it was changed, and when it was made (0 if that is not known).
+    /// Its modification, status change and creation times (0 if unknown).
     pub(crate) fn times(&self) -> (i64, i64, i64) {
         (self.entry.modified_us, self.entry.changed_us, self.entry.born_us)
     }
@@ -83,24 +83,24 @@ impl Found {
         self.store.url(&self.path())
     }
 
-    /// The file as others read it.
+    /// The file in the form that readers use.
     pub(crate) fn file(&self) -> Arc<SourceFile> {
         Arc::new(self.entry.file(&self.store, self.path()))
     }
 }
 
-/// What a look has found.
+/// The result of a scan.
 #[derive(Default)]
 struct Changes {
-    /// Files that were not told yet.
+    /// Files not yet announced.
     come: Vec<Found>,
-    /// Files that were told and have another date or length now, each with what was known of it.
+    /// Announced files whose time or size has changed, each with its previous identity.
     changed: Vec<(Found, Known)>,
     gone: Vec<Known>,
 }
 
 impl Changes {
-    /// Notes a file that is there, of which this is known.
+    /// Records an existing file, given its previous state.
     fn compare(&mut self, before: Option<(u64, u32)>, now: Found) {
         match before {
             None => self.come.push(now),
@@ -112,7 +112,7 @@ impl Changes {
         }
     }
 
-    /// A name that was taken away and given again within one look was changed, or nothing has happened to it. Returns the latter.
+    /// Pairs a name removed and added within one scan: it either changed or did not. Returns the unchanged.
     fn join(&mut self) -> Vec<Found> {
         let gone: HashMap<u64, Known> = self.gone.iter().map(|known| (known.name, *known)).collect();
         let mut back = Vec::new();
@@ -130,31 +130,31 @@ impl Changes {
     }
 }
 
-/// A file that is known and has another name or date now.
+/// A known file whose name or modification time has changed.
 #[derive(Clone)]
 pub(crate) struct Moved {
     pub(crate) before: Known,
-    /// The numbers of its content under its name of before and of now, if they are known.
+    /// Its content ids under the old and new names, if known.
     pub(crate) content: Option<(u64, u64)>,
     pub(crate) file: Arc<SourceFile>,
     /// The subtask that remembers it.
     pub(crate) holder: Option<u32>,
-    /// It was told to be away.
+    /// It had been announced as removed.
     pub(crate) was_away: bool,
 }
 
-/// What has happened since a subtask has asked last.
+/// File events since a subtask last asked.
 #[derive(Default)]
 pub(crate) struct News {
-    /// New files that nobody writes any more.
+    /// New files that have stopped changing.
     pub(crate) come: Vec<Arc<SourceFile>>,
-    /// Files that are away, with the numbers of their contents.
+    /// Removed files, with their content ids.
     pub(crate) gone: Vec<(Known, Option<u64>)>,
-    /// Files that are known and have another name or date now.
+    /// Known files whose name or modification time has changed.
     pub(crate) moved: Vec<Moved>,
-    /// Files that were written again, or only have another date: who has begun them can tell.
+    /// Files that were rewritten or only touched; the subtask reading them can determine which.
     pub(crate) changed: Vec<Arc<SourceFile>>,
-    /// Every file that was changed before this was told, in microseconds since 1970.
+    /// All files changed before this time have been announced, in microseconds since the Unix epoch.
     pub(crate) until_us: i64,
     /// The folders for which that holds.
     pub(crate) census: Census,
@@ -166,24 +166,24 @@ impl News {
     }
 }
 
-/// Where news are left for the subtasks.
+/// The subtasks' event mailboxes.
 #[derive(Default)]
 struct Mailbox {
     news: Mutex<BTreeMap<u32, News>>,
     error: Mutex<Option<Error>>,
-    /// Files that could not be read, by the hashes of their URLs: when they change they are new ones.
+    /// URL hashes of unreadable files, which count as new when they change.
     aside: Mutex<BTreeSet<u64>>,
-    /// Files that were read since the last look.
+    /// Files finished since the last scan.
     read: Mutex<Vec<(u64, Whole)>>,
     bell: Notify,
 }
 
-/// Whose files these are.
+/// Identifies the source that a watch belongs to.
 struct Key {
     context: SourceContext,
     /// Subtasks that have joined.
     joined: BTreeSet<u32>,
-    /// Somebody has begun to read: who comes now would miss something.
+    /// Reading has begun, so a subtask that joined later would miss events.
     closed: bool,
 }
 
@@ -197,17 +197,17 @@ pub(crate) struct Watch {
     pub(crate) commits: Commits,
 }
 
-/// What a subtask begins with.
+/// A subtask's initial state.
 pub(crate) struct Begin {
-    /// Files to be read, and those of which the positions say something, in the order of their URLs.
+    /// Files to read and files that the positions refer to, in URL order.
     pub(crate) files: Vec<Arc<SourceFile>>,
-    /// The positions that name a file, under the names and dates of today.
+    /// The per-file positions, updated to current names and times.
     pub(crate) named: Positions,
-    /// What this subtask remembers of all others.
+    /// This subtask's summary of all other files.
     pub(crate) past: Past,
-    /// Positions that are carried on as they are.
+    /// Positions carried over unchanged.
     pub(crate) kept: Positions,
-    /// Every file that was changed before this is among them.
+    /// All files changed before this time are included.
     pub(crate) until_us: i64,
     /// The folders for which that holds.
     pub(crate) census: Census,
@@ -216,7 +216,7 @@ pub(crate) struct Begin {
 static ALL: LazyLock<Mutex<Vec<Weak<Watch>>>> = LazyLock::new(Mutex::default);
 
 impl Watch {
-    /// Joins the other subtasks of this start that are here, or is the first.
+    /// Joins the watch shared by this start's subtasks in this process, creating it if needed.
     pub(crate) fn join(context: &SourceContext) -> Arc<Self> {
         let mut all = ALL.lock();
         all.retain(|watch| watch.strong_count() > 0);
@@ -238,7 +238,7 @@ impl Watch {
         watch
     }
 
-    /// Whether a subtask is one of the same start. Two starts from the same positions see the same.
+    /// Whether a subtask belongs to the same start. Starts from equal positions are equivalent.
     fn takes(&self, by: &SourceContext) -> bool {
         let mut key = self.key.lock();
         let of = &key.context;
@@ -249,10 +249,10 @@ impl Watch {
         same && key.joined.insert(by.subtask)
     }
 
-    /// What there is when this subtask begins; `named` are the restored positions that name a file, `summaries` the others.
+    /// A subtask's initial state. `named` are the restored per-file positions, `summaries` the others.
     ///
     /// # Errors
-    /// When files cannot be listed, or it cannot be told which of them were read.
+    /// When files cannot be listed, or it cannot be determined which were read.
     pub(crate) async fn begin(
         &self,
         context: &SourceContext,
@@ -275,7 +275,7 @@ impl Watch {
         Ok(Begin { files, named, past, kept, until_us: first.until_us, census: first.census.clone() })
     }
 
-    /// All have joined who will: what was listed is forgotten, and a streaming source goes on looking.
+    /// Called once all subtasks have joined: drops the listing and, for a streaming source, starts scanning.
     pub(crate) async fn go(&self) {
         let (subtasks, mode) = {
             let mut key = self.key.lock();
@@ -294,10 +294,10 @@ impl Watch {
         }
     }
 
-    /// What is new for a subtask; `None` if nothing is.
+    /// A subtask's pending events, if any.
     ///
     /// # Errors
-    /// What the last look has met. One of the subtasks gets it.
+    /// The last scan's error, which only one subtask receives.
     pub(crate) fn news(&self, subtask: u32) -> Result<Option<News>> {
         if let Some(error) = self.desk.error.lock().take() {
             return Err(error);
@@ -306,33 +306,33 @@ impl Watch {
         Ok(news.get_mut(&subtask).filter(|news| news.until_us != 0).map(std::mem::take))
     }
 
-    /// A file cannot be read as it is: it is told again when it changes.
+    /// Marks a file as unreadable, so that it is announced again when it changes.
     pub(crate) fn leaves(&self, url: &str) {
         self.desk.aside.lock().insert(fnv1a(url));
     }
 
-    /// It is read after all, and must stay as it is from now on.
+    /// Marks a file as readable after all; it must not change from here on.
     pub(crate) fn reads(&self, url: &str) {
         self.desk.aside.lock().remove(&fnv1a(url));
     }
 
-    /// A file was read to its end.
+    /// Records that a file was read to its end.
     pub(crate) fn has_read(&self, url: &str, whole: Whole) {
         if self.key.lock().context.mode == Mode::Streaming {
             self.desk.read.lock().push((fnv1a(url), whole));
         }
     }
 
-    /// Waits until there may be news.
+    /// Waits until there may be events.
     pub(crate) async fn wait(&self) {
         self.desk.bell.notified().await;
     }
 }
 
-/// Restored positions in the form of the first release: every file that was read has its own.
+/// Converts restored positions to the first release's form, with one position per file read.
 ///
 /// # Errors
-/// When files cannot be listed, or it cannot be told which of them were read.
+/// When files cannot be listed, or it cannot be determined which were read.
 pub(crate) async fn by_name(
     context: &SourceContext,
     config: &SourceConfig,

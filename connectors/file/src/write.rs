@@ -1,4 +1,4 @@
-//! One subtask of the file sink: rows go into staged objects that no reader looks at; the committer publishes them.
+//! One subtask of the file sink: writes rows to staged objects, invisible until the committer publishes them.
 
 pub(crate) mod config;
 pub(crate) mod encode;
@@ -30,18 +30,18 @@ use self::spill::SpillBuffer;
 use self::target::Target;
 use crate::base::store::locate;
 
-/// Encoded bytes gathered before they are handed to the target.
+/// Encoded bytes buffered before they are written to the target.
 const FLUSH: usize = 1 << 20;
-/// Partitions that have an open file at most; rows of all others wait for the end of the epoch.
+/// Maximum partitions with an open file; rows of the others wait for the end of the epoch.
 const MAX_OPEN: usize = 64;
-/// Memory for what open files of partitions take beside their rows: where they take much, fewer are open.
+/// Memory budget for the overhead of open partition files: the larger it is per file, the fewer are open.
 const OPEN_BYTES: usize = 128 << 20;
-/// Bytes that an upload holds back.
+/// Bytes that an upload buffers.
 const UPLOAD_BYTES: usize = 8 << 20;
-/// Row groups of all open files together take no more than so many times the size of one.
+/// Limit on the buffered row groups of all open files, as a multiple of the row group size.
 const ROW_GROUPS: u64 = 8;
 
-/// An object that takes rows.
+/// An object being written.
 struct Open {
     encoder: Box<dyn Encoder>,
     writer: Writer,
@@ -51,15 +51,15 @@ struct Open {
     rows: u64,
     /// Bytes handed to the writer.
     bytes: u64,
-    /// Bytes noted against the limit on bytes a second.
+    /// Bytes charged to the rate limit.
     noted: f64,
     opened_us: u64,
-    /// Memory that the encoder takes for rows.
+    /// Memory that the encoder uses for rows.
     memory: usize,
 }
 
 impl Open {
-    /// Hands the writer what is encoded, if it is worth it. Returns how much that was.
+    /// Writes the encoded bytes if there are enough. Returns how many were written.
     async fn flush(&mut self) -> Result<u64> {
         let written = self.buffer.len() as u64;
         if self.buffer.len() < FLUSH {
@@ -70,7 +70,7 @@ impl Open {
         Ok(written)
     }
 
-    /// Notes what the object has grown by; `held` bytes of it are still with the encoder.
+    /// Charges the object's growth to the rate limit; `held` bytes are still in the encoder.
     fn note(&mut self, held: f64, pace: &mut Pace) {
         let size = self.bytes as f64 + self.buffer.len() as f64 + held;
         pace.note(size - std::mem::replace(&mut self.noted, size));
@@ -93,20 +93,20 @@ pub(crate) struct FileSink {
     layout: Layout,
     target: Target,
     open: HashMap<String, Open>,
-    /// How many there may be.
+    /// Maximum number of open files.
     most_open: usize,
     closed: Vec<Closed>,
     /// Number of the next object of this subtask and incarnation.
     next_number: u64,
     /// Rows of partitions without an open file.
     waiting: SpillBuffer,
-    /// Tells which of them the format cannot hold.
+    /// Finds the waiting rows that the format cannot hold.
     judge: Option<Box<dyn Encoder>>,
     bytes: u64,
     pace: Pace,
-    /// What a file gets for each byte that its encoder holds back, by the last one that was closed.
+    /// Output bytes per byte buffered in an encoder, measured on the last closed file.
     packed: f64,
-    /// A write has failed: rows of this epoch may be gone, so that only a restart from the last commit helps.
+    /// Set after a failed write: this epoch's rows may be lost, so only a restart from the last commit helps.
     broken: Option<(Kind, String)>,
 }
 
@@ -118,7 +118,7 @@ impl FileSink {
     pub(crate) fn open(config: SinkConfig, context: SinkContext, secrets: &dyn Secrets) -> Result<Self> {
         let plan = SinkPlan::new(config, &context.schema, context.mode)?;
         let location = locate(&plan.folder, &plan.config.store, secrets)?;
-        // A local target has room for what is to be written there anyway.
+        // A local target needs space for these rows anyway.
         let scratch =
             location.local_path().map_or_else(std::env::temp_dir, |path| path.join(layout::STAGING));
         let target = Target::new(location)?;
@@ -176,7 +176,7 @@ impl FileSink {
         open.rows += (rows.num_rows() - refused.len()) as u64;
         self.bytes += open.flush().await?;
         open.memory = open.encoder.memory();
-        // Noted as rows come, not as files do: what was taken at once would be paid for at once, and a barrier would wait for it.
+        // Charge per batch, not per file: one large charge would cause a long pause and delay a barrier.
         let held = open.encoder.buffered();
         open.note(held as f64 * self.packed, &mut self.pace);
         let size = open.bytes + (open.buffer.len() + held) as u64;
@@ -188,7 +188,7 @@ impl FileSink {
         Ok(refused)
     }
 
-    /// Has the fullest files write their rows out while all of them together hold too many.
+    /// Flushes the fullest files while the total buffered exceeds the limit.
     async fn ease(&mut self) -> Result<()> {
         let room = self.plan.config.max_row_group_bytes.saturating_mul(ROW_GROUPS);
         while self.open.values().map(|open| open.memory as u64).sum::<u64>() > room {
@@ -257,8 +257,7 @@ impl Sink for FileSink {
 }
 
 impl FileSink {
-    /// What is lost comes again with the next incarnation alone: whoever tries again later must not take this for something that
-    /// passes.
+    /// Only the next incarnation can rewrite the lost rows, so the error must not look transient to a retry.
     fn check_broken(&self) -> Result<()> {
         let Some((kind, why)) = &self.broken else { return Ok(()) };
         let e = Error::new(
@@ -326,7 +325,7 @@ impl FileSink {
             );
             refs.push(StagedRef { staged: closed.staged, publish, rows: closed.rows, bytes: closed.bytes });
         }
-        // One file is made of all parts at the end, whatever the delivery.
+        // Parts of a single file are merged at the end, whatever the delivery guarantee.
         if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() {
             publish::publish(&self.target, &refs).await?;
             return Ok(Vec::new());

@@ -45,14 +45,14 @@ fn context(path: &str, incarnation: u64) -> SinkContext {
     }
 }
 
-/// What survives a crash: what the log knows.
+/// What survives a crash: the log's state.
 #[derive(Default)]
 struct Log {
     /// The newest committed epoch and what it staged.
     committed: Option<(u64, Vec<StagedRef>)>,
 }
 
-/// One life of the process. An error or a panic ends it.
+/// One run of the process, ended by an error or a panic.
 async fn live(path: &str, incarnation: u64, log: &mut Log) -> conveyor_model::Result<()> {
     let connector = FileSinkConnector::default();
     let mut committer = connector.committer(context(path, incarnation)).await?;

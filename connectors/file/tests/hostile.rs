@@ -1,5 +1,5 @@
-//! Hostile bytes in the columnar formats: whatever is written over a file, the reader gives rows or an error, soon, without
-//! a panic that is not caught and in bounded memory. A process of its own, so that its peak of memory can be looked at.
+//! Corrupted columnar files: whatever is overwritten, the reader promptly returns rows or an error, with no
+//! uncaught panic and in bounded memory. Runs as its own process, so that peak memory can be measured.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use parquet::file::properties::{WriterProperties, WriterVersion};
 use proptest::prelude::*;
 use serde_json::json;
 
-/// An answer takes longer only if the reader hangs.
+/// A read takes longer only if the reader hangs.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Most memory of the whole process, in MiB.
+/// Memory limit for the whole process, in MiB.
 const MOST_MIB: u64 = 1024;
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ fn sample() -> RecordBatch {
     RecordBatch::try_from_iter_with_nullable(columns).unwrap()
 }
 
-/// Good files of each format and codec, with the extension that tells the format.
+/// Valid files of each format and codec, with their extensions.
 fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let batch = sample();
     let mut all = Vec::new();
@@ -148,7 +148,7 @@ fn answer(extension: &str, bytes: &[u8], filtered: bool) -> Result<usize> {
     let path = path.to_str().unwrap().to_owned();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        // Nobody listens any more if the test has failed meanwhile.
+        // The receiver is gone if the test has already failed.
         drop(send.send(runtime.block_on(rows(path, filtered))));
     });
     receive.recv_timeout(PATIENCE).expect("the reader must not panic or hang")
@@ -167,7 +167,7 @@ fn peak_mib() -> u64 {
     0
 }
 
-/// Panics of decoders are caught; what they would print is not looked at.
+/// Decoder panics are caught, so suppress their output.
 fn quiet() {
     std::panic::set_hook(Box::new(|panic| {
         if !conveyor_connector_file::decoder_running() {
@@ -183,7 +183,7 @@ fn the_seeds_are_good() {
     }
 }
 
-/// What fuzzing has found: each file once made a reader panic, hang or lose rows in silence.
+/// Inputs found by fuzzing: each once made a reader panic, hang or silently lose rows.
 #[test]
 fn found_inputs_are_refused() {
     quiet();

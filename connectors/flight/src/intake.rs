@@ -1,4 +1,4 @@
-//! Where puts come in: the sources that are open in this process, and what waits for each.
+//! The entry point for puts: the sources open in this process, and a queue for each.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -14,54 +14,54 @@ use tokio::sync::{Notify, oneshot};
 
 use super::ledger::{Ledger, Share, Verdict, subtask_of};
 
-/// Batches from this size on are converted where it is in nobody's way, in bytes.
+/// Batches of at least this many bytes are converted off the async threads.
 const LARGE: usize = 256 << 10;
-/// So many listeners are kept whether they are there or gone.
+/// Up to this many listeners are kept without checking whether they have disconnected.
 const FEW_LISTENERS: usize = 64;
 
 /// A source: its pipeline, and its name in the manifest.
 type Key = (PipelineId, String);
 
-/// The `flight` sources that run in this process. One a process, shared by its Arrow Flight service and the connector.
+/// The `flight` sources in this process. One per process, shared by the Flight service and the connector.
 #[derive(Default)]
 pub struct Intake {
-    /// By source, one for each subtask that is here.
+    /// By source, one queue per local subtask.
     open: Mutex<BTreeMap<Key, Vec<Weak<Mailbox>>>>,
 }
 
-/// A batch that a client puts.
+/// A batch sent by a client.
 #[derive(Debug, Clone)]
 pub struct Offered {
     /// Name of the source in the manifest.
     pub source: String,
-    /// Who puts it, where the client numbers its batches.
+    /// The producer's name, if the client numbers its batches.
     pub producer: Option<String>,
-    /// Its number among the producer's batches, from 1; none without a producer.
+    /// The producer's sequence number for it, from 1; `None` without a producer.
     pub sequence: Option<u64>,
     /// The rows, with the columns that the manifest declares.
     pub rows: RecordBatch,
 }
 
-/// A batch that was taken.
+/// An accepted batch.
 pub struct Accepted {
-    /// Resolves once the rows are committed, with the epoch that they are part of; without one if they were committed when
-    /// they were put again.
+    /// Resolves to the rows' epoch once they are committed, or to `None` if the batch is a resend that was
+    /// already committed.
     pub committed: BoxFuture<'static, Result<Option<Epoch>>>,
 }
 
 impl Intake {
-    /// Takes a batch; none where the subtask that takes it is not in this process. Waits while that has no room. Cancel-safe: a
-    /// batch is taken whole or not at all.
+    /// Queues a batch, waiting while the queue is full. `None` if its subtask is in another process.
+    /// Cancel-safe: a batch is queued whole or not at all.
     ///
     /// # Errors
-    /// `BadInput` if the rows are not those that the source takes; `Unavailable` if it has ended or is about to.
+    /// `BadInput` if the rows do not fit the source; `Unavailable` if it has ended or is draining.
     pub async fn put(&self, pipeline: &PipelineId, offered: Offered) -> Result<Option<Accepted>> {
         let key = (pipeline.clone(), offered.source.clone());
         let Some(desk) = self.desk(&key, offered.producer.as_deref()) else { return Ok(None) };
         desk.put(offered).await.map(Some).map_err(|e| e.in_pipeline(pipeline).at(&key.1))
     }
 
-    /// The subtask that has the producer's line; for rows without one, the subtask for which least waits.
+    /// The queue of the producer's subtask; without a producer, the shortest queue.
     fn desk(&self, key: &Key, producer: Option<&str>) -> Option<Arc<Mailbox>> {
         let desks: Vec<Arc<Mailbox>> = self.open.lock().get(key)?.iter().filter_map(Weak::upgrade).collect();
         let mut open = desks.into_iter().filter(|desk| !desk.inner.lock().closed);
@@ -82,16 +82,16 @@ impl Intake {
     }
 }
 
-/// What waits for one subtask of a source.
+/// The queue of one subtask of a source.
 pub(super) struct Mailbox {
     share: Share,
     schema: SchemaRef,
-    /// Bytes that may wait.
+    /// Capacity in bytes.
     room: u64,
     inner: Mutex<Inner>,
-    /// There is room, or never will be.
+    /// Notified when space is freed or the queue closes.
     emptied: Notify,
-    /// There is something to read, or never will be.
+    /// Notified when a batch arrives or the queue closes.
     filled: Notify,
 }
 
@@ -104,7 +104,7 @@ struct Inner {
     closed: bool,
 }
 
-/// A batch that waits to be read.
+/// A queued batch.
 pub(super) struct Waiting {
     /// Its split.
     pub(super) split: Arc<str>,
@@ -112,16 +112,16 @@ pub(super) struct Waiting {
     pub(super) start: u64,
     /// All declared columns.
     pub(super) rows: RecordBatch,
-    /// What it costs.
+    /// Bytes charged against the queue's capacity.
     pub(super) cost: u64,
 }
 
-/// Who is to be told of which batch's commit.
+/// Clients waiting for a batch to commit.
 #[derive(Default)]
 struct Listeners {
     all: Vec<Listener>,
-    /// Before there are more than this, those that have gone are left out: a client that comes back again and again puts the same
-    /// batches each time.
+    /// Disconnected listeners are pruned at this count, since a client that keeps reconnecting resends the
+    /// same batches each time.
     look_at: usize,
 }
 
@@ -161,7 +161,7 @@ impl Mailbox {
         loop {
             let emptied = self.emptied.notified();
             tokio::pin!(emptied);
-            // From now on no word is missed.
+            // Register first, so that no notification is missed.
             emptied.as_mut().enable();
             if let Some(accepted) = self.try_put(&split, offered.sequence, &rows)? {
                 return Ok(accepted);
@@ -170,7 +170,7 @@ impl Mailbox {
         }
     }
 
-    /// The rows with the source's columns. The threads that serve connections have other things to do than to convert large ones.
+    /// Converts rows to the source's columns. Large batches are kept off the threads that serve connections.
     async fn fit(&self, rows: RecordBatch) -> Result<RecordBatch> {
         if rows.schema_ref() == &self.schema || rows.get_array_memory_size() < LARGE {
             return fit(&self.schema, &rows);
@@ -182,7 +182,7 @@ impl Mailbox {
         })
     }
 
-    /// Takes a batch if there is room.
+    /// Queues a batch if there is space.
     fn try_put(
         &self,
         split: &Arc<str>,
@@ -201,7 +201,7 @@ impl Mailbox {
             Verdict::Pending => sequence.unwrap_or_default(),
             Verdict::Next { sequence, start } => {
                 let cost = cost(rows);
-                // A batch larger than all the room goes alone.
+                // An empty queue accepts a batch larger than its capacity.
                 if inner.bytes > 0 && inner.bytes + cost > self.room {
                     return Ok(None);
                 }
@@ -237,18 +237,18 @@ impl Mailbox {
         }
     }
 
-    /// How many wait to be told of a commit.
+    /// Number of clients waiting for a commit.
     #[cfg(test)]
     pub(super) fn listeners(&self) -> usize {
         self.inner.lock().listeners.all.len()
     }
 
-    /// Positions behind what was read.
+    /// Positions after what was read.
     pub(super) fn positions(&self) -> Positions {
         self.inner.lock().ledger.positions()
     }
 
-    /// Tells those who wait for it that an epoch is committed.
+    /// Notifies waiting clients that an epoch is committed.
     pub(super) fn commit(&self, epoch: Epoch, positions: &Positions) {
         let done: Vec<Listener> = {
             let mut inner = self.inner.lock();
@@ -257,19 +257,19 @@ impl Mailbox {
             listeners.all.extract_if(.., |l| l.sequence <= ledger.committed(&l.split)).collect()
         };
         for listener in done {
-            // Whoever went away puts the batch again, and is told then.
+            // A disconnected client resends the batch, and is acknowledged then.
             listener.tell.send(epoch).ok();
         }
     }
 
-    /// Takes nothing more; what was taken is still read.
+    /// Stops accepting batches; those already queued are still read.
     pub(super) fn drain(&self) {
         self.inner.lock().draining = true;
         self.emptied.notify_waiters();
         self.filled.notify_one();
     }
 
-    /// The task is gone: what is not committed is forgotten, and those who wait are told so.
+    /// Called when the task is gone: drops uncommitted batches and notifies their clients.
     pub(super) fn close(&self) {
         let listeners = {
             let mut inner = self.inner.lock();

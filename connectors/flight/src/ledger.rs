@@ -1,7 +1,7 @@
-//! What was put on each line, pure: which batch is next, which was put before, which is committed.
+//! Pure bookkeeping of each line's batches: which is next, which are duplicates, which are committed.
 //!
-//! A line is what one producer puts, numbered 1, 2, 3 … by the producer, so that putting a batch again does not put its rows
-//! twice; or what is put without a name, numbered as it comes. Each line is a split of the source, and belongs to one subtask.
+//! A line is one producer's batches, which it numbers 1, 2, 3 … so that resends are deduplicated; or
+//! anonymous batches, numbered on arrival. Each line is a split of the source and belongs to one subtask.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,21 +10,21 @@ use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Kind, Position, Positions, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
-/// Split of what is put without a name at the first subtask; that of another has its number behind a slash.
+/// The split for anonymous batches at the first subtask; other subtasks append a slash and their number.
 const NAMELESS: &str = "puts";
-/// What the split of a producer begins with.
+/// Prefix of a producer's split id.
 const PRODUCER: &str = "producer/";
-/// Longest name of a producer, in bytes.
+/// Maximum length of a producer name, in bytes.
 const MOST_NAME: usize = 128;
-/// Producers of one subtask at most; each has a position in every manifest.
+/// Maximum producers per subtask; each has a position in every epoch manifest.
 const MOST_PRODUCERS: usize = 1024;
 
-/// How far a line is, as positions hold it.
+/// A line's progress, as stored in positions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Mark {
     /// Number of the last batch.
     pub(super) sequence: u64,
-    /// Rows up to and with that batch.
+    /// Rows up to and including that batch.
     pub(super) rows: u64,
 }
 
@@ -41,29 +41,29 @@ struct Line {
     committed: u64,
 }
 
-/// What becomes of a batch that is put.
+/// How an incoming batch is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is the next one: with this number, its first row has this position.
+    /// It is the next batch, with this sequence number and starting position.
     Next {
         /// Its number.
         sequence: u64,
         /// Rows of the line before it.
         start: u64,
     },
-    /// It was put before and is not committed yet.
+    /// A duplicate that is not committed yet.
     Pending,
-    /// It was put before and is committed.
+    /// A duplicate that is already committed.
     Committed,
 }
 
-/// Which of a source's subtasks takes what a producer puts.
+/// The source subtask that is assigned to a producer.
 pub fn subtask_of(producer: &str, subtasks: u32) -> u32 {
-    // Below a number of 32 bits.
+    // The remainder fits in 32 bits.
     (fnv1a(producer) % u64::from(subtasks.max(1))) as u32
 }
 
-/// Which of a source's subtasks has these lines.
+/// Identifies the subtask that owns these lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Share {
     /// Its number.
@@ -73,7 +73,7 @@ pub(super) struct Share {
 }
 
 impl Share {
-    /// The split of what is put here without a name.
+    /// This subtask's split for anonymous batches.
     fn nameless(self) -> Arc<str> {
         match self.subtask {
             0 => NAMELESS.into(),
@@ -81,7 +81,7 @@ impl Share {
         }
     }
 
-    /// Whether the line of a split, begun at whatever parallelism, goes on here.
+    /// Whether this subtask continues a split, whatever the parallelism that started it.
     fn has(self, split: &str) -> bool {
         let owner = match split.strip_prefix(PRODUCER) {
             Some(producer) => subtask_of(producer, self.subtasks),
@@ -104,7 +104,7 @@ pub(super) struct Ledger {
 /// The split of a producer's rows.
 ///
 /// # Errors
-/// `BadInput` for a name that is too long, or has strange characters.
+/// `BadInput` for a name that is too long or has invalid characters.
 fn split_of(name: &str) -> Result<Arc<str>> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-@:".contains(c);
     if name.is_empty() || name.len() > MOST_NAME || !name.chars().all(plain) {
@@ -115,10 +115,10 @@ fn split_of(name: &str) -> Result<Arc<str>> {
 }
 
 impl Ledger {
-    /// Goes on where the committed positions of the share end; those of others may be among them.
+    /// Resumes from this subtask's committed positions, ignoring those of other subtasks.
     ///
     /// # Errors
-    /// `Corrupt` if they are no positions of this source.
+    /// `Corrupt` if they are not this source's positions.
     pub(super) fn restore(positions: &Positions, share: Share) -> Result<Self> {
         let mut lines = BTreeMap::new();
         for (split, state) in positions.iter().filter(|(split, _)| share.has(split)) {
@@ -133,7 +133,7 @@ impl Ledger {
         Ok(Self { share, lines })
     }
 
-    /// Whose lines these are.
+    /// The subtask that owns these lines.
     pub(super) fn share(&self) -> Share {
         self.share
     }
@@ -141,12 +141,12 @@ impl Ledger {
     /// The split of a producer's rows, or of rows without one.
     ///
     /// # Errors
-    /// `BadInput` for a name that is none.
+    /// `BadInput` for an invalid name.
     pub(super) fn split(&self, producer: Option<&str>) -> Result<Arc<str>> {
         producer.map_or_else(|| Ok(self.share.nameless()), split_of)
     }
 
-    /// What becomes of a batch with this number; without one it is the next.
+    /// Classifies a batch by its sequence number; an unnumbered batch is always the next.
     ///
     /// # Errors
     /// `BadInput` if batches before it are missing, `Exhausted` if there are too many producers.
@@ -169,31 +169,31 @@ impl Ledger {
         }
     }
 
-    /// The next batch of a line is taken.
+    /// Records that a line's next batch was accepted.
     pub(super) fn take(&mut self, split: &Arc<str>, rows: u64) {
         let line = self.lines.entry(split.clone()).or_default();
         line.taken = line.taken.after(rows);
     }
 
-    /// The next batch of a line is read by the pipeline.
+    /// Records that the pipeline has read a line's next batch.
     pub(super) fn read(&mut self, split: &Arc<str>, rows: u64) {
         let line = self.lines.entry(split.clone()).or_default();
         line.read = line.read.after(rows);
     }
 
-    /// Positions behind what is read.
+    /// Positions after what has been read.
     pub(super) fn positions(&self) -> Positions {
         let own = self.share.nameless();
         let state = |split: &Arc<str>, mark: Mark| SplitState {
             position: Position(serde_json::json!({"sequence": mark.sequence, "rows": mark.rows})),
-            // Begun when there were more subtasks: nothing comes there before there are as many again.
+            // Started at a higher parallelism: it gets no data until that parallelism returns.
             done: !split.starts_with(PRODUCER) && *split != own,
             event_time_max_us: None,
         };
         self.lines.iter().map(|(split, line)| (split.to_string(), state(split, line.read))).collect()
     }
 
-    /// Everything up to these positions is committed.
+    /// Records that everything up to these positions is committed.
     pub(super) fn commit(&mut self, positions: &Positions) {
         for (split, state) in positions {
             let sequence = state.position.0["sequence"].as_u64();
@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(ledger.judge(&split, Some(2)).unwrap(), next(2, 10));
         assert_eq!(ledger.judge(&split, Some(3)).unwrap_err().code(), "sequence-gap");
         assert_eq!(ledger.judge(&split, Some(0)).unwrap_err().code(), "sequence-wrong");
-        // Taken is not read, and what is not read is in no position.
+        // Accepted batches count in the position only once they are read.
         assert_eq!(ledger.positions()["producer/till-7"].position.0["sequence"], 0);
         ledger.read(&split, 10);
         let positions = ledger.positions();
@@ -241,7 +241,7 @@ mod tests {
         ledger.commit(&positions);
         assert_eq!(ledger.judge(&split, Some(1)).unwrap(), Verdict::Committed);
         assert_eq!(ledger.judge(&split, Some(2)).unwrap(), Verdict::Pending);
-        // After a restart the second batch is not known: it is put again, and its rows have the positions that they had.
+        // A restart forgets the second batch: it is resent, and its rows get the same positions.
         let restored = restored(0, 1, &positions);
         assert_eq!(restored.judge(&split, Some(1)).unwrap(), Verdict::Committed);
         assert_eq!(restored.judge(&split, Some(2)).unwrap(), next(2, 10));

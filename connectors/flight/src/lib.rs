@@ -1,8 +1,8 @@
-//! The `flight` source: rows that clients put by Arrow Flight.
+//! The `flight` source: rows that clients send with Arrow Flight.
 //!
-//! The process that serves Arrow Flight shares an [`Intake`] with the connector: what is put there waits, in bounded memory,
-//! until the source's task reads it, and whoever put it is told once the epoch that holds it is committed. What is not
-//! committed when the task ends is forgotten, and whoever put it is told so: they put it again.
+//! The Arrow Flight service shares an [`Intake`] with the connector. Batches are queued there, in bounded
+//! memory, until the source task reads them, and each is acknowledged once its epoch commits. Batches still
+//! uncommitted when the task ends are dropped, and their clients are notified so that they can resend.
 
 mod intake;
 mod ledger;
@@ -27,7 +27,7 @@ pub fn register(registry: &mut Registry) {
     registry.add_source(FlightSource::default());
 }
 
-/// Its name in manifests and plans, for the process that serves its clients.
+/// The connector's name in manifests and plans, for the process that serves its clients.
 pub const NAME: &str = Config::NAME;
 
 /// Rows that clients send with Arrow Flight's DoPut. Each batch is acknowledged after the checkpoint that contains it.
@@ -46,8 +46,8 @@ pub struct FlightSource {
 }
 
 impl FlightSource {
-    /// The connector of a process whose Arrow Flight service puts rows into `intake`. Without one (`default`), sources can be
-    /// planned and not opened.
+    /// Creates the connector for a process whose Arrow Flight service feeds `intake`. Without an intake
+    /// (`default`), sources can be planned but not opened.
     pub fn new(intake: Arc<Intake>) -> Self {
         Self { intake: Some(intake) }
     }

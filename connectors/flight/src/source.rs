@@ -1,4 +1,4 @@
-//! The task's side of a `flight` source: reads what was put, batch by batch.
+//! The task side of a `flight` source: reads queued batches one at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::ledger::{Ledger, Share};
 /// Longest wait before [`Read::Idle`].
 const IDLE: Duration = Duration::from_millis(100);
 
-/// Opens a subtask. Each producer belongs to one of them, so that its batches have one order.
+/// Opens a subtask. Each producer belongs to one subtask, so that its batches stay ordered.
 pub(super) fn open(intake: &Intake, context: SourceContext, room: u64) -> Result<Box<dyn Source>> {
     let full = &context.full_schema;
     let fields = context.projection.iter().map(|name| {
@@ -50,7 +50,7 @@ impl Source for Reader {
             Ok(None) => return Ok(Read::End),
             Ok(Some(next)) => next,
         };
-        // A batch goes on whole: one that is put again is in the epoch that has it, or not at all.
+        // Never split a batch: deduplication needs it to be entirely in one epoch.
         let rows = pick(&next.rows, &self.schema)?;
         let ids = RowIds::Range { start: next.start, len: rows.num_rows() };
         Ok(Read::Rows(SourceRows {
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!((first.await.unwrap(), again.await.unwrap()), (Some(Epoch(7)), Some(Epoch(7))));
         assert!((&mut second).now_or_never().is_none());
         assert_eq!(put(&intake, 1, 3).await.unwrap().committed.await.unwrap(), None);
-        // The task ends; what it had not committed is for its successor, which takes the same batch again.
+        // The task ends; its successor accepts the uncommitted batch again.
         drop(source);
         assert_eq!(second.await.unwrap_err().code(), "source-ended");
         assert!(intake.put(&id(), offer(Some("a"), Some(2), 2)).await.unwrap().is_none(), "it is nowhere");
@@ -199,7 +199,7 @@ mod tests {
         assert!((&mut waits).now_or_never().is_none());
         source.drain();
         assert_eq!(waits.await.err().unwrap().code(), "source-ended");
-        // What was taken is still read, committed and acknowledged.
+        // Accepted batches are still read, committed and acknowledged.
         assert_eq!(rows(&mut *source).await, 20);
         assert!(matches!(source.read().await.unwrap(), Read::End));
         source.committed(Epoch(1), &source.positions()).await.unwrap();

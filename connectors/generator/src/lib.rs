@@ -1,9 +1,9 @@
-//! The `generator` source: made-up rows, each a function of the seed and its number alone, so that they are the same
-//! whatever the parallelism, the batch size and the restarts.
+//! The `generator` source: synthetic rows, each a function of only the seed and its row number, so that they
+//! do not depend on parallelism, batch size or restarts.
 //!
-//! Rows are dealt in blocks to a fixed number of lanes, and the lanes to the subtasks: a lane is a split, and there are
-//! never more positions to remember than lanes. With a pace each row has its moment, whichever subtask makes it, so that event
-//! time goes on evenly.
+//! Blocks of rows go round-robin to a fixed number of lanes, and lanes to subtasks. Each lane is a split,
+//! which bounds the number of positions. With a rate, each row has a fixed due time whichever subtask
+//! generates it, so that event time advances evenly.
 
 mod nexmark;
 mod random;
@@ -29,9 +29,9 @@ pub fn register(registry: &mut Registry) {
     registry.add_source(Generator);
 }
 
-/// Rows of one lane that follow each other.
+/// Consecutive rows per block of a lane.
 const BLOCK: u64 = 8192;
-/// Number of lanes, and so the most subtasks that have something to do.
+/// Number of lanes, which is also the maximum useful parallelism.
 const LANES: u64 = 16;
 /// Longest wait before [`Read::Idle`].
 const IDLE_US: u64 = 100_000;
@@ -68,7 +68,7 @@ impl Config {
         }
     }
 
-    /// When the event of a row happened. Its other times are later.
+    /// A row's event time. Its other timestamps are later.
     fn time_us(&self, row: u64) -> i64 {
         match self.kind.as_str() {
             "nexmark" => nexmark::time_of(row),
@@ -92,7 +92,7 @@ impl Config {
     }
 }
 
-/// Makes rows up.
+/// Generates synthetic rows.
 #[derive(Debug, Default)]
 pub struct Generator;
 
@@ -211,9 +211,9 @@ struct GeneratorSource {
     config: Config,
     schema: SchemaRef,
     lanes: Vec<Lane>,
-    /// First row that is not made.
+    /// End row, exclusive.
     end: u64,
-    /// The first row that was missing at the start, in any lane: its moment was then.
+    /// The first row not yet generated at the start, in any lane. It was due at that time.
     first: u64,
     started_us: u64,
     made: u64,
@@ -222,7 +222,7 @@ struct GeneratorSource {
 }
 
 impl GeneratorSource {
-    /// Rows from `next` on whose moment has come, and how long to wait where there is none.
+    /// How many rows from `next` are due, and how long to wait if none are.
     fn due(&self, next: u64) -> (u64, Duration) {
         let Some(pace) = self.config.rows_per_second else { return (u64::MAX, Duration::ZERO) };
         let elapsed_us = self.context.clock.monotonic_us() - self.started_us;
@@ -245,13 +245,13 @@ impl GeneratorSource {
             })?;
         let behind = start + rows as u64;
         let lane = &mut self.lanes[lane];
-        // The lane's next block lies behind those of all other lanes.
+        // The lane's next block comes after those of all other lanes.
         lane.next =
             if behind.is_multiple_of(BLOCK) { behind.saturating_add(BLOCK * (LANES - 1)) } else { behind };
         self.made += rows as u64;
         let source = self.context.name.clone();
         let origin = Origin::new(source, "generator".into(), RowIds::Range { start, len: rows });
-        // The rows' own bytes: buffers are made with room to spare.
+        // Count only the bytes used: buffers have spare capacity.
         let bytes = cost(&batch);
         let split = lane.id.clone();
         Ok(Read::Rows(SourceRows {
@@ -271,11 +271,11 @@ impl Source for GeneratorSource {
     }
 
     async fn read(&mut self) -> Result<Read> {
-        // More subtasks than lanes: the others must not wait for the event time of one that never has rows.
+        // With more subtasks than lanes, one without rows must not hold back the watermark.
         if self.draining || self.lanes.is_empty() {
             return Ok(Read::End);
         }
-        // The lane that is furthest behind: one subtask alone makes the rows in order.
+        // Pick the lane that is furthest behind, so that a single subtask generates rows in order.
         let lane = (0..self.lanes.len()).min_by_key(|&l| self.lanes[l].next);
         let Some(lane) = lane.filter(|&l| self.lanes[l].next < self.end) else {
             if self.context.mode == Mode::Job {
@@ -309,13 +309,13 @@ impl Source for GeneratorSource {
     }
 
     fn event_time_us(&self) -> Option<i64> {
-        // Rows are in order of their numbers: none before this one is to come, in whichever lane.
+        // Event time follows the row number, and no lane has an earlier row left.
         let next = self.lanes.iter().map(|lane| lane.next.min(self.end)).min()?;
         next.checked_sub(1).map(|last| self.config.time_us(last))
     }
 
     fn progress(&self) -> Option<(u64, u64)> {
-        // In rows, as a share of all: sizes of rows that are not made yet are not known.
+        // Progress is measured in rows, since the size of future rows is unknown.
         self.config.rows.map(|_| (self.total, self.made))
     }
 
@@ -339,7 +339,7 @@ mod tests {
 
     use super::*;
 
-    /// A clock that goes on when it is told to.
+    /// A manually advanced clock.
     #[derive(Default)]
     struct Hand(AtomicU64);
 
@@ -376,7 +376,7 @@ mod tests {
         all
     }
 
-    /// Reads what there is now; how far event time has come in all subtasks that may still have rows.
+    /// Reads all available rows; returns the event time reached by all subtasks that may have more.
     async fn catch_up(all: &mut Vec<Box<dyn Source>>) -> Option<i64> {
         let mut reached = Vec::new();
         for mut source in std::mem::take(all) {

@@ -15,12 +15,12 @@ use super::records::{text, times, timestamp};
 /// 2015-07-15T00:00:00Z.
 const START_US: i64 = 1_436_918_400_000_000;
 const EVENT_US: i64 = 1000;
-/// Events that repeat the proportion.
+/// Length of the cycle of event kinds.
 const CYCLE: u64 = 50;
 const AUCTIONS: u64 = 3;
 const BIDS: u64 = 46;
 const FIRST_ID: u64 = 1000;
-/// How far back a bid or an auction looks for what it names.
+/// How far back a bid or an auction picks the entities that it refers to.
 const ACTIVE: u64 = 1000;
 
 const FIRST: [&str; 11] =
@@ -46,7 +46,7 @@ const LETTERS: &[u8; 26] = b"abcdefghijklmnopqrstuvwxyz";
 /// Kinds of events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Somebody who sells or bids.
+    /// A seller or bidder.
     Person,
     /// Something for sale.
     Auction,
@@ -96,7 +96,7 @@ pub(super) fn schema(kind: Kind) -> SchemaRef {
     }))
 }
 
-/// All kinds in one: `event_type`, `date_time`, and the columns of each kind with its name before them.
+/// The combined schema: `event_type`, `date_time`, and each kind's columns prefixed with its name.
 pub(super) fn all_schema() -> SchemaRef {
     let mut fields: Vec<FieldRef> = vec![
         Arc::new(Field::new("event_type", DataType::Utf8View, true)),
@@ -119,7 +119,7 @@ fn kind_of(event: u64) -> Kind {
     }
 }
 
-/// The event with which the `n`th of a kind comes.
+/// The event number of the `n`th event of a kind.
 pub(super) fn event_of(kind: Kind, n: u64) -> u64 {
     match kind {
         Kind::Person => n * CYCLE,
@@ -133,7 +133,7 @@ pub(super) fn time_of(event: u64) -> i64 {
     START_US + event as i64 * EVENT_US
 }
 
-/// Id of a person who is there at an event; one of a hundred is asked for far more often than the others.
+/// The id of a person who exists at an event; one in a hundred is picked far more often.
 fn person(seed: u64, event: u64, salt: u64) -> u64 {
     some_of(seed, event, salt, event / CYCLE)
 }
@@ -244,7 +244,7 @@ pub(super) fn all_column(seed: u64, name: &str, rows: Range<u64>) -> ArrayRef {
     }
     let (word, inner) = name.split_once('_').unwrap_or((name, ""));
     let kind = KINDS.iter().find(|k| k.1 == word).map_or(Kind::Bid, |k| k.0);
-    // The rows of this kind follow each other in a column of their own; the others are null.
+    // This kind's rows are generated contiguously; all other rows are null.
     let first = (0..).map(|n| rows.start + n).take_while(|e| *e < rows.end).find(|e| kind_of(*e) == kind);
     let mut count = 0;
     let places: UInt32Array = rows

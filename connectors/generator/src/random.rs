@@ -1,4 +1,4 @@
-//! Numbers that look random and depend on their place alone.
+//! Pseudo-random numbers that depend only on seed, row and salt.
 
 use conveyor_model::hash::{GOLDEN_GAMMA, mix64};
 
@@ -12,7 +12,7 @@ pub(super) fn below(seed: u64, row: u64, salt: u64, n: u64) -> u64 {
     ((u128::from(mix(seed, row, salt)) * u128::from(n)) >> 64) as u64
 }
 
-/// One of some words.
+/// Picks one of `words`.
 pub(super) fn pick<'a>(seed: u64, row: u64, salt: u64, words: &[&'a str]) -> &'a str {
     words[below(seed, row, salt, words.len() as u64) as usize]
 }

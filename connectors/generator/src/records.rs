@@ -47,7 +47,7 @@ pub(super) fn schema() -> SchemaRef {
     ]))
 }
 
-/// A text column, one row after the other written into a buffer.
+/// Builds a text column by writing each row into a buffer.
 pub(super) fn text(rows: Range<u64>, mut write: impl FnMut(u64, &mut String)) -> ArrayRef {
     let mut builder = StringViewBuilder::new();
     let mut value = String::new();

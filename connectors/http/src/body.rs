@@ -1,4 +1,4 @@
-//! From the body of a request or an answer to rows, in bounded memory.
+//! Decodes request and response bodies into rows, in bounded memory.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
 
 use super::{ipc, json};
 
-/// Ends the split's name in dead letters of CSV, so that a replay knows their format.
+/// Suffix of the split name in CSV dead letters, so that a replay knows their format.
 const CSV_SPLIT: &str = ".csv";
 
-/// How the records of a body are written.
+/// The record format of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(super) enum Format {
     Json,
@@ -36,7 +36,7 @@ pub(super) enum Format {
 }
 
 impl Format {
-    /// The format that the end of a media type or of a file's name stands for.
+    /// The format that a media type's suffix or a file extension indicates.
     pub(super) fn named(name: &str) -> Option<Self> {
         if name.starts_with("application/vnd.apache.arrow.") {
             return Some(Self::Arrow);
@@ -55,7 +55,7 @@ impl Format {
     }
 }
 
-/// Settings of all that read bodies.
+/// Settings shared by the connectors that read bodies.
 #[derive(Debug, Clone, Settings)]
 #[setting(default)]
 pub(super) struct Bodies {
@@ -73,7 +73,7 @@ pub(super) struct Bodies {
 }
 
 impl Bodies {
-    /// The format of a body with these headers, if they or the settings tell.
+    /// The format of a body with these headers, if they or the settings determine it.
     pub(super) fn format(&self, headers: &HeaderMap) -> Option<Format> {
         self.format.or_else(|| {
             let media = headers.get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?;
@@ -81,7 +81,7 @@ impl Bodies {
         })
     }
 
-    /// A body without its `Content-Encoding`.
+    /// Decodes a body's `Content-Encoding`.
     ///
     /// # Errors
     /// `BadInput` if the encoding is unknown, or the body is damaged or too large.
@@ -114,7 +114,7 @@ impl Bodies {
     /// The records of a decompressed body.
     ///
     /// # Errors
-    /// `BadInput` if a JSON document is broken as a whole.
+    /// `BadInput` if a JSON document is malformed.
     pub(super) fn records(&self, format: Format, body: Bytes) -> Result<Records> {
         let is_document = format == Format::Json;
         let (format, bytes) = match format {
@@ -138,7 +138,7 @@ pub(super) fn too_large(limit: usize) -> Error {
         .help("put fewer rows into one body, or raise `maxDecompressedBytes`")
 }
 
-/// All columns of the records, and those that are delivered.
+/// The full and the projected schema of the records.
 #[derive(Debug, Clone)]
 pub(super) struct Columns {
     full: SchemaRef,
@@ -157,21 +157,21 @@ impl Columns {
     }
 }
 
-/// The records of one body; those of a JSON document have become lines.
+/// The records of one body. A JSON document has been converted to lines.
 pub(super) struct Records {
     pub(super) format: Format,
     pub(super) bytes: Bytes,
-    /// Bytes that their rows may take.
+    /// Memory limit for the decoded rows.
     limit: usize,
-    /// The one record is a whole JSON document, which may only wrap the records that were meant.
+    /// The only record is a whole JSON document, which may be just an envelope around the real records.
     may_be_envelope: bool,
 }
 
 impl Records {
-    /// Their columns: the declared ones, and what text shows of others.
+    /// The records' schema: the declared columns, plus those inferred from text.
     ///
     /// # Errors
-    /// `BadInput` if nothing tells.
+    /// `BadInput` if no columns can be determined.
     pub(super) fn schema(&self, declared: &[FieldRef]) -> Result<SchemaRef> {
         self.refuse_envelope(declared)?;
         match self.format {
@@ -180,10 +180,10 @@ impl Records {
         }
     }
 
-    /// Makes rows of all of them.
+    /// Decodes all records into rows.
     ///
     /// # Errors
-    /// `BadInput` for what concerns the body as a whole: a header, a column of Arrow, its size.
+    /// `BadInput` for a problem with the whole body: its header, an Arrow column, or its size.
     pub(super) fn decode(&self, columns: &Columns) -> Result<Rows> {
         self.refuse_envelope(columns.full.fields())?;
         let mut rows = Rows {
@@ -224,7 +224,7 @@ impl Records {
             full_schema: columns.full.clone(),
             projection: columns.wanted.fields().iter().map(|field| field.name().clone()).collect(),
             predicate: Predicate::default(),
-            // The decoder makes room for a whole batch, and many bodies have one row.
+            // The decoder preallocates a whole batch, and many bodies have only one row.
             batch_rows: memchr::memchr_iter(b'\n', &self.bytes).take(BATCH_ROWS).count() + 1,
             max_record_bytes: self.bytes.len() + 1,
         })?;
@@ -242,7 +242,7 @@ impl Records {
     }
 }
 
-/// The declared columns as all columns.
+/// A schema of just the declared columns.
 ///
 /// # Errors
 /// `BadInput` if there are none.
@@ -257,7 +257,7 @@ pub(super) fn declared_schema(declared: &[FieldRef]) -> Result<SchemaRef> {
     Ok(Arc::new(Schema::new(declared.to_vec())))
 }
 
-/// All that one body holds. It is read in one piece, so that no epoch ends within it.
+/// The decoded content of one body. It is delivered in one read, so that no epoch ends within it.
 pub(super) struct Rows {
     pub(super) rows: RecordBatch,
     pub(super) rejected: Vec<RejectedRecord>,
@@ -265,7 +265,7 @@ pub(super) struct Rows {
     at: Vec<u64>,
     format: Format,
     bytes: u64,
-    /// Bytes that it takes.
+    /// Memory used, in bytes.
     pub(super) memory: usize,
 }
 
@@ -275,7 +275,7 @@ impl Rows {
         self.at.len() + self.rejected.len()
     }
 
-    /// The rows as a source delivers them, from `position` of a split on, which is moved behind them.
+    /// Converts to a source's output, starting at `position` in the split, which is advanced past the rows.
     pub(super) fn deliver(self, source: &Arc<str>, split: &str, position: &mut u64) -> SourceRows {
         let first = *position;
         *position += self.bytes.max(self.at.len() as u64);
@@ -310,7 +310,7 @@ impl Rows {
     }
 }
 
-/// Decodes on a thread that serves no connections.
+/// Runs decoding off the threads that serve connections.
 ///
 /// # Errors
 /// What `work` returns.
@@ -321,7 +321,7 @@ pub(super) async fn decode_blocking<T: Send + 'static>(
     done.map_err(|e| Error::runtime("http-stopped", "the decoding of a body was stopped").because(e))?
 }
 
-/// Reads rejected records of a split once more.
+/// Creates a decoder for replaying a split's rejected records.
 ///
 /// # Errors
 /// `BadInput` if the columns cannot be read from text.
@@ -333,7 +333,7 @@ pub(super) fn rereader(context: &SourceContext, split: &str) -> Result<Box<dyn R
     Ok(Box::new(reread::Records(TextFormat::Ndjson.decoder(options)?)))
 }
 
-/// Records of CSV. Those of a body with another order of columns begin with a byte order mark and its header.
+/// Decodes CSV records. Those with a different column order start with a byte order mark and their header.
 struct CsvRecords(DecodeOptions);
 
 impl Rereader for CsvRecords {

@@ -1,4 +1,4 @@
-//! Makes requests, repeats them while the server is away or says "later", and tells why it waits.
+//! The HTTP client: retries while the server is unavailable or busy, and reports why it is waiting.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -20,13 +20,13 @@ use super::body::{Bodies, Format, Records, decode_blocking};
 use super::endpoint::{Endpoint, shown};
 
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(10));
-/// A request that takes longer is told as a wait.
+/// A request that takes longer is reported as a wait.
 const SLOW: Duration = Duration::from_secs(2);
-/// Most characters of an answer in a message.
+/// Maximum characters of a response quoted in a message.
 const QUOTED: usize = 300;
 const MOST_REDIRECTS: usize = 5;
 
-/// A request without the headers of the settings.
+/// A request, without the configured headers.
 pub(super) struct Request {
     pub(super) method: Method,
     pub(super) url: Url,
@@ -41,18 +41,18 @@ impl Request {
     }
 }
 
-/// A whole answer, decompressed.
+/// A complete, decompressed response.
 pub(super) struct Response {
     pub(super) url: Url,
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
-    /// Those of its request: servers quote what they refuse.
+    /// The request's secrets, for redaction: servers quote what they reject.
     secrets: Vec<String>,
 }
 
 impl Response {
-    /// Its records; JSON where neither settings, headers nor the URL name a format.
+    /// Its records, as JSON unless the settings, headers or URL indicate another format.
     ///
     /// # Errors
     /// As for [`Bodies::records`].
@@ -63,7 +63,7 @@ impl Response {
             .map_err(|e| e.in_split(shown(&self.url)))
     }
 
-    /// The status and the server's own words.
+    /// The status and the server's message.
     pub(super) fn reason(&self) -> String {
         match self.quote(&self.body) {
             words if words.is_empty() || words.to_ascii_lowercase().contains("<html") => {
@@ -73,7 +73,7 @@ impl Response {
         }
     }
 
-    /// A part of the body as one short line without secrets.
+    /// Part of the body as one short line, with secrets redacted.
     pub(super) fn quote(&self, part: &[u8]) -> String {
         let secrets = self.secrets.iter().filter(|secret| !secret.is_empty());
         let text = secrets
@@ -106,15 +106,15 @@ impl Response {
     }
 }
 
-/// The client of one server. Several requests may be under way.
+/// A client for one server. Requests may run concurrently.
 pub(super) struct Client {
     pub(super) endpoint: Endpoint,
     pub(super) url: Url,
     pub(super) bodies: Bodies,
     http: Mutex<reqwest::Client>,
-    /// The server has taken credentials and certificates once: if it refuses them now, they have expired and may be renewed.
+    /// Credentials and certificates worked once, so a later rejection means expiry, and they may be renewed.
     known: AtomicBool,
-    /// Where waits are told, and how many requests wait.
+    /// Where waits are reported, and how many requests are waiting.
     waits: Mutex<(Waiting, usize)>,
 }
 
@@ -139,13 +139,13 @@ impl Client {
         self.waits.lock().0 = waiting;
     }
 
-    /// Repeats a request until its status is 2xx or among `expected`.
+    /// Retries a request until its status is 2xx or in `expected`.
     ///
     /// # Errors
-    /// `Unavailable` after `retryTimeout`; `BadInput` for what a repetition cannot change.
+    /// `Unavailable` after `retryTimeout`; `BadInput` for errors that a retry cannot fix.
     pub(super) async fn send(&self, request: &Request, expected: &[u16]) -> Result<Response> {
         let mut tries = Tries::new(self);
-        // Until then a try without an answer may still be in progress, which servers with idempotency keys say with 409.
+        // Until then an unanswered attempt may still run, which servers with idempotency keys report as 409.
         let mut in_doubt_until = Instant::now();
         loop {
             let answer = match tries.watch(self.follow(request)).await {
@@ -178,16 +178,16 @@ impl Client {
         }
     }
 
-    /// The error of a server that says "later".
+    /// The error for a server that asks to retry later.
     pub(super) fn busy(&self, reason: &str) -> Error {
         Error::new(Kind::Unavailable, "http-busy", format!("{} answers {reason}", shown(&self.url)))
             .help("look at the server; requests are repeated for `retryTimeout`")
     }
 
-    /// Tries the connection and the credentials with a request that changes nothing.
+    /// Checks the connection and credentials with a request that has no side effects.
     ///
     /// # Errors
-    /// If the server cannot be reached, is not trusted, or answers 401. Other statuses may be meant for the method alone.
+    /// If the server is unreachable, untrusted, or returns 401. Other statuses may be due to the method.
     pub(super) async fn probe(&self, url: Url) -> Result<Probe> {
         let answer = self.follow(&Request { method: Method::HEAD, ..Request::get(url) }).await?;
         if answer.status == StatusCode::UNAUTHORIZED {
@@ -196,7 +196,7 @@ impl Client {
         Ok(Probe::of([format!("the server is reached, and answers HEAD with {}", answer.status)]))
     }
 
-    /// One try. It follows redirects that stay on the server and keep the method.
+    /// One attempt. Follows redirects that stay on the server and keep the method.
     async fn follow(&self, request: &Request) -> Result<Response> {
         let mut answer = self.exchange(request, request.url.clone()).boxed().await?;
         for _ in 0..MOST_REDIRECTS {
@@ -250,8 +250,8 @@ impl Client {
     }
 }
 
-/// The error of a running pipeline's request as one that the engine does not try again: it has had its `retryTimeout`, and a sink that
-/// is given its batch once more would send rows twice.
+/// Marks an error as not retryable by the engine: the request has used up its `retryTimeout`, and giving a
+/// sink its batch again would send rows twice.
 pub(super) fn for_good(error: Error) -> Error {
     if error.kind() != Kind::Unavailable {
         return error;
@@ -266,7 +266,7 @@ fn build(endpoint: &Endpoint, url: &Url) -> Result<reqwest::Client> {
     builder.build().map_err(|e| Error::runtime("http-client", "the HTTP client cannot be set up").because(e))
 }
 
-/// The tries of one request. Its wait is told until it is dropped.
+/// The retry state of one request. The wait is reported until this is dropped.
 pub(super) struct Tries<'a> {
     client: &'a Client,
     deadline: Instant,
@@ -281,10 +281,10 @@ impl<'a> Tries<'a> {
         Self { client, deadline, policy: RETRY.with_jitter(jitter_seed()), retries: 0, told: false }
     }
 
-    /// Waits for the next try, at least as long as the answer's headers ask.
+    /// Waits before the next attempt, at least as long as the response headers ask.
     ///
     /// # Errors
-    /// `error`, once `retryTimeout` is over.
+    /// `error`, once `retryTimeout` has elapsed.
     pub(super) async fn pause(&mut self, error: Error, headers: &HeaderMap) -> Result<()> {
         let next =
             Instant::now() + self.policy.delay(self.retries).max(retry_after(headers).unwrap_or_default());
@@ -331,7 +331,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds).ok().map(|time| time.min(Duration::from_secs(u32::MAX.into())))
 }
 
-/// Seconds since 1970 of `Sun, 06 Nov 1994 08:49:37 GMT`.
+/// Parses `Sun, 06 Nov 1994 08:49:37 GMT` into seconds since the Unix epoch.
 fn date(text: &str) -> Option<i64> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

@@ -1,4 +1,4 @@
-//! The settings of all that make requests: the URL, credentials and patience.
+//! Settings shared by all HTTP clients: URL, credentials and timeouts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,10 +52,10 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Checks the settings without reading a secret, and gives the URL.
+    /// Validates the settings without reading secrets, and returns the URL.
     ///
     /// # Errors
-    /// `BadInput` with the setting that is wrong.
+    /// `BadInput`, naming the invalid setting.
     pub(super) fn check(&self) -> Result<Url> {
         let url = Url::parse(&self.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let url =
@@ -88,15 +88,15 @@ impl Endpoint {
         Ok(url)
     }
 
-    /// The same for a person who waits for the answer.
+    /// A copy with a short retry timeout, for interactive use.
     pub(super) fn impatient(&self) -> Self {
         Self { retry_timeout: self.retry_timeout.min(Duration::from_secs(5)), ..self.clone() }
     }
 
-    /// The headers of a request, with the secrets as they are now; and those secrets, to keep them out of messages.
+    /// A request's headers with current secret values, and those values, for redaction in messages.
     ///
     /// # Errors
-    /// `BadInput` if a secret is missing or cannot stand in a header.
+    /// `BadInput` if a secret is missing or is not a valid header value.
     pub(super) fn headers(&self) -> Result<(HeaderMap, Vec<String>)> {
         let mut secrets = Vec::new();
         let mut resolve = |reference: &SecretRef| -> Result<String> {
@@ -125,7 +125,7 @@ impl Endpoint {
 }
 
 /// # Errors
-/// `BadInput` if no header can have this name.
+/// `BadInput` if the name is not a valid header name.
 pub(super) fn header_name(name: &str) -> Result<HeaderName> {
     name.parse()
         .map_err(|_| invalid(format!("`{name}` is no name of a header")).help("use letters, digits and `-`"))

@@ -1,4 +1,4 @@
-//! Bodies of Arrow IPC. What their messages claim to hold is checked before the decoder allocates it.
+//! Decodes Arrow IPC bodies. Declared sizes are checked before the decoder allocates them.
 
 use arrow::array::RecordBatch;
 use arrow_ipc::reader::StreamReader;
@@ -8,7 +8,7 @@ use conveyor_model::{Error, Result};
 
 use super::body::too_large;
 
-/// Hands the batches of a stream or a file to `take`. Compressed buffers may hold `limit` bytes in all.
+/// Passes each batch of a stream or file to `take`. Buffers may decompress to `limit` bytes in total.
 ///
 /// # Errors
 /// `BadInput` if the body is damaged or too large, and what `take` returns.
@@ -29,7 +29,7 @@ pub(super) fn read(body: &[u8], limit: usize, mut take: impl FnMut(RecordBatch) 
     })
 }
 
-/// Gives the number of bytes behind the mark of the end.
+/// Returns the number of bytes after the end-of-stream marker.
 fn check(mut rest: &[u8], limit: usize) -> Result<usize> {
     let mut left = limit as u64;
     while !rest.is_empty() {

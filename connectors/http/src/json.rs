@@ -1,4 +1,4 @@
-//! Parts of JSON documents as they are written, so that numbers keep every digit.
+//! Extracts parts of JSON documents as raw text, so that numbers keep every digit.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,15 +13,15 @@ use serde_json::value::RawValue;
 /// The byte order mark.
 pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
 
-/// How deep records are looked for in a body that has none at its top.
+/// How deep to search for records in a body that has none at the top level.
 const ENVELOPE_DEPTH: usize = 2;
-/// What APIs call their list of records. Only the name tells what an empty list is.
+/// Common names for an API's list of records. An empty list can be recognized only by its name.
 const USUAL_NAMES: [&str; 7] = ["data", "items", "records", "results", "rows", "value", "values"];
 
 /// The members of an object, not parsed.
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
-/// The value at a place: a member's name, or a path of names as in RFC 6901.
+/// The value at `place`: a member name, or an RFC 6901 path of names.
 pub(super) fn find<'a>(document: &'a [u8], place: &str) -> Option<&'a [u8]> {
     let document = document.strip_prefix(MARK).unwrap_or(document);
     let Some(path) = place.strip_prefix('/') else { return member(document, place) };
@@ -29,7 +29,7 @@ pub(super) fn find<'a>(document: &'a [u8], place: &str) -> Option<&'a [u8]> {
         .try_fold(document, |value, name| member(value, &name.replace("~1", "/").replace("~0", "~")))
 }
 
-/// The string or number at a place, as text. An empty string is none.
+/// The string or number at `place`, as text. An empty string gives `None`.
 pub(super) fn scalar(document: &[u8], place: &str) -> Option<String> {
     let value = find(document, place)?;
     match value.first()? {
@@ -39,10 +39,10 @@ pub(super) fn scalar(document: &[u8], place: &str) -> Option<String> {
     }
 }
 
-/// The records of a document, one a line.
+/// A document's records, one per line.
 ///
 /// # Errors
-/// `BadInput` if it is no JSON, or has nothing at `records`.
+/// `BadInput` if it is not JSON, or has nothing at `records`.
 pub(super) fn lines(document: &[u8], records: Option<&str>) -> Result<Vec<u8>> {
     let document = document.strip_prefix(MARK).unwrap_or(document).trim_ascii();
     if document.is_empty() {
@@ -72,15 +72,15 @@ pub(super) fn lines(document: &[u8], records: Option<&str>) -> Result<Vec<u8>> {
     Ok(lines)
 }
 
-/// The lines that are not blank, without blanks around them.
+/// The non-blank lines, trimmed.
 pub(super) fn records(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty())
 }
 
-/// Refuses an object that has none of the columns, and seems to wrap records: it would be read as one row of nulls.
+/// Rejects an object that has none of the columns and seems to wrap records: it would give one row of nulls.
 ///
 /// # Errors
-/// `BadInput`, with the place of the records.
+/// `BadInput`, with the path to the records.
 pub(super) fn refuse_envelope(object: &[u8], columns: &[FieldRef]) -> Result<()> {
     let Ok(members) = serde_json::from_slice::<Members>(object) else { return Ok(()) };
     if columns.is_empty() || columns.iter().any(|column| members.contains_key(column.name())) {
@@ -96,7 +96,7 @@ pub(super) fn refuse_envelope(object: &[u8], columns: &[FieldRef]) -> Result<()>
 
 /// The path to the first record, list of records, or empty list of a usual name.
 fn place_of_records(members: &Members, columns: &[FieldRef], depth: usize) -> Option<String> {
-    // One name in common, such as `id`, says little.
+    // A single shared name, such as `id`, is weak evidence.
     let is_record = |record: &Members| {
         columns.iter().filter(|column| record.contains_key(column.name())).count() >= columns.len().min(2)
     };

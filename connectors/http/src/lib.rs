@@ -1,6 +1,6 @@
-//! HTTP: a server that takes rows, and a client that polls for them, sends them and looks them up.
+//! HTTP connectors: a server that receives rows, and a client that polls for, sends and looks up rows.
 //!
-//! `client` makes and repeats requests, `body` turns bodies into rows; `server`, `poll`, `sink` and `lookup` are built on those two.
+//! They share the code that makes and retries requests, and the code that decodes bodies into rows.
 
 mod body;
 mod client;
@@ -31,7 +31,7 @@ pub fn register(registry: &mut Registry) {
 /// A setting that lists HTTP error statuses.
 const STATUSES: FieldKind = FieldKind::List(&FieldKind::Integer { min: 400, max: 599 });
 
-/// Settings that have the right types and still cannot be used.
+/// The error for settings that are well-typed but unusable.
 fn invalid(why: impl std::fmt::Display) -> Error {
     Error::bad_input("settings-invalid", format!("the settings of connector `http` are not valid: {why}"))
 }

@@ -27,12 +27,12 @@ use super::endpoint::{Endpoint, shown};
 use super::paging::{Page, Paging};
 use super::{STATUSES, invalid};
 
-/// All but the characters that mean nothing in any part of a URL.
+/// Everything except the characters that are unreserved in every part of a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-/// Longest URL that is asked for, in bytes; RFC 9110 asks no more of servers.
+/// Maximum URL length in bytes, which is all that RFC 9110 asks servers to support.
 const LONGEST_URL: usize = 8000;
 
-/// Looks rows up behind a URL.
+/// Looks up rows from an HTTP API.
 #[derive(Debug, Default)]
 pub struct HttpLookup;
 
@@ -57,7 +57,7 @@ pub struct Config {
 
 impl Config {
     fn validate(&mut self, written: &Value) -> Result<()> {
-        // What the manifest says of a status counts before a default.
+        // A status set in the manifest overrides the defaults.
         if written.get("missOn").is_some() {
             self.endpoint.retry_on.retain(|status| !self.miss_on.contains(status));
         }
@@ -72,7 +72,7 @@ impl Config {
         Ok(())
     }
 
-    /// The columns that the URL names.
+    /// The columns used in the URL template.
     fn keys(&self) -> BTreeSet<&str> {
         self.endpoint.url.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).collect()
     }
@@ -165,7 +165,7 @@ struct Table {
     columns: Columns,
     miss_on: Vec<u16>,
     concurrency: usize,
-    /// Keeps to `concurrency` when several subtasks ask.
+    /// Enforces `concurrency` across subtasks.
     turns: Semaphore,
 }
 
@@ -198,7 +198,7 @@ impl Table {
     }
 }
 
-/// The URL of a key; `None` if the key would name another resource, or cannot be sent.
+/// The URL for a key; `None` if the key would address another resource, or cannot be sent.
 fn filled(template: &str, values: &[(&str, String)]) -> Option<Url> {
     let mut url = template.to_owned();
     for (name, value) in values {
@@ -210,7 +210,7 @@ fn filled(template: &str, values: &[(&str, String)]) -> Option<Url> {
     Url::parse(&url).ok().filter(|_| url.len() <= LONGEST_URL)
 }
 
-/// The rows of an answer that belong to a key. An answer need not repeat the key; a search may find rows of others.
+/// A response's rows for a key. The response need not repeat the key, and a search may return other rows.
 fn of_key(rows: &RecordBatch, key: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let (mut columns, mut keep) = (rows.columns().to_vec(), BooleanArray::from(vec![true; rows.num_rows()]));
     for (field, value) in key.schema_ref().fields().iter().zip(key.columns()) {
@@ -226,7 +226,7 @@ fn columns(schema: &SchemaRef, request: &LookupRequest) -> Result<Columns> {
     Columns::new(schema, if request.projection.is_empty() { &all } else { &request.projection })
 }
 
-/// A table with holes would enrich wrongly, so a record that is no row is an error.
+/// An incomplete table would enrich wrongly, so any bad record is an error.
 fn all_rows(records: &Records, columns: &Columns, url: &Url) -> Result<RecordBatch> {
     let rows = records.decode(columns).map_err(|e| e.in_split(shown(url)))?;
     let Some(bad) = rows.rejected.first() else { return Ok(rows.rows) };

@@ -1,4 +1,4 @@
-//! From one page of an API to the next.
+//! Pagination: finds an API's next page.
 
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::hash::fnv1a;
@@ -38,18 +38,18 @@ pub(super) struct Paging {
     pub(super) resume: bool,
 }
 
-/// A page that is to be read. Part of a stored position.
+/// A page to read. Stored as part of the position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Page {
     url: String,
-    /// Its number or offset, where pages are counted.
+    /// Its number or offset, if pages are counted.
     number: u64,
     /// Hash of the records of the page before it.
     before: Option<u64>,
 }
 
 impl Page {
-    /// The first page behind a URL.
+    /// The first page of a URL.
     pub(super) fn first(url: Url, paging: Option<&Paging>) -> Self {
         let Some(paging) = paging.filter(|paging| matches!(paging.by, By::Page | By::Offset)) else {
             return Self { url: url.into(), number: 0, before: None };
@@ -61,7 +61,7 @@ impl Page {
     /// Its URL.
     ///
     /// # Errors
-    /// `BadInput` unless it is on the server of `home`, for which the credentials are meant.
+    /// `BadInput` unless it is on the same server as `home`, which the credentials are for.
     pub(super) fn url(&self, home: &Url) -> Result<Url> {
         Url::parse(&self.url).ok().filter(|url| url.origin() == home.origin()).ok_or_else(|| elsewhere(home))
     }
@@ -81,7 +81,7 @@ impl Paging {
     /// The page after one that had `count` records; `None` after the last.
     ///
     /// # Errors
-    /// `BadInput` if the server gives the same page again, or points to another server.
+    /// `BadInput` if the server returns the same page again, or points to another server.
     pub(super) fn after(
         &self,
         page: &Page,
@@ -123,7 +123,7 @@ impl Paging {
     }
 }
 
-/// A URL with one query parameter set. The others stay as they are written.
+/// Sets one query parameter of a URL, leaving the others as written.
 pub(super) fn with_param(mut url: Url, name: &str, value: &str) -> Url {
     let written = url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     let others = written.zip(url.query_pairs()).filter(|(_, (other, _))| other != name);

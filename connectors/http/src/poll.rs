@@ -1,4 +1,4 @@
-//! The source that polls a URL. A poll goes through all pages; a page is read in one piece, and the position names the next one.
+//! The polling source. A poll reads all pages; each page is delivered whole, and the position names the next.
 
 mod cursor;
 
@@ -56,19 +56,19 @@ struct State {
     offset: u64,
     /// What the finished polls have read.
     cursor: Cursor,
-    /// The next page of a poll that is under way, and what has been read with its earlier pages.
+    /// The next page of an unfinished poll, and the cursor after its earlier pages.
     next: Option<(Page, Cursor)>,
     /// Hash of the settings that led to that page.
     settings: u64,
-    /// When the last poll ended, without `incremental`: a restart is no reason to deliver all rows again.
+    /// When the last poll ended, without `incremental`: a restart must not deliver all rows again.
     ended_us: Option<i64>,
 }
 
 impl Config {
-    /// The columns by the first page, and a note for the plan. Doubts about paging are added to `warnings`.
+    /// Infers columns from the first page, with a note for the plan. Paging concerns go to `warnings`.
     ///
     /// # Errors
-    /// If the settings are wrong or do not fit that page, or it cannot be had.
+    /// If the settings are invalid or do not fit that page, or it cannot be fetched.
     pub(super) async fn discover(
         &self,
         declared: &[FieldRef],
@@ -116,7 +116,7 @@ impl Config {
         }))
     }
 
-    /// Without `paging`, a server that limits its answers is read by asking from the new cursor.
+    /// Without `paging`, a server that limits its responses is read by requesting again from the new cursor.
     fn pages_by_cursor(&self) -> bool {
         self.paging.is_none() && self.incremental.as_ref().is_some_and(|by| by.param.is_some())
     }
@@ -134,7 +134,7 @@ impl Config {
     }
 }
 
-/// What becomes of the position after an edit.
+/// How an edit affects the position.
 pub(super) fn survival(before: &Value, after: &Value) -> Survival {
     let resource = |config: &Value| Url::parse(config["url"].as_str()?).ok().map(|url| shown(&url));
     let differs = |name: &&str| before["incremental"][name] != after["incremental"][name];
@@ -170,7 +170,7 @@ fn json_lines(records: &Records) -> Result<&[u8]> {
         .help("ask the server for JSON, or use a `dedupe` step"))
 }
 
-/// What it takes to read a page.
+/// Everything needed to fetch a page.
 struct Api {
     config: Config,
     client: Client,
@@ -178,7 +178,7 @@ struct Api {
 }
 
 impl Api {
-    /// The new rows of the next page, and the state behind it.
+    /// The new rows of the next page, and the state after it.
     async fn fetch(self: Arc<Self>, mut state: State) -> Result<(Rows, State)> {
         let is_first = state.next.is_none();
         let first = || (self.config.first_page(&self.client.url, &state.cursor), state.cursor.clone());
@@ -227,7 +227,7 @@ struct Poller {
     context: SourceContext,
     api: Arc<Api>,
     state: State,
-    /// The request that is under way, if any. It changes nothing until its rows are delivered.
+    /// The request in flight, if any. It has no effect until its rows are delivered.
     fetch: JoinSet<Result<(Rows, State)>>,
     due: Instant,
     done: bool,

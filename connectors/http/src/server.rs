@@ -1,4 +1,4 @@
-//! The source that is a server. A request is answered with 200 once the epoch that holds all its rows is committed.
+//! The server source. A request gets a 200 response once the epoch that holds all its rows is committed.
 
 mod inbox;
 mod listener;
@@ -111,10 +111,10 @@ impl Config {
         Ok((declared_schema(&request.declared)?, note))
     }
 
-    /// Tries token, certificates and address.
+    /// Checks the token, certificates and address.
     ///
     /// # Errors
-    /// If one cannot be used. A port that is taken is none: the pipeline may be running.
+    /// If one is unusable. A port in use is not an error, since the pipeline may be running.
     pub(super) async fn probe(&self) -> Result<String> {
         let address = self.check()?;
         self.credentials()?;
@@ -169,14 +169,14 @@ impl Config {
         Ok(address)
     }
 
-    /// Reads token and certificates, so that what is missing shows at the start.
+    /// Loads the token and certificates, so that problems surface at startup.
     fn credentials(&self) -> Result<Option<TlsAcceptor>> {
         self.token.iter().try_for_each(|token| EnvSecrets.resolve(token).map(drop))?;
         self.tls.as_ref().map(listener::acceptor).transpose()
     }
 }
 
-/// The task's side. When it is dropped the port is closed, and requests that wait get 503.
+/// The task's side of the server. Dropping it closes the port, and waiting requests get 503.
 struct Server {
     name: Arc<str>,
     service: Arc<Service>,
@@ -219,7 +219,7 @@ impl Source for Server {
         let state: State = restored(positions, SPLIT)?.unwrap_or_default();
         self.service.inbox.lock().commit(state.requests);
         self.committed.send_modify(|committed| *committed = state.requests.max(*committed));
-        // The process may end right after the last epoch, so its answers have to be out before this returns.
+        // The process may exit right after the last epoch, so its responses must be sent before this returns.
         if let Some((running, task)) = self.serving.take_if(|_| self.service.inbox.lock().is_settled()) {
             drop(running);
             task.await.ok();

@@ -1,4 +1,4 @@
-//! The `http` sink. A write returns when the server has taken or refused each row, so a barrier finds nothing under way.
+//! The `http` sink. A write waits until each row is accepted or rejected, so none is in flight at a barrier.
 
 mod lane;
 mod rows;
@@ -105,7 +105,7 @@ pub struct Config {
 
 impl Config {
     fn validate(&mut self, written: &Value) -> Result<()> {
-        // What the manifest says of a status counts before a default.
+        // A status set in the manifest overrides the defaults.
         if written.get("rejectOn").is_some() {
             self.endpoint.retry_on.retain(|status| !self.reject_on.contains(status));
         }
@@ -116,7 +116,7 @@ impl Config {
         Ok(())
     }
 
-    /// Most rows in a request.
+    /// Maximum rows per request.
     fn most_rows(&self) -> usize {
         if self.format == Format::Object || self.idempotency == Idempotency::Row {
             1
@@ -152,7 +152,7 @@ impl TypedSink for HttpSink {
             key_columns: config.key,
             memory_estimate: Held { bytes, setting: Some("batchBytes") },
             replay_overrides: match config.idempotency {
-                // A server that has stored its refusal under the row's key would only repeat it.
+                // A server that stored its rejection under the row's key would only repeat it.
                 Idempotency::Row => vec![("idempotency", "request".into()), ("batchRows", 1.into())],
                 _ => Vec::new(),
             },

@@ -1,4 +1,4 @@
-//! The `http` source as the planner and the engine know it: a server with `listen`, a poller with `url`.
+//! The `http` source connector: a server with `listen`, a poller with `url`.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) const IDLE: Duration = Duration::from_millis(100);
 /// Version of stored positions.
 const VERSION: u32 = 1;
 
-/// Takes rows that clients post, or polls a URL.
+/// Receives rows that clients post, or polls a URL.
 #[derive(Debug, Default)]
 pub struct HttpSource;
 
@@ -123,7 +123,7 @@ pub(super) fn stored(split: &str, state: &impl Serialize, done: bool) -> Positio
     )])
 }
 
-/// What [`stored`] was given, if the split is there.
+/// Restores the state passed to [`stored`], if the split exists.
 ///
 /// # Errors
 /// `Corrupt` if it has another form or version.
@@ -135,12 +135,12 @@ pub(super) fn restored<T: DeserializeOwned>(positions: &Positions, split: &str) 
     T::deserialize(position).map(Some).map_err(|e| unreadable(split).because(e))
 }
 
-/// The error of a position that is not what was stored.
+/// The error for a corrupt position.
 pub(super) fn unreadable(split: &str) -> Error {
     Error::new(Kind::Corrupt, "position-unreadable", "a restored position cannot be read").in_split(split)
 }
 
-/// A subtask other than the first: one port, or one chain of pages, has one reader.
+/// An idle subtask: a port or a chain of pages has only one reader, the first subtask.
 struct IdleSubtask {
     schema: SchemaRef,
     ended: bool,

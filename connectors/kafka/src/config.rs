@@ -13,7 +13,7 @@ use super::registry::RegistryConfig;
 use super::retry::Retry;
 use super::wire::is_topic_name;
 
-/// How a cluster is reached.
+/// Settings for connecting to a cluster.
 #[derive(Debug, Clone, Settings)]
 #[setting(operational)]
 pub(crate) struct Connection {
@@ -113,9 +113,9 @@ pub(super) struct Properties {
 
 const MILLISECONDS: FieldKind = FieldKind::Integer { min: 10, max: 86_400_000 };
 
-/// Most bytes in any property: a connection takes no message of over 100 MiB.
+/// Upper bound for any size property: a connection rejects messages over 100 MiB.
 const MAX_BYTES: usize = 64 << 20;
-/// Longest wait for one answer in `doctor` and `plan --check`.
+/// Request timeout in `doctor` and `plan --check`.
 const CHECK_REQUEST_MS: u64 = 12_000;
 
 impl Properties {
@@ -132,7 +132,7 @@ impl Connection {
         brokers
     }
 
-    /// For a check that somebody waits for: a silent broker is named before the check as a whole is given up.
+    /// For interactive checks, so that an unresponsive broker is named before the whole check times out.
     pub(super) fn shorten_timeout(&mut self) {
         self.properties.request_ms = self.properties.request_ms.min(CHECK_REQUEST_MS);
     }
@@ -207,7 +207,7 @@ pub(super) fn topic_missing(name: &str) -> Error {
         .help("check its name and `brokers`, or create it")
 }
 
-/// The text of a secret, as it is now.
+/// Resolves a secret's current value.
 pub(super) fn reveal(secret: &SecretRef) -> Result<String> {
     String::from_utf8(EnvSecrets.resolve(secret)?)
         .map_err(|_| invalid("a secret is not UTF-8").help("store it as text"))

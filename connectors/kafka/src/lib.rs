@@ -1,7 +1,7 @@
-//! Apache Kafka: a source that assigns partitions itself, and a sink that writes each epoch in one transaction with its ledger.
+//! Apache Kafka: a source that assigns its own partitions, and a sink that writes each epoch and its ledger
+//! entry in one transaction.
 //!
-//! `wire` speaks to the brokers in whole record batches, `values` turns values into columns and back, `registry` asks the schema
-//! registry. Guarantees and rights are in `docs/systems/kafka.md`, the reasons in ADR 20.
+//! Guarantees and required permissions are in `docs/systems/kafka.md`, and the rationale is in ADR 20.
 
 mod config;
 mod registry;

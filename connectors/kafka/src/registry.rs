@@ -19,7 +19,7 @@ use super::values::renumbered;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_ANSWER: usize = 16 << 20;
 const MAX_REFERENCES: usize = 1000;
-/// Newest versions of a subject that a Protobuf schema is compared with.
+/// Number of a subject's newest versions that a Protobuf schema is compared with.
 const MAX_VERSIONS: usize = 100;
 
 #[derive(Debug, Clone, Settings)]
@@ -50,7 +50,7 @@ impl RegistryConfig {
     }
 }
 
-/// A schema with all that it refers to.
+/// A schema with all its references.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Registered {
     pub(super) schema: String,
@@ -89,7 +89,7 @@ pub(super) struct Registry {
 impl Registry {
     pub(super) fn new(config: &RegistryConfig) -> Result<Self> {
         let url = config.url()?;
-        // Requests are rare, and those of a replay come from runtimes that end.
+        // Requests are rare, and a replay makes them from short-lived runtimes.
         let http = config.tls.http_client(&url)?.timeout(TIMEOUT).pool_max_idle_per_host(0).build();
         let http = http.map_err(|e| invalid("`registry.tls` cannot be used").because(e))?;
         Ok(Self { config: config.clone(), url, http })
@@ -110,7 +110,7 @@ impl Registry {
         self.whole(&["subjects", subject, "versions", "latest"]).await
     }
 
-    /// The id of a schema under a subject. It is looked up first, which needs no right to write.
+    /// A schema's id under a subject. It is looked up first, which needs no write permission.
     pub(super) async fn register(&self, subject: &str, kind: &str, schema: &str) -> Result<u32> {
         let body = json!({"schema": schema, "schemaType": kind});
         if let Some(Id { id }) = self.request(&["subjects", subject], Some(&body)).await? {
@@ -123,7 +123,7 @@ impl Registry {
             .ok_or_else(|| self.bad_response("it does not find a schema that is being registered"))
     }
 
-    /// Fails if the subject's newest version rules out this schema. Registers nothing.
+    /// Fails if this schema is incompatible with the subject's newest version. Registers nothing.
     pub(super) async fn check(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
         let body = json!({"schema": schema, "schemaType": kind});
         if self.latest(subject).await?.is_none()
@@ -141,7 +141,7 @@ impl Registry {
         }
     }
 
-    /// Refuses what registries accept, but consumers would misread: another format, or a Protobuf field under the number of another.
+    /// Rejects what registries accept but consumers misread: another format, or a reused Protobuf number.
     async fn check_readers(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
         let Some(newest) = self.latest(subject).await? else { return Ok(()) };
         // Not every registry names a schema's type.
@@ -174,7 +174,7 @@ impl Registry {
             if found.imports.contains_key(&name) || found.imports.len() >= MAX_REFERENCES {
                 continue;
             }
-            // What stays missing is named when the schema is parsed.
+            // Imports that are still missing are reported when the schema is parsed.
             if let Some(import) = self
                 .ask::<Registered>(&["subjects", &subject, "versions", &version.to_string()], None)
                 .await?
@@ -186,7 +186,7 @@ impl Registry {
         Ok(Some(found))
     }
 
-    /// `None` only if the registry itself says that there is no such thing: the 404 of a wrong URL must not reject records.
+    /// `None` only if the registry itself says "not found": a 404 from a wrong URL must not reject records.
     async fn request<T: DeserializeOwned>(&self, path: &[&str], body: Option<&Value>) -> Result<Option<T>> {
         let (status, bytes) = self.exchange(path, body).boxed().await?;
         if status == 200 {

@@ -1,4 +1,4 @@
-//! Waiting for brokers and the registry: told while it lasts, and never for ever.
+//! Retries for brokers and the registry, reported while they last and limited in time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use conveyor_model::{Error, Kind, Result};
 use tokio::time::Instant;
 
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(5), Duration::from_secs(2));
-/// Shorter trouble, such as a change of leader, is not logged.
+/// Shorter failures, such as a leader change, are not logged.
 const LOGGED_AFTER: Duration = Duration::from_secs(2);
 /// How long [`retry_until_ready`] tries.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The tries of one piece of work.
+/// The retry state of one operation.
 #[derive(Clone)]
 pub(super) struct Retry {
     limit: Duration,
@@ -35,10 +35,10 @@ impl Retry {
         self.waiting = Arc::new(waiting);
     }
 
-    /// How long to wait before the next try.
+    /// The backoff before the next attempt.
     ///
     /// # Errors
-    /// The same, if waiting cannot help or has lasted too long.
+    /// `error`, if it is not retryable or retries have timed out.
     pub(super) fn after(&mut self, error: Error) -> Result<Duration> {
         let waited = self.since.get_or_insert_with(Instant::now).elapsed();
         if error.kind() != Kind::Unavailable || waited >= self.limit {
@@ -58,21 +58,21 @@ impl Retry {
         Ok(())
     }
 
-    /// A step has worked. The time goes on counting, because a later step may fail each time.
+    /// Records that a step succeeded. The timeout keeps running, since a later step may fail every time.
     pub(super) fn on_progress(&mut self) {
         if std::mem::take(&mut self.reported) {
             self.waiting.end();
         }
     }
 
-    /// The work is done.
+    /// Records that the operation succeeded.
     pub(super) fn done(&mut self) {
         self.on_progress();
         (self.since, self.logged) = (None, "");
     }
 }
 
-/// Repeats work while brokers answer "not yet", as they do for a new topic. Any other error is returned at once.
+/// Retries while brokers report "not ready", as for a new topic. Other errors are returned at once.
 pub(super) async fn retry_until_ready<T, F: Future<Output = Result<T>>>(work: impl Fn() -> F) -> Result<T> {
     let began = Instant::now();
     loop {

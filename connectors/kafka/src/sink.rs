@@ -1,4 +1,4 @@
-//! The sink: subtasks stage finished record batches, and the committer sends them after their epoch's commit.
+//! The Kafka sink: subtasks stage finished record batches, which the committer sends after the commit.
 
 mod commit;
 mod config;
@@ -61,7 +61,7 @@ impl TypedSink for KafkaSink {
     }
 
     fn output_info(&self, config: SinkConfig, _schema: &SchemaRef, mode: Mode) -> OutputInfo {
-        // A job ends at the offsets of its start, so it may write to the topic that it reads.
+        // A job stops at the end offsets seen at its start, so it may write to the topic that it reads.
         let topic = config.topic.filter(|_| mode == Mode::Streaming && config.topic_column.is_none());
         let name = topic.map(|topic| json!([config.connection.sorted_brokers(), topic]).to_string());
         let product = name.map(|name| Product { name, only: false });

@@ -32,7 +32,7 @@ use super::wire::Client;
 /// Reads Kafka topics.
 #[derive(Default)]
 pub struct KafkaSource {
-    /// A replay asks for a reader for each letter. They share one decoder, which gets each schema once.
+    /// A replay requests a reader per dead letter. They share one decoder, which fetches each schema once.
     replayed: Mutex<Option<(SourceContext, Arc<Mutex<Rows>>)>>,
 }
 
@@ -62,7 +62,7 @@ impl TypedSource for KafkaSource {
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
         let topics = |config: &Value| BTreeSet::<String>::parse(&config["topics"]).unwrap_or_default();
         let new = Vec::from_iter(&topics(after) - &topics(before));
-        // Other brokers may be the same cluster: the topic's id in each position tells when they are asked.
+        // Different brokers may be the same cluster: the topic id in each position is checked on connecting.
         match new.is_empty() {
             true => Survival::Whole,
             false => Survival::Partly(format!(

@@ -1,4 +1,4 @@
-//! The values of records as columns, and columns as values.
+//! Converts between record values and columns.
 
 mod avro;
 mod json;
@@ -20,10 +20,10 @@ pub(super) use json::{JsonReader, json_line};
 pub(super) use registered::{SchemaReader, WriterSchema};
 pub(super) use write::{Encoded, ValueWriter};
 
-/// What the values of some records have become. Records are named by their index.
+/// The decoded values of some records, which are identified by index.
 #[derive(Default)]
 pub(super) struct Decoded {
-    /// Rows of one schema, with the record of each in ascending order.
+    /// Batches of one schema each, with their rows' record indices in ascending order.
     parts: Vec<(RecordBatch, Vec<usize>)>,
     bad: Refused,
 }
@@ -35,7 +35,7 @@ impl Decoded {
         }
     }
 
-    /// All rows in the order of their records, those records, and the ones that are no rows.
+    /// Returns all rows in record order, their record indices, and the rejected records.
     pub(super) fn merged(mut self, schema: &SchemaRef) -> Result<(RecordBatch, Vec<usize>, Refused)> {
         if self.parts.len() <= 1 {
             let (rows, from) =
@@ -59,7 +59,7 @@ impl Decoded {
     }
 }
 
-/// Rows that may have no columns.
+/// Builds a batch that may have no columns.
 pub(super) fn batch(
     schema: &SchemaRef,
     columns: Vec<ArrayRef>,
@@ -72,7 +72,7 @@ pub(super) fn batch(
     )
 }
 
-/// A failure that no single row is to blame for.
+/// The error for a failure not caused by any single row.
 pub(super) fn internal(cause: ArrowError) -> Error {
     Error::runtime("kafka-columns", "columns and records do not fit together").because(cause)
 }

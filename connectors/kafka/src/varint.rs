@@ -1,6 +1,6 @@
-//! Numbers of seven bits a byte, as Kafka's records and Protobuf have them.
+//! Varints, as used by Kafka records and Protobuf.
 
-/// Takes a number from the front.
+/// Reads an unsigned varint from the front of `bytes`.
 pub(super) fn unsigned(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for (at, &byte) in bytes.iter().enumerate().take(10) {
@@ -13,12 +13,12 @@ pub(super) fn unsigned(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Takes a number whose lowest bit is its sign.
+/// Reads a zigzag-encoded varint.
 pub(super) fn signed(bytes: &mut &[u8]) -> Option<i64> {
     unsigned(bytes).map(unzigzag)
 }
 
-/// The number whose sign stands in the lowest bit of `value`.
+/// Decodes a zigzag-encoded number.
 pub(super) fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }

@@ -1,4 +1,4 @@
-//! Kafka's protocol in whole record batches. Connections, authentication and most messages are krafka's; only this module names it.
+//! The Kafka protocol in whole record batches. Only this module uses krafka (connections, login, messages).
 
 pub(super) mod batch;
 mod client;

@@ -1,4 +1,4 @@
-//! What the server's catalog says of a table.
+//! Table definitions, read from the server's catalog.
 
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
@@ -95,7 +95,7 @@ impl Table {
         Ok(Some(Self { name: name.clone(), oid, partitioned: relkind == 'p', columns, indexes }))
     }
 
-    /// Looks up a table that must be there.
+    /// Looks up a table that must exist.
     pub(super) async fn get(connection: &Connection, name: &TableName) -> Result<Self> {
         Self::find(connection, name).await?.ok_or_else(|| {
             Error::bad_input("postgres-no-table", format!("there is no table `{name}`"))
@@ -114,7 +114,7 @@ impl Table {
         self.columns.iter().filter(|column| !column.generated)
     }
 
-    /// The columns by which a change names its row; none if the table has no key.
+    /// The columns that identify a change's row; empty if the table has no key.
     pub(super) fn key(&self) -> &[String] {
         let index = self.indexes.iter().find(|i| i.identity).or(self.indexes.iter().find(|i| i.primary));
         let is_sent = |key: &&[String]| key.iter().all(|name| self.replicated().any(|c| c.name == *name));

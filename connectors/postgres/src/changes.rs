@@ -1,8 +1,8 @@
-//! The rows of tables, followed by their changes.
+//! Change data capture (CDC): a snapshot of tables, followed by their changes.
 //!
-//! At every position, what was delivered adds up to the *copied part* of each table as it was at the position's place in the log. A
-//! snapshot widens that part; the stream moves the place, and passes over changes outside the part. So a snapshot that was interrupted
-//! goes on in a new one, once the stream has brought the copied part up to it.
+//! At every position, the delivered rows add up to the *copied part* of each table as of the position's LSN.
+//! A snapshot extends that part; the stream advances the LSN and skips changes outside it. An interrupted
+//! snapshot therefore resumes in a new one, once the stream has caught the copied part up to it.
 
 mod batch;
 mod pgoutput;
@@ -137,7 +137,7 @@ impl Settings {
     }
 }
 
-/// What a user may not expect.
+/// Warnings about behaviour that a user may not expect.
 pub(super) fn warnings(mode: Mode) -> Vec<String> {
     let warning = "the replication slot stays after the job and makes the server keep its log: drop it when it is no longer needed \
                    (docs/systems/postgres.md), or copy tables once with `mode: query`";
@@ -160,9 +160,9 @@ pub(super) struct Progress {
     /// The server's system identifier; empty before the first start.
     system: String,
     slot: String,
-    /// Transactions whose commit record begins before this place in the log are read.
+    /// Transactions whose commit record starts before this LSN have been read.
     pub(super) lsn: u64,
-    /// So are this many changes of the one whose commit record begins here.
+    /// Changes already read from the transaction whose commit record starts at `lsn`.
     skip: u64,
     /// Where a job ends.
     until: Option<u64>,
@@ -175,13 +175,13 @@ struct Followed {
     copied: Copied,
     /// The columns as they were last accepted.
     columns: BTreeMap<String, Type>,
-    /// The number of the column that each name has stood for.
+    /// The column number that each name last referred to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     numbers: BTreeMap<String, i16>,
 }
 
 impl Followed {
-    /// Notes which columns the names stand for now.
+    /// Records which column each name currently refers to.
     fn number(&mut self, table: &Table) {
         self.numbers.extend(table.replicated().map(|column| (column.name.clone(), column.number)));
     }
@@ -211,7 +211,7 @@ impl Progress {
         self.tables.entry(table.name.to_string()).or_insert_with(new)
     }
 
-    /// Nothing before `lsn` is left to read.
+    /// Records that everything before `lsn` has been read.
     fn reach(&mut self, lsn: u64) {
         if lsn > self.lsn {
             (self.lsn, self.skip) = (lsn, 0);
@@ -219,7 +219,7 @@ impl Progress {
     }
 }
 
-/// What stays the same from one start of reading to the next.
+/// State that stays constant across restarts of reading.
 struct Session<'a> {
     settings: &'a Settings,
     connection: Connection,
@@ -231,7 +231,7 @@ struct Session<'a> {
     confirmed: watch::Receiver<u64>,
 }
 
-/// Reads from a position on. `confirmed` is the place in the log up to which the pipeline has committed.
+/// Reads from a position. `confirmed` is the LSN up to which the pipeline has committed.
 pub(super) async fn read(
     settings: &Settings,
     feed: &mut Feed,

@@ -1,4 +1,4 @@
-//! A connection for SQL. Values travel as text, and every call has a time limit.
+//! A SQL connection. Values are sent as text, and every call has a timeout.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::fault::{Fault, malformed};
 use super::server::{SESSION, Server};
 use super::types::Type;
 
-/// Oldest major version: it publishes the changes of partitions under their table's name.
+/// Oldest supported major version: the first to publish partition changes under the parent table's name.
 const OLDEST: u32 = 13;
 
-/// A task that ends with its owner.
+/// A task that is aborted on drop.
 pub(super) struct AbortOnDrop(pub(super) JoinHandle<()>);
 
 impl Drop for AbortOnDrop {
@@ -40,7 +40,7 @@ impl Connection {
     /// Connects and logs in.
     pub(super) async fn open(server: &Arc<Server>) -> Result<Self> {
         let mut config = server.config.clone();
-        // The stream is encrypted already where it has to be.
+        // The stream is already encrypted if required.
         config.ssl_mode(SslMode::Disable).password(server.password()?);
         let stream = server.stream().boxed().await?;
         let login = server.connecting(config.connect_raw(stream, NoTls).boxed()).await?;
@@ -90,7 +90,7 @@ impl Connection {
         Ok(self.value(&format!("SELECT {condition}")).await?.as_deref() == Some("t"))
     }
 
-    /// The rows of a query as structures whose fields are named as its columns.
+    /// Deserializes a query's rows into structs whose fields match its columns.
     pub(super) async fn records<T: DeserializeOwned>(&self, query: &str) -> Result<Vec<T>> {
         let rows = self.rows(&format!("SELECT to_json(record) FROM ({query}) record")).await?;
         rows.iter()
@@ -105,7 +105,7 @@ impl Connection {
         Ok(columns.map(|c| (c.name().to_owned(), Type::of(c.type_(), c.type_modifier()))).collect())
     }
 
-    /// The rows of a query, read as they are asked for.
+    /// Streams the rows of a query.
     pub(super) async fn stream(&self, query: &str) -> Result<RowStream<'_>> {
         let rows = Box::pin(self.call(self.client.simple_query_raw(query).boxed()).await?);
         Ok(RowStream { connection: self, rows })
@@ -127,7 +127,7 @@ impl Connection {
     }
 }
 
-/// Rows on their way from the server.
+/// A stream of rows from the server.
 pub(super) struct RowStream<'a> {
     connection: &'a Connection,
     rows: Pin<Box<SimpleQueryStream>>,
@@ -138,7 +138,7 @@ impl RowStream<'_> {
     pub(super) async fn next(&mut self) -> Result<Option<SimpleQueryRow>> {
         let server = &self.connection.server;
         loop {
-            // Most rows are there already, and need no timer.
+            // Most rows are already buffered and need no timer.
             let message = match self.rows.next().now_or_never() {
                 Some(message) => message,
                 None => server.answer(self.rows.next()).await?,
@@ -152,7 +152,7 @@ impl RowStream<'_> {
     }
 }
 
-/// Rows on their way to the server. Dropping it fails the statement.
+/// A `COPY` in progress. Dropping it fails the statement.
 pub(super) struct CopyIn<'a> {
     connection: &'a Connection,
     sink: Pin<Box<CopyInSink<Bytes>>>,
@@ -164,7 +164,7 @@ impl CopyIn<'_> {
         self.connection.call(self.sink.send(data)).await
     }
 
-    /// Waits for the server's verdict.
+    /// Ends the data and waits for the server's result.
     pub(super) async fn finish(mut self) -> Result<(), Fault> {
         self.connection.call(self.sink.as_mut().finish()).await.map(drop)
     }

@@ -1,4 +1,4 @@
-//! What the server refuses, sorted by what can be done: try again, set a row aside, or stop.
+//! Classifies server errors by how to handle them: retry, reject a row, or stop.
 
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Kind};
@@ -8,7 +8,7 @@ use conveyor_model::{Error, Kind};
 pub(super) enum Fault {
     /// The server's own error.
     Server(Box<Refusal>),
-    /// It did not answer.
+    /// The server did not respond.
     Other(Error),
 }
 
@@ -20,14 +20,14 @@ pub(super) struct Refusal {
     /// Message and detail.
     pub(super) reason: String,
     pub(super) column: Option<String>,
-    /// Where the server was, such as `COPY orders, line 7, column id`.
+    /// The error's context, such as `COPY orders, line 7, column id`.
     pub(super) context: String,
     /// Which server.
     pub(super) place: String,
 }
 
 impl Fault {
-    /// From the client library.
+    /// Converts a client library error.
     pub(super) fn of(error: tokio_postgres::Error, place: &str) -> Self {
         let Some(said) = error.as_db_error() else { return Self::Other(unreachable(place, error)) };
         let detail = said.detail().map(|detail| format!(": {detail}")).unwrap_or_default();
@@ -40,7 +40,7 @@ impl Fault {
         }))
     }
 
-    /// The SQLSTATE, or nothing.
+    /// The SQLSTATE, or an empty string.
     pub(super) fn state(&self) -> &str {
         match self {
             Self::Server(refusal) => &refusal.state,
@@ -48,7 +48,7 @@ impl Fault {
         }
     }
 
-    /// The refusal, if a row can be its cause: a value, a constraint, a limit, a policy or a trigger's exception.
+    /// The server's error, if a row can cause it: a value, constraint, limit, policy or trigger exception.
     pub(super) fn of_rows(self) -> Result<Box<Refusal>, Error> {
         match self {
             Self::Server(refusal) if refusal.is_about_rows() => Ok(refusal),
@@ -122,7 +122,7 @@ impl From<Fault> for Error {
     }
 }
 
-/// The connection cannot be made or has broken.
+/// The error for a connection that failed or was lost.
 pub(super) fn unreachable(place: &str, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
     Error::new(Kind::Unavailable, "postgres-unreachable", "PostgreSQL cannot be reached")
         .in_split(place)
@@ -130,7 +130,7 @@ pub(super) fn unreachable(place: &str, cause: impl Into<Box<dyn std::error::Erro
         .help("check `url`, and that the server runs")
 }
 
-/// The server has sent something that the protocol does not allow.
+/// The error for a protocol violation by the server.
 pub(super) fn malformed(what: impl std::fmt::Display) -> Error {
     Error::runtime("postgres-protocol", format!("an answer of PostgreSQL cannot be read: {what}"))
         .help("check that `url` names PostgreSQL 13 or newer, and no connection pooler")

@@ -1,6 +1,6 @@
-//! PostgreSQL: a source of changes or of a query's rows, a sink, and a lookup.
+//! PostgreSQL connectors: a source (change data capture or a query), a sink and a lookup.
 //!
-//! `docs/systems/postgres.md` has the guarantees, `docs/adr/0021-postgresql.md` the reasons for the design.
+//! The guarantees are in `docs/systems/postgres.md`, and the rationale is in `docs/adr/0021-postgresql.md`.
 
 mod catalog;
 mod changes;

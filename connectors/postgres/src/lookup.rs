@@ -1,4 +1,4 @@
-//! A table or a query as a lookup: loaded whole, or asked for the keys of each batch.
+//! A table or query as a lookup: loaded whole, or queried for each batch's keys.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::sql::{TableName, list, literal, names, subquery};
 use super::types::{self, Type};
 use super::{query, values};
 
-/// Most keys in one statement.
+/// Maximum keys per statement.
 const KEYS: usize = 500;
 
 /// A PostgreSQL table, view or query, loaded whole or queried by key.
@@ -50,11 +50,11 @@ pub struct PostgresLookup;
 
 struct Relation {
     server: Arc<Server>,
-    /// What stands after `FROM`.
+    /// The `FROM` clause.
     from: String,
     columns: Vec<(String, Type)>,
     schema: SchemaRef,
-    /// At most one for each task that asks.
+    /// Pooled connections, at most one per calling task.
     idle: Mutex<Vec<Connection>>,
 }
 
@@ -104,7 +104,7 @@ impl Relation {
         }
     }
 
-    /// Keys in SQL. One that the column would round matches no row, and is left out.
+    /// Formats keys as SQL. A key that the column would round matches no row, and is omitted.
     fn tuples(&self, keys: &RecordBatch) -> Result<Vec<String>> {
         let mut texts = Vec::new();
         for (field, array) in keys.schema_ref().fields().iter().zip(keys.columns()) {
@@ -132,7 +132,7 @@ impl Relation {
                 Ok(rows) => rows.iter().for_each(|row| texts.push(|at| row.get(at))),
                 Err(fault) if !fault.state().starts_with("22") => return Err(fault.into()),
                 Err(_) if part.len() > 1 => parts.extend(part.chunks(part.len().div_ceil(2))),
-                // A key that is no value of its type, such as a broken UUID, fails before the query runs. It has no row.
+                // An invalid key, such as a malformed UUID, fails before the query runs. It has no row.
                 Err(fault) => match connection.run(&format!("{query} LIMIT 0")).await {
                     Ok(()) => return Err(fault.into()),
                     Err(early) => drop(early.of_rows()?),

@@ -1,7 +1,7 @@
-//! The rows of a query: once, or again and again by a column that grows.
+//! Reads a query's rows, once or incrementally by an increasing column.
 //!
-//! A poll notes the column's greatest value, waits for the transactions that are open at that moment, and then reads up to that value.
-//! Rows with equal values are told apart by a digest.
+//! A poll notes the column's maximum, waits for the transactions open at that moment, and then reads up to
+//! that value. Rows with equal values are distinguished by a digest.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use super::source::Feed;
 use super::sql::{digest, list, literal, names, quoted, subquery};
 use super::types::{Type, no_column};
 
-/// Most rows of one value that a position names one by one.
+/// Maximum rows with one value that a position lists individually.
 const TIES: usize = 10_000;
 
 /// Settings of `mode: query`, the required one first.
@@ -56,7 +56,7 @@ impl Settings {
         }
     }
 
-    /// What is probably not meant.
+    /// Warnings about settings that are probably unintended.
     pub(super) fn warnings(&self) -> Vec<String> {
         let query = self.query.to_lowercase();
         let volatile =
@@ -80,7 +80,7 @@ pub(super) async fn columns(connection: &Connection, from: &str) -> Result<Vec<(
     Ok(columns)
 }
 
-/// Checks the right to read a table or a subquery.
+/// Checks permission to read a table or a subquery.
 pub(super) async fn probe(connection: &Connection, from: &str) -> Result<()> {
     Ok(connection.run(&format!("SELECT * FROM {from} LIMIT 0")).await?)
 }
@@ -89,13 +89,13 @@ pub(super) async fn probe(connection: &Connection, from: &str) -> Result<()> {
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Progress {
-    /// Rows with a lower value of the incremental column are read. Null is the lowest.
+    /// Rows with a lower value of the incremental column have been read. Null is the lowest.
     value: Option<String>,
-    /// Digests of the rows with that value that are read, ascending, once for each row.
+    /// Sorted digests of the rows read with that value, one per row.
     seen: Vec<u64>,
-    /// Where those were too many: all with a digest below this one are read, too.
+    /// If there were too many: all rows with a digest below this have also been read.
     floor: Option<u64>,
-    /// Rows with that value are no longer looked for; without an incremental column, all rows are read.
+    /// Rows with that value are complete; without an incremental column, all rows have been read.
     closed: bool,
     /// Hash of the expression that made the digests.
     digest_of: u64,
@@ -104,7 +104,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Notes a row, and says whether it is new. Rows come by value and digest; `copy` counts those before it that have the same of both.
+    /// Records a row; true if new. Rows come by value and digest; `copy` counts earlier ones equal in both.
     fn admits(&mut self, digest: u64, copy: usize) -> bool {
         let mut at = self.seen.partition_point(|seen| *seen < digest);
         if self.floor > Some(digest) || self.seen.get(at + copy) == Some(&digest) {
@@ -183,7 +183,7 @@ impl Query<'_> {
 
     async fn follow(&mut self, column: &str) -> Result<()> {
         let digest = digest(if self.settings.key.is_empty() { &self.columns } else { &self.settings.key });
-        // Digests of other columns say nothing of the rows that were read.
+        // Digests over different columns cannot identify the rows already read.
         let digest_of = fnv1a(&digest);
         if std::mem::replace(&mut self.at.digest_of, digest_of) != digest_of && !self.at.seen.is_empty() {
             tracing::warn!(
@@ -218,7 +218,7 @@ impl Query<'_> {
         }
     }
 
-    /// A sequence that was restarted gives rows that are never read.
+    /// After a sequence is restarted, new rows would never be read.
     async fn warn_if_behind(&self, column: &str) -> Result<()> {
         let Some(value) = &self.at.value else { return Ok(()) };
         let greatest =
@@ -233,7 +233,7 @@ impl Query<'_> {
 
     async fn read_where(&mut self, condition: &str, column: &str, digest: &str) -> Result<()> {
         let width = self.columns.len();
-        // The server says which values are equal: `1.0` and `1.00` are.
+        // Let the server decide which values are equal: `1.0` and `1.00` are.
         let tied =
             format!("{column} IS NOT DISTINCT FROM {}", super::sql::nullable(self.at.value.as_deref()));
         let extra = format!("{column}, {digest}, {tied}, dense_rank() OVER (ORDER BY {column})");
@@ -274,7 +274,7 @@ impl Query<'_> {
         self.feed.send(texts.take(&self.columns), &self.at).await
     }
 
-    /// A transaction that is open now may have drawn a lower value than one that has committed, even if it has written nothing yet.
+    /// An open transaction may hold a lower value than a committed one, even if it has written nothing yet.
     async fn await_open_transactions(&self) -> Result<()> {
         let open = format!(
             "SELECT virtualxid, pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'virtualxid' AND mode = 'ExclusiveLock'

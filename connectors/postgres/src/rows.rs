@@ -1,4 +1,4 @@
-//! From the server's text to Arrow, a column at a time. A row with a value that its column cannot hold is rejected as a JSON object of texts.
+//! Converts the server's text to Arrow by column. A row that does not fit is rejected as JSON strings.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,10 +22,10 @@ use serde_json::{Map, Value};
 
 use super::changes::{EXTRA, MISSING, missing};
 
-/// Bytes of text after which a batch ends, however few rows it has.
+/// A batch ends at this many bytes of text, however few rows it has.
 pub(super) const BATCH_BYTES: usize = 4 << 20;
 
-/// Rows being gathered.
+/// Rows being collected, as text.
 pub(super) struct Texts {
     columns: Vec<StringViewBuilder>,
     pub(super) rows: usize,
@@ -33,12 +33,12 @@ pub(super) struct Texts {
 }
 
 impl Texts {
-    /// For rows of so many values.
+    /// Creates a buffer for rows of `width` values.
     pub(super) fn new(width: usize) -> Self {
         Self { columns: (0..width).map(|_| StringViewBuilder::with_capacity(0)).collect(), rows: 0, bytes: 0 }
     }
 
-    /// Adds a row, given the value for each column's number.
+    /// Adds a row, given a function from column index to value.
     pub(super) fn push<'a>(&mut self, value: impl Fn(usize) -> Option<&'a str>) {
         for (at, column) in self.columns.iter_mut().enumerate() {
             let value = value(at);
@@ -48,7 +48,7 @@ impl Texts {
         self.rows += 1;
     }
 
-    /// Whether they make a batch.
+    /// Whether there are enough rows for a batch.
     pub(super) fn is_full(&self, batch_rows: usize) -> bool {
         self.rows >= batch_rows || self.bytes >= BATCH_BYTES
     }
@@ -71,17 +71,17 @@ pub(super) struct Untyped {
     pub(super) errors: BTreeMap<usize, RowError>,
 }
 
-/// Rows of a pipeline.
+/// Rows converted to the pipeline's types.
 pub(super) struct Typed {
     pub(super) rows: RecordBatch,
-    /// Which of the untyped rows they are, unless all.
+    /// Which of the untyped rows were kept; `None` for all.
     pub(super) kept: Option<BooleanArray>,
-    /// The others: number, reason, record.
+    /// The rejected rows: index, reason and record.
     pub(super) rejected: Vec<(usize, RowError, Vec<u8>)>,
 }
 
 impl Untyped {
-    /// The rows with this schema. A column that they lack is null.
+    /// Converts the rows to this schema. Missing columns are null.
     pub(super) fn typed(self, schema: &SchemaRef) -> Result<Typed> {
         let Self { columns, rows: count, mut errors, .. } = self;
         let mut arrays = Vec::new();
@@ -110,7 +110,7 @@ pub(super) fn project(schema: &Schema, names: &[String]) -> Result<SchemaRef> {
     places.and_then(|places| schema.project(&places)).map(Arc::new).map_err(broken)
 }
 
-/// Arrow has refused what should be right by construction.
+/// The error for Arrow rejecting data that should be valid by construction.
 pub(super) fn broken(error: ArrowError) -> Error {
     Error::runtime("postgres-columns", "columns cannot be converted for PostgreSQL").because(error)
 }
@@ -143,7 +143,7 @@ fn parse_column(
     Ok(values)
 }
 
-/// Null where a text is no value of the type.
+/// Parses texts; those invalid for the type become null.
 fn parse(texts: &StringViewArray, kind: &DataType) -> Result<ArrayRef> {
     match kind {
         DataType::Utf8View => Ok(Arc::new(texts.clone())),
@@ -221,7 +221,7 @@ fn unescaped(text: &str) -> Cow<'_, str> {
         .collect()
 }
 
-/// Reads rejected records again, into rows of this schema.
+/// Decodes rejected records into rows of this schema, for replay.
 pub(super) struct Records(pub(super) SchemaRef);
 
 impl Rereader for Records {
@@ -232,7 +232,7 @@ impl Rereader for Records {
                 .insert(0, RowError::new("postgres-value", format!("the record is no JSON object: {error}")));
             Map::new()
         });
-        // Columns that were new then may be in the plan now.
+        // Columns that were unplanned then may have been added to the plan since.
         let extra: Option<Map<String, Value>> =
             object.remove(EXTRA).and_then(|extra| serde_json::from_str(extra.as_str()?).ok());
         let (planned, unknown): (Map<_, _>, Map<_, _>) =

@@ -1,4 +1,4 @@
-//! The settings that all roles share: where the server is, how it is reached, and how long it is waited for.
+//! Settings shared by all roles: the server's address, how to connect, and timeouts.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -21,7 +21,7 @@ use tokio_postgres::config::{ChannelBinding, Host, SslMode};
 
 use super::fault::{Fault, unreachable};
 
-/// Makes the text of values the same on every server, and keeps a role's time limits from ending a long read.
+/// Makes values' text form the same on every server, and keeps a role's timeouts from ending a long read.
 pub(super) const SESSION: &str = "
     SELECT set_config(name, value, false) FROM (VALUES
         ('DateStyle', 'ISO, YMD'), ('TimeZone', 'UTC'), ('IntervalStyle', 'iso_8601'), ('extra_float_digits', '3'),
@@ -32,11 +32,11 @@ pub(super) const SESSION: &str = "
 
 /// The `application_name` of sessions that never write rows.
 pub(super) const READER: &str = "conveyor-reader";
-/// That of the sink's sessions.
+/// The `application_name` of the sink's sessions.
 pub(super) const WRITER: &str = "conveyor-writer";
 
 const CONNECT: Duration = Duration::from_secs(20);
-/// Time without an answer after which the status says so.
+/// How long a response may take before the status reports it.
 const SLOW: Duration = Duration::from_secs(3);
 
 /// How the server is reached.
@@ -84,7 +84,7 @@ impl Server {
             .url
             .replace("sslmode=verify-full", "sslmode=require")
             .replace("sslmode=verify-ca", "sslmode=require");
-        // The parser's error may quote a part of a password.
+        // The parser's error may quote part of a password.
         let mut config: Config =
             url.parse().map_err(|_| bad_url("is not a URL, or has an unknown parameter"))?;
         if config.get_password().is_some() {
@@ -127,22 +127,22 @@ impl Server {
         }))
     }
 
-    /// The database that settings name, whichever user logs in.
+    /// The database that the settings name, regardless of the user.
     pub(super) fn place_of(settings: &Settings) -> Option<String> {
         Self::new(settings, READER).ok().map(|server| server.place.clone())
     }
 
-    /// The password as it is now.
+    /// The current password.
     pub(super) fn password(&self) -> Result<Vec<u8>> {
         self.settings.password.as_ref().map_or(Ok(Vec::new()), |secret| EnvSecrets.resolve(secret))
     }
 
-    /// Notes that the settings have worked.
+    /// Records that a login has succeeded.
     pub(super) fn logged_in(&self) {
         self.has_logged_in.store(true, Relaxed);
     }
 
-    /// A login that has worked before is worth trying again: passwords expire and are renewed.
+    /// A login that worked before is retryable: passwords expire and are renewed.
     pub(super) fn login_failed(&self, fault: Fault) -> Error {
         let error = Error::from(fault);
         if error.code() != "postgres-login" || !self.has_logged_in.load(Relaxed) {
@@ -195,13 +195,13 @@ impl Server {
         Ok(Box::new(tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await?))
     }
 
-    /// Limits the time of a step of connecting.
+    /// Applies the connect timeout to one step of connecting.
     pub(super) async fn connecting<T>(&self, step: impl Future<Output = T>) -> Result<T> {
         let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT);
         timeout(limit, step).await.map_err(|_| self.silent(limit))
     }
 
-    /// Limits the time of an answer, and tells the status of a slow one.
+    /// Applies the response timeout, and reports a slow response in the status.
     pub(super) async fn answer<T>(&self, answer: impl Future<Output = T>) -> Result<T> {
         let mut answer = std::pin::pin!(answer);
         if let Ok(answer) = timeout(SLOW.min(self.timeout), &mut answer).await {
@@ -218,7 +218,7 @@ impl Server {
         Ok(answer)
     }
 
-    /// The error of a time limit.
+    /// The timeout error.
     pub(super) fn silent(&self, limit: Duration) -> Error {
         Error::new(
             Kind::Unavailable,
@@ -229,19 +229,19 @@ impl Server {
         .help("check the network, look for long transactions in pg_stat_activity, or raise `timeout`")
     }
 
-    /// Where waits are told from now on.
+    /// Sets where waits are reported.
     pub(super) fn set_waiting(&self, waiting: Waiting) {
         self.waiting.get_or_init(|| waiting);
     }
 
-    /// Tells the status why nothing moves.
+    /// Reports in the status why there is no progress.
     pub(super) fn waits(&self, why: impl std::fmt::Display) {
         if let Some(waiting) = self.waiting.get() {
             waiting.begin(why);
         }
     }
 
-    /// Takes that back.
+    /// Clears the reported wait.
     pub(super) fn proceeds(&self) {
         if let Some(waiting) = self.waiting.get() {
             waiting.end();
@@ -256,7 +256,7 @@ fn bad_url(why: &str) -> Error {
 
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_millis(3200));
 
-/// The tries since something last worked.
+/// Retry state since the last success.
 #[derive(Default)]
 pub(super) struct Outage {
     since: Option<Instant>,
@@ -264,7 +264,7 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    /// The pause before the next try; or the error, if it will not pass or has lasted for `retryTimeout`.
+    /// The backoff before the next attempt, or the error if it is permanent or `retryTimeout` has elapsed.
     pub(super) fn pause(&mut self, server: &Server, error: Error) -> Result<Duration> {
         let limit = server.settings.retry_timeout;
         if error.kind() != Kind::Unavailable || self.since.get_or_insert_with(Instant::now).elapsed() >= limit
@@ -279,7 +279,7 @@ impl Outage {
         Ok(RETRY.with_jitter(jitter_seed()).delay(self.tries - 1))
     }
 
-    /// Something has worked.
+    /// Records a success.
     pub(super) fn end(&mut self, server: &Server) {
         if std::mem::take(self).since.is_some() {
             server.proceeds();

@@ -1,6 +1,6 @@
-//! The sink's settings, and what it says about itself.
+//! The PostgreSQL sink connector and its settings.
 //!
-//! `writer` finds the rows that the table refuses and stages the others; `committer` writes an epoch and its ledger in one transaction.
+//! The writer stages the rows that the table accepts; the committer writes them and the ledger atomically.
 
 mod binary;
 mod bounds;
@@ -101,7 +101,7 @@ impl Settings {
             && !self.key.contains(column)
     }
 
-    /// For a table that the sink has written, and that is gone.
+    /// Warns that a table that the sink has written is gone.
     fn warn_of_loss(&self) {
         tracing::warn!(
             "the table {} was dropped or renamed, and is created again without its earlier rows: to write all rows again, drop it and use \
@@ -110,7 +110,7 @@ impl Settings {
         );
     }
 
-    /// A session whose commits are durable, and whose locks do not outlast a frozen process by long.
+    /// Opens a session whose commits are durable, and whose locks expire soon if the process freezes.
     async fn connect(&self) -> Result<Connection> {
         let connection = Connection::open(&self.server).await?;
         let limit = self.server.timeout.as_millis().min(i32::MAX as u128);
@@ -168,7 +168,7 @@ impl TypedSink for PostgresSink {
             key_columns: config.key.clone(),
             identity: Settings::new(config).ok().map(identity),
             serial: true,
-            // As much again for the part that the committer sends.
+            // Doubled for the part that the committer sends.
             memory_estimate: Held { bytes: 2 * conveyor_connector_sdk::staged::HELD_BYTES, setting: None },
             ..TargetInfo::default()
         }
@@ -192,7 +192,7 @@ impl TypedSink for PostgresSink {
         connection.run("BEGIN; SET LOCAL lock_timeout = '10s'").await?;
         ledger.create(&connection).await?;
         let target = Target::open(&connection, &settings, &request.schema).await?;
-        // The server checks the rights of a statement also if it has no rows.
+        // The server checks a statement's permissions even if it affects no rows.
         let statements = [
             target.temporary(merge::BATCH),
             target.merge_at_once(merge::BATCH, "false"),

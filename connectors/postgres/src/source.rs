@@ -1,4 +1,4 @@
-//! The source's settings, and what it says about itself.
+//! The PostgreSQL source connector and its settings.
 
 mod feed;
 mod reader;
@@ -198,7 +198,7 @@ impl TypedSource for PostgresSource {
     }
 }
 
-/// The tables of settings, however they are spelled and ordered.
+/// The configured tables, with spelling and order normalized.
 fn normalized(written: &[String]) -> Vec<String> {
     let mut names: Vec<_> =
         written.iter().flat_map(|text| TableName::parse(text)).map(|name| name.to_string()).collect();

@@ -1,11 +1,11 @@
-//! Names and values as they stand in SQL.
+//! Quoting of SQL identifiers and literals.
 
 use std::fmt;
 
 use conveyor_model::{Error, Result};
 pub(super) use postgres_protocol::escape::{escape_identifier as quoted, escape_literal as literal};
 
-/// Longest name in bytes. The server would cut longer ones.
+/// Maximum identifier length in bytes. The server would truncate longer ones.
 pub(super) const NAME_BYTES: usize = 63;
 
 /// A table with its schema.
@@ -56,12 +56,12 @@ impl TableName {
         )
     }
 
-    /// The condition that it is there.
+    /// A SQL condition that is true if the table exists.
     pub(super) fn exists(&self) -> String {
         format!("EXISTS (SELECT {})", self.in_catalog())
     }
 
-    /// For a statement.
+    /// The quoted name, for use in a statement.
     pub(super) fn sql(&self) -> String {
         format!("{}.{}", quoted(&self.schema), quoted(&self.name))
     }
@@ -78,22 +78,22 @@ pub(super) fn nullable(value: Option<&str>) -> String {
     value.map_or_else(|| "NULL".to_owned(), literal)
 }
 
-/// Items with commas between them.
+/// Joins items with commas.
 pub(super) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
     joined(items, ", ")
 }
 
-/// Items with `between` between them.
+/// Joins items with `between`.
 pub(super) fn joined(items: impl IntoIterator<Item = impl ToString>, between: &str) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(between)
 }
 
-/// Quoted names with commas between them.
+/// Quotes names and joins them with commas.
 pub(super) fn names(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     list(names.into_iter().map(|name| quoted(name.as_ref())))
 }
 
-/// A user's query in a form that can stand after `FROM`, also if it ends with a semicolon or a comment.
+/// Wraps a user's query for use after `FROM`, even if it ends with a semicolon or a comment.
 pub(super) fn subquery(query: &str) -> String {
     format!("({}\n) AS q", query.trim_end_matches(|c: char| c == ';' || c.is_whitespace()))
 }

@@ -1,4 +1,4 @@
-//! PostgreSQL's types as Arrow's, and back.
+//! Maps PostgreSQL types to Arrow types and back.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Kind;
 pub(super) use tokio_postgres::types::Type as Builtin;
 
-/// From 1970 to 2000, where the server's time begins.
+/// Microseconds from 1970 to 2000, which is PostgreSQL's time origin.
 pub(super) const MILLENNIUM_US: i64 = 946_684_800_000_000;
 
 /// The modifiers of `numeric` and `varchar` count a header of four bytes.
@@ -24,13 +24,13 @@ pub(super) struct Type {
 }
 
 impl Type {
-    /// Of a query's column. Arrays of the user's own types count as arrays of text.
+    /// The type of a query's column. Arrays of user-defined types count as arrays of text.
     pub(super) fn of(found: &Builtin, modifier: i32) -> Self {
         let own_array = matches!(found.kind(), Kind::Array(_)) && Builtin::from_oid(found.oid()).is_none();
         Self { oid: if own_array { Builtin::TEXT_ARRAY.oid() } else { found.oid() }, modifier }
     }
 
-    /// `UNKNOWN` for enums and other types of the user's.
+    /// The built-in type; `UNKNOWN` for enums and other user-defined types.
     pub(super) fn builtin(self) -> Builtin {
         Builtin::from_oid(self.oid).unwrap_or(Builtin::UNKNOWN)
     }
@@ -48,16 +48,16 @@ impl Type {
 
     /// Precision and scale of a `numeric` that has them.
     pub(super) fn digits(self) -> Option<(i32, i32)> {
-        // The scale has eleven bits with a sign.
+        // The scale is a signed eleven-bit number.
         self.length().map(|bits| (bits >> 16, ((bits & 0x7ff) ^ 1024) - 1024))
     }
 
-    /// Most characters of a `varchar` that has a limit.
+    /// Maximum length of a `varchar`, if it has one.
     pub(super) fn length(self) -> Option<i32> {
         (self.modifier >= HEADER).then(|| self.modifier - HEADER)
     }
 
-    /// The type of its values in a pipeline. What has no counterpart is text, which loses nothing.
+    /// The Arrow type of its values. Types with no counterpart become text, which is lossless.
     pub(super) fn arrow(self) -> DataType {
         if let Some(element) = self.element() {
             return DataType::new_list(element.arrow(), true);
@@ -96,7 +96,7 @@ impl Type {
     }
 }
 
-/// The fields of columns. Columns of one name, from several tables, become one; declared types win.
+/// Arrow fields for columns. Same-named columns from several tables are merged; declared types win.
 pub(super) fn fields(columns: &[(String, Type)], declared: &[FieldRef]) -> Result<Vec<FieldRef>> {
     let mut fields: Vec<FieldRef> = Vec::new();
     for (name, kind) in columns {
@@ -128,7 +128,7 @@ pub(super) fn fields(columns: &[(String, Type)], declared: &[FieldRef]) -> Resul
     Ok(fields)
 }
 
-/// A setting names a column that is not there.
+/// The error for a setting that names a missing column.
 pub(super) fn no_column<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> Error {
     Error::bad_input("postgres-no-column", format!("there is no column `{name}`"))
         .help(format!("use one of these: {}", super::sql::list(known)))

@@ -1,4 +1,4 @@
-//! From Arrow to the text that the server reads, and the values that it would round without a word.
+//! Converts Arrow values to the server's text input, detecting those that it would silently round.
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,7 @@ use conveyor_model::Result;
 use super::rows::broken;
 use super::types::{Builtin, Type};
 
-/// The values as text for a column of type `to`. A value is null in the answer if that column would change it, or if it has no text.
+/// Formats values for a column of type `to`; null if the column would alter one, or it has no text form.
 pub(super) fn texts(array: &ArrayRef, to: Type) -> Result<StringViewArray> {
     use DataType::*;
     let converted = |kind: &DataType| cast(array, kind).map_err(broken);
@@ -38,7 +38,7 @@ pub(super) fn texts(array: &ArrayRef, to: Type) -> Result<StringViewArray> {
     Ok(texts.iter().map(|text| text.filter(is_kept)).collect())
 }
 
-/// Builds a column of what `write` says for each value that is not null.
+/// Builds a column from the output of `write` for each non-null value.
 fn build(array: &dyn Array, mut write: impl FnMut(usize, &mut String) -> Option<()>) -> StringViewArray {
     let (mut texts, mut text) = (StringViewBuilder::with_capacity(array.len()), String::new());
     for row in 0..array.len() {
@@ -90,7 +90,7 @@ fn arrays(array: &ArrayRef, to: Type, element: Type) -> Result<StringViewArray> 
     }))
 }
 
-/// Whether the server would take the text, but drop digits, a time of day or a zone. What it refuses is left to it.
+/// Whether the server would accept the text but drop digits, a time or a zone. It rejects bad text itself.
 fn is_rounded(text: &str, kind: &Builtin, to: Type) -> bool {
     let after_date = || text.get(10..).filter(|_| text.as_bytes()[4] == b'-').unwrap_or_default();
     let counts = |text: &str| text.bytes().any(|byte| (b'1'..=b'9').contains(&byte));
@@ -120,7 +120,7 @@ fn is_rounded(text: &str, kind: &Builtin, to: Type) -> bool {
     }
 }
 
-/// Digits after the point that a number needs: 2 for `1.250`, -2 for `300`. `None` for zero and for what is no number.
+/// Fraction digits that a number needs: 2 for `1.250`, -2 for `300`. `None` for zero and non-numbers.
 fn scale(text: &str) -> Option<i32> {
     let text = text.trim().trim_start_matches(['+', '-']);
     let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));

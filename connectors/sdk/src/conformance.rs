@@ -39,10 +39,10 @@ impl Clock for TestClock {
     }
 }
 
-/// Rows as text, one a row, `column=value` joined by `|`.
+/// Formats each row as `column=value` pairs joined by `|`.
 ///
 /// # Panics
-/// If a column cannot be shown.
+/// If a column cannot be formatted.
 pub fn show(rows: &RecordBatch) -> Vec<String> {
     let options = FormatOptions::default().with_null("null");
     let schema = rows.schema();

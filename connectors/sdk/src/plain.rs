@@ -1,4 +1,4 @@
-//! What sinks without a ledger share: a committer that has nothing to do, and where a sink's bytes go.
+//! Helpers for sinks without a ledger: a no-op committer, a shared output stream and a rate limiter.
 
 use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +9,7 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::Committer;
 use conveyor_model::{Epoch, Error, Result};
 
-/// Commits for a sink that has written everything through already: it only remembers the newest epoch.
+/// The committer for a write-through sink: it only remembers the newest epoch.
 #[derive(Debug, Default)]
 pub struct NoLedger {
     newest: Option<Epoch>,
@@ -27,7 +27,7 @@ impl Committer for NoLedger {
     }
 }
 
-/// A stream that several subtasks write whole pieces to: standard output, or a buffer in a test.
+/// A stream shared by subtasks, each writing whole pieces: standard output, or a buffer in a test.
 #[derive(Clone)]
 pub struct Output(Arc<Mutex<Box<dyn Write + Send>>>);
 
@@ -37,10 +37,10 @@ impl Output {
         Self(Arc::new(Mutex::new(Box::new(stream))))
     }
 
-    /// Writes one piece, uninterrupted by others.
+    /// Writes one piece without interleaving.
     ///
     /// # Errors
-    /// `output-closed` when nobody reads any more.
+    /// `output-closed` if the reader has gone.
     pub fn write(&self, bytes: &[u8]) -> Result<()> {
         let mut stream = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stream.write_all(bytes).and_then(|()| stream.flush()).map_err(|e| {
@@ -64,20 +64,20 @@ impl Pace {
         Self { rate, due: None }
     }
 
-    /// Waits until what was written before is paid for, and notes `bytes` more.
+    /// Waits until earlier writes are within the rate, then charges `bytes`.
     pub async fn spend(&mut self, bytes: u64) {
         self.ready().await;
         self.note(bytes as f64);
     }
 
-    /// Waits until what was noted is paid for.
+    /// Waits until the bytes charged so far are within the rate.
     pub async fn ready(&self) {
         if let Some(due) = self.due {
             tokio::time::sleep_until(due).await;
         }
     }
 
-    /// Notes bytes, without a wait; fewer than none where too many were noted before.
+    /// Charges bytes without waiting. A negative amount refunds an overestimate.
     pub fn note(&mut self, bytes: f64) {
         let Some(rate) = self.rate else { return };
         let now = tokio::time::Instant::now();

@@ -1,14 +1,14 @@
-//! Rejected records of text, read once more for a replay.
+//! Decodes rejected text records again for a replay.
 
 use bytes::Bytes;
 use conveyor_formats::{DecodeOptions, TextDecoder};
 use conveyor_model::Result;
 use conveyor_model::source::{Reread, Rereader, SourceContext};
 
-/// Longest record that is read once more, in bytes.
+/// Maximum size of a replayed record, in bytes.
 const MAX_RECORD: usize = 1 << 30;
 
-/// How a decoder of single records is made for the rows of a source.
+/// Options for decoding a source's records one at a time.
 pub fn options(context: &SourceContext) -> DecodeOptions {
     DecodeOptions {
         full_schema: context.full_schema.clone(),

@@ -1,4 +1,4 @@
-//! What sinks share whose target shows at once what it gets: rows that wait for their commit, and the rules of the ledger.
+//! Staging and ledger rules for sinks whose target shows writes immediately, so rows must await their commit.
 
 use std::sync::Arc;
 
@@ -9,18 +9,18 @@ use conveyor_model::sink::Staging;
 use conveyor_model::{Epoch, Error, Incarnation, Kind, Result};
 use serde::{Deserialize, Serialize};
 
-/// Bytes of rows from which on they are staged without waiting for the barrier.
+/// Rows are staged at this many bytes, without waiting for the barrier.
 pub const PART_BYTES: usize = 8 << 20;
 
-/// Memory of a [`Gathered`]: the rows, and their copy on its way to the store.
+/// Memory used by a [`Gathered`]: the rows, and their copy being uploaded.
 pub const HELD_BYTES: u64 = 2 * PART_BYTES as u64;
 
 /// Version of the stored form of an [`Entry`].
 pub const FORMAT: u32 = 1;
 
-/// Rows of one subtask since its last barrier, in their order: the newest in memory, all others staged.
+/// One subtask's rows since its last barrier, in order: the newest in memory, the rest staged.
 ///
-/// A call that fails has changed nothing, and can be repeated.
+/// A failed call changes nothing, and can be retried.
 pub struct Gathered {
     staging: Arc<dyn Staging>,
     rows: Vec<RecordBatch>,
@@ -30,15 +30,15 @@ pub struct Gathered {
 }
 
 impl Gathered {
-    /// Without rows.
+    /// Creates an empty buffer.
     pub fn new(staging: Arc<dyn Staging>) -> Self {
         Self { staging, rows: Vec::new(), held: 0, staged: Vec::new(), bytes: 0 }
     }
 
-    /// Takes rows. All have one schema.
+    /// Adds rows. All batches must have the same schema.
     ///
     /// # Errors
-    /// If the store does not take the rows before them.
+    /// If staging the earlier rows fails.
     pub async fn push(&mut self, rows: RecordBatch) -> Result<()> {
         if rows.num_rows() == 0 {
             return Ok(());
@@ -52,10 +52,10 @@ impl Gathered {
         Ok(())
     }
 
-    /// Stages what is left, and gives all references since the last call.
+    /// Stages the remaining rows, and returns all references since the last call.
     ///
     /// # Errors
-    /// If the store does not take the rows.
+    /// If staging fails.
     pub async fn finish(&mut self) -> Result<Vec<StagedRef>> {
         self.stage().await?;
         Ok(std::mem::take(&mut self.staged))
@@ -78,10 +78,10 @@ impl Gathered {
     }
 }
 
-/// What a target keeps of one sink of one pipeline. The default is that of a target that was never written.
+/// A target's ledger entry for one sink of one pipeline. The default means that it was never written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// [`FORMAT`] of who wrote it.
+    /// The writer's [`FORMAT`].
     pub format: u32,
     /// Life of the pipeline that has claimed the target; empty before that.
     pub life: String,
@@ -106,7 +106,7 @@ impl Default for Entry {
 }
 
 impl Entry {
-    /// The entry after a start has taken the target. `release` tells people how to remove the entry.
+    /// The entry after a start claims the target. `release` is the instruction for removing the entry.
     ///
     /// # Errors
     /// `Fenced` if the target belongs to another life, or a copy of this one has started since.
@@ -129,11 +129,11 @@ impl Entry {
         )))
     }
 
-    /// The entry to write together with the rows of `epoch`; `None` if they are in the target already. `by` is the committer's claim, if
-    /// it has made one.
+    /// The entry to write together with the rows of `epoch`; `None` if they are already in the target. `by`
+    /// is the committer's claim, if it has made one.
     ///
     /// # Errors
-    /// `Fenced` if a newer incarnation or another start has the target.
+    /// `Fenced` if a newer incarnation or another start owns the target.
     pub fn committed(
         &self,
         epoch: Epoch,

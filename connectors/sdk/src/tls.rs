@@ -1,4 +1,4 @@
-//! TLS towards other systems: the settings that name certificates, their files, and clients that use them.
+//! TLS for connections to other systems: certificate settings, their files, and clients that use them.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// The authorities of `caCert`, or else those of the system, which may have none.
+    /// The CAs in `caCert`, or else the system's, of which there may be none.
     ///
     /// # Errors
     /// `BadInput` if the file cannot be used.
@@ -75,7 +75,7 @@ impl Tls {
         self.identified(client_builder().with_root_certificates(self.roots()?))
     }
 
-    /// Completes a client that has its way to check servers with its own certificate, if there is one.
+    /// Completes a client config that already has a server verifier, adding the client certificate if any.
     ///
     /// # Errors
     /// As for [`Tls::identity`].
@@ -89,8 +89,8 @@ impl Tls {
         }
     }
 
-    /// An HTTP client for the server of `url`. It follows no redirects, which would carry credentials to another server, and uses the
-    /// proxy of the environment unless the server is on this machine. The caller sets a time limit for requests.
+    /// An HTTP client for the server of `url`. It follows no redirects, which could leak credentials, and
+    /// uses the environment's proxy unless the server is local. The caller sets the request timeout.
     ///
     /// # Errors
     /// As for [`Tls::client_config`].
@@ -110,19 +110,19 @@ impl Tls {
     }
 }
 
-/// The cryptography of all connections.
+/// The crypto provider for all connections.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// A client of TLS 1.2 and 1.3 that has yet to be told how servers are checked.
+/// A TLS 1.2 and 1.3 client builder that still needs a server verifier.
 pub(crate) fn client_builder() -> ConfigBuilder<ClientConfig, rustls::WantsVerifier> {
     ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("ring has cipher suites for the default versions")
 }
 
-/// The error of a key that rustls does not take for its certificate.
+/// The error for a key that does not match its certificate.
 pub fn key_mismatch(cause: rustls::Error) -> Error {
     Error::bad_input("tls-key-unusable", "`tls.key` cannot be used with `tls.cert`")
         .because(cause)

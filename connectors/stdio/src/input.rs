@@ -1,7 +1,7 @@
-//! The `stdin` source: text until the end of the stream.
+//! The `stdin` source: reads text until the end of the stream.
 //!
-//! A pipe cannot be read twice. After a restart the source goes on with what the new standard input holds, and counts
-//! positions on from where it was; rows that were read and not committed are lost unless the writer sends them again.
+//! A pipe cannot be read twice. After a restart the source reads the new standard input, continuing its
+//! position count. Uncommitted rows are lost unless the writer sends them again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 
 use super::Text;
 
-/// Bytes asked for at a time.
+/// Bytes requested at a time.
 const CHUNK: usize = 1 << 20;
 /// Longest wait before [`Read::Idle`].
 const IDLE: Duration = Duration::from_millis(100);
@@ -148,8 +148,8 @@ impl TypedSource for Stdin {
     }
 }
 
-/// Reads a blocking stream on a thread of its own: a read of standard input cannot be given up. `json` says that it may be a list of records
-/// instead of lines, as answers of web services are.
+/// Reads a blocking stream on its own thread, since a read of standard input cannot be cancelled. `json`
+/// means that it may be an array of records instead of lines, as web services return.
 fn pump(mut stream: Box<dyn std::io::Read + Send>, json: bool) -> mpsc::Receiver<std::io::Result<Bytes>> {
     let (send, receive) = mpsc::channel(2);
     let run = move || {
@@ -179,19 +179,19 @@ fn pump(mut stream: Box<dyn std::io::Read + Send>, json: bool) -> mpsc::Receiver
             }
         }
     };
-    // Not of the runtime's pool, which would wait at shutdown for a read that nobody answers.
+    // Not the runtime's pool, which would wait at shutdown for a read that never returns.
     std::thread::spawn(run);
     receive
 }
 
 struct StdinSource {
     name: Arc<str>,
-    /// Whether it is read as plain lines, which may be anything.
+    /// Whether it is read as plain lines, which may contain anything.
     lines: bool,
     decoder: Box<dyn TextDecoder>,
     chunks: Option<mpsc::Receiver<std::io::Result<Bytes>>>,
     input: Bytes,
-    /// Bytes that earlier runs have read from streams of their own, each with a header of its own where there is one.
+    /// Bytes that earlier runs read from their own streams, each with its own header if the format has one.
     before: u64,
     /// Bytes of this stream.
     offset: u64,
@@ -201,7 +201,7 @@ struct StdinSource {
 }
 
 impl StdinSource {
-    /// Takes the next chunk. `false` if there is none for now.
+    /// Takes the next chunk. `false` if none is available yet.
     async fn fill(&mut self) -> Result<bool> {
         let Some(chunks) = &mut self.chunks else {
             self.eof = true;

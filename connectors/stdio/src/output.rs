@@ -1,4 +1,4 @@
-//! The `stdout` sink: whole lines, as they come, at least once.
+//! The `stdout` sink: writes whole lines as they arrive, at least once.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use super::Text;
 
-/// Bytes gathered before they are written within an epoch.
+/// Bytes buffered before a write within an epoch.
 const FLUSH: usize = 256 << 10;
 
 /// Writes rows as lines of text to standard output. After a crash some rows may be printed twice.
@@ -130,7 +130,7 @@ impl TypedSink for Stdout {
         let format = config.format()?;
         let key = format!("{}/{}/{}", context.pipeline, context.name, context.incarnation);
         {
-            // Written when the first subtask opens, under the lock: no row of another can come before it.
+            // Written under the lock by the first subtask to open, so that no row can precede it.
             let mut headed = self.headed.lock().unwrap_or_else(PoisonError::into_inner);
             if matches!(format, TextFormat::Csv(_)) && headed.insert(key) {
                 let mut head = Vec::new();

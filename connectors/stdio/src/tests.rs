@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{Stdin, Stdout};
 
-/// Standard input that holds what comes behind the positions from which it is read.
+/// Standard input that holds the data after the restored positions.
 fn piped(text: String, config: serde_json::Value) -> SourceCase {
     let from = Arc::new(AtomicUsize::new(0));
     let (start, whole) = (from.clone(), Arc::new(text));

@@ -10,9 +10,9 @@ use super::{Place, all_eras, life_name};
 pub struct Count {
     /// Which, how many, and when.
     pub summary: Summary,
-    /// Rows that wait for a replay, and rows that were replayed and have not failed again; unknown without a log.
+    /// Rows awaiting replay, and rows replayed without failing again; unknown without a log.
     pub progress: Option<(u64, u64)>,
-    /// What the life is called.
+    /// The life's display name.
     pub life: String,
 }
 
@@ -49,7 +49,7 @@ async fn count_place(place: &Place, all: &mut Vec<Count>) -> Result<()> {
     };
     for (mut summary, progress) in found {
         let life = life_name(&summary.life, place.own.as_deref());
-        // What it wrote before it had a life is the pipeline's own, too.
+        // Dead letters from before the pipeline had a life id are also its own.
         if let Some(own) = place.own.as_ref().filter(|own| own.iter().any(|era| era.life == summary.life)) {
             summary.life.clone_from(&own[0].life);
         }

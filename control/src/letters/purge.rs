@@ -48,7 +48,7 @@ impl<'a> Purge<'a> {
     }
 }
 
-/// How many rows of a file the condition picks, and the others.
+/// The number of a file's rows that match the condition, and the remaining rows.
 async fn partition(
     place: &Place,
     file: &DeadLetterFile,

@@ -1,4 +1,4 @@
-//! Bytes as people read them: text where they are text, hex otherwise.
+//! Displays bytes as text if they are text, and as hex otherwise.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Schema};
 
-/// Bytes as they are shown.
+/// Formats bytes for display.
 pub fn shown(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Cow::Borrowed(text),
@@ -14,7 +14,7 @@ pub fn shown(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// The same rows with text in place of columns of bytes.
+/// Replaces binary columns with their display text.
 pub fn readable(batch: &RecordBatch) -> RecordBatch {
     let schema = batch.schema();
     let is_bytes = |field: &&Arc<Field>| *field.data_type() == DataType::Binary;
@@ -40,7 +40,7 @@ pub fn readable(batch: &RecordBatch) -> RecordBatch {
         .expect("each column has as many rows as before, and the type that its field says")
 }
 
-/// The bytes that a person means who was shown `before` and has made `now` of it. Hex may be edited, or replaced by text.
+/// The bytes meant by editing the display of `before` to `now`. Hex may be edited, or replaced by text.
 pub fn edited<'a>(before: &[u8], now: &'a str) -> Cow<'a, [u8]> {
     let (pairs, odd) = now.as_bytes().as_chunks::<2>();
     let digit = |letter: u8| char::from(letter).to_digit(16);

@@ -1,4 +1,4 @@
-//! Letters that a person has corrected: the lines of `dlq show -o ndjson`, edited, and sent into a replay.
+//! Dead letters corrected by a user: edited lines of `dlq show -o ndjson`, passed to a replay.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -13,31 +13,31 @@ use serde_json::Value;
 
 use crate::letters::readable::edited;
 
-/// What a file says of letters: only these are replayed, as they stand there.
+/// The dead letters in a corrections file. Only these are replayed, as edited.
 #[derive(Debug)]
 pub struct Corrections {
     file: PathBuf,
     by: HashMap<LetterKey, Correction>,
 }
 
-/// One letter.
+/// One corrected dead letter.
 #[derive(Debug)]
 struct Correction {
-    /// Which one of the file it is, from 1.
+    /// Its number in the file, from 1.
     number: usize,
-    /// How often it had been tried.
+    /// How many times it had been tried.
     attempts: i64,
-    /// The record, where it never became a row.
+    /// The raw record, if it never became a row.
     raw: Option<String>,
     /// The row as a JSON object.
     row: Option<String>,
 }
 
 impl Corrections {
-    /// Reads a file: an object a line, or one list of them.
+    /// Reads a file with one object per line, or one array of them.
     ///
     /// # Errors
-    /// `corrections` if it cannot be read, or holds something else than letters.
+    /// `corrections` if it cannot be read, or contains anything but dead letters.
     pub fn read(path: &Path) -> Result<Self> {
         let wrong = |why: String| {
             Error::bad_input("corrections", why).in_split(path.display()).help(
@@ -63,12 +63,12 @@ impl Corrections {
             let text = |name: &str| match &letter[name] {
                 Value::Null => None,
                 Value::String(text) => Some(text.clone()),
-                // A row may stand there as what it is.
+                // A row may also be given as a JSON object rather than a string.
                 value => Some(value.to_string()),
             };
             let attempts = letter[ATTEMPTS].as_i64().unwrap_or(0);
             let correction = Correction { number, attempts, raw: text(RAW), row: text(ROW_JSON) };
-            // A row that has failed again has left a newer letter, which counts.
+            // A row that failed again has a newer dead letter, which takes precedence.
             match by.entry(id.key()) {
                 Entry::Vacant(new) => {
                     new.insert(correction);
@@ -91,20 +91,20 @@ impl Corrections {
         Ok(Self { file: path.to_owned(), by })
     }
 
-    /// Whether the file has this letter.
+    /// Whether the file has this dead letter.
     pub fn has(&self, letter: &LetterKey) -> bool {
         self.by.contains_key(letter)
     }
 
-    /// How many letters the file has.
+    /// Number of dead letters in the file.
     pub fn count(&self) -> usize {
         self.by.len()
     }
 
-    /// Letters of one file as they were corrected. All of them have to be in the file.
+    /// Applies the corrections to a batch of dead letters, all of which must be in the file.
     ///
     /// # Errors
-    /// `correction-unfit` if a row has no longer the types of its columns.
+    /// `correction-unfit` if a corrected row does not match its column types.
     pub fn apply(&self, letters: &RecordBatch) -> Result<RecordBatch> {
         let ids = LetterKey::of(letters)?;
         let (raw, rows) = (letters[RAW].as_binary::<i32>(), letters[ROW_JSON].as_string_view());
@@ -133,7 +133,7 @@ impl Corrections {
         let fixed = RecordBatch::try_new(schema.clone(), columns.collect())
             .map_err(|e| Error::runtime("correction-unfit", "corrected letters cannot be kept").because(e))?;
         for row in 0..fixed.num_rows() {
-            // One by one, so that the one that does not fit is named.
+            // One by one, so that the error can name the row that does not fit.
             retype(&fixed.slice(row, 1)).map_err(|e| {
                 let number = corrected(row).map_or(0, |c| c.number);
                 let why =

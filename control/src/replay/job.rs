@@ -37,15 +37,15 @@ pub struct Replay<'a> {
     pub registry: &'a Registry,
     /// Where stateful steps get their state from.
     pub checkpoint: Checkpoint<'a>,
-    /// The dead letters that are the pipeline's own. What had failed before it began anew has failed again, or is in the output.
+    /// The pipeline's own dead letters. Those from before a reset have since failed again, or been output.
     pub own: Vec<Era>,
 }
 
 /// A pipeline's newest committed epoch.
 pub enum Checkpoint<'a> {
-    /// Nothing runs meanwhile.
+    /// Fixed, since nothing else is running.
     Fixed(Option<ManifestRef>),
-    /// The cluster goes on, and deletes the manifests of old epochs.
+    /// The cluster keeps running, and deletes the manifests of old epochs.
     Latest(&'a Client),
 }
 
@@ -64,24 +64,24 @@ pub trait Observer: Sync {
     fn finished(&self, plan: &Plan, summary: &Summary);
 }
 
-/// What to do about a replay that was broken off.
+/// The hint for an interrupted replay.
 const FINISH: &str = "`dlq replay` finishes it on the machine and with the data directory where it was begun";
 
-/// Letters that re-enter together: same step, and all typed or all raw.
+/// Dead letters that re-enter together: same step, and all typed or all raw.
 type Groups = BTreeMap<(String, bool), Group>;
 
-/// Picked letters, which are in a file and not in memory.
+/// Selected dead letters, held in a file rather than in memory.
 #[derive(Default)]
 struct Group {
     rows: usize,
-    /// How many rows have which columns; none of those that never were typed.
+    /// Row counts by schema; empty for raw dead letters.
     columns: Vec<(SchemaRef, usize)>,
-    /// The replay that they are for, and its file; none in a dry run.
+    /// Their replay and its file; `None` in a dry run.
     replay: Option<(PipelineId, Writer)>,
 }
 
 impl Group {
-    /// Notes picked letters, all of which have one schema.
+    /// Adds selected dead letters, which all have one schema.
     fn add(&mut self, letters: &RecordBatch) -> Result<()> {
         self.rows += letters.num_rows();
         if let Some(row) = retype(&letters.slice(0, 1))? {
@@ -101,21 +101,21 @@ impl Group {
 pub struct LetterChoice<'a> {
     /// A condition in SQL.
     pub filter: Option<&'a str>,
-    /// Those of other lives than the pipeline's own.
+    /// Selects lives other than the pipeline's own.
     pub life: Option<&'a Lives>,
-    /// Only these, as they were corrected.
+    /// Only these dead letters, with their corrections.
     pub corrections: Option<Corrections>,
-    /// Only says what would be done.
+    /// Only report what would be done.
     pub dry_run: bool,
 }
 
 impl LetterChoice<'_> {
-    /// Whether a letter is meant, as far as that hangs on which one it is.
+    /// Whether a dead letter is selected, judging by its identity alone.
     fn names(&self, letter: &LetterKey) -> bool {
         self.corrections.as_ref().is_none_or(|all| all.has(letter))
     }
 
-    /// Letters as they are to be replayed.
+    /// Applies corrections to the dead letters.
     fn corrected(&self, letters: RecordBatch) -> Result<RecordBatch> {
         self.corrections.as_ref().map_or(Ok(letters.clone()), |all| all.apply(&letters))
     }
@@ -128,7 +128,7 @@ impl Replay<'_> {
     /// If letters do not fit the plan, another replay has claimed them, or the job fails. The next call recovers from all of these.
     pub async fn run(&self, condition: &Condition, wanted: &LetterChoice<'_>) -> Result<()> {
         let reader = DeadLetterReader::open_existing(self.node.letters_place(self.plan)?)?;
-        // One that cannot be ended is told at last, and holds up no other.
+        // A replay that cannot be ended is reported last, and does not block the others.
         let stuck = if wanted.dry_run { None } else { self.recover_interrupted(&reader).await? };
         let mut found = 0;
         for era in self.eras(&reader, wanted.life).await? {
@@ -160,7 +160,7 @@ impl Replay<'_> {
         stuck.map_or(Ok(()), Err)
     }
 
-    /// The eras whose letters are meant: the pipeline's own, unless others are asked for.
+    /// The eras to replay: the pipeline's own, unless others were requested.
     async fn eras(&self, reader: &DeadLetterReader, wanted: Option<&Lives>) -> Result<Vec<Era>> {
         let of = &self.plan.pipeline;
         let all = all_eras(reader, of, &self.own).await?;
@@ -191,7 +191,7 @@ impl Replay<'_> {
         Ok(meant)
     }
 
-    /// Dead letters of an era that the condition picks and that have failed since their last replay, by step.
+    /// An era's dead letters that match the condition and have failed since their last replay, by step.
     async fn select(
         &self,
         reader: &DeadLetterReader,
@@ -200,7 +200,7 @@ impl Replay<'_> {
         wanted: &LetterChoice<'_>,
     ) -> Result<Groups> {
         let of = &self.plan.pipeline;
-        // In this order: a replay that ends meanwhile is in one of the two.
+        // In this order, a replay that ends concurrently appears in one of the two.
         let claimed = reader.claimed(of, "", era).await?;
         let replayed = reader.replayed(of, era).await?;
         let limit = i64::from(self.plan.dlq.max_retries);
@@ -227,7 +227,7 @@ impl Replay<'_> {
                     if !wanted.names(&ids[row]) || !replayed.is_open(&ids[row], tried)? {
                         return Ok(false);
                     }
-                    // Whoever has corrected a letter wants it to be tried again.
+                    // A corrected dead letter is retried regardless of the limit.
                     if tried > limit && wanted.corrections.is_none() {
                         spent += 1;
                         return Ok(false);
@@ -258,7 +258,7 @@ impl Replay<'_> {
         Ok(groups)
     }
 
-    /// Says which letters are not replayed: `spent` have failed too often, others are `taken` by these replays.
+    /// Reports dead letters not replayed: `spent` failed too often, others are `taken` by these replays.
     fn report_skipped(&self, spent: u64, taken: &BTreeSet<&str>) {
         let (of, limit) = (&self.plan.pipeline, self.plan.dlq.max_retries);
         if spent > 0 {
@@ -274,7 +274,7 @@ impl Replay<'_> {
         }
     }
 
-    /// Refuses letters that lack a column which their step's rows have today: columns that nothing needed were not read when
+    /// Rejects dead letters that lack a column their step currently has. Unneeded columns were not read when
     /// these rows failed, and null in their place would be wrong data.
     fn check_columns(&self, entry: &Entry, operator: &str, letters: &Group) -> Result<()> {
         let (mut lacking, mut few, all) = (BTreeSet::new(), 0, letters.rows);

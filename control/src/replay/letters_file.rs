@@ -1,4 +1,4 @@
-//! The dead letters of one replay, written down before it starts, so that a crash cannot change what is replayed.
+//! The dead letters of one replay, saved before it starts so that a crash cannot change what is replayed.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
@@ -11,12 +11,12 @@ use arrow::ipc::writer::FileWriter;
 use conveyor_model::{Epoch, Error, Result};
 use conveyor_store::dlq::{Era, schema};
 
-/// Key of the last epoch before the pipeline began anew, as it was when the letters were picked.
+/// Metadata key for the last epoch before the pipeline's reset, as of when the dead letters were selected.
 const SINCE: &str = "conveyor.since";
-/// Key of the life that the letters name; left out where they name none.
+/// Metadata key for the dead letters' life; omitted if they have none.
 const LIFE: &str = "conveyor.life";
 
-/// A file of letters of one era that is being written. It has its name when it is finished; what is not is deleted.
+/// Writes a file of one era's dead letters. It gets its final name when finished, and is deleted otherwise.
 pub struct Writer {
     writer: Option<FileWriter<BufWriter<File>>>,
     path: PathBuf,
@@ -26,7 +26,7 @@ pub struct Writer {
 const ASIDE: &str = "tmp";
 
 impl Writer {
-    /// Begins a file.
+    /// Creates a file.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -43,7 +43,7 @@ impl Writer {
         Ok(Self { writer: Some(writer), path: path.to_owned() })
     }
 
-    /// Adds letters.
+    /// Adds dead letters.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -52,7 +52,7 @@ impl Writer {
         writer.write(letters).map_err(|e| unwritable(&self.path, e))
     }
 
-    /// Makes the file durable and gives it its name.
+    /// Makes the file durable and gives it its final name.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -85,10 +85,10 @@ fn folder_of(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("."))
 }
 
-/// Batches of a file of letters, one in memory at a time.
+/// The batches of a dead-letter file, one in memory at a time.
 pub type Letters = FileReader<BufReader<File>>;
 
-/// Opens a file of letters.
+/// Opens a dead-letter file.
 ///
 /// # Errors
 /// `replay-file` if it is gone or damaged.
@@ -103,14 +103,14 @@ pub fn open(path: &Path) -> Result<Letters> {
     FileReader::try_new_buffered(file, None).map_err(|e| failed(e.into()))
 }
 
-/// The era of the letters, as it was when they were picked.
+/// The era of the dead letters, as of when they were selected.
 pub fn era(letters: &Letters) -> Era {
     let said = letters.custom_metadata();
     let since = said.get(SINCE).and_then(|since| since.parse().ok()).unwrap_or_default();
     Era::new(said.get(LIFE).map_or("", String::as_str), Epoch(since))
 }
 
-/// Leaves the first `batches` of a file, durably.
+/// Durably truncates a file to its first `batches`.
 ///
 /// # Errors
 /// If the file cannot be read or written.
@@ -126,7 +126,7 @@ pub fn keep(path: &Path, batches: usize) -> Result<()> {
     kept.finish()
 }
 
-/// The error for letters that cannot be read back.
+/// The error for dead letters that cannot be read back.
 pub fn unreadable(cause: ArrowError) -> Error {
     Error::runtime("replay-file", "the letters of a replay cannot be read").because(cause)
 }

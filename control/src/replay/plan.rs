@@ -16,13 +16,13 @@ use super::source::{CONNECTOR, Config};
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     node: NodeId,
-    /// Steps of the node that are skipped.
+    /// Number of the node's steps that are skipped.
     skip: usize,
     /// Schema that rows have there.
     schema: SchemaRef,
     /// The source whose records never became rows.
     source: Option<SourcePlan>,
-    /// The one edge that rows take from the node, and the name under which they were kept; they take all that want them if there is none.
+    /// The only edge that rows take from the node, and the name they failed under; `None` for all that match.
     branch: Option<(usize, String)>,
 }
 
@@ -60,14 +60,14 @@ impl Entry {
 }
 
 impl Entry {
-    /// Behind all steps of a node.
+    /// The entry point after all steps of a node.
     fn after(node: &Node) -> Self {
         let (node, skip, schema) = (node.id, node.steps.len(), node.schema.clone());
         Self { node, skip, schema, source: None, branch: None }
     }
 
-    /// Where a row re-enters that failed in the condition of an edge. It has taken the other edges, unless it was kept under the edge's own
-    /// name: then it has taken none.
+    /// The entry point for a row that failed in an edge's condition. It already took the other edges, unless
+    /// it was recorded under the edge's own name, in which case it took none.
     fn branch(plan: &Plan, operator: &str) -> Option<Self> {
         let exact = plan.edges.iter().position(|edge| edge.branch() == operator || edge.name == operator);
         let index = exact.or_else(|| similar(plan, operator))?;
@@ -85,7 +85,7 @@ impl Entry {
     }
 }
 
-/// The edge that leads to the same branch where the plan has changed before it: the only one there, or the only one from the same step.
+/// Finds the same branch after an upstream edit: the only edge to it, or the only one from the same step.
 fn similar(plan: &Plan, operator: &str) -> Option<usize> {
     let (from, to) = operator.strip_suffix(BRANCH).unwrap_or(operator).split_once("->")?;
     let to = to.split_once('#').map_or(to, |(to, _)| to);
@@ -105,7 +105,7 @@ fn similar(plan: &Plan, operator: &str) -> Option<usize> {
 /// Derives the plan of one replay.
 ///
 /// # Errors
-/// If the configuration of the letters' source cannot be written down.
+/// If the settings of the dead-letter source cannot be serialized.
 pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry: &Registry) -> Result<Plan> {
     let source = entry.source.as_ref();
     let connector = source.map(|s| s.connector.clone()).unwrap_or_default();
@@ -130,7 +130,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
     let first = Node {
         input: NodeInput::Source(Box::new(source)),
         steps: at.steps[entry.skip..].to_vec(),
-        // One subtask reads the letters, so it must know the keys of all subtasks where the node de-duplicates.
+        // One subtask reads the dead letters, so it needs all subtasks' keys if the node deduplicates.
         parallelism: 1,
         ..at.clone()
     };
@@ -144,12 +144,12 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
             sink.config = connector.for_replay(sink.config.take());
         }
     }
-    // All rows of a replay have failed before: how many fail again says nothing about the data that flows.
+    // All rows of a replay have failed before, so their failure ratio says nothing about the live data.
     derived.dlq.max_ratio = 1.0;
     Ok(derived)
 }
 
-/// The plan of `first` and all nodes that its rows can reach, numbered anew; they take only the edge of `branch` from it, if there is one.
+/// The renumbered plan of `first` and all nodes downstream of it, through only `branch` if that is given.
 fn below(plan: &Plan, first: Node, branch: Option<&(usize, String)>) -> Plan {
     let start = first.id;
     let takes =

@@ -1,4 +1,4 @@
-//! The source of a replay: dead letters as rows again, with the origin that they had.
+//! The source of a replay: turns dead letters back into rows with their original origin.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -39,9 +39,9 @@ static SPEC: ConnectorSpec = ConnectorSpec {
 /// Settings.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Config {
-    /// File of letters.
+    /// The dead-letter file.
     pub file: String,
-    /// Settings of the source that once failed to read these records; none for rows that were typed.
+    /// Settings of the source that rejected these records; `None` for typed rows.
     pub source: Option<serde_json::Value>,
     /// Its connector.
     #[serde(default = "first_release_connector")]
@@ -53,7 +53,7 @@ fn first_release_connector() -> String {
     "file".to_owned()
 }
 
-/// Lets the plan of a replay read its letters from another place.
+/// Points a replay's plan at a different dead-letter file.
 ///
 /// # Errors
 /// If the settings are not those of this source.
@@ -63,7 +63,7 @@ pub fn set_file(settings: &mut serde_json::Value, file: &str) -> Result<()> {
     Ok(())
 }
 
-/// Batches of letters that the replay with this epoch has delivered.
+/// Number of batches that the replay had delivered as of this epoch.
 pub fn delivered(epoch: &Manifest) -> usize {
     let splits = epoch.tasks.iter().flat_map(|task| task.ack.positions.values());
     splits.map(next_batch).max().unwrap_or(0)
@@ -75,13 +75,13 @@ fn next_batch(state: &SplitState) -> usize {
     usize::try_from(next).unwrap_or(usize::MAX)
 }
 
-/// Opens letters as a source.
+/// The source connector that reads dead letters.
 pub struct DeadLetterSource {
     registry: Registry,
 }
 
 impl DeadLetterSource {
-    /// Letters of sources of these connectors.
+    /// Creates it for dead letters from the sources in this registry.
     pub fn new(registry: Registry) -> Self {
         Self { registry }
     }
@@ -115,7 +115,7 @@ impl SourceConnector for DeadLetterSource {
             .collect::<Result<_, _>>()
             .map_err(|e| Error::runtime("replay-config", "the plan of a replay is damaged").because(e))?;
         let schema: SchemaRef = Arc::new(arrow::datatypes::Schema::new(columns));
-        // There is one file, wherever it was when the epoch was committed.
+        // There is only one file, whatever its path was when the epoch was committed.
         let next = context.restore.values().map(next_batch).max().unwrap_or(0);
         // One subtask reads; the others of its node end at once.
         let batches =
@@ -131,7 +131,7 @@ impl SourceConnector for DeadLetterSource {
     }
 }
 
-/// What it takes to decode a record again.
+/// What is needed to decode a record again.
 struct Decoding {
     connector: Arc<dyn SourceConnector>,
     context: SourceContext,
@@ -186,8 +186,8 @@ impl Source for Letters {
 }
 
 impl Letters {
-    /// Rows that were typed when they failed, in today's columns. A column that they do not hold has no value that could be
-    /// made up for it: null would be wrong data.
+    /// Converts rows that were typed when they failed to the current columns. A missing column cannot be
+    /// filled in: null would be wrong data.
     fn typed(&self, letters: &RecordBatch, rows: &[RowRef]) -> Result<Batch> {
         let Some(was) = retype(letters)? else {
             return Err(
@@ -225,7 +225,7 @@ impl Letters {
         Ok(Batch::new(batch, origin(rows)))
     }
 
-    /// Records that never were typed, read once more.
+    /// Decodes raw records again.
     fn decode(
         &self,
         decoding: &Decoding,
@@ -257,7 +257,7 @@ impl Letters {
     }
 }
 
-/// Where the rows of letters came from.
+/// The origins of the dead letters' rows.
 fn origins(letters: &RecordBatch) -> Result<Vec<RowRef>> {
     let missing = || Error::runtime("replay-file", "letters without source, split or position");
     let text = |name| letters.column_by_name(name).and_then(|c| c.as_string_view_opt()).ok_or_else(missing);

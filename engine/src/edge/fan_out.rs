@@ -1,4 +1,4 @@
-//! All outputs of a task: which rows take which edge, and which channel of it.
+//! Routes a task's output rows to its edges and partitions them across each edge's channels.
 
 use std::sync::Arc;
 
@@ -18,20 +18,20 @@ use crate::metrics::ChannelMetrics;
 use crate::operator::{Failed, StepInfo};
 use crate::partition::{KeyEncoder, subtask_of};
 
-/// For each of its columns in this range a piece may have [`COLUMN_BYTES`], however small the window is: 2 MiB at most.
+/// A piece may have [`COLUMN_BYTES`] per column in this range, whatever the window: 2 MiB at most.
 const WIDE: std::ops::Range<usize> = 100..8292;
 const COLUMN_BYTES: u64 = 256;
 
-/// What became of the rows of one batch.
+/// The routing result for one batch.
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
     /// Rows that took at least one edge.
     pub(crate) rows: u64,
-    /// Rows that no edge wanted.
+    /// Rows that matched no edge.
     pub(crate) filtered: u64,
-    /// Rows whose condition for an edge could not be evaluated, for each such edge. They took all others that wanted them.
+    /// Per edge, rows whose condition raised an error. They still took all other matching edges.
     pub(crate) failed: Vec<(StepInfo, Failed)>,
-    /// How many more rows that makes: one that fails on an edge and takes another one has become two.
+    /// Extra rows that result: a row that fails on one edge and takes another counts twice.
     pub(crate) copies: u64,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct FanOut {
     watermark: LastWatermark,
 }
 
-/// The last word on event time. The watermark is repeated when channels wake up from idleness.
+/// The last watermark and idle state sent. The watermark is resent when channels stop being idle.
 #[derive(Debug)]
 struct LastWatermark {
     last: Watermark,
@@ -59,7 +59,7 @@ impl Default for LastWatermark {
 pub(crate) struct OutEdge {
     index: usize,
     name: Arc<str>,
-    /// Where rows are kept that fail in the condition.
+    /// The dead-letter identity for rows whose condition raises an error.
     branch: StepInfo,
     when: Option<Expr>,
     projection: Option<Vec<usize>>,
@@ -70,11 +70,9 @@ pub(crate) struct OutEdge {
     watchers: Option<Arc<dyn Watchers>>,
 }
 
-/// One channel of an edge.
 pub(crate) struct OutChannel {
-    /// Where frames go.
     pub(crate) outlet: Box<dyn Outlet>,
-    /// What is counted.
+    /// Receives the channel's metrics.
     pub(crate) metrics: Arc<ChannelMetrics>,
 }
 
@@ -130,7 +128,7 @@ impl OutEdge {
         })
     }
 
-    /// Shows what is sent to those who watch.
+    /// Attaches watchers that see the rows sent.
     pub(crate) fn watched_by(self, watchers: Option<Arc<dyn Watchers>>) -> Self {
         Self { watchers, ..self }
     }
@@ -164,7 +162,7 @@ impl OutEdge {
         Ok(())
     }
 
-    /// Sends rows to one channel, in pieces of at most half its window, unless the heads of their arrays would outweigh them.
+    /// Sends rows to a channel in pieces of up to half its window, unless per-array overhead dominates.
     async fn send_part(&mut self, to: usize, batch: Batch) -> Result<()> {
         let channel = &mut self.channels[to];
         let rows = batch.num_rows();
@@ -227,7 +225,6 @@ fn by_key(encoder: &KeyEncoder, batch: Batch, channels: usize) -> Result<Vec<(us
 }
 
 impl FanOut {
-    /// Joins the edges of a task.
     pub(crate) fn new(edges: Vec<OutEdge>) -> Self {
         Self { edges, watermark: LastWatermark::default() }
     }
@@ -251,7 +248,7 @@ impl FanOut {
         Ok(())
     }
 
-    /// Says that this task holds back no watermark, or that it does again, unless that was the last word.
+    /// Marks this task's channels as idle or active, if that changes their state.
     ///
     /// # Errors
     /// If a receiver is gone.
@@ -268,7 +265,7 @@ impl FanOut {
     /// # Errors
     /// If a receiver is gone.
     pub(crate) async fn send(&mut self, batch: Batch) -> Result<Sent> {
-        // Every channel of this task counts again, not only the one that gets these rows.
+        // Reactivate all channels of this task, not only the one that gets these rows.
         self.set_idle(false).await?;
         let mut sent = Sent::default();
         if batch.is_empty() {
@@ -287,8 +284,8 @@ impl FanOut {
         Ok(sent)
     }
 
-    /// Which rows take each edge, `None` for all, and what becomes of the others. A row that fails in the condition of one edge takes
-    /// all others that want it, as if it had failed in a step behind the branch.
+    /// Computes each edge's row mask (`None` for all rows) and accounts for the rest. A row that fails in one
+    /// edge's condition still takes the other matching edges, as if it had failed in a step after the branch.
     fn conditions(&self, batch: &Batch, sent: &mut Sent) -> Result<Vec<Option<BooleanArray>>> {
         let rows = batch.num_rows();
         let mut masks = Vec::with_capacity(self.edges.len());

@@ -1,9 +1,9 @@
-//! All inputs of a task: fair choice, alignment of barriers, minimum of watermarks.
+//! Merges a task's inputs: fair polling, barrier alignment and the minimum watermark.
 //!
-//! A channel that has delivered a barrier is held back until all others have, and only then: an ended channel counts
-//! as aligned. A barrier of a later epoch, or an abort, gives up the alignment under way.
+//! A channel that has delivered a barrier is blocked until all others have; an ended channel counts as
+//! aligned. A barrier of a later epoch, or an abort, cancels the alignment in progress.
 //!
-//! Whether a channel is idle changes with rows, watermarks and idleness alone: a barrier says nothing of event time.
+//! Only rows, watermarks and idle frames affect a channel's idleness: barriers say nothing about event time.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -13,7 +13,6 @@ use conveyor_model::edge::Inlet;
 use conveyor_model::{Batch, Epoch, Error, Frame, Result, Watermark, planted};
 use futures::stream::{BoxStream, StreamExt, unfold};
 
-/// What arrives at a task.
 #[derive(Debug)]
 pub(crate) enum Arrival {
     /// Rows.
@@ -22,9 +21,9 @@ pub(crate) enum Arrival {
     Barrier(Epoch),
     /// The watermark over the channels has advanced.
     Watermark(Watermark),
-    /// No channel holds back a watermark any more.
+    /// All channels are idle.
     Idle,
-    /// One does again.
+    /// A channel is active again.
     Awake,
     /// All channels have ended.
     End,
@@ -36,9 +35,9 @@ struct Channel {
     held: bool,
     ended: bool,
     idle: bool,
-    /// The last one before the end of event time.
+    /// The last watermark before the end of event time.
     watermark: Watermark,
-    /// Event time is at its end.
+    /// Event time has ended.
     over: bool,
 }
 
@@ -48,7 +47,6 @@ impl Channel {
     }
 }
 
-/// The inputs of one task.
 pub(crate) struct InletSet {
     channels: Vec<Channel>,
     next: usize,
@@ -60,13 +58,13 @@ pub(crate) struct InletSet {
 }
 
 impl InletSet {
-    /// Joins named channels; `floor` is the watermark that must not be fallen below.
+    /// Merges named channels; `floor` is the lower bound for the watermark.
     pub(crate) fn new(inlets: impl IntoIterator<Item = (String, Box<dyn Inlet>)>, floor: Watermark) -> Self {
         let channels: Vec<Channel> = inlets
             .into_iter()
             .map(|(name, inlet)| Channel {
                 name,
-                // A stream keeps a call under way across polls, so no frame and no wake-up is lost.
+                // A stream keeps its pending call across polls, so no frame or wake-up is lost.
                 frames: unfold(inlet, |mut inlet| async move { inlet.next().await.map(|f| (f, inlet)) })
                     .boxed(),
                 held: false,
@@ -91,7 +89,7 @@ impl InletSet {
         poll_fn(|context| self.poll(context)).await
     }
 
-    /// Gives up the alignment of `epoch` and of all before it.
+    /// Cancels the alignment of `epoch` and all earlier epochs.
     pub(crate) fn abort(&mut self, epoch: Epoch) {
         self.void = self.void.max(epoch);
         if self.aligning.is_some_and(|e| e <= epoch) {
@@ -112,7 +110,7 @@ impl InletSet {
         }
     }
 
-    /// Takes one frame from the first channel in turn that has one.
+    /// Polls the channels round-robin for one frame.
     fn poll_channels(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
         let n = self.channels.len();
         for at in (self.next..n).chain(0..self.next) {
@@ -197,7 +195,7 @@ impl InletSet {
         self.channels.iter_mut().for_each(|c| c.held = false);
     }
 
-    /// Tells what has changed of the channels' common watermark.
+    /// Emits any change in the combined watermark.
     fn advance(&mut self) {
         let watermark = Watermark::of_all(self.channels.iter().map(|c| (c.watermark, c.holds())));
         if watermark > self.watermark {

@@ -1,6 +1,6 @@
-//! A channel within one process: a queue under credits in bytes, without serialization.
+//! An in-process channel: a queue with byte-based credits and no serialization.
 //!
-//! Data waits for credit and for nothing else; control frames do not wait. The window follows the drain rate.
+//! Data frames wait only for credit; control frames never wait. The window follows the drain rate.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::metrics::ChannelMetrics;
 
-/// What a batch costs on a channel: its rows, and what is kept beside them.
+/// The credit cost of a batch: its rows plus overhead.
 pub(crate) fn cost(batch: &Batch) -> u64 {
     let listed: u64 = batch.origin().segments().iter().map(|s| 64 + 8 * s.rows.len() as u64).sum();
     credit::cost(batch.rows()) + 64 * batch.rows().num_columns() as u64 + listed
@@ -62,7 +62,7 @@ impl State {
         self.ledger.spent() - self.window.refunded()
     }
 
-    /// Takes the first frame and refunds its credit; the second part is the sender to wake.
+    /// Pops the first frame and refunds its credit; also returns the sender to wake.
     fn take(&mut self, now_us: impl FnOnce() -> u64) -> (Option<Frame>, Option<Waker>) {
         let Some(frame) = self.queue.pop_front() else {
             self.window.rest(now_us());
@@ -127,7 +127,6 @@ impl Drop for LocalOutlet {
     }
 }
 
-/// Receiving end.
 pub(crate) struct LocalInlet(Arc<Shared>);
 
 #[async_trait]

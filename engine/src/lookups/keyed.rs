@@ -1,4 +1,4 @@
-//! A table that is not loaded: its connector is asked for the rows of the keys that come.
+//! Lookup tables that are queried by key on demand instead of being loaded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,31 +10,32 @@ use conveyor_model::plan::Retry;
 use conveyor_model::{Error, Result};
 use tokio::runtime::Handle;
 
-/// Asks for rows by key.
+/// Queries a table by key.
 #[derive(Clone)]
 pub struct Keyed {
     name: Arc<str>,
     table: Arc<dyn KeyedTable>,
     refresh: Option<Duration>,
-    /// The runtime of control work: a connector may wait there as long as it has to.
+    /// The control runtime, where a connector may wait as long as it needs.
     control: Handle,
 }
 
 impl Keyed {
-    /// A table that was opened within a runtime, where it is asked, too. Answers hold for `refresh`.
+    /// Wraps a table opened on the current runtime, which also runs its queries. Results are cached for
+    /// `refresh`.
     pub(super) fn new(name: &str, table: Arc<dyn KeyedTable>, refresh: Option<Duration>) -> Self {
         Self { name: name.into(), table, refresh, control: Handle::current() }
     }
 
-    /// How long an answer holds; `None`: as long as there is room for it.
+    /// How long results are cached; `None` means until they are evicted.
     pub fn refresh(&self) -> Option<Duration> {
         self.refresh
     }
 
-    /// The rows with these keys. What is unavailable is tried again for a while.
+    /// Fetches the rows with these keys, retrying for a while on `Unavailable`.
     ///
     /// # Errors
-    /// What the connector reports, with the table's name.
+    /// The connector's error, with the table's name.
     pub async fn find(&self, keys: RecordBatch) -> Result<Vec<RecordBatch>> {
         let table = self.table.clone();
         let asked = self.control.spawn(async move {

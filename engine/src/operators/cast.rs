@@ -9,7 +9,6 @@ use super::failed::Failed;
 use super::layout::{Layout, column_index};
 use crate::operator::{Emitter, Operator};
 
-/// One column to cast.
 struct Column {
     name: String,
     index: usize,

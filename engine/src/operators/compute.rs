@@ -11,7 +11,7 @@ use super::failed::Failed;
 use super::layout::Layout;
 use crate::operator::{Emitter, Operator};
 
-/// Most bytes of new columns that are made in one go: what a channel takes at most.
+/// Maximum bytes of new columns computed at once: the largest channel window.
 const MAX_MADE: u64 = MAX_WINDOW;
 
 /// Evaluates every expression on the whole batch; all see the input, none another's result.

@@ -1,7 +1,7 @@
-//! `dedupe`: lets the first row of each key pass within an event-time window.
+//! `dedupe`: passes the first row of each key within an event-time window.
 //!
-//! A key is forgotten once the watermark has passed its window. Whether it is forgotten is a question of watermark and
-//! time alone, not of when memory was swept, so that a restart from a snapshot answers as if nothing had happened.
+//! A key expires once the watermark passes its window. Expiry depends only on the watermark and event time,
+//! not on when memory was last swept, so a restart from a snapshot gives the same results.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use crate::state::{Changes, KeyedState, Layout, SHARDS, WARM_KEYS, is_part};
 
 /// Kind and version of the snapshot.
 const FORM: &str = "dedupe/1";
-/// Kind and version of a state in parts.
+/// Kind and version of incremental state.
 const PARTS: &str = "dedupe/2";
-/// Fact of the snapshot: the watermark in microseconds.
+/// Snapshot metadata: the watermark in microseconds.
 const WATERMARK: &str = "watermark";
-/// Fact of the snapshot, if a drain has left keys: how many, a blank, and the newest time of one.
+/// Snapshot metadata for keys added during a drain: their count, a space, and their latest time.
 const DRAINED: &str = "drained";
 /// Last column of the snapshot: event time of the row that passed, in microseconds.
 const PASSED: &str = "passed_us";
@@ -47,14 +47,14 @@ pub(super) struct Dedupe {
     encoder: Arc<KeyEncoder>,
     /// Event times at which rows of a key were let through, mostly one: see [`times_of`].
     seen: KeyedState,
-    /// How many there are, counting each time.
+    /// Number of stored times over all keys.
     count: usize,
     draining: bool,
-    /// Keys that came during a drain, and their newest time. A merge hands on its rows ahead of the watermark then, so they do not count
-    /// against `max_keys`: the pipeline could neither stop nor go on.
+    /// Count and latest time of keys added during a drain. A merge then emits rows ahead of the watermark, so
+    /// these are exempt from `max_keys`; otherwise the pipeline could neither stop nor resume.
     drained: Option<(usize, i64)>,
     watermark: i64,
-    /// The watermark at which the last round of sweeping began, and the shards that are done in it.
+    /// The watermark at the start of the current sweep, and the number of shards swept.
     swept: (i64, usize),
     subtask: u32,
     parallelism: u32,
@@ -68,7 +68,7 @@ fn times_of(value: &[u8]) -> impl Iterator<Item = i64> {
     value.as_chunks::<8>().0.iter().map(|time| i64::from_le_bytes(*time))
 }
 
-/// Whether, at a watermark, a row may still be compared with one that passed at `time`.
+/// Whether an entry for a row that passed at `time` is still live at this watermark.
 fn remembers(watermark: i64, within_us: i64, time: i64) -> bool {
     watermark <= time.saturating_add(within_us)
 }
@@ -76,7 +76,7 @@ fn remembers(watermark: i64, within_us: i64, time: i64) -> bool {
 /// Keys and their times, in as few allocations as can be.
 #[derive(Default)]
 struct Known {
-    /// Behind one another.
+    /// Concatenated.
     keys: Vec<u8>,
     /// Where each key ends, and its time.
     entries: Vec<(usize, i64)>,
@@ -171,7 +171,7 @@ impl Dedupe {
             .help("raise `maxKeys`, shorten `within`, or check that the watermark advances")
     }
 
-    /// Frees what is forgotten, and counts what is not.
+    /// Frees expired keys and counts the live ones.
     fn sweep_all(&mut self) -> Result<()> {
         let (within, watermark) = (self.within_us, self.watermark);
         let mut count = 0;
@@ -185,7 +185,7 @@ impl Dedupe {
         Ok(())
     }
 
-    /// Frees what is forgotten, shard by shard, so that each key is looked at a few times in its life and rows never wait for all of them.
+    /// Frees expired keys one shard at a time, so each key is visited a few times and pauses stay short.
     fn sweep(&mut self) -> Result<()> {
         let (within, watermark) = (self.within_us, self.watermark);
         let (began, done) = self.swept;
@@ -205,7 +205,7 @@ impl Dedupe {
         Ok(())
     }
 
-    /// A copy of what is remembered.
+    /// Copies the live keys.
     fn known(&self) -> Result<Known> {
         let mut known = Known::default();
         self.seen.each(&mut |key, value| {
@@ -221,7 +221,8 @@ impl Dedupe {
         subtask_of(hash_key(key), self.parallelism) == self.subtask
     }
 
-    /// Takes the keys of this subtask from one batch of a snapshot. They are encoded anew: earlier versions told apart what is equal.
+    /// Loads this subtask's keys from a snapshot batch, re-encoding them: earlier versions distinguished
+    /// equal keys.
     fn load(&mut self, rows: &RecordBatch) -> Result<()> {
         let (times, keys) = rows.columns().split_last().expect("a snapshot has the column of times");
         let keys = self.encoder.encode_columns(keys)?;
@@ -237,7 +238,7 @@ impl Dedupe {
         Ok(())
     }
 
-    /// Takes the keys of this subtask from a part, unless a newer one had them. Returns the watermark that it names.
+    /// Loads this subtask's keys from a part, unless a newer part had them. Returns the part's watermark.
     fn load_part(&mut self, bytes: &[u8]) -> Result<Option<i64>> {
         let part = self.parts.read(bytes)?;
         part.each(|key, value| {
@@ -249,7 +250,7 @@ impl Dedupe {
         Ok(self.load_facts(&part.facts))
     }
 
-    /// Takes note of what a drain has left, and returns the watermark.
+    /// Loads the drain metadata and returns the watermark.
     fn load_facts(&mut self, facts: &HashMap<String, String>) -> Option<i64> {
         if let Some((keys, newest)) = facts.get(DRAINED).and_then(|fact| fact.split_once(' '))
             && let (Ok(keys), Ok(newest)) = (keys.parse(), newest.parse())
@@ -304,7 +305,7 @@ impl Operator for Dedupe {
     }
 
     fn on_watermark(&mut self, watermark: Watermark, _out: &mut Emitter) -> Result<()> {
-        // The end of the input is no event time: the next run of a finished job still compares with what passed in this one.
+        // End of input must not expire keys: the next run of a finished job deduplicates against it.
         if watermark == Watermark::MAX {
             return Ok(());
         }

@@ -45,7 +45,7 @@ impl Operator for Explode {
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
         let Elements { rows, places, values } = elements(batch.rows().column(self.column), &self.name)?;
         out.expanded((rows.len() - batch.num_rows()) as u64);
-        // Rows of one record are numbered through, wherever input and output are cut.
+        // Rows of one record are numbered continuously across input and output batches.
         let origin = batch.origin().expand(rows.values(), &mut self.last);
         for from in (0..rows.len()).step_by(BATCH_ROWS) {
             let count = BATCH_ROWS.min(rows.len() - from);

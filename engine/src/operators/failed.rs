@@ -1,4 +1,4 @@
-//! Rows that failed within one batch: the first error of each, and the parting of good rows from bad ones.
+//! Tracks the first error of each failed row in a batch, and separates good rows from failed ones.
 
 use std::collections::BTreeMap;
 
@@ -34,12 +34,10 @@ impl Failed {
         self.errors.entry(row).or_insert_with(error);
     }
 
-    /// Number of failed rows.
     pub(super) fn len(&self) -> usize {
         self.errors.len()
     }
 
-    /// Whether a row failed.
     pub(super) fn contains(&self, row: usize) -> bool {
         self.errors.contains_key(&row)
     }

@@ -15,7 +15,7 @@ use crate::operator::{Emitter, Operator};
 /// Keeps the rows for which the expression is true: neither null nor false.
 pub(super) struct Filter {
     condition: Expr,
-    /// A projection done before rows are gathered, so that columns nobody wants are never copied.
+    /// A projection applied before filtering, so that unused columns are never copied.
     project: Option<Project>,
     schema: SchemaRef,
 }
@@ -40,7 +40,7 @@ impl Filter {
         self
     }
 
-    /// The columns that go on.
+    /// Applies the fused projection.
     fn narrow(&self, batch: Batch) -> Result<Batch> {
         let (rows, origin) = batch.into_parts();
         let rows = match &self.project {

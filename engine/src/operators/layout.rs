@@ -1,7 +1,7 @@
-//! Where each column of a step's output comes from: the step's input or the columns that it makes.
+//! Maps each output column of a step to an input column or a computed one.
 //!
-//! It is worked out once, when the operator is built, so that a plan that disagrees with its operator is an error before
-//! the first row and not a surprise within a batch.
+//! The mapping is resolved when the operator is built, so a plan that disagrees with its operator fails
+//! before the first row.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use conveyor_model::{Columns, Error, Result};
 enum Slot {
     /// Column of the input batch.
     Input(usize),
-    /// Column that the operator made.
+    /// Column computed by the operator.
     Made(usize),
 }
 
-/// A map from input and made columns to the step's output schema.
+/// Maps input and computed columns to the step's output schema.
 #[derive(Debug)]
 pub(super) struct Layout {
     slots: Vec<Slot>,
@@ -29,11 +29,11 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// The layout of `step` whose operator makes columns of these names and types. A made column wins over an input
+    /// The layout of `step`, whose operator computes the columns `made`. A computed column shadows an input
     /// column of the same name.
     ///
     /// # Errors
-    /// `plan-mismatch` if the step's output has a column that is neither, or one of a type that cannot be had.
+    /// `plan-mismatch` if an output column is neither, or has an incompatible type.
     pub(super) fn new(step: &Step, made: &[(String, DataType)]) -> Result<Self> {
         let mut slots = Vec::with_capacity(step.output.fields().len());
         let (input, output) = (Columns::of(&step.input), Columns::of(&step.output));
@@ -68,7 +68,7 @@ impl Layout {
     }
 }
 
-/// Whether an operator that makes `found` can deliver what the plan says.
+/// Checks that the operator's type `found` is compatible with the planned one.
 fn check_type(step: &Step, column: &str, found: &DataType, planned: &DataType) -> Result<()> {
     if found == planned || can_cast_types(found, planned) {
         return Ok(());
@@ -125,7 +125,7 @@ pub(super) fn with_schema(rows: RecordBatch, schema: &SchemaRef) -> Result<Recor
     conform(schema, rows.columns().to_vec(), count)
 }
 
-/// An Arrow kernel that failed on rows that were checked before: not a fault of the data.
+/// The error for an Arrow kernel that fails on validated rows, which is not the data's fault.
 pub(super) fn kernel(error: arrow::error::ArrowError) -> Error {
     Error::runtime("kernel-failed", "a batch could not be computed").because(error)
 }

@@ -1,4 +1,4 @@
-//! `lookup`: enriches rows from a table by an index that the table's refresher keeps up to date.
+//! `lookup`: enriches rows from a table, through an index that is refreshed in the background.
 
 mod by_key;
 mod index;
@@ -29,7 +29,7 @@ pub(super) struct Lookup {
     keys: Vec<usize>,
     types: KeyTypes,
     index: IndexHandle<Index>,
-    /// Where the table is asked by key, what fills the index.
+    /// Fills the index on demand if the table is queried by key.
     by_key: Option<ByKey>,
     /// Fields of the one struct column, where the result is nested.
     nested: Option<Fields>,
@@ -79,7 +79,7 @@ impl Lookup {
         let columns: Vec<ArrayRef> = if index.is_empty() {
             index.columns().iter().map(|c| new_null_array(c.data_type(), rows)).collect()
         } else {
-            // A null index is never followed, but it must be one that exists.
+            // A null index is never dereferenced, but must still be in bounds.
             let at: Vec<u32> = if hits.is_some() {
                 found.into_iter().map(|row| if row == MISS { 0 } else { row }).collect()
             } else {
@@ -97,7 +97,7 @@ impl Lookup {
         }
     }
 
-    /// Deals with the rows that have no match; returns the rows that go on and what was found for them.
+    /// Handles rows without a match; returns the remaining rows and their matches.
     fn settle(&self, batch: Batch, found: Vec<u32>, out: &mut Emitter) -> Result<(Batch, Vec<u32>)> {
         let misses = found.iter().filter(|&&row| row == MISS).count();
         if misses == 0 || self.step.on_miss == OnMiss::Keep {

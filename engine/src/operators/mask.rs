@@ -1,4 +1,4 @@
-//! `mask`: hides personal data. Null stays null; a hidden value never reaches an error or a log.
+//! `mask`: masks personal data. Null stays null; a masked value never reaches an error or a log.
 
 use std::sync::Arc;
 
@@ -18,13 +18,12 @@ const TOKEN_CHARS: usize = 22;
 /// The alphabet of URL-safe base64 (RFC 4648, section 5).
 const URL_SAFE: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// One column to hide.
 struct Column {
     index: usize,
     method: MaskMethod,
 }
 
-/// Hides columns one by one; nothing is remembered between values.
+/// Masks columns one by one, without state.
 pub(super) struct Mask {
     columns: Vec<Column>,
     digest: Keyed,
@@ -67,7 +66,7 @@ impl Mask {
         })
     }
 
-    /// One text a value, from the digest of its bytes.
+    /// Maps each value to a string derived from its digest.
     fn digests(&self, values: &ArrayRef, write: impl Fn(&[u8; 32], &mut String)) -> Result<ArrayRef> {
         Ok(map_text(&as_text(values)?, |text, to| write(&self.digest.of(text.as_bytes()), to)))
     }
@@ -188,8 +187,7 @@ fn map_text(values: &StringViewArray, write: impl Fn(&str, &mut String)) -> Arra
     Arc::new(to.finish())
 }
 
-/// All but the last `keep` characters become `*`. A value that is no longer than that would be shown whole, so it is
-/// hidden whole.
+/// Replaces all but the last `keep` characters with `*`. A value no longer than `keep` is masked entirely.
 fn partial(text: &str, keep: u32, to: &mut String) {
     let (chars, keep) = (text.chars().count(), keep as usize);
     let hidden = if chars <= keep { chars } else { chars - keep };

@@ -1,9 +1,9 @@
-//! `merge`: gives rows out in event-time order.
+//! `merge`: emits rows in event-time order.
 //!
-//! Rows are held until the watermark has passed them: then no earlier row follows, and rows of one time are all there, so
-//! that their order (by source, split and position) does not depend on which arrived first. A row that comes after the
-//! watermark has passed it goes on with the next rows; a row without event time goes before all others. Nothing is held beyond the end of a
-//! run: rows that a later run reads follow, whatever their time.
+//! Rows are buffered until the watermark passes them. By then no earlier row can follow and all rows with the
+//! same time have arrived, so their order (by source, split and position) is independent of arrival order. A
+//! late row is emitted with the next rows; a row without event time sorts first. The buffer is flushed at the
+//! end of a run, so rows read by a later run follow regardless of their time.
 
 use std::collections::HashMap as Facts;
 
@@ -23,7 +23,7 @@ use crate::operator::{Emitter, Operator, StateCopy};
 /// Kind and version of the snapshot.
 const FORM: &str = "merge/1";
 
-/// Rows of one input batch, in event-time order, of which the first `taken` have gone on.
+/// One input batch sorted by event time, of which the first `taken` rows have been emitted.
 struct Run {
     batch: Batch,
     times: Vec<i64>,
@@ -42,7 +42,7 @@ impl Run {
     }
 }
 
-/// Holds rows until the watermark passes them, or until they are too many bytes.
+/// Buffers rows until the watermark passes them or the byte limit is reached.
 pub(super) struct MergeByTime {
     column: usize,
     max_bytes: u64,
@@ -68,7 +68,7 @@ impl MergeByTime {
         })
     }
 
-    /// Holds a batch, sorted.
+    /// Sorts and buffers a batch.
     fn hold(&mut self, batch: Batch) -> Result<()> {
         let (rows, origin) = batch.into_parts();
         let mut batch = Batch::new(with_schema(rows, &self.schema)?, origin);
@@ -85,7 +85,7 @@ impl MergeByTime {
         Ok(())
     }
 
-    /// Gives out the rows before `bound`, in order.
+    /// Emits the rows before `bound`, in order.
     fn release(&mut self, bound: Bound, out: &mut Emitter) -> Result<()> {
         let mut parts = Vec::new();
         for run in &mut self.runs {
@@ -131,7 +131,7 @@ impl MergeByTime {
         batch.take(&UInt32Array::from(order)).map_err(kernel)
     }
 
-    /// The time up to which rows must go on, so that at most half of what may be held is left.
+    /// The time up to which rows must be emitted to bring the buffer down to half its limit.
     fn overflow(&self) -> Option<i64> {
         let held: f64 = self.runs.iter().map(Run::bytes).sum();
         if held <= self.max_bytes as f64 {
@@ -149,7 +149,7 @@ impl MergeByTime {
     }
 }
 
-/// Which rows go on.
+/// Which rows to emit.
 #[derive(Clone, Copy)]
 enum Bound {
     Before(i64),
@@ -197,7 +197,7 @@ impl Operator for MergeByTime {
     }
 
     fn restore(&mut self, snapshots: &[Bytes]) -> Result<()> {
-        // Where nothing was held, an edit of the columns before the merge loses nothing.
+        // Skip empty snapshots, so that changing the columns before the merge does not invalidate them.
         for bytes in snapshots.iter().filter(|bytes| !super::state::is_empty(bytes, FORM)) {
             let snapshot = Snapshot::read(bytes, FORM, &self.saved).map_err(|e| e.at(&self.name))?;
             for rows in snapshot.rows {

@@ -1,4 +1,4 @@
-//! The origin of rows as columns of a snapshot, and as a key to order rows by.
+//! Encodes row origins as snapshot columns and as sort keys.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ const ADDED: usize = 4;
 /// Source and split by rank within the batch, position, number within the record.
 pub(super) type OrderKey = (u32, u64, u32);
 
-/// A step's columns, nullable, with those of the origin behind them.
+/// A step's columns, made nullable, followed by the origin columns.
 pub(super) fn schema(rows: &SchemaRef) -> SchemaRef {
     let mut fields: Vec<_> = rows.fields().iter().cloned().collect();
     fields.push(Arc::new(Field::new("conveyor_source", DataType::Utf8, false)));
@@ -74,7 +74,7 @@ pub(super) fn read(saved: &RecordBatch, rows: &SchemaRef) -> Result<Batch> {
     Ok(Batch::new(batch, Origin::concat(&parts)))
 }
 
-/// One key a row: rows of one source and split by their place, splits by their names.
+/// One sort key per row: by split name, then by position within the split.
 pub(super) fn order_keys(origin: &Origin) -> Vec<OrderKey> {
     let mut names: Vec<_> = origin.segments().iter().map(|s| (&s.source, &s.split)).collect();
     names.sort_unstable();

@@ -1,7 +1,7 @@
-//! `parse`: takes a text column apart into typed columns; a text that is not what it should be is a dead letter.
+//! `parse`: parses a text column into typed columns; malformed text becomes a dead letter.
 //!
-//! Each format makes text columns, one a field; typing them is one strict cast for all formats, so that a number means
-//! the same in JSON, CSV and a log line.
+//! Each format produces one text column per field. A single strict cast then types them, so a number is
+//! treated the same in JSON, CSV and log lines.
 
 mod columns;
 mod csv;
@@ -22,13 +22,13 @@ use super::layout::{Layout, column_index, kernel};
 use super::plan_error;
 use crate::operator::{Emitter, Operator};
 
-/// The columns that a format finds in texts, null where a text has nothing or failed, and the texts that failed.
+/// The parsed columns, null for missing or failed values, and the rows that failed.
 struct Parts {
     columns: Vec<ArrayRef>,
     failures: Vec<(usize, RowError)>,
 }
 
-/// One way of writing fields down as text.
+/// A text format.
 trait Format: Send {
     /// Columns for the fields, in their order: text, or the field's own type with text in it.
     ///
@@ -37,7 +37,7 @@ trait Format: Send {
     fn parse(&mut self, texts: &StringViewArray) -> Result<Parts>;
 }
 
-/// Takes one text column apart.
+/// Parses one text column.
 pub(super) struct ParseText {
     column: usize,
     fields: Vec<FieldRef>,

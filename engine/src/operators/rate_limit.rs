@@ -1,5 +1,5 @@
-//! `rate_limit`: a token bucket. Rows are never held here: a batch passes whole, and the task then waits until the bucket
-//! has made up for it, which keeps barriers moving.
+//! `rate_limit`: a token bucket. Rows are never buffered here: a batch passes whole and the task then waits
+//! for the bucket to refill, which keeps barriers moving.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use conveyor_model::{Batch, Clock, Error, Result};
 use super::layout::with_schema;
 use crate::operator::{BuildContext, Emitter, Operator};
 
-/// Tokens are rows; the bucket may owe some.
+/// One token per row; the balance may go negative.
 pub(super) struct RateLimit {
     clock: Arc<dyn Clock>,
     per_us: f64,

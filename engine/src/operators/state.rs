@@ -1,4 +1,4 @@
-//! Snapshots of operators: an Arrow IPC stream that names its kind and version, so that it outlives the process.
+//! The stored format of operator snapshots: an Arrow IPC stream tagged with its kind and version.
 
 use std::collections::HashMap;
 use std::io::Cursor;
@@ -17,12 +17,11 @@ use conveyor_model::{Error, Kind, Result};
 /// Metadata key of the snapshot's kind and version, `dedupe/1`.
 const FORM: &str = "conveyor.state";
 
-/// What a snapshot holds.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     /// Kind and version.
     pub(crate) form: &'static str,
-    /// Facts that are no rows.
+    /// Metadata.
     pub(crate) facts: HashMap<String, String>,
     /// Columns of the rows.
     pub(crate) schema: SchemaRef,
@@ -52,7 +51,8 @@ impl Snapshot {
             writer.write(&rows.clone().with_schema(schema.clone())?)?;
         }
         let stream = writer.into_inner()?;
-        // Readers of streams take fewer levels of columns than a plan may have; for those of files that can be set.
+        // The stream reader allows less nesting than a plan may have; the file reader's limit is
+        // configurable.
         if StreamReader::try_new(Cursor::new(&stream), None).is_ok() {
             return Ok(stream);
         }
@@ -86,7 +86,7 @@ impl Snapshot {
     }
 }
 
-/// The facts of a snapshot, whatever its kind.
+/// The metadata of a snapshot of any kind.
 pub(crate) fn facts(bytes: &[u8]) -> Option<HashMap<String, String>> {
     Some(open(bytes).ok()?.0.metadata().clone())
 }

@@ -1,5 +1,5 @@
-//! Laws of all operators, and each one's own behaviour: every row is emitted, failed or filtered, never two of these
-//! and never none; good rows keep their order; the result does not depend on how rows are cut into batches.
+//! Properties of all operators, and per-operator cases: every row is exactly one of emitted, failed or
+//! filtered; good rows keep their order; results do not depend on batch boundaries.
 
 mod by_key;
 mod cases;
@@ -27,7 +27,7 @@ use super::build;
 use crate::lookups::LookupTables;
 use crate::operator::{BuildContext, Emitter, Operator};
 
-/// A clock that a test moves.
+/// A manually advanced clock.
 #[derive(Default)]
 struct TestClock(AtomicU64);
 

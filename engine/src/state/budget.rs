@@ -1,14 +1,14 @@
-//! The memory that all keyed state of a process shares.
+//! The memory budget shared by all keyed state of a process.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Bytes by which a state may change before the others are told.
+/// A state updates the shared total only after changing by this many bytes.
 const STEP: u64 = 64 << 10;
 
-/// Room for keys. Clones are the same room.
+/// A memory budget for keyed state. Clones share it.
 #[derive(Debug, Clone)]
 pub struct MemoryBudget(Arc<Pool>);
 
@@ -21,12 +21,12 @@ struct Pool {
 }
 
 impl MemoryBudget {
-    /// So many bytes of memory; what is beyond goes into files in `folder`.
+    /// Allows `memory_bytes` in memory; the rest spills to files in `folder`.
     pub fn new(memory_bytes: u64, folder: PathBuf) -> Self {
         Self(Arc::new(Pool { memory_bytes, folder, states: AtomicU64::new(0), used: AtomicU64::new(0) }))
     }
 
-    /// The share of one more state.
+    /// Registers another state.
     pub(super) fn reserve(self) -> Reservation {
         self.0.states.fetch_add(1, Relaxed);
         Reservation { budget: self.0, reported: 0 }
@@ -39,7 +39,7 @@ impl Default for MemoryBudget {
     }
 }
 
-/// What one state takes of a room.
+/// One state's share of the budget.
 pub(super) struct Reservation {
     budget: Arc<Pool>,
     reported: u64,
@@ -50,7 +50,7 @@ impl Reservation {
         self.budget.folder.clone()
     }
 
-    /// Notes how much the state has.
+    /// Records the state's size.
     pub(super) fn update(&mut self, bytes: u64) {
         if bytes.abs_diff(self.reported) >= STEP {
             self.budget.used.fetch_add(bytes.wrapping_sub(self.reported), Relaxed);
@@ -58,7 +58,7 @@ impl Reservation {
         }
     }
 
-    /// Whether a state of this size has to move keys to disk: the room is full, and it has more than an equal part.
+    /// Whether a state of this size must spill: the budget is exhausted and it exceeds its fair share.
     pub(super) fn is_exceeded(&mut self, bytes: u64) -> bool {
         self.update(bytes);
         let Pool { memory_bytes, states, used, .. } = &*self.budget;

@@ -1,4 +1,4 @@
-//! Keys on disk: what memory has no room for, in files that nobody else sees and that end with their process.
+//! Spilled state: sorted runs in anonymous temporary files that vanish with the process.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -13,9 +13,9 @@ use super::merge::Sorted;
 use super::table::{Record, write_record};
 use crate::partition::hash_key;
 
-/// Bytes that are read to look for a key.
+/// Bytes read for one key lookup.
 const BLOCK: usize = 16 << 10;
-/// Bits that the filter has for a key, and how many of them are set: it takes one of a hundred other keys for its own.
+/// Bloom filter bits per key and number of hashes, for about 1% false positives.
 const FILTER_BITS: (usize, u64) = (10, 6);
 
 static FILES: AtomicU64 = AtomicU64::new(0);
@@ -23,12 +23,12 @@ static FILES: AtomicU64 = AtomicU64::new(0);
 /// Says which records are to be kept, by key and value.
 pub(super) type RecordFilter<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> bool + 'a;
 
-/// Where files of this kind are made.
+/// The spill directory.
 #[derive(Debug, Clone)]
 pub(super) struct Folder(pub(super) PathBuf);
 
 impl Folder {
-    /// A file without a name: whatever ends the process, nothing is left of it.
+    /// Creates an unlinked file, so that nothing is left however the process ends.
     fn file(&self) -> io::Result<File> {
         fs::create_dir_all(&self.0)?;
         let name = format!("state-{}-{}", std::process::id(), FILES.fetch_add(1, Relaxed));
@@ -46,7 +46,7 @@ impl Folder {
     }
 }
 
-/// Records in the order of their keys.
+/// A file of records sorted by key.
 pub(super) struct Run {
     folder: Folder,
     file: File,
@@ -57,10 +57,10 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Writes the records that are to be kept; `None` if there are none.
+    /// Writes the records that are kept; `None` if there are none.
     ///
     /// # Errors
-    /// If the disk does not take them.
+    /// If the write fails.
     pub(super) fn write(
         folder: &Folder,
         from: &mut dyn Sorted,
@@ -88,7 +88,6 @@ impl Run {
         Ok((len > 0).then(|| Self { folder: folder.clone(), file, blocks, len, filter }))
     }
 
-    /// Bytes on disk.
     pub(super) fn len(&self) -> u64 {
         self.len
     }
@@ -101,7 +100,7 @@ impl Run {
         Ok(bytes)
     }
 
-    /// What it says of a key: nothing, that it was removed, or its value.
+    /// Looks up a key: `None` if unknown, `Some(None)` for a tombstone.
     ///
     /// # Errors
     /// If the disk cannot be read.
@@ -152,7 +151,7 @@ impl Sorted for Reader {
     }
 }
 
-/// Says of most keys that are not there that they are not.
+/// A Bloom filter.
 struct BloomFilter(Vec<u64>);
 
 impl BloomFilter {

@@ -1,4 +1,4 @@
-//! Records in the order of their keys, from several places at once: of equal keys the newest counts.
+//! K-way merge of sorted records; for equal keys the newest wins.
 
 use bytes::Bytes;
 use conveyor_model::Result;
@@ -7,10 +7,10 @@ use super::table::{Record, records};
 
 /// Records in ascending order of their keys, each key once.
 pub(super) trait Sorted: Send {
-    /// The record at hand, `None` behind the last one. No value means that the key was removed.
+    /// The current record, or `None` at the end. A missing value is a tombstone.
     fn current(&self) -> Option<(&[u8], Option<&[u8]>)>;
 
-    /// Goes on to the next record.
+    /// Advances to the next record.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -27,15 +27,14 @@ impl Sorted for Box<dyn Sorted> {
     }
 }
 
-/// Several places, the newest first.
+/// Merges several inputs, given newest first.
 pub(super) struct Merge<S> {
     places: Vec<S>,
-    /// The places that have a record at hand, by its key and their number: the least one last.
+    /// Inputs that have a current record, in descending order of key and input index.
     order: Vec<usize>,
 }
 
 impl<S: Sorted> Merge<S> {
-    /// Joins them.
     pub(super) fn new(newest_first: Vec<S>) -> Self {
         let mut merge = Self { places: newest_first, order: Vec::new() };
         (0..merge.places.len()).for_each(|number| merge.enter(number));
@@ -46,7 +45,7 @@ impl<S: Sorted> Merge<S> {
         &self.places
     }
 
-    /// Changes one place.
+    /// Modifies one input.
     pub(super) fn change<T>(&mut self, number: usize, change: impl FnOnce(&mut S) -> T) -> T {
         self.order.retain(|other| *other != number);
         let result = change(&mut self.places[number]);
@@ -58,7 +57,7 @@ impl<S: Sorted> Merge<S> {
         self.places[number].current().map(|(key, _)| key)
     }
 
-    /// Sorts a place in. The search begins at the least, since a place often has several keys in a row.
+    /// Inserts an input into the order. Searches from the smallest, as inputs often have runs of keys.
     fn enter(&mut self, number: usize) {
         let Some(key) = self.key(number) else { return };
         let greater = self.order.iter().rposition(|&other| (self.key(other), other) > (Some(key), number));
@@ -94,7 +93,7 @@ impl SortedLog {
     /// Sorts the records of these pieces, of which later ones replace earlier ones.
     pub(super) fn new(pieces: Vec<Bytes>) -> Self {
         let shared = shared_bytes(&pieces);
-        // Most comparisons end at the heads, without a look into the log, which is larger than the processor's cache.
+        // Key prefixes decide most comparisons without touching the log, which exceeds the CPU cache.
         let mut order = Vec::new();
         for (number, piece) in pieces.iter().enumerate() {
             order.extend(
@@ -108,7 +107,7 @@ impl SortedLog {
     }
 }
 
-/// How many bytes all keys begin with.
+/// The length of the prefix common to all keys.
 fn shared_bytes(pieces: &[Bytes]) -> usize {
     let keys = pieces.iter().flat_map(|piece| records(piece)).map(|(_, record)| record.key);
     keys.reduce(|shared, key| &shared[..shared.iter().zip(key).take_while(|(a, b)| a == b).count()])
@@ -147,7 +146,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Keys of few letters: many are equal, begin with another one, or differ only behind their heads.
+        /// A small alphabet, so that many keys are equal, prefixes of others, or differ only after eight
+        /// bytes.
         #[test]
         fn each_key_comes_once_in_order_with_its_newest_value(
             shared in 0..12_usize,

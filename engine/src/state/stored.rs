@@ -1,6 +1,6 @@
-//! The stored form of keyed state: parts, each an Arrow IPC stream with the columns of the key and a column `value`, sorted by key.
+//! Stored keyed state: parts, each an Arrow IPC stream of key columns and `value`, sorted by key.
 //!
-//! Keys stand as columns, not in the encoding that they have in memory, which may change.
+//! Keys are stored as columns because their in-memory encoding may change.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use super::table::{records, write_record};
 use crate::operators::state::{Snapshot, facts};
 use crate::partition::KeyEncoder;
 
-/// Fact that tells a part from a whole state.
+/// Metadata key that distinguishes a part from a full snapshot.
 const PART: &str = "part";
 /// Last column: the value, null where the key was removed.
 const VALUE: &str = "value";
-/// Bytes of the records of one object, as they are in memory.
+/// In-memory size of the records in one object.
 const OBJECT: usize = 8 << 20;
 
-/// Whether a value is still of use. See [the module](crate::state) for what it may depend on.
+/// Whether a value is still live. See [the module](crate::state) for what this may depend on.
 pub(crate) type Keep = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// Whether these bytes are a part of a state, not a whole one.
@@ -47,7 +47,7 @@ impl Layout {
         Self { form, encoder, schema: Arc::new(Schema::new(keys)) }
     }
 
-    /// Writes records down; they are one behind the other, as [`write_record`] leaves them.
+    /// Serializes a log of records in the layout of [`write_record`].
     fn write(&self, facts: &HashMap<String, String>, log: &[u8]) -> Result<Bytes> {
         let failed = |e| Error::runtime("state-not-written", "keys cannot be made columns again").because(e);
         let converter = self.encoder.converter();
@@ -80,7 +80,7 @@ impl Layout {
 
 /// The records of one object.
 pub(crate) struct StatePart {
-    /// Facts that are no records.
+    /// Metadata.
     pub(crate) facts: HashMap<String, String>,
     batches: VecDeque<(Rows, BinaryArray)>,
     at: usize,
@@ -117,8 +117,8 @@ impl Sorted for StatePart {
     }
 }
 
-/// Moves records that are to be kept from `from` to the end of `log`, until that is large enough for an object, or `from` has none at hand, or
-/// `enough` says so. Returns whether it is large enough.
+/// Appends live records from `from` to `log` until it fills an object, `from` has no current record, or
+/// `enough` says so. Returns whether it fills an object.
 fn gather<S: Sorted>(
     from: &mut S,
     log: &mut Vec<u8>,
@@ -138,7 +138,7 @@ fn gather<S: Sorted>(
 /// Changes in memory, and those that went to disk.
 type Raw = (Vec<Bytes>, Vec<Arc<Run>>);
 
-/// What has changed since a checkpoint, to be written down beside the rows that come next.
+/// The changes since the last checkpoint, to be serialized while processing continues.
 pub struct Changes {
     layout: Arc<Layout>,
     facts: HashMap<String, String>,
@@ -163,20 +163,20 @@ impl Changes {
         Self { layout, facts, keep, size, raw: Some((pieces, runs)), records: Merge::new(Vec::new()) }
     }
 
-    /// Bytes of their records, about.
+    /// Approximate size of the records, in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// What joins them with others later.
+    /// The compactor for these changes.
     pub(crate) fn compactor(&self) -> Compactor {
         Compactor { layout: self.layout.clone(), keep: self.keep.clone() }
     }
 
-    /// The next object, and whether it is the last one: there is always one, for the facts.
+    /// Serializes the next object and says whether it is the last. There is always one, for metadata.
     ///
     /// # Errors
-    /// If it cannot be written, or the disk not be read.
+    /// If serialization or a disk read fails.
     pub fn next_object(&mut self) -> Result<(Bytes, bool)> {
         if let Some((pieces, runs)) = self.raw.take() {
             let mut places: Vec<Box<dyn Sorted>> = vec![Box::new(SortedLog::new(pieces))];
@@ -192,7 +192,7 @@ impl Changes {
     }
 }
 
-/// What joins parts of one step's state.
+/// Compacts the parts of one step's state.
 #[derive(Clone)]
 pub(crate) struct Compactor {
     layout: Arc<Layout>,
@@ -200,8 +200,8 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    /// Joins parts, given from the newest to the oldest, each by its objects in order. `all` says that nothing is older: what was removed
-    /// is forgotten.
+    /// Compacts parts, given newest first, each as its objects in order. `all` means that there are no older
+    /// parts, so tombstones can be dropped.
     pub(crate) fn compact(self, parts: impl IntoIterator<Item = Vec<StateRef>>, all: bool) -> Compaction {
         let inputs = parts.into_iter().map(|objects| Input { objects: objects.into(), part: None }).collect();
         Compaction { compactor: self, all, inputs: Merge::new(inputs), log: Vec::new() }
@@ -231,7 +231,7 @@ impl Sorted for Input {
     }
 }
 
-/// Parts that are being joined, one object of each in memory.
+/// A compaction in progress, with one object of each part in memory.
 pub(crate) struct Compaction {
     compactor: Compactor,
     all: bool,
@@ -239,18 +239,18 @@ pub(crate) struct Compaction {
     log: Vec<u8>,
 }
 
-/// What has to be done next for a [`Join`].
+/// The next I/O that a [`Join`] needs.
 pub(crate) enum Next {
     /// This object is to be read, and handed to [`Join::give`] with the number.
     Read(usize, StateRef),
-    /// This one is to be written.
+    /// Write this object.
     Write(Bytes),
     /// Nothing.
     Done,
 }
 
 impl Compaction {
-    /// Hands over an object that was asked for.
+    /// Supplies a requested object.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -260,10 +260,10 @@ impl Compaction {
         Ok(())
     }
 
-    /// Goes on as far as it can.
+    /// Advances until I/O is needed.
     ///
     /// # Errors
-    /// If an object cannot be written down.
+    /// If an object cannot be serialized.
     pub(crate) fn resume(&mut self) -> Result<Next> {
         let Self { compactor: Compactor { layout, keep }, all, inputs, log } = self;
         let mut stays = |_: &[u8], value: Option<&[u8]>| value.map_or(!*all, |v| keep(v));

@@ -1,7 +1,7 @@
-//! Keys in memory: a log of records, and a table that says where the newest record of each key stands.
+//! In-memory state: an append-only log of records, and a hash table that points to each key's newest record.
 //!
-//! A record costs its bytes, two lengths and up to three bytes of padding; the table has five bytes for each place, more than
-//! half of which are taken. What was added last stands at the end of the log, so that a checkpoint takes it and nothing else.
+//! A record costs its bytes, two lengths and up to three bytes of padding. The table takes five bytes per
+//! slot and is more than half full. Recent changes are at the end of the log, so checkpoints copy only that.
 
 use std::ops::Deref;
 
@@ -13,15 +13,14 @@ use crate::partition::hash_key;
 
 /// Bytes of a full chunk of the log.
 const CHUNK: usize = 256 << 10;
-/// Records begin at multiples of so many bytes.
+/// Record alignment in bytes.
 const UNIT: usize = 4;
-/// Places in a chunk at which a record may begin.
+/// Number of aligned offsets in a chunk.
 const PLACES: u32 = (CHUNK / UNIT) as u32;
 
-/// Where a record stands.
+/// The address of a record.
 type At = u32;
 
-/// A record of the log.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Record<'a> {
     /// Its key.
@@ -51,7 +50,6 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Writes a record to the end of a log.
 pub(super) fn write_record(key: &[u8], value: Option<&[u8]>, log: &mut Vec<u8>) {
     varint::write(key.len(), log);
     varint::write(value.map_or(0, |v| v.len() + 1), log);
@@ -105,9 +103,9 @@ pub(super) struct Table {
     newest: HashTable<At>,
     /// Bytes of the log.
     bytes: usize,
-    /// Those of records that a later one has replaced, or that have expired.
+    /// Bytes of superseded or expired records.
     dead: usize,
-    /// Chunk and byte from which on records are in no checkpoint.
+    /// The chunk and offset at which unsaved records begin.
     saved: (usize, usize),
 }
 
@@ -122,13 +120,13 @@ impl Table {
         Some(self.record(*at))
     }
 
-    /// Brings the place of a key into the processor's cache.
+    /// Prefetches a key's slot into the CPU cache.
     #[inline]
     pub(super) fn warm(&self, hash: u64) {
         std::hint::black_box(self.newest.iter_hash(hash));
     }
 
-    /// Adds a record, which replaces that of before.
+    /// Appends a record, superseding the key's previous one.
     pub(super) fn put(&mut self, hash: u64, key: &[u8], value: Option<&[u8]>) {
         if self.dead == 0 && self.newest.len() == self.newest.capacity() {
             self.grow();
@@ -143,7 +141,7 @@ impl Table {
         }
     }
 
-    /// Doubles the table of a log without dead records. By itself it would read their keys in random order, with a cache miss for each.
+    /// Doubles the table of a log without dead records. A normal rehash would miss the cache on every key.
     fn grow(&mut self) {
         let Self { chunks, newest, .. } = self;
         *newest = HashTable::with_capacity(newest.len() + 1);
@@ -166,7 +164,7 @@ impl Table {
         let number = self.chunks.len() - 1;
         let Chunk::Open(chunk) = &mut self.chunks[number] else { unreachable!("the last chunk is open") };
         let start = chunk.len();
-        // By itself it would double to nearly twice a chunk.
+        // Default growth would allocate nearly twice a chunk.
         chunk.reserve_exact((start + most).next_power_of_two().min(CHUNK).max(most) - start);
         write_record(key, value, chunk);
         self.bytes += chunk.len() - start;
@@ -185,12 +183,12 @@ impl Table {
         self.chunks.get(chunk).is_none_or(|c| c.len() == byte) && chunk + 1 >= self.chunks.len()
     }
 
-    /// Takes all that it holds for saved.
+    /// Marks everything as saved.
     pub(super) fn mark_clean(&mut self) {
         self.saved = self.chunks.last().map_or((0, 0), |last| (self.chunks.len() - 1, last.len()));
     }
 
-    /// What is not saved, in the order in which it came; it is saved from then on.
+    /// Collects the unsaved records in insertion order and marks them as saved.
     pub(super) fn changes(&mut self, out: &mut Vec<Bytes>) {
         let (first, byte) = self.saved;
         for (number, chunk) in self.chunks.iter().enumerate().skip(first) {
@@ -207,12 +205,12 @@ impl Table {
         self.newest.iter().map(|&at| self.record(at))
     }
 
-    /// The whole log, which is empty from then on.
+    /// Takes the whole log, leaving it empty.
     pub(super) fn take(&mut self) -> Vec<Bytes> {
         std::mem::take(self).chunks.iter().map(|chunk| chunk.rest(0)).collect()
     }
 
-    /// Forgets the keys whose value is not to be kept; `removed` says that it has to go on telling which keys were removed.
+    /// Drops the keys whose value `keep` rejects; `removed` says that tombstones must be kept.
     pub(super) fn retain(&mut self, removed: bool, keep: &mut dyn FnMut(&[u8]) -> bool) {
         let Self { chunks, newest, dead, saved, .. } = self;
         newest.retain(|&mut at| {
@@ -227,7 +225,7 @@ impl Table {
         }
     }
 
-    /// Writes the log anew without what is dead. What was removed and is not saved yet stays.
+    /// Rewrites the log without dead records. Unsaved tombstones are kept.
     fn compact(&mut self) {
         let (chunks, places) = (std::mem::take(&mut self.chunks), std::mem::take(&mut self.newest));
         let (saved, mut fresh) = (self.saved, Self::default());

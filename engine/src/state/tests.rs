@@ -1,4 +1,4 @@
-//! Laws of keyed state: nothing is lost, wherever it lies and however its parts were joined.
+//! Properties of keyed state: nothing is lost by spilling, checkpoints or compaction.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Kept {
         written
     }
 
-    /// Joins all runs from this one on.
+    /// Compacts all runs from this one on.
     fn join(&mut self, oldest: usize) {
         let changes =
             KeyedState::new(self.room.clone()).changes(&self.layout, HashMap::new(), Arc::new(|_| true));
@@ -98,7 +98,7 @@ impl Kept {
         self.runs.push(Run { size, objects });
     }
 
-    /// Goes on from the parts alone.
+    /// Restores from the parts alone.
     fn restart(&mut self) {
         self.state = KeyedState::new(self.room.clone());
         for object in self.runs.iter().rev().flat_map(|run| &run.objects) {
@@ -143,7 +143,7 @@ fn deed() -> impl Strategy<Value = Deed> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
-    /// With so little memory most of it lies on disk.
+    /// With so little memory, most of the state spills to disk.
     #[test]
     fn nothing_is_lost_wherever_it_lies(deeds in prop::collection::vec(deed(), 1..200), memory in 1000u64..60_000) {
         let mut kept = Kept::new(memory);
@@ -172,7 +172,7 @@ proptest! {
                     now = saved.clone();
                 }
                 Deed::LetGo(least) => {
-                    // Parts do not hear of it: what was let go of is removed for the sake of the comparison.
+                    // Expiry is not recorded in parts, so remove expired keys explicitly for the comparison.
                     let gone: Vec<_> = now.iter().filter(|(_, v)| v[0] < least).map(|(k, _)| k.clone()).collect();
                     gone.iter().for_each(|key| kept.state.remove(key).unwrap());
                     now.retain(|_, v| v[0] >= least);
@@ -227,7 +227,7 @@ fn a_checkpoint_holds_what_has_changed() {
     assert!(kept.checkpoint() < 2000, "what was restored is saved");
 }
 
-/// Ten thousand epochs beside a large state: how many parts there are, and how much is written anew.
+/// Measures the number of parts and the write amplification over 10,000 epochs with a large state.
 #[test]
 fn parts_are_few_and_a_large_one_is_seldom_written_anew() {
     let (mut sizes, mut written, mut most) = (vec![1_000_000], 0, 0);

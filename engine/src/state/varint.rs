@@ -1,9 +1,8 @@
-//! Lengths in as few bytes as they need.
+//! Variable-length integer encoding.
 
-/// Most bytes of a length.
+/// Maximum encoded length.
 pub(super) const MOST: usize = 10;
 
-/// Writes a number.
 pub(super) fn write(mut number: usize, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);

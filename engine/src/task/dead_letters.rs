@@ -1,4 +1,4 @@
-//! A task's way to the dead letters: counts them, watches their share, or stops the pipeline where none are wanted.
+//! A task's dead letters: counts them, monitors their ratio, and fails the pipeline if they are disabled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,6 @@ pub(crate) struct DeadLetterOutput {
 }
 
 impl DeadLetterOutput {
-    /// Joins a writer with what watches it.
     pub(crate) fn new(writer: Box<dyn DeadLetters>, shared: Arc<Shared>, metrics: Arc<NodeMetrics>) -> Self {
         Self { writer, shared, metrics, codes: BTreeMap::new() }
     }
@@ -91,7 +90,7 @@ impl DeadLetterOutput {
         Ok(n)
     }
 
-    /// Stops the pipeline, after one more epoch that has these rows, if too many fail.
+    /// If too many rows fail, stops the pipeline after one more epoch, which includes these rows.
     fn watch(&self, step: &StepInfo, failed: impl Iterator<Item = Record>, sample: &str) {
         let Some(FailureCount { failed, rows, about }) =
             self.shared.ratio.failed(failed, self.shared.now_us())

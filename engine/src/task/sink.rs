@@ -15,25 +15,24 @@ use super::sink_retry::{Attempts, Failure, with_deadline};
 use crate::edge::fan_out::{FanOut, Sent};
 use crate::operator::{Failed, StepInfo};
 
-/// The end of a task.
+/// A task's output.
 pub(crate) enum Output {
     /// Other tasks.
     Edges(FanOut),
-    /// Outside.
+    /// To a sink.
     Sink(SinkOutput),
 }
 
-/// A sink's subtask.
 pub(crate) struct SinkOutput {
     /// The sink.
     pub(crate) sink: Box<dyn Sink>,
-    /// Its node and its name in the manifest: there dead letters of its own are found.
+    /// Its node and manifest name, under which its dead letters are stored.
     pub(crate) info: StepInfo,
-    /// The control loop's word, which tells how long a call takes.
+    /// Control loop updates, used to detect a hung call.
     pub(crate) progress: watch::Receiver<Progress>,
-    /// Tries of writes.
+    /// Retry policy for writes.
     pub(crate) retry: Retry,
-    /// Where it says why rows are not taken. Between two epochs that fail it still waits.
+    /// Reports why writes are stalled. The wait continues between failed epochs.
     pub(crate) waiting: Waiting,
     /// Bytes that were counted already.
     pub(crate) counted: u64,
@@ -62,7 +61,7 @@ impl Output {
         }
     }
 
-    /// Says whether this task holds back a watermark, as [`FanOut::rest`].
+    /// Marks this task as idle or active; see [`FanOut::rest`].
     ///
     /// # Errors
     /// If a receiver is gone.
@@ -108,7 +107,7 @@ impl Output {
 }
 
 impl SinkOutput {
-    /// Waits before the next try, and says why.
+    /// Backs off before the next attempt and reports the reason.
     async fn pause(&mut self, attempts: &mut Attempts, error: Error) -> Result<(), Failure> {
         let error = error.at(&self.info.name);
         self.waiting.begin(&error);

@@ -1,5 +1,5 @@
-//! How long a sink is waited for that is away, refuses one epoch after the other, or never answers: long enough for an outage, and never
-//! for ever.
+//! Retry limits for a sink that is unavailable, keeps failing epochs or hangs: long enough to ride out an
+//! outage, but bounded.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use conveyor_model::progress::Progress;
 use conveyor_model::{Error, Kind, Result};
 use tokio::sync::watch;
 
-/// Epochs that a task may refuse in a row before its incarnation ends, and time that it has for that at least.
+/// The incarnation ends after a task fails this many epochs in a row, over at least this long.
 const REFUSED: (u32, Duration) = (5, Duration::from_secs(5 * 60));
-/// Epochs that may be given up while a sink does not return from one call, and time that it has for that at least. A large file on a
-/// slow line takes long, too.
+/// A sink call is considered hung after this many aborted epochs, over at least this long. A large file on a
+/// slow link also takes a long time.
 const UNANSWERED: (u32, Duration) = (10, Duration::from_secs(30 * 60));
 
 /// Why a task's part of an epoch is not durable.
 pub(crate) struct Failure {
     pub(crate) error: Error,
-    /// No later epoch mends it: what the task holds is lost.
+    /// Unrecoverable: the task's buffered rows are lost.
     pub(crate) fatal: bool,
 }
 
@@ -28,22 +28,22 @@ impl From<Error> for Failure {
     }
 }
 
-/// Tries of one call to a sink.
+/// Retry state for one call to a sink.
 pub(crate) struct Attempts {
     backoff: Backoff,
     first: Option<Error>,
 }
 
 impl Attempts {
-    /// Before the first one.
     pub(crate) fn new(retry: Retry) -> Self {
         Self { backoff: Backoff::new(retry), first: None }
     }
 
-    /// How long to wait before the next one.
+    /// The delay before the next attempt.
     ///
     /// # Errors
-    /// If there is none. A sink that has lost rows in an outage says so from then on: the outage is what a person has to know.
+    /// If there is no next attempt. If the sink lost rows in an outage, the outage is the error that users
+    /// need to see.
     pub(crate) fn after(&mut self, error: Error) -> Result<Duration, Failure> {
         if error.kind() != Kind::Unavailable {
             return Err(Failure { error: self.first.take().unwrap_or(error), fatal: true });
@@ -76,12 +76,12 @@ fn again(error: &Error) -> Error {
 pub(crate) struct Refusals(Option<(u32, u64)>);
 
 impl Refusals {
-    /// The task has done its part.
+    /// Resets the count after a success.
     pub(crate) fn none(&mut self) {
         self.0 = None;
     }
 
-    /// It has not. Returns whether there were enough.
+    /// Counts a failure and returns whether the limit is reached.
     pub(crate) fn record(&mut self, now_us: u64) -> bool {
         let (count, since_us) = self.0.get_or_insert((0, now_us));
         *count += 1;
@@ -89,10 +89,10 @@ impl Refusals {
     }
 }
 
-/// Waits for a sink's answer, but not for ever.
+/// Awaits a sink call, giving up if it hangs.
 ///
 /// # Errors
-/// `Unavailable` if one epoch after the other is given up meanwhile.
+/// `Unavailable` if epochs keep being aborted meanwhile.
 pub(crate) async fn with_deadline<T>(
     progress: &watch::Receiver<Progress>,
     answer: impl Future<Output = T>,

@@ -16,10 +16,9 @@ use crate::event_time::{EventTimes, times};
 use crate::failpoints::{self, pass};
 use crate::operator::{Failed, StepInfo};
 
-/// Longest time that rows are held back to be joined with later ones.
+/// Maximum time that rows are buffered for coalescing.
 const HOLD: Duration = Duration::from_millis(2);
 
-/// A task with a source.
 pub(crate) struct SourceTask {
     pub(crate) worker: Worker,
     pub(crate) source: Box<dyn Source>,
@@ -29,7 +28,7 @@ pub(crate) struct SourceTask {
     /// Positions of epochs that are not known to be committed.
     pub(crate) positions: VecDeque<(Epoch, Positions)>,
     pub(crate) draining: bool,
-    /// Nothing has come since the source was last found with nothing to read.
+    /// No rows have arrived since the source last reported no data.
     pub(crate) quiet: bool,
     /// How long rows take on their way through this task.
     pub(crate) batch_size: BatchSizer,
@@ -77,7 +76,8 @@ impl SourceTask {
                     let rows = if let Read::Rows(rows) = &read { rows.batch.num_rows() } else { 0 };
                     self.take(read).await?;
                     self.last = (rows, self.worker.shared.now_us().saturating_sub(began_us));
-                    // With more tasks than threads all of them are to move on, or a barrier would wait for a whole file.
+                    // Yield, since there may be more tasks than threads; otherwise a barrier could wait for a
+                    // whole file.
                     tokio::task::yield_now().await;
                 }
                 Err(error) => {
@@ -88,7 +88,7 @@ impl SourceTask {
         }
     }
 
-    /// What the source has next. Rows that are held back do not wait for it.
+    /// Reads from the source. Buffered rows do not wait for the read.
     async fn read(&mut self) -> Result<Result<Read>> {
         let mut read = self.source.read();
         if let Ok(read) = tokio::time::timeout(HOLD, &mut read).await {
@@ -98,7 +98,7 @@ impl SourceTask {
         Ok(read.await)
     }
 
-    /// Does what the control loop has asked for since the last look.
+    /// Handles the control loop's requests since the last call.
     async fn follow(&mut self, progress: &Progress) -> Result<()> {
         self.worker.forget(progress);
         self.acknowledge(progress.published).await;
@@ -125,13 +125,13 @@ impl SourceTask {
         }
     }
 
-    /// Tells upstream what is committed.
+    /// Acknowledges committed positions upstream.
     async fn acknowledge(&mut self, published: Epoch) {
         let mut newest = None;
         while self.positions.front().is_some_and(|(epoch, _)| *epoch <= published) {
             newest = self.positions.pop_front();
         }
-        // An epoch that was given up is not committed, but one after it covers it; only an exact match may be told.
+        // An aborted epoch is only covered by a later commit, so acknowledge only an exact match.
         let Some((epoch, positions)) = newest.filter(|(epoch, _)| *epoch == published) else { return };
         if let Err(error) = self.source.committed(epoch, &positions).await {
             tracing::warn!(source = %self.info.name, %epoch, %error, "upstream did not take the acknowledgement");
@@ -139,7 +139,7 @@ impl SourceTask {
         self.worker.shared.report(Report::Acknowledged { task: self.worker.id, epoch });
     }
 
-    /// Waits, but not longer than until the control loop speaks.
+    /// Sleeps for `delay` or until the next control loop update.
     async fn pause(&mut self, delay: Duration) {
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
@@ -159,7 +159,7 @@ impl SourceTask {
             Read::Rows(rows) => self.rows(rows).await,
             Read::Idle => {
                 if !self.quiet {
-                    // Behind the last rows the source has noted that their splits are read to the end.
+                    // After the last rows, the source has marked their splits as done.
                     self.quiet = true;
                     self.worker.shared.touch();
                 }
@@ -208,7 +208,7 @@ impl SourceTask {
         self.advance().await
     }
 
-    /// Notes event times, and takes out late rows where they are not to be kept.
+    /// Records event times and removes late rows unless they are to be kept.
     async fn drop_late(
         &mut self,
         batch: Batch,

@@ -10,7 +10,7 @@ use crate::edge::inlet_set::{Arrival, InletSet};
 pub(crate) struct StageTask {
     pub(crate) worker: Worker,
     pub(crate) inlets: InletSet,
-    /// The inlets have said that event time is at its very end.
+    /// The inlets have reached the final watermark.
     pub(crate) whole: bool,
     /// Some of its rows come from another process.
     pub(crate) from_afar: bool,
@@ -28,7 +28,7 @@ impl StageTask {
             self.worker.forget(&progress);
             self.inlets.abort(progress.aborted);
             if self.worker.has_ended() {
-                // No barrier comes any more from upstream, so the control loop's word stands for it.
+                // Upstream sends no more barriers, so the control loop's request replaces them.
                 if let Some(epoch) = self.worker.wanted_epoch(&progress) {
                     self.worker.barrier(epoch, SourceProgress::default()).await?;
                 }
@@ -46,7 +46,7 @@ impl StageTask {
         }
     }
 
-    /// The next arrival, or `None` when the control loop spoke first. Held rows go on before a wait.
+    /// The next arrival, or `None` on a control loop update. Flushes buffered rows before waiting.
     async fn next(&mut self) -> Result<Option<Arrival>> {
         if let Some(arrival) = self.inlets.next().now_or_never() {
             return arrival.map(Some);
@@ -57,7 +57,7 @@ impl StageTask {
             return arrival.map(Some);
         }
         self.worker.flush().await?;
-        // Both are cancel-safe: the set keeps what it took, and the newest word is read anew.
+        // Both are cancel-safe: the set keeps what it took, and the newest progress is read again.
         tokio::select! {
             biased;
             arrival = self.inlets.next() => arrival.map(Some),
@@ -84,7 +84,7 @@ impl StageTask {
             }
             Arrival::Barrier(epoch) => self.worker.barrier(epoch, SourceProgress::default()).await,
             Arrival::Watermark(Watermark::MAX) => {
-                // Told to the chain at the end, together with what the steps hold back.
+                // Passed to the chain at the end, when the steps flush their buffers.
                 self.whole = true;
                 Ok(())
             }

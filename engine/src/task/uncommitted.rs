@@ -1,6 +1,6 @@
-//! What a task owes the epochs since the last committed one.
+//! Accumulates a task's output and counters since the last committed epoch.
 //!
-//! An ack is cumulative: an aborted epoch's rows are in the next ack. Only a commit makes the task forget.
+//! Acks are cumulative: an aborted epoch's rows are included in the next ack. Only a commit clears them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,6 @@ pub(crate) struct EpochTotals {
     pub(crate) counters: RowCounters,
     /// Objects staged by the sink.
     pub(crate) staged: Vec<StagedRef>,
-    /// Dead-letter objects.
     pub(crate) dead_letters: Vec<StagedRef>,
     /// Rows sent by edge.
     pub(crate) sent: Vec<(usize, u64)>,
@@ -40,7 +39,6 @@ impl EpochTotals {
     }
 }
 
-/// Adds dead letters by code.
 pub(crate) fn add_codes(sum: &mut BTreeMap<String, u64>, more: &BTreeMap<String, u64>) {
     for (code, n) in more {
         match sum.get_mut(code) {
@@ -69,7 +67,7 @@ impl UncommittedTotals {
         sum
     }
 
-    /// Forgets what is committed; returns the bytes that no longer count against the budget.
+    /// Drops committed shares; returns the bytes released from the uncommitted budget.
     pub(crate) fn forget(&mut self, committed: Epoch) -> u64 {
         let mut freed = 0;
         while self.closed.front().is_some_and(|(epoch, _)| *epoch <= committed) {

@@ -1,7 +1,7 @@
-//! Brings what the steps of a task remember to the store, epoch by epoch, then acknowledges the epoch; and joins old parts beside that.
+//! Uploads a task's state for each epoch and then acknowledges it. Compacts old parts in the background.
 //!
-//! Epochs are served in their order. A state in parts is made of *runs*, each the changes of an epoch or some that were joined, in one object or
-//! several. An epoch that was given up takes nothing back: its run stays, and the next ack names it.
+//! Epochs are handled in order. Incremental state consists of *runs*, each holding the changes of one epoch
+//! or a compaction of several, in one or more objects. An aborted epoch's run is listed in the next ack.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,21 +23,21 @@ use crate::operator::StateCopy;
 use crate::restore::{Run, part_key};
 use crate::state::{Changes, Compaction, Compactor, Next, oldest_to_compact};
 
-/// Runs of one step beside the newest before some are joined.
+/// Number of runs per step, besides the newest, above which some are compacted.
 const RUNS: usize = 8;
 
-/// What a step remembers, as it was at a barrier.
+/// A step's state at a barrier.
 pub(crate) enum State {
     /// All of it.
     Whole(StateCopy),
-    /// What has changed since the barrier before.
+    /// The changes since the previous barrier.
     Changes(Changes),
 }
 
-/// Takes a task's epochs in their order, each with the states of its steps.
+/// The queue of a task's epochs, each with the states of its steps.
 pub(super) type UploadQueue = mpsc::UnboundedSender<(PendingAck, Vec<(String, State)>)>;
 
-/// A task's part of an epoch, as far as it is known before its states are stored.
+/// A task's ack for an epoch, before its state is uploaded.
 pub(crate) struct PendingAck {
     pub(crate) epoch: Epoch,
     pub(crate) ack: TaskAck,
@@ -58,14 +58,14 @@ impl PendingAck {
     }
 }
 
-/// Keeps the states of one task.
+/// Uploads the state of one task.
 pub(crate) struct StateUploader {
     store: Store,
     steps: BTreeMap<String, StepRuns>,
     compactions: JoinSet<Compacted>,
 }
 
-/// The end of a join: its step, how many runs it stands for, from the oldest of them on, and what was made of them.
+/// A finished compaction: the step, the runs that it replaces, and the resulting run.
 struct Compacted {
     step: String,
     first: u64,
@@ -91,17 +91,17 @@ struct NumberedRun {
     run: Run,
 }
 
-/// Changes on their way to the store.
+/// Changes being uploaded.
 struct PendingUpload {
-    /// Gone while an object is made of them.
+    /// `None` while an object is being serialized.
     changes: Option<Changes>,
-    /// An object that the store has not taken yet, and whether it is the last one.
+    /// An object that is not yet uploaded, and whether it is the last one.
     made: Option<(Bytes, bool)>,
     run: Run,
 }
 
 impl StateUploader {
-    /// Keeps the states of `task`; `runs` are those that its steps go on from. Returns the way to it.
+    /// Starts the uploader of `task`, whose steps resume from `runs`, and returns its queue.
     pub(crate) fn start(
         shared: &Arc<Shared>,
         (task, name): (TaskId, Arc<str>),
@@ -118,7 +118,7 @@ impl StateUploader {
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<(PendingAck, Vec<(String, State)>)>) {
         while let Some((mut pending, states)) = queue.recv().await {
             let (mut whole, shared) = (self.enqueue(states), self.store.shared.clone());
-            // The control loop asks for one epoch after the other: those that others wait behind were given up.
+            // Only one epoch is pending at a time, so any with a newer one queued after it was aborted.
             while let Ok((newer, states)) = queue.try_recv() {
                 (pending, whole) = (newer, self.enqueue(states));
             }
@@ -137,7 +137,7 @@ impl StateUploader {
         }
     }
 
-    /// Notes changes behind those of before; returns the states that are written as a whole.
+    /// Queues incremental changes for upload and returns the full snapshots.
     fn enqueue(&mut self, states: Vec<(String, State)>) -> Vec<(String, StateCopy)> {
         let mut whole = Vec::new();
         for (step, state) in states {
@@ -149,7 +149,7 @@ impl StateUploader {
         whole
     }
 
-    /// Stores all that is there, and names it in the ack.
+    /// Uploads all pending state and lists it in the ack.
     async fn upload(&mut self, ack: &mut TaskAck, whole: Vec<(String, StateCopy)>) -> Result<()> {
         pass(failpoints::STATE_BEFORE)?;
         self.apply_compactions()?;
@@ -170,7 +170,7 @@ impl StateUploader {
         pass(failpoints::STATE_AFTER)
     }
 
-    /// Puts what was joined in the place of what it was made of.
+    /// Replaces compacted runs with the result of their compaction.
     fn apply_compactions(&mut self) -> Result<()> {
         while let Some(ended) = self.compactions.try_join_next() {
             let compacted = ended.map_err(stopped)?;
@@ -195,7 +195,7 @@ impl StateUploader {
         Ok(())
     }
 
-    /// Begins to join runs where there are many.
+    /// Starts compactions for steps with many runs.
     fn start_compactions(&mut self) {
         for (step, parts) in self.steps.iter_mut().filter(|(_, parts)| !parts.compacting) {
             let older = parts.runs.len().saturating_sub(1);
@@ -236,7 +236,7 @@ impl StepRuns {
         self.waiting.push_back(PendingUpload { changes: Some(changes), made: None, run });
     }
 
-    /// Stores the changes that wait. What the store does not take waits on.
+    /// Uploads the queued changes. Those that fail stay queued.
     async fn store(&mut self, step: &str, store: &Store) -> Result<()> {
         while let Some(upload) = self.waiting.front_mut() {
             let series = series(step, 'n', upload.run.size);
@@ -274,8 +274,9 @@ impl PendingUpload {
     }
 }
 
-/// Where the objects of runs of about this size lie. Those of one size are joined in the order in which they were made, which is the order in which what
-/// nobody names any more can be told from what is not named yet (`store/src/clean.rs`).
+/// The name series for runs of about this size. Runs of one size are compacted in creation order, which lets
+/// clean-up distinguish objects that are no longer referenced from those not yet referenced
+/// (`store/src/clean.rs`).
 fn series(step: &str, kind: char, size: u64) -> String {
     format!("{step}#{kind}{}", size.max(1).ilog2())
 }
@@ -285,7 +286,7 @@ fn stopped(cause: JoinError) -> Error {
     Error::new(kind, "state-not-written", "writing the state down was stopped").because(cause)
 }
 
-/// The way to the store.
+/// A handle to the state store.
 #[derive(Clone)]
 struct Store {
     shared: Arc<Shared>,
@@ -295,7 +296,7 @@ struct Store {
 }
 
 impl Store {
-    /// Does what takes long where rows are worked on.
+    /// Runs CPU-heavy work on the compute runtime.
     async fn compute<T: Send + 'static>(
         &self,
         what: impl FnOnce() -> Result<T> + Send + 'static,
@@ -324,7 +325,7 @@ impl Store {
         }
     }
 
-    /// Joins parts, an object at a time.
+    /// Runs a compaction, one object at a time.
     async fn compact(&self, mut compaction: Compaction, series: &str) -> Result<Vec<StateRef>> {
         pass(failpoints::COMPACT_BEFORE)?;
         let mut made = Vec::new();

@@ -1,4 +1,4 @@
-//! What every task does with rows, watermarks, barriers and ends, wherever its input comes from.
+//! Handling of rows, watermarks, barriers and end of input that is common to all tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::failpoints::{self, pass};
 use crate::metrics::NodeMetrics;
 use crate::restore::Run;
 
-/// How long rows wait for others before a sink that wants many at once.
+/// How long rows linger to fill a batch for a sink that prefers large ones.
 const LINGER: Duration = Duration::from_millis(25);
 
 /// A task without its input.
@@ -40,30 +40,29 @@ pub(crate) struct Worker {
     pub(crate) dead: DeadLetterOutput,
     chain: Chain,
     coalescer: Coalescer,
-    /// Rows that its sink wants at once, and until when those that are held wait for more.
+    /// The sink's preferred batch size, and the deadline for filling a batch.
     gathers: usize,
     gathers_until: Option<Instant>,
     /// How long the output takes for rows.
     batch_size: BatchSizer,
     output: Output,
     shares: UncommittedTotals,
-    /// The last one before the end of event time.
+    /// The last watermark before the end of event time.
     watermark: Watermark,
-    /// Its input holds back no watermark.
+    /// Its input is idle.
     idle: bool,
-    /// A watermark that waits behind held rows.
+    /// A watermark queued after buffered rows.
     held_mark: Option<Watermark>,
     ended: bool,
     /// The newest epoch whose barrier this task has passed.
     passed: Epoch,
     refusals: Refusals,
-    /// Parts of states that its steps go on from, until the keeper has them.
+    /// Restored state runs, until the uploader takes them.
     runs: BTreeMap<String, Vec<Run>>,
-    /// Keeps the states of its steps.
+    /// The queue of the state uploader.
     uploader: Option<UploadQueue>,
 }
 
-/// The parts of a worker.
 pub(crate) struct Parts {
     pub(crate) id: TaskId,
     pub(crate) name: Arc<str>,
@@ -71,15 +70,14 @@ pub(crate) struct Parts {
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) dead: DeadLetterOutput,
     pub(crate) chain: Chain,
-    /// Parts of states that its steps go on from.
+    /// The state runs that its steps resume from.
     pub(crate) runs: BTreeMap<String, Vec<Run>>,
     pub(crate) output: Output,
-    /// Below this the task's watermark must not fall.
+    /// Lower bound for the task's watermark.
     pub(crate) floor: Watermark,
 }
 
 impl Worker {
-    /// Puts a worker together.
     pub(crate) fn new(parts: Parts) -> Self {
         let Parts { id, name, shared, metrics, dead, chain, runs, output, floor } = parts;
         // Rows that pass no step have the size that their source or the task before gave them.
@@ -112,12 +110,12 @@ impl Worker {
         }
     }
 
-    /// The newest word of the control loop.
+    /// The newest control loop update.
     pub(crate) fn progress(&mut self) -> Progress {
         self.progress.borrow_and_update().clone()
     }
 
-    /// Waits until the control loop says something new. Cancel-safe.
+    /// Waits for the next control loop update. Cancel-safe.
     pub(crate) async fn progress_changed(&mut self) {
         // An error means that the control loop is gone: this task is about to be cancelled.
         if self.progress.changed().await.is_err() {
@@ -125,7 +123,6 @@ impl Worker {
         }
     }
 
-    /// Forgets what is committed.
     pub(crate) fn forget(&mut self, progress: &Progress) {
         let known = if planted("abort-forgets") {
             progress.committed.max(progress.aborted)
@@ -138,23 +135,23 @@ impl Worker {
         }
     }
 
-    /// The epoch whose barrier is asked for and not passed yet.
+    /// The epoch whose barrier is requested but not yet passed.
     pub(crate) fn wanted_epoch(&self, progress: &Progress) -> Option<Epoch> {
         let wanted = progress.inject;
         (wanted > self.passed && wanted > progress.aborted && wanted > progress.committed).then_some(wanted)
     }
 
-    /// Whether nothing follows from this task.
+    /// Whether this task's output has ended.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended
     }
 
-    /// How long the chain wants to rest before the next batch.
+    /// How long the chain wants to wait before the next batch.
     pub(crate) fn delay(&self) -> Option<Duration> {
         self.chain.delay()
     }
 
-    /// Until when held rows wait for more; `None` if they go on as soon as nothing else is there.
+    /// The deadline for coalescing buffered rows; `None` if they are flushed as soon as the input is empty.
     pub(crate) fn linger(&mut self) -> Option<Instant> {
         let waits = self.gathers > 0 && !self.coalescer.is_empty();
         waits.then(|| *self.gathers_until.get_or_insert_with(|| Instant::now() + LINGER))
@@ -172,8 +169,8 @@ impl Worker {
         self.shared.uncommitted.fetch_add(bytes, Relaxed);
     }
 
-    /// Repeats the watermark that this task had come to when its state was saved, before anything else: the next tasks know of none
-    /// yet, and a quiet input would hold back all others.
+    /// Resends the restored watermark before anything else: downstream tasks have none yet, so a quiet input
+    /// would hold back all others.
     ///
     /// # Errors
     /// As for `rows`.
@@ -197,7 +194,7 @@ impl Worker {
         let mut flow = Flow::default();
         self.chain.on_batch(batch, &mut flow).await?;
         self.carry(flow).await?;
-        // What was too much at once comes in parts, each gone before the next is made.
+        // Oversized output comes in parts, each sent before the next is computed.
         let mut flow = Flow::default();
         while self.chain.resume(&mut flow).await? {
             self.carry(std::mem::take(&mut flow)).await?;
@@ -205,7 +202,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Tells the chain and the next tasks that event time has advanced.
+    /// Passes a watermark to the chain and to downstream tasks.
     ///
     /// # Errors
     /// As for `rows`.
@@ -223,7 +220,7 @@ impl Worker {
         if self.coalescer.is_empty() { self.send_watermark().await } else { Ok(()) }
     }
 
-    /// Says whether the input holds back a watermark; it does not while it is idle.
+    /// Marks the input as idle or active. An idle input does not hold back the watermark.
     ///
     /// # Errors
     /// As for `rows`.
@@ -238,7 +235,7 @@ impl Worker {
         self.output.set_idle(idle).await
     }
 
-    /// Sends on what is held back.
+    /// Flushes buffered rows.
     ///
     /// # Errors
     /// As for `rows`.
@@ -249,13 +246,14 @@ impl Worker {
         self.send_watermark().await
     }
 
-    /// Ends the task's output: steps give out the rows that they hold back, after a drain too, since nobody may start the pipeline again.
-    /// `whole` says that the input was read to its very end, and event time with it; otherwise the next run goes on from the last watermark.
+    /// Ends the task's output. Steps flush their buffers, even after a drain, since the pipeline may never
+    /// restart. `whole` means that the input, and so event time, has ended; otherwise the next run resumes
+    /// from the last watermark.
     ///
     /// # Errors
     /// As for `rows`.
     pub(crate) async fn end(&mut self, whole: bool) -> Result<()> {
-        // The last watermark before the end goes on by itself: it counts once all others rest.
+        // Send the last watermark before the end separately: it applies once all other inputs are idle.
         self.flush().await?;
         if whole {
             self.shared.touch();
@@ -328,10 +326,11 @@ impl Worker {
         }
     }
 
-    /// Passes a barrier: flushes, takes snapshots, sends it on, makes this task's share durable and acknowledges it.
+    /// Handles a barrier: flushes, snapshots, forwards it, makes its share durable and acknowledges it.
     ///
     /// # Errors
-    /// What stops the pipeline. What a later epoch can mend is told to the control loop as refused instead, a few times.
+    /// Fatal errors. Those that a later epoch can recover from are reported as a refusal instead, up to a
+    /// limit.
     pub(crate) async fn barrier(&mut self, epoch: Epoch, read: SourceProgress) -> Result<()> {
         self.passed = epoch;
         pass(failpoints::BARRIER)?;
@@ -350,7 +349,7 @@ impl Worker {
             return Ok(());
         }
         self.refusals.none();
-        // Only now: a step gives its changes once, and a refused epoch would take them along.
+        // Snapshot only now: a step returns its changes once, and a refused epoch would lose them.
         let states = self.chain.snapshot(self.shared.level >= level::NEWEST);
         let share = self.shares.close(epoch);
         let ack = TaskAck {
@@ -369,7 +368,7 @@ impl Worker {
         if states.is_empty() || planted("ack-before-state") {
             return share.acknowledge(&self.shared);
         }
-        // Rows go on while the state is written down and travels; the ack follows when it has arrived.
+        // Processing continues while the state is serialized and uploaded; the ack follows the upload.
         let uploader = self.uploader.get_or_insert_with(|| {
             StateUploader::start(&self.shared, (self.id, self.name.clone()), std::mem::take(&mut self.runs))
         });
@@ -399,19 +398,18 @@ impl Worker {
     }
 }
 
-/// How far a source task had come at a barrier; nothing of others.
+/// A source task's progress at a barrier; empty for other tasks.
 #[derive(Debug, Default)]
 pub(crate) struct SourceProgress {
-    /// Positions of its splits.
     pub(crate) positions: Positions,
-    /// Nothing is missing in them.
+    /// The positions are complete.
     pub(crate) whole: bool,
     /// Open splits that were idle.
     pub(crate) idle: BTreeSet<String>,
 }
 
-/// The control loop's word of an epoch. From another process a barrier may come before it, and what became of the epoch
-/// before stands in it: without it a task would acknowledge once more what is committed.
+/// Waits for the control loop's update for an epoch. A barrier from another process may overtake it, and it
+/// carries the previous epoch's outcome, without which a task would acknowledge committed rows again.
 async fn progress_for(mut progress: watch::Receiver<Progress>, epoch: Epoch) -> Progress {
     let known = |p: &Progress| p.inject.max(p.aborted).max(p.committed) >= epoch;
     let found = progress.wait_for(known).await.map(|p| p.clone());

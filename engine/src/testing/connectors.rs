@@ -1,4 +1,4 @@
-//! A source of numbers in splits, and a target that remembers what was published, with faults on demand.
+//! A source of numbers in splits and a target that records published rows, both with fault injection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -161,7 +161,7 @@ pub(crate) struct Target {
     /// Rows that are taken before they are written, all at once.
     pub(crate) takes_at_once: usize,
     taken: usize,
-    /// Hears how many rows each write has.
+    /// Called with the row count of each write.
     pub(crate) on_write: Option<Box<dyn FnMut(usize) + Send>>,
     /// Calls of `prepare` that are still to fail as if the target were down.
     pub(crate) prepare_down: u32,

@@ -60,7 +60,6 @@ impl Feeds {
     }
 }
 
-/// Opens feeds.
 pub(crate) struct FeedConnector(pub(crate) Feeds);
 
 #[async_trait]

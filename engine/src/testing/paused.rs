@@ -1,5 +1,5 @@
-//! Pipelines in paused time: a moment passes only when no task has anything left to do, so that a test can wait until all is quiet,
-//! and what depends on a timeout repeats.
+//! Runs pipelines with paused time, which advances only when all tasks are idle. Tests can thus wait for
+//! quiescence, and timeouts are deterministic.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl Clock for RuntimeClock {
     }
 }
 
-/// A pipeline at work: its tasks, and the control loop that leads them.
+/// A running pipeline: its tasks and their control loop.
 pub(crate) struct TestRun {
     pub(crate) metrics: Arc<Metrics>,
     plan: Arc<Plan>,
@@ -51,13 +51,13 @@ pub(crate) struct TestRun {
     drain: CancellationToken,
     member: JoinHandle<()>,
     leader: JoinHandle<Result<End>>,
-    /// The tasks' word goes to whoever leads.
+    /// Task reports go to the current control loop.
     ear: Arc<Mutex<mpsc::UnboundedSender<Report>>>,
     told: Arc<Mutex<Told>>,
     mouth: Arc<watch::Sender<Progress>>,
 }
 
-/// What holds still when another control loop takes over, and is said again.
+/// Reports that are still valid after a takeover and are resent.
 #[derive(Default)]
 struct Told {
     published: Option<Epoch>,
@@ -88,14 +88,14 @@ impl World {
                     Report::SourceEnded { task, whole } => noted.lock().ended.push((*task, *whole)),
                     _ => {}
                 }
-                // A control loop that has ended hears nothing more.
+                // The control loop may have ended.
                 _ = to.lock().send(report);
             }
         });
         TestRun { metrics, plan, stop, drain, member, leader, ear, told, mouth }
     }
 
-    /// Another control loop takes over from the one that leads, which is gone without a word. The tasks go on.
+    /// Replaces the control loop as if it had crashed. The tasks keep running.
     pub(crate) async fn take_over(&self, running: &mut TestRun) {
         running.leader.abort();
         let start = Start::adopt(&running.plan, 1, &self.control()).await.expect("the log knows the plan");
@@ -149,7 +149,6 @@ impl TestRun {
         tokio::time::sleep(Duration::from_millis(ms)).await;
     }
 
-    /// The watermark of a node.
     pub(crate) fn watermark(&self, node: &str) -> Option<Watermark> {
         let snapshot = self.metrics.snapshot();
         snapshot.nodes.iter().find(|n| n.name == node).expect("the plan has the node").watermark

@@ -1,4 +1,4 @@
-//! A world to run plans in.
+//! A test environment for running plans.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,12 +82,11 @@ impl World {
         }
     }
 
-    /// Runs a plan to its end.
     pub(crate) async fn run(&self, plan: &Plan) -> Result<Summary> {
         self.run_until(plan, Shutdown::default()).await
     }
 
-    /// Runs a plan until it ends or is told to stop.
+    /// Runs a plan until it ends or is shut down.
     pub(crate) async fn run_until(&self, plan: &Plan, shutdown: Shutdown) -> Result<Summary> {
         let metrics = Arc::new(Metrics::new(plan));
         self.run_watched(plan, shutdown, metrics).await

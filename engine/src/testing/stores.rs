@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// A dead letter as tests look at it: split, position, code.
 pub(crate) type Letter = (String, u64, String);
 
-/// Letters of a file, each with the operator that failed.
+/// The dead letters of a file, each with the operator that failed.
 type File = Vec<(String, Letter)>;
 
 /// Dead letters: staged by name, then published.
@@ -24,14 +24,14 @@ pub(crate) struct MemoryDlq {
 }
 
 impl MemoryDlq {
-    /// All published letters, sorted.
+    /// All published dead letters, sorted.
     pub(crate) fn letters(&self) -> Vec<Letter> {
         let mut all: Vec<_> = self.published.lock().values().flatten().map(|(_, l)| l.clone()).collect();
         all.sort();
         all
     }
 
-    /// Operators and positions of all published letters, sorted.
+    /// Operators and positions of all published dead letters, sorted.
     pub(crate) fn places(&self) -> Vec<(String, u64)> {
         let published = self.published.lock();
         let mut all: Vec<_> = published.values().flatten().map(|(at, l)| (at.clone(), l.1)).collect();
@@ -114,7 +114,6 @@ impl DeadLetterQueue for MemoryDlq {
     }
 }
 
-/// Knows no secret.
 pub(crate) struct NoSecrets;
 
 impl Secrets for NoSecrets {

@@ -1,4 +1,4 @@
-//! What fails, and what must hold then.
+//! Injected faults, and the guarantees that must survive them.
 
 use std::sync::Arc;
 use std::time::Duration;

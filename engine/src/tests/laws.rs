@@ -1,4 +1,5 @@
-//! Laws: the committed output does not depend on batches, parallelism, windows or on where runs were cut.
+//! Properties: committed output does not depend on batches, parallelism, windows or where runs were
+//! interrupted.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Sinks that fail for longer than a moment: nothing waits for them for ever.
+//! Sinks with prolonged failures: the pipeline never waits for them forever.
 
 use std::sync::Arc;
 use std::time::Duration;

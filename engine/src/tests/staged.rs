@@ -1,4 +1,5 @@
-//! A target that shows at once what it is given gets the rows of an epoch when that is committed, in one go with its ledger.
+//! A target with immediately visible writes gets an epoch's rows after the commit, atomically with its
+//! ledger.
 
 use std::sync::Arc;
 

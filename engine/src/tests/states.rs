@@ -1,4 +1,5 @@
-//! States in parts: what is committed is enough to go on from, whatever becomes of the process and of all that is not named.
+//! Incremental state: committed parts suffice to resume after a crash, even if all unreferenced objects are
+//! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,7 +41,7 @@ fn named(world: &World) -> BTreeMap<(u32, String), String> {
     states.collect()
 }
 
-/// Whether the committed epoch rests on parts that were joined.
+/// Whether the committed epoch refers to compacted parts.
 fn has_compacted(world: &World) -> bool {
     world.log.0.lock().committed.is_some() && named(world).values().any(|key| key.contains("#j"))
 }

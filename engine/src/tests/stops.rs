@@ -1,4 +1,4 @@
-//! Ends of all kinds: finished, drained, stopped, paused.
+//! The ways a run ends: finished, drained, stopped, paused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

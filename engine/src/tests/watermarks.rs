@@ -1,5 +1,5 @@
-//! The law of watermarks: wherever checkpoints, restarts, idle inputs and subtasks without splits fall, the watermark at a sink is that of a
-//! run without them.
+//! Property: the watermark at a sink does not depend on checkpoints, restarts, idle inputs or subtasks
+//! without splits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ struct Settings {
 #[derive(Debug, Clone)]
 struct Phase {
     acts: Vec<(usize, Act)>,
-    /// The rest is long, and these splits go on meanwhile.
+    /// The pause is long, and these splits stay active during it.
     long: Option<Vec<(usize, u64)>>,
 }
 
@@ -67,7 +67,7 @@ enum What {
     Nothing,
     /// Another control loop takes over.
     TakeOver,
-    /// It is killed, or drained, and goes on with so many subtasks.
+    /// It is killed or drained, and resumes with this many subtasks.
     Kill(u32),
     Drain(u32),
 }
@@ -122,7 +122,7 @@ fn pipeline(settings: &Settings, parallelism: u32, interval_ms: u64) -> Plan {
     plan.0
 }
 
-/// Lets happen what a phase says. Event time goes on from phase to phase, and all splits that have rows come to the same.
+/// Executes a phase. Event time advances with each phase, to the same value in all splits that have rows.
 fn act(world: &World, phase: &Phase, base: i64, shut: &mut BTreeSet<(usize, u64)>) {
     for (source, act) in &phase.acts {
         let name = SOURCES[*source];
@@ -137,7 +137,7 @@ fn act(world: &World, phase: &Phase, base: i64, shut: &mut BTreeSet<(usize, u64)
                 world.feeds.close(name, *split);
                 shut.insert((*source, *split));
             }
-            // One goes on, so that the pipeline does.
+            // One source keeps running, so that the pipeline does.
             Act::End if *source == 0 => {}
             Act::End => {
                 world.feeds.end(name);
@@ -173,7 +173,7 @@ async fn disturb(
     world.start(&pipeline(settings, parallelism, interval_ms)).await
 }
 
-/// The watermark at the sink behind each phase, and the one that the log has in the end.
+/// The watermark at the sink after each phase, and the log's final one.
 async fn course(
     settings: &Settings,
     script: &[Phase],

@@ -1,4 +1,4 @@
-//! The commit of an epoch: conservation, manifest, log entry; and what follows it.
+//! Commits an epoch (conservation check, manifest, log entry) and handles the steps after the commit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -128,7 +128,7 @@ impl Driver {
         all
     }
 
-    /// Writes a manifest, as long as it takes: while the store is down nothing commits, and nothing is lost either.
+    /// Writes a manifest, retrying forever: while the store is down nothing commits and nothing is lost.
     async fn write(&mut self, manifest: &Manifest) -> Result<ManifestRef> {
         pass(failpoints::MANIFEST_BEFORE)?;
         let mut backoff = Backoff::patient();
@@ -155,7 +155,7 @@ impl Driver {
         }
     }
 
-    /// Waits until every source task has told upstream of the last epoch, within a time.
+    /// Waits, with a timeout, until every source task has acknowledged the last epoch upstream.
     pub(super) async fn await_sources(&mut self) -> Result<()> {
         let last = self.newest();
         let deadline = Instant::now() + ACKNOWLEDGE_WITHIN;
@@ -176,7 +176,7 @@ impl Driver {
         }
     }
 
-    /// Takes note that a publisher is further, and cleans up behind it now and then.
+    /// Records a publisher's progress and periodically cleans up old epochs.
     pub(super) async fn published(&mut self, member: Member, epoch: Epoch) {
         if !self.roll.publish(member, epoch) {
             return;

@@ -1,4 +1,4 @@
-//! What the control loop says of its pipeline in the log.
+//! Records the pipeline's phase in the log.
 
 use conveyor_model::log::{Command, Expected, Outcome, Phase, Refusal};
 use conveyor_model::{Error, Result};
@@ -6,21 +6,21 @@ use conveyor_model::{Error, Result};
 use super::Driver;
 use crate::start;
 
-/// Tries while somebody else changes the phase.
+/// Attempts when the phase is changed concurrently.
 const TRIES: usize = 8;
 
 impl Driver {
-    /// Notes the phase; a log that does not answer is no reason to stop here.
+    /// Records the phase. Best effort: an unavailable log does not stop the pipeline.
     pub async fn set_phase(&self, phase: Phase, reason: &str) {
         self.note_phase(phase, reason, false).await;
     }
 
-    /// Notes that the pipeline is paused for what went wrong, not because a person asked.
+    /// Records that the pipeline is paused because of an error, rather than by a user.
     pub async fn set_paused(&self, error: &Error) {
         self.note_phase(Phase::Paused, &error.to_string(), true).await;
     }
 
-    /// Notes that a job has failed although all its rows are committed and published.
+    /// Records that a job failed although all its rows are committed and published.
     pub async fn set_failed_at_end(&self, error: &Error) {
         self.note_phase(Phase::Failed, &error.to_string(), true).await;
     }
@@ -29,7 +29,7 @@ impl Driver {
         for _ in 0..TRIES {
             match self.try_note(phase, reason, by_engine).await {
                 Ok(Outcome::Done) => return,
-                // Somebody has asked for something in between: how it stands is looked at again.
+                // The phase changed concurrently; read it again.
                 Ok(Outcome::Refused(Refusal::OtherPhase { .. })) => {}
                 Ok(other) => return tracing::debug!(?phase, ?other, "the phase was not taken"),
                 Err(error) => return tracing::warn!(?phase, %error, "the phase could not be noted"),
@@ -38,8 +38,8 @@ impl Driver {
         tracing::warn!(?phase, "the phase could not be noted: it changes again and again");
     }
 
-    /// Proposes the phase for what has run here, and for nothing else: a newer version of the plan may be current by now, which has not run, or
-    /// the progress may be forgotten, so that it is to begin anew.
+    /// Proposes the phase only for the run that happened here. By now a newer plan version that has not run
+    /// may be current, or the pipeline may have been reset.
     async fn try_note(&self, phase: Phase, reason: &str, by_engine: bool) -> Result<Outcome> {
         let state = start::read(self.components.log.as_ref(), &self.plan.pipeline).await?;
         if state.incarnation == self.incarnation && state.phase == Phase::Pending {
@@ -51,7 +51,7 @@ impl Driver {
             incarnation: self.incarnation,
             phase,
             reason: reason.to_owned(),
-            // It ends so only once all is published.
+            // These endings happen only after everything is published.
             published: phase == Phase::Paused || by_engine,
             by_engine,
             expect: Expected { version: Some(self.plan_version), phase: Some(state.phase) },

@@ -1,4 +1,4 @@
-//! Plans made by hand.
+//! A builder for test plans.
 
 use std::collections::BTreeMap;
 

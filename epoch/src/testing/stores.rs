@@ -11,7 +11,7 @@ use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId, Result, TaskId};
 use parking_lot::Mutex;
 
-/// One pipeline's log, as strict as the real one where its users can tell.
+/// One pipeline's log, observably as strict as the real one.
 #[derive(Debug, Default)]
 pub struct MemoryLog(pub Mutex<PipelineState>);
 
@@ -121,7 +121,7 @@ pub struct MemoryStore {
     pub manifests: Mutex<BTreeMap<String, Manifest>>,
     /// State objects by key.
     pub state: Mutex<BTreeMap<String, Bytes>>,
-    /// Writes that are still to fail as if the store were down.
+    /// Number of writes that will still fail as if the store were down.
     pub down: Mutex<u32>,
     /// The start that holds the pipeline's objects.
     pub holder: Mutex<Option<Holder>>,

@@ -1,4 +1,4 @@
-//! Starts, commits, take-overs and ends, with members that say what the test wants.
+//! Starts, commits, takeovers and endings, with scripted members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl World {
         Start::fence(&chain(), 1, &self.components, "somewhere").await.unwrap()
     }
 
-    /// Another log on the same store, which knows what `state` says.
+    /// Another log with this state, on the same store.
     fn beside(&self, state: PipelineState) -> Self {
         let log = Arc::new(MemoryLog(Mutex::new(state)));
         Self { components: EpochComponents { log: log.clone(), ..self.components.clone() }, log }
@@ -194,7 +194,7 @@ async fn another_control_loop_takes_over_in_the_middle_of_an_epoch() {
     let (mut driver, handle) = world.driver(adopted, true);
     let mut members = Members(handle);
     let script = async {
-        // What still holds is said again, among it the ack of an epoch that nobody waits for any more.
+        // Reports that are still valid are resent, including the ack of an epoch that is no longer awaited.
         members.say(Report::Published { member: 1, epoch: Epoch(1) });
         members.acknowledge(pending, 3, false);
         members.say(Report::SourceEnded { task: task(0), whole: true });
@@ -257,7 +257,7 @@ async fn the_end_of_one_version_says_nothing_of_the_next_one_or_of_what_begins_a
     for (version, phase) in [(2, Phase::Running), (1, Phase::Pending)] {
         let world = World::new();
         let (driver, _members) = world.driver(world.start().await, false);
-        // Somebody applies another version, or resets the pipeline, while it ends.
+        // A client applies another version, or resets the pipeline, while it is ending.
         {
             let mut state = world.log.0.lock();
             (state.version, state.phase) = (version, phase);
@@ -293,7 +293,7 @@ async fn another_log_is_refused_before_it_changes_anything() {
     world.start().await;
 }
 
-/// The sources of before have given their splits other names since: nothing of the old ones comes back.
+/// The source has renamed its splits, so none of the old names may reappear.
 #[tokio::test(start_paused = true)]
 async fn a_manifest_has_the_positions_that_the_source_says_and_no_others_if_they_are_whole() {
     let world = World::new();

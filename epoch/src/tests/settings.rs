@@ -1,4 +1,4 @@
-//! What follows from settings.
+//! Values derived from settings.
 
 use std::time::Duration;
 

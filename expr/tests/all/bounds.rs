@@ -1,4 +1,4 @@
-//! Values that are too large fail their rows; what is too much at once is made in parts.
+//! Oversized values fail their rows, and oversized batches are evaluated in parts.
 
 use std::sync::Arc;
 

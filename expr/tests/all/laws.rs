@@ -1,4 +1,4 @@
-//! Laws of evaluation: what a row gives depends on that row alone, and only what is evaluated can fail.
+//! Properties of evaluation: a row's result depends only on that row, and only evaluated branches can fail.
 
 use crate::common::{any_int, any_rows, batch, condition_over, outcomes};
 use conveyor_expr::Expr;
@@ -53,7 +53,7 @@ proptest! {
     #[test]
     fn and_or_and_coalesce_stop_early(
         left in condition_over(any_int().boxed()),
-        // Nothing that stands in `left` too: the simplifier may say `(x AND y) OR x` as `x`.
+        // Nothing that also occurs in `left`: the simplifier may reduce `(x AND y) OR x` to `x`.
         right in prop::sample::select(vec!["f <= 2.5", "b / a >= 7", "CAST(t AS TINYINT) < 19", "t = 'q'"]),
         first in any_int(), second in any_int(), rows in any_rows(),
     ) {

@@ -273,7 +273,7 @@ fn a_local_time_that_clocks_show_twice_or_never_is_a_time() {
             "local AT TIME ZONE 'Europe/Berlin'",
             "9999-12-30T23:00:00Z 1500-06-14T23:06:32Z 2024-10-26T22:00:00Z null",
         ),
-        // Twice: the later one. Never: as far behind the change.
+        // Ambiguous: the later instant. Skipped: the same distance after the transition.
         (
             "(local + INTERVAL '150 minutes') AT TIME ZONE 'Europe/Berlin' = '2024-10-27T01:30:00Z'",
             "false false true null",

@@ -1,4 +1,4 @@
-//! What an IPC message declares is checked before anything is allocated or read by it.
+//! Validates the sizes that an IPC message declares before they are used to allocate or read.
 
 use std::io::{Read, copy, sink};
 
@@ -15,16 +15,16 @@ pub(crate) struct Limits {
     pub(crate) rows: u64,
     /// Bytes of all buffers of a frame after decompression.
     pub(crate) decoded: u64,
-    /// The sender is a process of the cluster. What others have compressed is decompressed once only to see how large it is: the
-    /// reader of LZ4 does not stop at the size that was declared.
+    /// The sender is a cluster process. Untrusted data is first decompressed only to measure it, because the
+    /// LZ4 reader does not stop at the declared size.
     pub(crate) trusted: bool,
 }
 
-/// Most rows of one batch.
+/// Maximum rows per batch.
 pub(crate) const MOST_ROWS: u64 = 1 << 24;
 
 impl Limits {
-    /// What a frame of `cost` may take: sizes differ across the wire, by padding and by parts of buffers that no row uses.
+    /// The limits for a frame of `cost`, allowing for padding and unused parts of buffers on the wire.
     pub(crate) fn of_cost(cost: u64, schema: &Schema) -> Self {
         let buffers: u64 = schema.fields().iter().map(|f| buffers_of(f.data_type())).sum();
         Self {

@@ -1,5 +1,5 @@
-//! Views travel with every buffer that they point into, and some nested columns with whole children: what rows do not need is left behind
-//! before, so that no more is sent than they cost.
+//! Compacts batches before sending, so that no more is sent than they cost. Otherwise views would carry every
+//! buffer they point into, and some nested columns their whole children.
 
 use arrow_array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow_schema::ArrowError;
@@ -20,7 +20,7 @@ pub(super) fn compact(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     RecordBatch::try_new_with_options(rows.schema(), columns, &options)
 }
 
-/// Whether buffers are half as large again as what is used of them.
+/// Whether buffers are 50% larger than their used part.
 fn too_much(kept: usize, used: usize) -> bool {
     kept > SLACK_BYTES && kept > used + used / 2 + SLACK_BYTES
 }

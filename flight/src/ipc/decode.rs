@@ -1,4 +1,4 @@
-//! From IPC messages of another process to rows.
+//! Decodes IPC messages from another process into rows.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +17,7 @@ use super::deep::root_as_message;
 /// The schema in the flatbuffer of an IPC message.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A description of the problem.
 pub(crate) fn schema_of(header: &[u8]) -> Result<Schema, String> {
     guarded(|| {
         let message = root_as_message(header).map_err(|e| format!("no IPC message: {e}"))?;
@@ -26,7 +26,7 @@ pub(crate) fn schema_of(header: &[u8]) -> Result<Schema, String> {
     })
 }
 
-/// Decodes the batches of one stream; dictionaries that came are kept.
+/// Decodes the batches of one stream, retaining the dictionaries received.
 pub(crate) struct Decoder {
     /// As the sender wrote it: dictionaries are numbered.
     wire: SchemaRef,
@@ -43,11 +43,11 @@ impl Decoder {
         Self { wire: Arc::new(wire), schema, dictionaries: HashMap::new(), kept: HashMap::new() }
     }
 
-    /// The rows of a frame, and how many bytes of `body` were theirs. `body` holds the bodies of `dictionaries` and then that of
-    /// `rows`.
+    /// Decodes a frame's rows and returns how many bytes of `body` they used. `body` holds the bodies of
+    /// `dictionaries`, followed by that of `rows`.
     ///
     /// # Errors
-    /// What is wrong with the frame, in words.
+    /// A description of the problem.
     pub(crate) fn decode<'a>(
         &mut self,
         dictionaries: impl Iterator<Item = &'a [u8]>,
@@ -69,11 +69,11 @@ impl Decoder {
         Ok((batch, at + checked.body))
     }
 
-    /// Takes a dictionary that comes as a message of its own. All that a stream has at a time share the limit; one that is replaced
-    /// is gone.
+    /// Stores a dictionary sent as a separate message. All current dictionaries of a stream share the limit;
+    /// replaced ones do not count.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// A description of the problem.
     pub(crate) fn keep_dictionary(
         &mut self,
         header: &[u8],
@@ -109,7 +109,8 @@ impl Decoder {
     }
 }
 
-/// The body of one message. One without any bytes may lie anywhere, and the reader of unions wants it aligned all the same.
+/// Slices out one message's body. An empty one may be at any offset, but the union reader still needs it
+/// aligned.
 fn part(body: &Buffer, at: usize, length: usize) -> Buffer {
     if length == 0 { Buffer::default() } else { body.slice_with_length(at, length) }
 }

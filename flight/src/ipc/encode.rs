@@ -1,4 +1,4 @@
-//! From rows to IPC messages whose bodies are the column buffers themselves.
+//! Encodes rows as IPC messages whose bodies are the column buffers themselves, without copying.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,6 @@ use crate::settings::Compression;
 /// Length of the marker and the size before each message of an IPC stream.
 const PREFIX: usize = 8;
 
-/// One IPC message.
 #[derive(Debug)]
 pub(crate) struct Message {
     /// The flatbuffer.
@@ -58,9 +57,9 @@ impl Encoder {
         if rows.schema_ref() != &self.schema && rows.schema_ref().fields() != self.schema.fields() {
             return Err(ArrowError::SchemaError("the rows do not have the schema of their edge".into()));
         }
-        // No rows of a larger array are written as no rows at all: runs of length 0 would be refused.
+        // Replace an empty slice with a fresh empty batch: runs of length 0 would be rejected.
         let rows = if rows.num_rows() == 0 { &RecordBatch::new_empty(self.schema.clone()) } else { rows };
-        // Empty buffers may stand behind the last message.
+        // Empty buffers may follow the last message.
         let pieces = self.stream.encode(&compact(rows)?)?.into_iter().filter(|piece| !piece.is_empty());
         let mut pieces = Pieces(pieces.collect());
         let mut messages = Vec::with_capacity(1);
@@ -95,7 +94,6 @@ pub(crate) fn schema_message(schema: &Schema) -> Vec<u8> {
     generator.schema_to_bytes_with_dictionary_tracker(schema, &mut tracker, &options).ipc_message
 }
 
-/// An IPC stream in pieces.
 struct Pieces(VecDeque<Buffer>);
 
 impl Pieces {

@@ -1,4 +1,4 @@
-//! Rows of any type and any slice arrive as they were, and take no more on the way than their charge allows.
+//! Any type and slice round-trips, and takes no more on the wire than its cost allows.
 
 use std::sync::Arc;
 
@@ -143,7 +143,7 @@ impl Kind {
                     (0..rows).map(|_| rng.random_range(0..kinds.len() as i8)).collect();
                 let mut next = vec![0; kinds.len()];
                 let offsets = ids.iter().map(|id| {
-                    // Some elements are nobody's.
+                    // Some elements belong to no row.
                     next[*id as usize] += rng.random_range(1..4);
                     next[*id as usize]
                 });

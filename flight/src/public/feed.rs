@@ -1,7 +1,8 @@
-//! `DoPut`: rows for a `flight` source, acknowledged once they are committed.
+//! `DoPut`: ingests rows for a `flight` source and acknowledges them once they are committed.
 //!
-//! The descriptor's path is the pipeline and the source. A third part names a producer, who numbers its batches in their
-//! `app_metadata`, `{"sequence":1}`: after an error it puts what was not acknowledged again, and nothing is taken twice.
+//! The descriptor's path is the pipeline and the source. An optional third part names a producer, which
+//! numbers its batches in `app_metadata` (`{"sequence":1}`), so that it can resend unacknowledged ones
+//! without duplicates.
 
 use std::collections::VecDeque;
 
@@ -18,22 +19,23 @@ use super::rows::Rows;
 use super::{Flight, Public, Put, pipeline_of, status};
 use crate::service::PUBLIC_MESSAGE_BYTES;
 
-/// Batches that may wait for their commit before the next is read. Each takes a hundred bytes or so; with small ones this and the
-/// checkpoint interval bound the speed of a stream.
+/// Maximum batches awaiting their commit, at about 100 bytes each. For small batches, this and the checkpoint
+/// interval limit a stream's throughput.
 const MOST_WAITING: usize = 1 << 16;
 
-/// Messages from this size on are decoded where they are in nobody's way, in bytes.
+/// Messages of at least this many bytes are decoded on a blocking thread.
 const LARGE: usize = 256 << 10;
 
-/// What a producer says of a batch.
+/// A producer's metadata for a batch.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Label {
     sequence: u64,
 }
 
-/// Answers a client that feeds a source: one `{"epoch":n}` for each batch, in the order of the batches, with its `sequence` where
-/// it has one; without an epoch where a batch was put again after its commit. A refusal comes behind the answers to all that was taken.
+/// Handles `DoPut`. Responds with one `{"epoch":n}` per batch, in order, with its `sequence` if it has one.
+/// The epoch is omitted for a batch resent after its commit. An error follows the responses to all accepted
+/// batches.
 ///
 /// # Errors
 /// If the first message names no source.
@@ -74,11 +76,11 @@ pub(crate) async fn feed(
 }
 
 struct Feed {
-    /// What is put, batch by batch; absent once nothing more is taken.
+    /// The incoming batches; `None` once no more are accepted.
     puts: Option<Puts>,
     /// In the order in which they were put.
     waiting: VecDeque<Waiting>,
-    /// Why nothing more is taken: said once all that was taken before is answered.
+    /// Why no more are accepted; sent after all accepted batches are acknowledged.
     refusal: Option<Status>,
 }
 
@@ -97,7 +99,8 @@ impl Feed {
         loop {
             let taking = self.waiting.len() < MOST_WAITING;
             let put = tokio::select! {
-                // None has precedence: a commit answers thousands at once, and rows go on coming. Both are cancel-safe: a batch stays in its queue, and what is being put goes on at the next poll.
+                // Unbiased, since a commit acknowledges thousands at once while rows keep arriving. Both are
+                // cancel-safe: a batch stays in its queue, and a pending put resumes at the next poll.
                 Some(answer) = answer(&mut self.waiting) => return Some(answer),
                 Some(put) = next_put(&mut self.puts), if taking => put,
                 else => return self.refusal.take().map(Err),
@@ -170,7 +173,7 @@ impl Intake {
         Ok(Some(Waiting { committed, sequence }))
     }
 
-    /// Decodes and checks a message. Large ones take long, and the threads that serve connections have other things to do.
+    /// Decodes and validates a message, moving large ones off the threads that serve connections.
     async fn read_rows(&mut self, data: FlightData) -> Result<Option<RecordBatch>, String> {
         if data.data_body.len() < LARGE {
             return self.rows.read(data);
@@ -204,7 +207,7 @@ impl Intake {
     }
 }
 
-/// Waits for the commit of the batch that was put first of all that wait; `None` if none does.
+/// Waits for the commit of the oldest pending batch; `None` if there is none.
 async fn answer(waiting: &mut VecDeque<Waiting>) -> Option<Result<PutResult, Status>> {
     let first = waiting.front_mut()?;
     let (committed, sequence) = ((&mut first.committed).await, first.sequence);
@@ -217,7 +220,7 @@ async fn answer(waiting: &mut VecDeque<Waiting>) -> Option<Result<PutResult, Sta
     }))
 }
 
-/// Why a source does not take rows here: it does so elsewhere, or is about to begin, or there is none.
+/// Explains why a source takes no rows here: it runs elsewhere, is starting, or does not exist.
 async fn elsewhere(public: &Public, source: FlightDescriptor) -> Error {
     match super::describe(public, &source).await {
         Ok(flight) if flight.source => {
@@ -231,7 +234,7 @@ async fn elsewhere(public: &Public, source: FlightDescriptor) -> Error {
     }
 }
 
-/// What the transport says of a message that is too long, with a code and a way out.
+/// Adds a code and a suggested fix to the transport's error for an oversized message.
 fn told(broken: Status) -> Status {
     if broken.code() != Code::OutOfRange {
         return broken;

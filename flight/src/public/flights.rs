@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{Public, pipeline_of};
 
-/// An edge or a `flight` source of a pipeline that runs.
+/// An edge or a `flight` source of a running pipeline.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Flight {
     /// The pipeline.
@@ -19,18 +19,18 @@ pub struct Flight {
     pub source: bool,
     /// Schema of the rows.
     pub schema: SchemaRef,
-    /// URIs of the processes where the edge starts, or of each of the source's subtasks in their order: `grpc://host:port`,
-    /// `grpc+tls://host:port`. None while the pipeline is about to begin.
+    /// URIs (`grpc://host:port` or `grpc+tls://host:port`) of the processes where the edge starts, or of the
+    /// source's subtasks in order. Empty while the pipeline is starting.
     pub at: Vec<String>,
 }
 
-/// Knows the flights of all processes.
+/// Lists the flights of all processes.
 #[async_trait]
 pub trait Directory: Send + Sync {
-    /// All of one pipeline, or of all of them, that run or are about to.
+    /// The flights of one or all running or starting pipelines.
     ///
     /// # Errors
-    /// `Unavailable` if nobody who knows can be asked.
+    /// `Unavailable` if the lookup fails.
     async fn flights(&self, pipeline: Option<&PipelineId>) -> Result<Vec<Flight>>;
 }
 
@@ -45,11 +45,11 @@ pub(crate) async fn list(public: &Public) -> Result<Vec<FlightInfo>> {
     flights.iter().map(info_of).collect()
 }
 
-/// The flight that a descriptor names by its path: pipeline, and edge or source; a source only where it takes what the producer
-/// puts, if one is named.
+/// Resolves a descriptor's path: a pipeline, and an edge or source. If it names a producer, only the endpoint
+/// that accepts that producer is returned.
 ///
 /// # Errors
-/// `BadInput` if it names none; `Unavailable` if it is about to begin; those of the directory.
+/// `BadInput` if there is no such flight; `Unavailable` if it is starting; or the directory's error.
 pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> Result<Flight> {
     let (pipeline, name, producer) = match &descriptor.path[..] {
         [pipeline, name] => (pipeline_of(pipeline), name, None),
@@ -89,7 +89,7 @@ pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> 
 }
 
 impl Flight {
-    /// The schema that clients are told.
+    /// The schema shown to clients.
     pub(crate) fn public_schema(&self) -> SchemaRef {
         if self.source { self.schema.clone() } else { super::view::shown(&self.schema) }
     }
@@ -112,7 +112,7 @@ fn info_of(flight: &Flight) -> Result<FlightInfo> {
         .with_app_metadata(json!({"kind": if flight.source { "source" } else { "edge" }}).to_string())
         .with_total_records(-1)
         .with_total_bytes(-1);
-    // The rows of an edge are those of all its endpoints together; nobody can get rows from a source.
+    // An edge's rows are the union of all its endpoints. A source cannot be read from.
     let ticket = json!({"pipeline": pipeline, "edge": flight.name}).to_string();
     for (nth, at) in flight.at.iter().enumerate() {
         if flight.at[..nth].contains(at) {

@@ -1,6 +1,6 @@
-//! What any Arrow Flight client may do: list the edges of running pipelines, watch one, feed a `flight` source.
+//! The public Arrow Flight API: list the edges of running pipelines, watch one, or feed a `flight` source.
 //!
-//! Who may do it is decided before a call gets here.
+//! Calls are authorized before they get here.
 
 mod feed;
 mod flights;
@@ -23,8 +23,8 @@ pub use taps::{EdgeTap, Taps};
 pub(crate) use view::view;
 pub use view::{Filter, Filters};
 
-/// When the rows of a batch are committed: the epoch that they are part of; none for a batch that was put before, and was
-/// committed by then.
+/// Resolves to the epoch in which a batch is committed, or to `None` for a resent batch that was already
+/// committed.
 pub type Committed = BoxFuture<'static, Result<Option<Epoch>>>;
 
 /// A batch for a `flight` source.
@@ -32,9 +32,9 @@ pub type Committed = BoxFuture<'static, Result<Option<Epoch>>>;
 pub struct Put {
     /// Name of the source in the manifest.
     pub source: String,
-    /// Who puts it: a client that numbers its batches, so that one that is put again is not taken twice.
+    /// The producer: a client that numbers its batches, so that resent ones are deduplicated.
     pub producer: Option<String>,
-    /// Its number among the producer's batches, from 1; there where the producer is.
+    /// The batch's number, from 1. Present if and only if there is a producer.
     pub sequence: Option<u64>,
     /// The rows.
     pub rows: RecordBatch,
@@ -43,27 +43,27 @@ pub struct Put {
 /// Takes rows for `flight` sources.
 #[async_trait]
 pub trait Ingest: Send + Sync {
-    /// Takes a batch; none if the subtask that takes it is not in this process. It waits while the source has no room, and
-    /// returns when it has taken the rows; what it returns resolves once they are committed.
+    /// Submits a batch; `None` if the subtask that takes it is not in this process. Waits while the source is
+    /// full. The returned future resolves once the rows are committed.
     ///
     /// # Errors
     /// `BadInput` if the rows do not have the source's columns.
     async fn put(&self, pipeline: &PipelineId, put: Put) -> Result<Option<Committed>>;
 
-    /// Which of a source's subtasks takes what a producer puts.
+    /// The source subtask that is assigned to a producer.
     fn subtask_of(&self, producer: &str, subtasks: u32) -> u32;
 }
 
-/// What the service offers to clients that are no processes of the cluster.
+/// The components behind the public API.
 #[derive(Clone)]
 pub struct Public {
     /// Edges that can be watched.
     pub taps: Arc<Taps>,
     /// Compiles the predicates of viewers.
     pub filters: Arc<dyn Filters>,
-    /// Takes rows.
+    /// Ingests rows.
     pub ingest: Arc<dyn Ingest>,
-    /// Knows what there is elsewhere.
+    /// Lists the flights of other processes.
     pub directory: Arc<dyn Directory>,
 }
 
@@ -80,7 +80,8 @@ pub(crate) fn status(error: &Error) -> Status {
     }
 }
 
-/// A text that fits into the headers which carry it, with its beginning and its end, where code and help are. A byte may take three there.
+/// Shortens a text to fit in headers, keeping its start and its end (code and help). Encoding may triple a
+/// byte.
 fn shortened(text: String) -> String {
     const FIRST: usize = 1500;
     const LAST: usize = 500;

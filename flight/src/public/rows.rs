@@ -1,4 +1,4 @@
-//! Rows of a client that nobody vouches for: everything that they declare is checked before it is believed.
+//! Decodes rows from untrusted clients, validating everything that they declare.
 
 use arrow_array::RecordBatch;
 use arrow_flight::FlightData;
@@ -25,7 +25,7 @@ impl Rows {
     /// The rows in a message; schemas and dictionaries have none.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// A description of the problem.
     pub(super) fn read(&mut self, data: FlightData) -> Result<Option<RecordBatch>, String> {
         let header = &data.data_header;
         if header.is_empty() && data.data_body.is_empty() {

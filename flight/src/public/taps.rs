@@ -1,4 +1,4 @@
-//! Edges that can be watched, and who watches them.
+//! Taps: edges that can be watched, and their viewers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,9 +12,9 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Bytes that wait for one viewer at most.
+/// Maximum bytes queued for one viewer.
 const VIEWER_BYTES: u64 = 4 << 20;
-/// Viewers of one edge at most.
+/// Maximum viewers per edge.
 const MOST_VIEWERS: usize = 16;
 
 type Key = (PipelineId, String);
@@ -63,7 +63,7 @@ impl Taps {
     }
 }
 
-/// An edge, as those who send on it see it.
+/// The senders' handle to a watchable edge.
 pub struct EdgeTap {
     pub(crate) schema: SchemaRef,
     watched: AtomicUsize,
@@ -118,7 +118,7 @@ impl Drop for EdgeTap {
     }
 }
 
-/// What waits for one viewer.
+/// One viewer's queue.
 #[derive(Default)]
 struct Queue {
     inner: Mutex<Waiting>,

@@ -1,4 +1,4 @@
-//! `DoGet`: what passes on an edge, for one viewer.
+//! `DoGet`: streams the rows on an edge to a viewer.
 
 use std::sync::Arc;
 
@@ -44,17 +44,17 @@ struct Ask {
     limit: Option<u64>,
 }
 
-/// The rows of an edge from now on. Each message's `app_metadata` is `{"missed":n}`: how many rows did not fit into the viewer's
-/// queue so far.
+/// Streams an edge's rows from now on. Each message's `app_metadata` is `{"missed":n}`, the number of rows
+/// dropped so far because the viewer's queue was full.
 ///
 /// # Errors
-/// If the ticket asks for what there is not.
+/// If the ticket refers to something that does not exist.
 pub(crate) async fn view(
     public: &Public,
     ticket: Bytes,
 ) -> Result<BoxStream<'static, Result<FlightData, Status>>, Status> {
     let (offered, asked) = (public.clone(), ticket.clone());
-    // A condition may take long to plan; the threads that serve connections have other things to do.
+    // Planning a condition may be slow, so keep it off the threads that serve connections.
     let begun = tokio::task::spawn_blocking(move || Watch::new(&offered, &asked)).await;
     let (watch, schema) = match begun.unwrap_or_else(|e| Err(failed().because(e))) {
         Ok(found) => found,
@@ -73,7 +73,8 @@ pub(crate) async fn view(
     Ok(stream::once(async { Ok(first) }).chain(rows.flat_map(stream::iter)).boxed())
 }
 
-/// Why an edge cannot be watched here: one that starts elsewhere, or is on its way, is there again in a moment.
+/// Explains why an edge cannot be watched here. One that starts elsewhere or is moving will soon be
+/// available.
 async fn elsewhere(public: &Public, ticket: &[u8], error: Error) -> Error {
     let asked = serde_json::from_slice::<Ask>(ticket).ok().filter(|_| error.code() == "edge-unknown");
     let Some(Ask { pipeline, edge, .. }) = asked else { return error };
@@ -95,12 +96,12 @@ pub(super) fn shown(edge: &Schema) -> SchemaRef {
 /// One viewer and what is done with the rows for it.
 struct Watch {
     viewer: Viewer,
-    /// Away while it is at work.
+    /// `None` while in use on another thread.
     sight: Option<Sight>,
     left: u64,
 }
 
-/// What a viewer sees of rows, and how it is sent.
+/// A viewer's filter, projection and encoding.
 struct Sight {
     filter: Option<Filter>,
     columns: Option<Vec<usize>>,
@@ -160,8 +161,8 @@ impl Watch {
         }
     }
 
-    /// How many of the rows the viewer gets, and the messages with them. What a viewer asks for may take long; the threads that serve
-    /// connections have other things to do.
+    /// Returns the viewer's row count and messages for a batch. This may be slow, so it runs off the threads
+    /// that serve connections.
     async fn show(
         &mut self,
         rows: RecordBatch,

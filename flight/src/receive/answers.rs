@@ -1,4 +1,4 @@
-//! What a receiver sends back on a stream, as a response body.
+//! The response body that a receiver sends back on a stream.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,10 +12,10 @@ use tonic::Status;
 
 use crate::message;
 
-/// What is sent back on a stream: each item a message. What is read is read by polling it, so that both end with the connection.
+/// The response messages of a stream. Polling it also reads the request, so both end with the connection.
 pub(crate) type Answers = BoxStream<'static, Result<Bytes, Status>>;
 
-/// The message that tells of credits.
+/// Encodes a credit message.
 pub(super) fn answer(credits: Vec<v1::EdgeCredit>) -> Bytes {
     message::plain(&[], &v1::EdgeCredits { credits })
 }

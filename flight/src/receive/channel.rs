@@ -1,4 +1,4 @@
-//! A channel's receiving side, shared by its inlet, the stream of the moment and the session of its sender.
+//! A channel's receiving side, shared by its inlet, its current stream and its sender's session.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -15,16 +15,15 @@ use super::state::{Admission, News, QueueHead, ReceiveState};
 use crate::error::Failure;
 use crate::frame::Item;
 
-/// Who sends.
+/// The sending process.
 #[derive(Clone)]
 struct Sender {
     session: Arc<Session>,
     key: u64,
-    /// Ends the stream of the moment.
+    /// Ends the current stream.
     stop: CancellationToken,
 }
 
-/// See the module.
 pub(crate) struct Channel {
     pub(crate) spec: ChannelSpec,
     clock: Arc<dyn Clock>,
@@ -48,7 +47,8 @@ impl Channel {
         channel
     }
 
-    /// Changes the state; tells the meter, and the sender where it must hear of it. `wake` says whether it concerns the reader.
+    /// Updates the state and the meter, and notifies the sender if needed. `wake` says whether to wake the
+    /// reader.
     fn update<T>(&self, change: impl FnOnce(&mut ReceiveState) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
@@ -77,10 +77,10 @@ impl Channel {
         }
     }
 
-    /// A sender opens a stream.
+    /// Attaches a sender's stream.
     ///
     /// # Errors
-    /// `Fenced` if another process has the channel: frames that came from it cannot be told from those of the new one.
+    /// `Fenced` if another process has the channel, since their frames could not be distinguished.
     pub(crate) fn link(
         self: &Arc<Self>,
         session: &Arc<Session>,
@@ -107,7 +107,7 @@ impl Channel {
         }
     }
 
-    /// Where the receiver stands, as the sender hears it now.
+    /// The receiver's current credit state, recorded as announced.
     pub(crate) fn announce(&self) -> v1::EdgeCredit {
         let key = self.sender.lock().as_ref().map_or(0, |s| s.key);
         self.state.lock().announce(key)
@@ -117,7 +117,7 @@ impl Channel {
         self.state.lock().failure().cloned()
     }
 
-    /// The channel is over: the reader gets nothing more, the sender hears why.
+    /// Fails the channel: the reader gets nothing more, and the sender is told why.
     pub(crate) fn fail(&self, failure: Failure) {
         if self.update_and_wake(|state| state.fail(failure.clone())) {
             tracing::debug!(channel = %self.spec.id, ?failure, "a channel is over");
@@ -126,7 +126,7 @@ impl Channel {
         stop.into_iter().for_each(|s| s.cancel());
     }
 
-    /// The next item for the reader, who is woken when there is more to say than `known`.
+    /// Polls the next item. The reader is woken when the state differs from `known`.
     pub(crate) fn poll_take(&self, context: &Context<'_>, known: Option<u64>) -> Poll<QueueHead> {
         self.update(|state| match state.take(|| self.clock.monotonic_us()) {
             QueueHead::Wait(lost) if lost == known => {

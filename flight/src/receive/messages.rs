@@ -1,4 +1,5 @@
-//! Messages out of a request body. One that came as a whole HTTP/2 frame is used where it lies; others are put together.
+//! Splits a request body into messages. One that fills an HTTP/2 frame is used in place; others are
+//! reassembled.
 
 use arrow_flight::FlightData;
 use bytes::{Buf, Bytes, BytesMut};
@@ -9,10 +10,9 @@ use tonic::{Code, Status};
 
 use crate::message::{FRAME_HEAD, GRPC_PREFIX};
 
-/// See the module.
 pub(crate) struct Messages {
     body: Body,
-    /// Largest message taken, in bytes.
+    /// Maximum accepted message size in bytes.
     most: usize,
     /// What came last and was not used yet.
     chunk: Bytes,
@@ -74,7 +74,8 @@ impl Messages {
         Ok(None)
     }
 
-    /// Room for a whole message, at the same distance from aligned memory as in a frame: that is what senders count on.
+    /// Allocates for a whole message, at the same offset from aligned memory as in a frame, which senders
+    /// rely on.
     fn make_room(&mut self, length: usize) {
         let mut room = BytesMut::with_capacity(FRAME_HEAD + length);
         room.resize(FRAME_HEAD, 0);

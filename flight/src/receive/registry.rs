@@ -1,4 +1,4 @@
-//! All channels that this process receives, and which incarnations are over.
+//! All channels that this process receives, and which incarnations are fenced.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
@@ -13,10 +13,10 @@ use super::channel::Channel;
 use super::session::Session;
 use crate::error::{Failure, not_yet};
 
-/// See the module.
 pub(crate) struct Registry {
     clock: Arc<dyn Clock>,
-    /// A pipeline without channels is forgotten after this time. It must be far longer than any sender goes on trying.
+    /// A pipeline without channels is forgotten after this time, which must far exceed any sender's retry
+    /// time.
     forget_after: Duration,
     inner: Mutex<Inner>,
 }
@@ -27,7 +27,6 @@ struct Inner {
     sessions: HashMap<String, Weak<Session>>,
 }
 
-/// What is known of a pipeline.
 #[derive(Default)]
 struct Known {
     /// The newest incarnation: older ones are over.
@@ -40,7 +39,7 @@ struct Known {
 }
 
 impl Inner {
-    /// Takes note of an incarnation, and gives the channels of older ones.
+    /// Records an incarnation and returns the channels of older ones.
     fn raise(
         &mut self,
         pipeline: &PipelineId,
@@ -65,12 +64,11 @@ impl Inner {
 }
 
 impl Registry {
-    /// No channels yet.
     pub(crate) fn new(clock: Arc<dyn Clock>, forget_after: Duration) -> Self {
         Self { clock, forget_after, inner: Mutex::default() }
     }
 
-    /// Takes note of an incarnation; channels of older ones are over.
+    /// Records an incarnation and fails the channels of older ones.
     ///
     /// # Errors
     /// `Fenced` if there is a newer one.
@@ -154,7 +152,6 @@ impl Registry {
         session
     }
 
-    /// Ends all channels.
     pub(crate) fn close(&self) {
         let all: Vec<Arc<Channel>> = self
             .inner
@@ -168,7 +165,7 @@ impl Registry {
     }
 }
 
-/// What a sender hears when the inlet was dropped.
+/// The failure reported to a sender after the inlet was dropped.
 pub(super) fn gone() -> Failure {
     Failure::Closed("the receiving task is gone".into())
 }

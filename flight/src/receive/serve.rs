@@ -1,4 +1,4 @@
-//! Answers a sender's stream: reads a channel's frames into its queue as they come, or sends credits.
+//! Serves a sender's stream: either reads a channel's frames into its queue or sends credits.
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ fn channel(
     Ok(stream::once(async { Ok(first) }).chain(stream::once(drain.run())).boxed())
 }
 
-/// Reads a channel's frames. It never waits for the reader of the channel: what was granted has room.
+/// Reads a channel's frames. Never waits for the channel's reader, because granted credit guarantees room.
 struct Drain {
     link: Link,
     reader: FrameReader,
@@ -135,7 +135,7 @@ impl Drain {
         if admission == Admission::Stale {
             return Ok(());
         }
-        // A frame that was here before is read too: it may bring a dictionary.
+        // Decode duplicate frames too, as they may carry a dictionary.
         let item = self.reader.read(header, data).map_err(Failure::Protocol)?;
         if admission == Admission::Take {
             self.link.push(item);

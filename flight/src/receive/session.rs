@@ -1,4 +1,5 @@
-//! One sending process, as a receiver sees it: all its channels, and which of them it must hear about.
+//! A receiver's session with one sending process: its channels, and which of them have credit updates
+//! pending.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -12,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use super::channel::Channel;
 use super::state::News;
 
-/// See the module.
 #[derive(Default)]
 pub(crate) struct Session {
     inner: Mutex<Inner>,
@@ -34,12 +34,12 @@ impl Session {
         let mut inner = self.inner.lock();
         inner.channels.retain(|_, c| c.strong_count() > 0);
         inner.channels.insert(key, Arc::downgrade(channel));
-        // Nobody reads them while the sender has no stream for credits.
+        // These are not drained while the sender has no credit stream.
         let Inner { channels, dirty, .. } = &mut *inner;
         dirty.retain(|key| channels.contains_key(key));
     }
 
-    /// The sender must hear of this channel.
+    /// Marks a channel as having a credit update for the sender.
     pub(crate) fn mark(&self, key: u64, news: News) {
         let mut inner = self.inner.lock();
         inner.dirty.insert(key);
@@ -51,7 +51,7 @@ impl Session {
         }
     }
 
-    /// A stream of credits begins: older ones are over, and everything is said again on this one.
+    /// Starts a credit stream, ending older ones and resending all credits.
     pub(crate) fn begin_stream(&self) -> CancellationToken {
         let stop = CancellationToken::new();
         let mut inner = self.inner.lock();
@@ -63,9 +63,9 @@ impl Session {
         stop
     }
 
-    /// Waits until the sender must hear something, and returns it. What nobody waits for is held back for `delay` at most.
+    /// Waits for credit updates and returns them. Non-urgent ones are delayed by at most `delay`.
     ///
-    /// Cancel-safe: it is taken at the end.
+    /// Cancel-safe: updates are taken only at the end.
     pub(crate) async fn news(&self, delay: Duration) -> Vec<v1::EdgeCredit> {
         loop {
             let due = self.inner.lock().due;

@@ -1,5 +1,5 @@
-//! What a receiver knows of its channel: which frame comes next, what was granted, what waits for the reader. Pure, but for the
-//! waker.
+//! A channel's receiver state: the next sequence number, the credit granted and the queue. Pure, apart from
+//! the waker.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -12,29 +12,27 @@ use conveyor_proto::v1;
 use crate::error::Failure;
 use crate::frame::Item;
 
-/// How soon the sender must hear of a change.
+/// The urgency of a credit update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum News {
-    /// There is none.
+    /// Nothing has changed.
     Old,
-    /// Some time: nobody waits for it.
+    /// Not urgent.
     Later,
-    /// Now: the sender may be out of credit soon.
+    /// Urgent: the sender may soon run out of credit.
     Now,
 }
 
-/// What becomes of a frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     /// It is the next one.
     Take,
-    /// It was here before.
+    /// It is a duplicate.
     Drop,
     /// Another stream has taken over.
     Stale,
 }
 
-/// What a reader gets.
 #[derive(Debug)]
 pub(crate) enum QueueHead {
     /// The next item.
@@ -45,7 +43,6 @@ pub(crate) enum QueueHead {
     Over,
 }
 
-/// A channel's receiving side.
 pub(crate) struct ReceiveState {
     queue: VecDeque<Item>,
     next: u64,
@@ -97,7 +94,7 @@ impl ReceiveState {
     /// Whether a frame is to be read.
     ///
     /// # Errors
-    /// If the sender breaks the protocol: a gap, a frame behind the last one, more than was granted.
+    /// On a protocol violation: a gap, a frame after the last one, or more than was granted.
     pub(crate) fn admit(&self, link: u64, sequence: u64, cost: u64) -> Result<Admission, Failure> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
@@ -154,7 +151,7 @@ impl ReceiveState {
         QueueHead::Item(item)
     }
 
-    /// Where the receiver stands.
+    /// The receiver's credit state.
     pub(crate) fn credit(&self, key: u64) -> v1::EdgeCredit {
         v1::EdgeCredit {
             key,
@@ -164,14 +161,14 @@ impl ReceiveState {
         }
     }
 
-    /// Where the receiver stands, as the sender hears it now.
+    /// The receiver's current credit state, recorded as announced.
     pub(crate) fn announce(&mut self, key: u64) -> v1::EdgeCredit {
         self.announced = self.credit(key);
         self.pending = News::Old;
         self.announced
     }
 
-    /// How soon the sender must hear of where the receiver stands.
+    /// How urgently the sender needs a credit update.
     pub(crate) fn news(&self) -> News {
         let now = self.credit(self.announced.key);
         if now == self.announced {
@@ -179,7 +176,8 @@ impl ReceiveState {
         }
         let gained = now.granted - self.announced.granted;
         let window = now.granted - now.refunded;
-        // The sender's last batches may be on their way: what it can spend is what it has heard of, less what has come.
+        // Batches may be in flight, so estimate the sender's credit as what was announced minus what has
+        // arrived.
         let known = self.announced.granted.saturating_sub(self.received);
         if gained > 0 && (gained >= window / 8 || known < 2 * self.window.batch()) {
             return News::Now;

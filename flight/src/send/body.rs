@@ -1,4 +1,4 @@
-//! Request bodies: what is sent is taken from its channel when the connection has room for it.
+//! Request bodies that pull frames from their channel when the connection has capacity.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -13,14 +13,14 @@ use crate::error::Failure;
 use crate::frame::FrameWriter;
 use crate::pieces::Pieces;
 
-/// What is asked for next of a body. It never fails: the receiver hears of a failure as a message.
+/// The next piece of a body. Infallible: failures are sent to the receiver as messages.
 type Piece = Poll<Option<Result<Frame<Pieces>, Infallible>>>;
 
 /// The body of any stream between processes.
 pub(crate) enum Outgoing {
     /// The frames of a channel.
     Frames(Box<FrameBody>),
-    /// One message, behind which the stream stays open.
+    /// One message, after which the stream stays open.
     Held(Option<Bytes>),
 }
 
@@ -82,7 +82,7 @@ impl FrameBody {
         }
     }
 
-    /// Ends the stream; the receiver hears of a failure of this end.
+    /// Ends the stream, reporting any local failure to the receiver.
     fn over(&mut self) -> Piece {
         if std::mem::replace(&mut self.over, true) {
             return Poll::Ready(None);

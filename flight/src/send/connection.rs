@@ -18,10 +18,10 @@ use crate::error::chain;
 use crate::service::EDGE_PATH;
 use crate::settings::{Settings, Wire};
 
-/// Largest answer taken: credits of many channels.
+/// Maximum response size, enough for the credits of many channels.
 const ANSWER_BYTES: usize = 4 << 20;
 
-/// Runs what belongs to connections, until the process has no more use for them.
+/// Runs the background tasks of connections until the process no longer needs them.
 #[derive(Clone)]
 pub(crate) struct Tasks {
     pub(crate) tracker: TaskTracker,
@@ -50,10 +50,10 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Begins to speak HTTP/2 on `wire`, which leads to `peer` (`host:port`).
+    /// Starts HTTP/2 on `wire`, a connection to `peer` (`host:port`).
     ///
     /// # Errors
-    /// `Unavailable` if nobody there speaks it.
+    /// `Unavailable` if the handshake fails.
     pub(crate) async fn open(
         wire: Box<dyn Wire>,
         peer: &str,

@@ -19,7 +19,7 @@ use crate::{ipc, message};
 
 /// What a driver knows of its attempts.
 struct History {
-    /// The receiver has had the channel once: if it does not know it any more, it has forgotten what it received.
+    /// The receiver has accepted the channel before. If it no longer knows it, it has lost what it received.
     opened: bool,
     /// When the peer was last known to be there, in microseconds of the monotonic clock.
     alive_us: u64,
@@ -36,12 +36,12 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Connects again and again, until the channel has ended or failed.
+    /// Keeps reconnecting until the channel has ended or failed.
     ///
-    /// `stop` ends it early: the process stops.
+    /// `stop` ends it early, at process shutdown.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let shared = self.shared.clone();
-        // Stopping in the middle of an attempt is what an end means: nothing of it is needed any more.
+        // Cancelling an attempt midway is fine: its result is no longer needed.
         tokio::select! {
             biased;
             () = std::future::poll_fn(|context| {
@@ -142,7 +142,7 @@ impl Driver {
         message::plain(&ipc::schema_message(&self.shared.spec.schema), &hello)
     }
 
-    /// Waits for an answer, which tells where the receiver stands.
+    /// Waits for a response with the receiver's credit state.
     async fn answer(&self, answers: &mut Streaming<FlightData>) -> Result<(), Verdict> {
         let data = match answers.message().await {
             Ok(Some(data)) => data,

@@ -10,7 +10,7 @@ use conveyor_model::{Frame, Result};
 use super::state::Shared;
 use crate::frame::Item;
 
-/// Dropping it without [`Frame::End`] tells the receiver, behind all that was sent, that the sender is gone.
+/// Dropping it without [`Frame::End`] tells the receiver, after all sent frames, that the sender is gone.
 pub(crate) struct FlightOutlet(Arc<Shared>);
 
 impl FlightOutlet {

@@ -79,7 +79,7 @@ fn live(outlets: &Outlets) -> Vec<Arc<Shared>> {
     outlets.lock().values().filter_map(Weak::upgrade).collect()
 }
 
-/// How a process is reached.
+/// What is needed to connect to a process.
 #[derive(Clone)]
 struct Way {
     address: String,
@@ -107,7 +107,7 @@ impl Way {
 pub(crate) struct Peer {
     way: Way,
     outlets: Outlets,
-    /// How many connections there were before, and the one of the moment.
+    /// The number of earlier connections, and the current one.
     dialing: Mutex<(u64, Option<Dialing>)>,
     _stop: DropGuard,
 }
@@ -117,7 +117,7 @@ impl Peer {
         &self.way.address
     }
 
-    /// Credits for this channel are to reach it.
+    /// Registers a channel to receive its credits.
     pub(crate) fn remember(&self, shared: &Arc<Shared>) {
         self.outlets.lock().insert(shared.key, Arc::downgrade(shared));
     }
@@ -144,7 +144,7 @@ impl Peer {
         }
     }
 
-    /// This connection is of no use: the next channel that wants one makes another.
+    /// Discards a broken connection, so that the next channel reconnects.
     pub(crate) fn broken(&self, number: u64) {
         let dialing = &mut *self.dialing.lock();
         if dialing.0 == number {

@@ -1,4 +1,4 @@
-//! What a sender knows of its channel: credit, and the frames that have not arrived yet. Pure, but for the wakers.
+//! A channel's sender state: credit and unacknowledged frames. Pure, apart from the wakers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use crate::error::Failure;
 use crate::frame::Item;
 
-/// A channel's sending side, shared by its outlet, its driver and the stream of the moment.
+/// A channel's sending side, shared by its outlet, its driver and its current stream.
 pub(crate) struct Shared {
     pub(crate) spec: ChannelSpec,
     pub(crate) key: u64,
@@ -30,7 +30,7 @@ impl Shared {
         shared
     }
 
-    /// Changes the state, tells the meter and wakes whom it concerns.
+    /// Updates the state and the meter, and wakes the affected tasks.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut SendState) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
@@ -87,7 +87,6 @@ pub(crate) struct SendState {
     wake_driver: bool,
 }
 
-/// What a stream does next.
 pub(crate) enum Next {
     /// Send this.
     Item(u64, Item),
@@ -149,10 +148,10 @@ impl SendState {
         Ok(())
     }
 
-    /// Takes note of where the receiver stands; what is older than what is known changes nothing.
+    /// Applies a credit update from the receiver; stale ones are ignored.
     ///
     /// # Errors
-    /// If the receiver claims what cannot be.
+    /// If the update is impossible.
     pub(crate) fn credit(&mut self, credit: &v1::EdgeCredit) -> Result<(), Failure> {
         if self.failure.is_some() {
             return Ok(());
@@ -195,7 +194,7 @@ impl SendState {
         self.link
     }
 
-    /// The stream is open and goes on with the first frame that did not arrive.
+    /// Marks the stream as open; it resumes with the first unacknowledged frame.
     pub(crate) fn linked(&mut self, link: u64) {
         if self.link == link {
             self.linked = true;
@@ -225,7 +224,7 @@ impl SendState {
 
     /// The channel is over.
     pub(crate) fn fail(&mut self, failure: Failure) {
-        // The first reason is the one that counts; what follows are its echoes.
+        // Keep the first failure; later ones are its consequences.
         self.failure.get_or_insert(failure);
         self.frames.clear();
         (self.wake_sender, self.wake_stream, self.wake_driver) = (true, true, true);

@@ -1,4 +1,4 @@
-//! Connections that break at any byte: nothing is lost, nothing comes twice, the order holds.
+//! Connections that break at any byte cause no loss, duplication or reordering.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Any Flight client may feed a source, and is told what became of its rows; a hostile one harms nobody.
+//! Any Flight client can feed a source and gets acknowledgements; a hostile one does no harm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ async fn what_was_taken_is_answered_before_a_refusal_ends_the_stream() {
     let mut setup = setup().await;
     let batches = (0..8).map(|n| without_words(100 * n, 100)).collect();
     let mut data = put(batches, &["p", "in"], IpcWriteOptions::default());
-    // The schema comes first: this is the sixth batch. Two more are behind it.
+    // The schema comes first, so this is the sixth batch. Two more follow.
     data[6].data_body = data[6].data_body.slice(..10);
     let mut answers = setup.client.do_put(futures::stream::iter(data)).await.unwrap().into_inner();
     setup.buffer.until(5).await;

@@ -1,4 +1,4 @@
-//! Who may send: the newest incarnation, from one process.
+//! Fencing: only the newest incarnation may send, from one process.
 
 use crate::support::{Process, all, channel_id, numbers, open, sender, settings, short, spec, spec_of};
 use conveyor_flight::{CLOSED, FENCED, PROTOCOL};

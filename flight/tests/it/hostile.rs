@@ -1,4 +1,4 @@
-//! Senders that do not keep to the protocol: the receiver refuses, and does not fall over.
+//! Senders that violate the protocol are rejected without crashing the receiver.
 
 use crate::support::{Process, numbers, numbers_schema, settings, spec};
 use arrow_flight::flight_service_client::FlightServiceClient;
@@ -121,7 +121,7 @@ async fn what_the_hand_sends_is_taken_when_it_keeps_the_rules() {
     let mut sender = Sender::open().await;
     sender.send(rows(0, 10, 200)).await;
     sender.send(rows(1, 10, 200)).await;
-    // It was here before.
+    // It is a duplicate.
     sender.send(rows(0, 5, 200)).await;
     sender.send(FlightData { app_metadata: framed(2, Kind::End(v1::Done {})), ..Default::default() }).await;
     assert_eq!(crate::support::all(&mut *sender.inlet).await, ["0+10", "0+10", "end"]);

@@ -1,4 +1,4 @@
-//! Receivers that do not keep to the protocol: the sender refuses, and never overruns its window.
+//! Receivers that violate the protocol are rejected, and the sender never overruns its window.
 
 use std::sync::Arc;
 

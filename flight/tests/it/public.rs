@@ -1,4 +1,4 @@
-//! Any Flight client may list edges and watch one; a slow one harms nobody.
+//! Any Flight client can list edges and watch one; a slow one does no harm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ fn shown(count: usize) -> RecordBatch {
     RecordBatch::try_from_iter([("n", rows["n"].clone()), ("t", plain), ("w", rows["w"].clone())]).unwrap()
 }
 
-/// Waits until somebody watches.
+/// Waits for a viewer.
 async fn watched(tap: &EdgeTap) {
     while !tap.are_there() {
         tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! Names of Avro's types, each a simple one: the decoder does not find a type again by a name with dots, as Python writes them.
+//! Flattens Avro type names, because the decoder cannot resolve the dotted names that Python writes.
 
 use serde_json::{Value, json};
 
@@ -6,18 +6,18 @@ use serde_json::{Value, json};
 const PLAIN: [&str; 11] =
     ["null", "boolean", "int", "long", "float", "double", "bytes", "string", "array", "map", "error_union"];
 
-/// A schema whose types have no namespaces: `a.b.c` is called `a_b_c`.
+/// Removes namespaces from a schema's type names: `a.b.c` becomes `a_b_c`.
 pub fn simple(mut schema: Value) -> Value {
     rename(&mut schema, "");
     schema
 }
 
-/// The name of a type that holds itself, in a schema with [`simple`] names.
+/// The name of a recursive type, in a schema with [`simple`] names.
 pub fn recursive(schema: &Value) -> Option<String> {
     holds_open(schema, &mut Vec::new())
 }
 
-/// The name of a type that stands within itself; `open` are the types around this one.
+/// The name of a type nested within itself; `open` lists the enclosing types.
 fn holds_open<'a>(kind: &'a Value, open: &mut Vec<&'a str>) -> Option<String> {
     match kind {
         Value::String(name) => open.contains(&name.as_str()).then(|| name.clone()),

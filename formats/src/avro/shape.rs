@@ -1,26 +1,25 @@
-//! The shape of Avro values: what a schema says of how many bytes a value takes, and a walk over encoded records that
-//! checks them against it. Nothing is decoded here.
+//! Validates encoded Avro records against the byte layout that their schema implies, without decoding them.
 //!
-//! The decoder believes what it reads: it spins in a block whose records end before its bytes do, loops through as many
-//! nulls as an array claims to hold, and makes room for a large `fixed` at each null. Records that were walked before are
-//! whole, end where their block ends, and fit into memory.
+//! The decoder trusts its input: it spins on a block whose records end before its bytes do, loops over as
+//! many nulls as an array declares, and allocates a large `fixed` for each null. Validated records are
+//! complete, end exactly with their block, and fit in memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use serde_json::Value;
 
-/// Most types in a schema, each use of a named type counted anew, for the decoder expands them.
+/// Maximum types in a schema. Each use of a named type counts, because the decoder expands them.
 const MAX_TYPES: u64 = 16_384;
-/// Bytes that a type takes at least where it is written out. A long schema may have as many types as it could spell, so that all columns
-/// that can be written can be read.
+/// Minimum bytes needed to spell out a type. A long schema may have as many types as its length allows, so
+/// that any columns that can be written can also be read.
 const TYPE_BYTES: u64 = 6;
-/// Deepest nesting of types.
+/// Maximum nesting depth of types.
 const MAX_DEPTH: u32 = 64;
-/// What an item without bytes costs at least, so that a few bytes cannot stand for billions of them.
+/// Minimum cost of a zero-byte item, so that a few bytes cannot expand to billions of items.
 const EMPTY_ITEM: u64 = 16;
 
-/// Why bytes are not records of a shape.
+/// Why bytes are not valid records.
 pub type WalkError = &'static str;
 
 enum Kind {
@@ -37,13 +36,13 @@ enum Kind {
     Union(Vec<Arc<Shape>>),
 }
 
-/// A type.
+/// The byte layout of an Avro type.
 pub struct Shape {
     kind: Kind,
     /// Types in it, itself included.
     types: u64,
     depth: u32,
-    /// Bytes that the decoder makes room for where a value is null.
+    /// Bytes that the decoder allocates for a null value.
     null_bytes: u64,
     /// Whether its values take no bytes.
     empty: bool,
@@ -75,7 +74,7 @@ impl Shape {
     /// The shape of a schema's records.
     ///
     /// # Errors
-    /// What is wrong with it, to follow on "the file's schema cannot be used: ".
+    /// The reason, worded to follow "the file's schema cannot be used: ".
     pub fn parse(schema: &[u8]) -> Result<Arc<Self>, String> {
         let value: Value =
             conveyor_model::nested::from_json(schema).map_err(|e| format!("it is not JSON: {e}"))?;
@@ -88,7 +87,7 @@ impl Shape {
         }
     }
 
-    /// Walks over one value: how much memory it takes when decoded, about. Stops once that is more than `most`.
+    /// Skips one value and returns its approximate decoded size. Stops once that exceeds `most`.
     ///
     /// # Errors
     /// What is wrong with the bytes.
@@ -142,7 +141,7 @@ impl Shape {
     }
 }
 
-/// What is left of a limit.
+/// The remainder of a limit after `cost`.
 fn within(most: u64, cost: u64) -> Result<u64, WalkError> {
     most.checked_sub(cost).ok_or("one record would take too much memory")
 }
@@ -160,7 +159,7 @@ fn several(item: &Shape, count: u64, bytes: &mut Bytes<'_>, most: u64) -> Result
     Ok(cost)
 }
 
-/// The blocks of an array or a map: a count and as many items each, the last with a count of zero.
+/// Walks the blocks of an array or map: each is a count and that many items; a zero count ends them.
 fn items<'a>(
     bytes: &mut Bytes<'a>,
     most: u64,
@@ -173,7 +172,7 @@ fn items<'a>(
             return Ok(cost);
         }
         if count < 0 {
-            // The length of the block, for those who skip it.
+            // The block's byte length, for readers that skip it.
             let length = u64::try_from(bytes.long()?).map_err(|_| "a length is negative")?;
             let left = bytes.left();
             cost = cost.saturating_add(walk(bytes, count.unsigned_abs(), within(most, cost)?)?);
@@ -186,7 +185,7 @@ fn items<'a>(
     }
 }
 
-/// Bytes that were not walked over yet.
+/// The bytes not yet validated.
 pub struct Bytes<'a>(&'a [u8]);
 
 impl<'a> Bytes<'a> {
@@ -227,13 +226,13 @@ impl<'a> Bytes<'a> {
     }
 }
 
-/// The number that a varint stands for.
+/// Decodes a zigzag-encoded integer.
 pub fn zigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 
-/// The named types of a schema so far. A type that names itself is not among them yet, and refused: the decoder does not
-/// know recursive types.
+/// The named types defined so far. A self-referencing type is not among them yet and so is rejected: the
+/// decoder does not support recursive types.
 #[derive(Default)]
 struct Names(HashMap<String, Arc<Shape>>);
 
@@ -267,7 +266,7 @@ impl Names {
             "long" => Shape::leaf(Kind::Long, 8),
             "float" => Shape::leaf(Kind::Fixed(4), 4),
             "double" => Shape::leaf(Kind::Fixed(8), 8),
-            // A decimal is held in up to 32 bytes, however short it was written.
+            // A decimal takes up to 32 bytes in memory, however short its encoding.
             "bytes" | "string" => Shape::leaf(Kind::Bytes, 32),
             other => {
                 let found = self.0.get(&full(other, namespace)).or_else(|| self.0.get(other));

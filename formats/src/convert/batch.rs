@@ -1,4 +1,4 @@
-//! From the columns that a client has to those that a manifest declares: by name, and only where no value changes.
+//! Maps a client's columns to the declared ones, by name, allowing only lossless conversions.
 
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ use super::nested::first_nanoseconds;
 use super::size;
 use super::types::widens_deeply;
 
-/// Bytes that a column may take once it is converted. One that has more before it is may become [`MOST_GROWTH`] times as large.
+/// Maximum size of a converted column. One that is already larger may grow by [`MOST_GROWTH`] times.
 const MOST_BYTES: u64 = 64 << 20;
-/// Numbers of a byte may become numbers of eight.
+/// One-byte numbers may widen to eight bytes.
 const MOST_GROWTH: u64 = 8;
 
-/// The rows with the declared columns, in their order and with their types.
+/// Converts rows to the declared columns, order and types.
 ///
 /// # Errors
-/// `BadInput` if a column is missing, not declared, twice there, or of a type whose values cannot be kept.
+/// `BadInput` if a column is missing, undeclared, duplicated, or cannot be converted losslessly.
 pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
     if rows.schema_ref() == declared {
         return Ok(rows.clone());
@@ -88,7 +88,7 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
             most >> 20
         ));
     }
-    // Nanoseconds are the one form that has more digits than there is room for, and a cast cuts them without a word.
+    // Only nanoseconds are more precise than what is stored, and a cast would truncate them silently.
     if let Some(place) = first_nanoseconds(column) {
         return Err(format!("the time at `{name}{place}` has nanoseconds; microseconds are kept"));
     }
@@ -96,10 +96,10 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
     cast_with_options(column, to, &options).map_err(|e| e.to_string())
 }
 
-/// Only some of the columns, in this order.
+/// Projects rows to these columns, in this order.
 ///
 /// # Errors
-/// If one of them is not there: the plan is not that of this source.
+/// If a column is missing, which means that the plan is not for this source.
 pub fn pick(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
     let column = |name: &String| {
         rows.column_by_name(name)

@@ -1,4 +1,4 @@
-//! What values of columnar files are in the engine: types that take each of them as it is.
+//! Maps the types of columnar files to engine types that hold every value exactly.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::unions;
 /// Milliseconds of a day.
 const DAY: i64 = 86_400_000;
 
-/// The type in which the engine holds values of a file's type: another only where it takes every value as it is.
+/// The engine's type for a file's type. It differs only where the conversion is lossless.
 pub fn canonical(kind: &DataType) -> DataType {
     match kind {
         DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
@@ -47,7 +47,7 @@ pub fn canonical(kind: &DataType) -> DataType {
     }
 }
 
-/// Zeros before the point that a negative scale leaves out stand in the number.
+/// A negative scale is expanded into trailing zeros.
 fn decimal(precision: u8, scale: i8) -> DataType {
     let digits = precision.saturating_add(scale.unsigned_abs());
     match scale {
@@ -57,15 +57,15 @@ fn decimal(precision: u8, scale: i8) -> DataType {
     }
 }
 
-/// Part of a nested type. Notes of its writer, such as numbers of columns, would make equal types differ.
+/// A nested field without writer metadata, such as column ids, which would make equal types differ.
 fn inner(field: &FieldRef) -> FieldRef {
     Arc::new(Field::new(field.name(), canonical_field(field), field.is_nullable()))
 }
 
-/// The type of a column: that of its values, or what it says that they mean.
+/// The canonical type of a column, taking its logical type annotation into account.
 pub fn canonical_field(field: &Field) -> DataType {
     match Meaning::of(field) {
-        // Its text form is what every other format has for it.
+        // All other formats represent a UUID as text.
         Some(Meaning::Uuid) => DataType::Utf8View,
         Some(Meaning::Interval) => DataType::Interval(IntervalUnit::MonthDayNano),
         Some(Meaning::Choice) => match field.data_type() {
@@ -78,10 +78,10 @@ pub fn canonical_field(field: &Field) -> DataType {
     }
 }
 
-/// What the values of a column mean beyond their type.
+/// A column's logical type, beyond its Arrow type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Meaning {
-    /// Sixteen bytes of a file, text in the engine.
+    /// Sixteen bytes in a file, text in the engine.
     Uuid,
     /// Text.
     Json,
@@ -92,7 +92,7 @@ pub enum Meaning {
 }
 
 impl Meaning {
-    /// Of a column of a file, or of the engine.
+    /// The logical type of a file's column or an engine column.
     pub fn of(field: &Field) -> Option<Self> {
         let (kind, notes) = (field.data_type(), field.metadata());
         let says = |key: &str| notes.get(key).map(|said| said.trim_matches('"'));
@@ -112,19 +112,19 @@ impl Meaning {
         }
     }
 
-    /// What a column of the engine says of it, so that a format that knows it can write it as that.
+    /// Field metadata that records the logical type, so that formats that support it can write it.
     pub(crate) fn notes(self) -> HashMap<String, String> {
         let name = match self {
             Meaning::Uuid => "uuid",
             Meaning::Json => "json",
-            // The type says so.
+            // Implied by the Arrow type.
             Meaning::Interval | Meaning::Choice => return HashMap::new(),
         };
         HashMap::from([(MEANING.to_owned(), name.to_owned())])
     }
 }
 
-/// The values of a file's column as the engine holds them. One that has no place there becomes null.
+/// Converts a file's column to its canonical type. Values that do not fit become null.
 ///
 /// # Errors
 /// If Arrow cannot convert the type.
@@ -146,7 +146,7 @@ pub(super) fn to_canonical(column: &ArrayRef, field: &Field) -> Result<ArrayRef,
     }
     let options = CastOptions { safe: true, ..CastOptions::default() };
     let cast = |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options);
-    // The file's type says more of its parts than that of the values.
+    // The file's field has more detail about nested types than the array does.
     match (field.data_type(), &to) {
         (DataType::Union(members, _), _) => unions::flatten_union(column, members, &to),
         (DataType::Dictionary(_, value), _) => {
@@ -191,13 +191,13 @@ pub(super) fn to_canonical(column: &ArrayRef, field: &Field) -> Result<ArrayRef,
     }
 }
 
-/// The same values with the members of another type's structs, at any depth: those that are missing are null.
+/// Aligns struct members, at any depth, to those of another type. Missing members are null.
 ///
 /// # Errors
-/// If the parts make no array.
+/// If the parts do not form a valid array.
 pub(super) fn align_members(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     match (column.data_type(), to) {
-        // All that a file knows of values that are never there.
+        // A file has no other type for a column that is always null.
         (DataType::Null, _) => Ok(new_null_array(to, column.len())),
         (DataType::Struct(from), DataType::Struct(fields)) if !is_aligned(column.data_type(), to) => {
             let whole = column.as_struct();
@@ -247,14 +247,14 @@ pub(super) fn align_members(column: &ArrayRef, to: &DataType) -> Result<ArrayRef
     }
 }
 
-/// Of the values of a map.
+/// The type of a map's values.
 pub(super) fn value_type(map: &DataType) -> Option<&DataType> {
     let DataType::Map(entries, _) = map else { return None };
     let DataType::Struct(pair) = entries.data_type() else { return None };
     Some(pair.get(1)?.data_type())
 }
 
-/// Whether two types differ in nothing but what may be null, and the names of items.
+/// Whether two types differ only in nullability and item names.
 fn is_aligned(a: &DataType, b: &DataType) -> bool {
     match (a, b) {
         (DataType::Struct(a), DataType::Struct(b)) => {
@@ -276,7 +276,7 @@ fn uuids(column: &ArrayRef) -> ArrayRef {
     Arc::new(bytes.iter().map(|id| id.map(text)).collect::<StringViewArray>())
 }
 
-/// Intervals of Parquet: three whole numbers from 0 on, of months, days and milliseconds.
+/// Parquet intervals: three unsigned integers for months, days and milliseconds.
 fn intervals(column: &ArrayRef) -> ArrayRef {
     let interval = |bytes: &[u8]| {
         let part = |at: usize| Some(u32::from_le_bytes(*bytes.get(4 * at..)?.first_chunk()?));

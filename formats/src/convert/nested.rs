@@ -1,4 +1,4 @@
-//! Values within lists, structs and maps that a conversion has lost: their rows become dead letters, as those of other values do.
+//! Detects values lost when converting lists, structs and maps, so that their rows become dead letters.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use super::canonical::value_type;
 use super::types::{item, same};
 use crate::unplanned::UnplannedWarner;
 
-/// Whether `holds` for any of the plain arrays that the values of `array` consist of.
+/// Whether `holds` is true for any leaf array of `array`.
 pub(crate) fn any_leaf(array: &ArrayRef, holds: &dyn Fn(&ArrayRef) -> bool) -> bool {
     match (array.as_struct_opt(), items(array)) {
         _ if array.is_empty() => false,
@@ -23,7 +23,7 @@ pub(crate) fn any_leaf(array: &ArrayRef, holds: &dyn Fn(&ArrayRef) -> bool) -> b
     }
 }
 
-/// Warns of members of a file's type for which the planned one has no place.
+/// Warns about members of a file's type that the planned type lacks.
 pub(crate) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner: UnplannedWarner) {
     let inner = |kind| item(kind).or_else(|| value_type(kind));
     if let (DataType::Struct(found), DataType::Struct(planned)) = (found, planned) {
@@ -39,7 +39,7 @@ pub(crate) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner
     }
 }
 
-/// Rows in which something within the value is null that was not before.
+/// Rows in which a nested value became null in the conversion.
 pub(super) fn lost(before: &ArrayRef, after: &ArrayRef) -> Vec<usize> {
     let pair = Pair::new(before, after);
     (0..after.len()).filter(|row| pair.lost((*row, *row))).collect()
@@ -83,7 +83,7 @@ fn nanoseconds(array: &ArrayRef) -> &[i64] {
         .unwrap_or_default()
 }
 
-/// The items of a row.
+/// Maps a row to the range of its items.
 type Places = Box<dyn Fn(usize) -> Range<usize>>;
 
 /// The same values before and after.
@@ -130,7 +130,7 @@ impl Pair {
     }
 }
 
-/// The items of a list or the pairs of a map, and which of them each row has.
+/// The items of a list or entries of a map, and each row's range of them.
 fn items(array: &ArrayRef) -> Option<(Places, ArrayRef)> {
     Some(match array.data_type() {
         DataType::List(_) => {
@@ -181,7 +181,7 @@ mod tests {
             Arc::new(StructArray::from(vec![(field, values)])) as ArrayRef
         };
         assert_eq!(lost(&within("a", before.clone()), &within("a", after)), [2]);
-        // A member that was not there before is null everywhere.
+        // A newly added member is null everywhere.
         let new: ArrayRef = Arc::new(Int64Array::from(vec![None; 4]));
         assert_eq!(lost(&within("a", before), &within("b", new)), [0; 0]);
     }

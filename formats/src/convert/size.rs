@@ -1,15 +1,15 @@
-//! How large a column becomes when it is converted, counted before it is made: a few bytes of a dictionary may stand for any number of
-//! long lists, and nulls without a type for values of any width.
+//! Computes a column's converted size before converting it: a small dictionary can expand to any number of
+//! long lists, and untyped nulls to values of any width.
 
 use arrow::array::{Array, AsArray, downcast_dictionary_array};
 use arrow::datatypes::{DataType, Field};
 
-/// Elements that are counted one by one at most. What has more of them is too large.
+/// Maximum elements counted individually. A column with more is too large.
 const MOST_ELEMENTS: usize = 1 << 23;
-/// What is larger is counted as this: sums stay far from the end of their numbers.
+/// Sizes are capped at this, so that sums cannot overflow.
 const MOST_BYTES: u64 = 1 << 40;
 
-/// Bytes of the column as `to`; none where it cannot become much larger than it is.
+/// The column's size once converted to `to`; `None` if it cannot grow much.
 pub(super) fn converted(column: &dyn Array, to: &DataType) -> Option<u64> {
     may_grow(column.data_type()).then(|| Sizes::of(column, to).range(0, column.len()))
 }
@@ -25,9 +25,9 @@ fn may_grow(from: &DataType) -> bool {
 
 /// Bytes of the elements of an array.
 enum Sizes {
-    /// Each has as many.
+    /// All elements have this size.
     Same(u64),
-    /// Of all elements before each, and of all.
+    /// Prefix sums of the sizes, ending with the total.
     Before(Vec<u64>),
 }
 
@@ -68,7 +68,7 @@ impl Sizes {
                 let row = |row| children.iter().map(|child| child.range(row, row + 1)).sum();
                 Self::each((0..array.len()).map(row))
             }
-            // Views share the texts that they point to.
+            // Views share the text that they point to.
             _ => Self::Same(null_bytes(to)),
         }
     }
@@ -113,7 +113,7 @@ impl Sizes {
         Self::Before(before)
     }
 
-    /// Bytes of the elements in a range. At least one for each: what takes no memory takes time.
+    /// Size of the elements in a range, at least one byte each: empty elements still take time.
     fn range(&self, from: usize, to: usize) -> u64 {
         let bytes = match self {
             Self::Same(bytes) => bytes.saturating_mul((to - from) as u64),
@@ -123,7 +123,7 @@ impl Sizes {
     }
 }
 
-/// Bytes of a value of a type without what it points to.
+/// Size of one value of a type, excluding data that it points to.
 fn null_bytes(of: &DataType) -> u64 {
     match of {
         DataType::Struct(fields) => fields.iter().map(|f| null_bytes(f.data_type())).sum(),

@@ -12,10 +12,10 @@ use crate::csv::{self, CsvOptions};
 use crate::text::column::{Column, Kind};
 use crate::text::number::{NumberError, scaled};
 
-/// The texts as values of a type; null where a text is none.
+/// Parses texts as values of a type; invalid ones become null.
 ///
 /// # Errors
-/// If the type is one that text cannot be.
+/// If text cannot be converted to the type.
 pub fn typed(texts: &StringViewArray, data_type: &DataType) -> Result<ArrayRef> {
     let kind = Kind::of(data_type);
     let options = CsvOptions::default();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, TimeUnit};
 use conveyor_model::types::{map_of, map_values};
 
-/// The narrowest type that takes the values of both without losing any; `None` if there is none.
+/// The narrowest type that holds the values of both losslessly, if any.
 pub fn common(a: &DataType, b: &DataType) -> Option<DataType> {
     use DataType::{
         Date32, Decimal128, Float32, Float64, Int64, List, Map, Null, Struct, Timestamp, UInt64, Utf8View,
@@ -28,7 +28,7 @@ pub fn common(a: &DataType, b: &DataType) -> Option<DataType> {
         }
         (Float32 | Float64, Float32 | Float64) => Float64,
         (float @ (Float32 | Float64), whole) | (whole, float @ (Float32 | Float64)) if whole.is_integer() => {
-            // Whole numbers beyond what a double holds become dead letters one by one.
+            // Integers too large for a double become dead letters individually.
             if digits(whole)? <= 5 { float.clone() } else { Float64 }
         }
         (Decimal128(p, s), Decimal128(q, t)) => {
@@ -71,7 +71,7 @@ pub fn common(a: &DataType, b: &DataType) -> Option<DataType> {
     })
 }
 
-/// Digits that a type's whole numbers have.
+/// Number of integer digits in a type.
 fn digits(kind: &DataType) -> Option<u8> {
     Some(match kind {
         DataType::Int8 | DataType::UInt8 => 3,
@@ -83,12 +83,12 @@ fn digits(kind: &DataType) -> Option<u8> {
     })
 }
 
-/// The values of a map as it is inferred from JSON.
+/// The value type of a map inferred from JSON.
 fn json_values(map: &DataType) -> Option<&DataType> {
     map_values(map).filter(|values| map_of((*values).clone()) == *map)
 }
 
-/// The first field, which may be null, with what is said of the meaning of both: text of one file may be a UUID, and of another anything.
+/// The first field, made nullable, with only the logical type both share: text is not always a UUID.
 fn alike(a: &Field, b: &Field) -> Field {
     let field = a.clone().with_nullable(true);
     if a.metadata() == b.metadata() { field } else { field.with_metadata(HashMap::new()) }
@@ -165,8 +165,8 @@ pub(super) fn may_lose(from: &DataType, to: &DataType) -> bool {
     }
 }
 
-/// Whether values, at any depth, would convert into others that mean something else: a point in time without its zone, a number as a time
-/// in a unit that nobody has named, or the reverse. Text is refused there, too.
+/// Whether a conversion would change the meaning of values at any depth: dropping a timestamp's zone, or
+/// converting between a number and a time with no stated unit. Nested text is also refused.
 pub(super) fn changes_meaning(from: &DataType, to: &DataType) -> bool {
     use DataType::{Date32, Date64, Map, Struct, Time32, Time64, Timestamp};
     let timely = |kind: &DataType| matches!(kind, Date32 | Date64 | Time32(_) | Time64(_) | Timestamp(..));
@@ -181,7 +181,7 @@ pub(super) fn changes_meaning(from: &DataType, to: &DataType) -> bool {
     }
 }
 
-/// The place of a member, which is mostly at or soon behind the one that it has in the other type.
+/// Finds a member by name, starting at `near`: it is usually at or just after that index.
 pub(super) fn same(members: &Fields, name: &str, near: usize) -> Option<usize> {
     let near = near.min(members.len());
     (near..members.len()).chain(0..near).find(|at| members[*at].name() == name)

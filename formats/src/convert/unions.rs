@@ -1,4 +1,4 @@
-//! Columns that hold values of several types, as Avro's unions do: one type that takes all of them, where there is one.
+//! Finds a common type, if there is one, for union columns such as Avro's.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,24 +12,24 @@ use conveyor_model::types::MEANING;
 use super::canonical::canonical_field;
 use super::types::common;
 
-/// Says of a column in a file that its types are alternatives for one value, and no types that a person has set apart.
+/// Marks a union whose members are alternative types for one value, rather than deliberately distinct.
 pub(super) const CHOICE: &str = "choice";
 
-/// The type in which every value of these types has its place; none if the types say more than their values.
+/// The type that holds every value of these members; `None` if the distinction between them matters.
 pub(super) fn widest(members: &UnionFields) -> Option<DataType> {
     let mut kinds: Vec<DataType> = members.iter().map(|(_, field)| canonical_field(field)).collect();
     kinds.retain(|kind| *kind != DataType::Null);
     if kinds.len() > 1 && kinds.iter().any(|kind| kind.is_nested() || kind.is_binary()) {
         return None;
     }
-    // What is text takes all others.
+    // Text can represent all the others.
     kinds.sort_by_key(|kind| *kind != DataType::Utf8View);
     let mut kinds = kinds.into_iter();
     let first = kinds.next().unwrap_or(DataType::Null);
     kinds.try_fold(first, |sum, kind| common(&sum, &kind))
 }
 
-/// The values of a union in that type; one that would lose something is null.
+/// Converts a union's values to the common type; a lossy conversion gives null.
 pub(super) fn flatten_union(
     column: &ArrayRef,
     members: &UnionFields,
@@ -52,7 +52,7 @@ pub(super) fn flatten_union(
     interleave(&parts, &places.collect::<Vec<_>>())
 }
 
-/// A schema in which each union says that it is a choice.
+/// Marks every union in a schema as a choice.
 #[cfg_attr(not(feature = "avro"), expect(dead_code, reason = "only Avro has choices"))]
 pub(crate) fn marked(schema: &Schema) -> Schema {
     Schema::new_with_metadata(schema.fields().iter().map(mark).collect::<Fields>(), schema.metadata().clone())

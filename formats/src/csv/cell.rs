@@ -1,4 +1,4 @@
-//! Single values of CSV: from their text to what their column holds.
+//! Converts single CSV values to their column's type.
 
 use conveyor_model::dead_letter::RowError;
 
@@ -12,16 +12,16 @@ use crate::text::number::{float, integer, rare_float, single, spelled, whole};
 use crate::text::record::{Slot, check_utf8};
 use crate::text::time::{self, in_unit};
 
-/// A value that is not text, by the options' rules.
+/// Parses a non-text value according to the options.
 #[inline(always)]
 pub(crate) fn cell(csv: &CsvOptions, kind: Kind, value: &[u8]) -> Option<Cell> {
-    // With a comma before fractions a point can only stand between thousands, or mean something else.
+    // With a decimal comma, a point is either a thousands separator or not part of a number.
     let pointed = csv.decimal != b'.' && value.contains(&b'.');
     let plain = if pointed { None } else { convert(kind, value) };
     plain.or_else(|| localized_cell(csv, kind, value))
 }
 
-/// Numbers and times that are not spelled as programs do.
+/// Parses numbers and times in localized formats.
 #[cold]
 fn localized_cell(csv: &CsvOptions, kind: Kind, value: &[u8]) -> Option<Cell> {
     match kind {
@@ -73,11 +73,11 @@ fn convert(kind: Kind, value: &[u8]) -> Option<Cell> {
     }
 }
 
-/// A date or time as people spell it.
+/// Parses a date or time in a localized format.
 fn localized_time(kind: Kind, value: &[u8], order: Option<DateOrder>) -> Option<Cell> {
     let found = date::spelled(value, order)?;
     let value = match kind {
-        // Databases write a day with the time at which it begins.
+        // Databases write a date with a time of midnight.
         Kind::Date
             if !found.timed || !found.zoned && found.instant.0 % 86_400 == 0 && found.instant.1 == 0 =>
         {
@@ -90,7 +90,7 @@ fn localized_time(kind: Kind, value: &[u8], order: Option<DateOrder>) -> Option<
     Some(Cell::Int(value))
 }
 
-/// Puts a cell that is not plain into its column.
+/// Appends a cell that needs the slow path to its column.
 pub(super) fn resolve(
     csv: &CsvOptions,
     slot: &Slot,

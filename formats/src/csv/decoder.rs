@@ -1,4 +1,4 @@
-//! CSV records into rows.
+//! Decodes CSV records into rows.
 
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
@@ -26,25 +26,25 @@ pub struct Decoder {
     records: Records,
     full: SchemaRef,
     record: Record,
-    /// Header line of a file whose columns stand in another order: its bad records would mean something else without it.
+    /// The header of a file with a different column order, without which its bad records would be misread.
     header: Option<Vec<u8>>,
-    /// The line that names the columns, where there are several: joined files have it again within.
+    /// The header line, if there are several columns: concatenated files repeat it.
     names: Vec<u8>,
-    /// Where an overlong record was left.
+    /// The parser state within an overlong record.
     within: Within,
 }
 
-/// What reading one record needs.
+/// State for reading one record.
 #[derive(Debug)]
 struct Record {
     csv: CsvOptions,
-    /// The slot of each column of the file, where it is wanted.
+    /// The slot of each file column that is needed.
     slot_of: Vec<Option<usize>>,
-    /// Whether the file has columns that must be empty, because nothing takes their values.
+    /// Whether the file has columns that must be empty, because they map to no schema column.
     has_nowhere: bool,
-    /// Columns of the file that are such.
+    /// Marks those columns.
     nowhere: Vec<bool>,
-    /// Slots in which `1.234` may mean two numbers.
+    /// Slots in which `1.234` is ambiguous.
     unclear: Vec<bool>,
     /// Value of each slot.
     fields: Vec<Field>,
@@ -93,7 +93,7 @@ impl Decoder {
         self.record.unclear = (0..self.records.slots.len()).map(|at| unclear.contains(&at)).collect();
     }
 
-    /// Reads what is before the first record of the file: the place behind it, `None` if it is not all in the text.
+    /// Reads everything before the first record and returns the offset after it; `None` if more is needed.
     fn header(&mut self, text: &[u8], last: bool) -> Result<Option<usize>> {
         let csv = &self.record.csv;
         let most = self.records.max_record_bytes;
@@ -124,7 +124,7 @@ impl Decoder {
         Ok(Some(at))
     }
 
-    /// The rest of a record whose first line leaves a quote open: the place of its end, or `None` if more must be seen.
+    /// Finds the end of a record whose first line leaves a quote open; `None` if more input is needed.
     fn spanning(
         &mut self,
         text: &[u8],
@@ -148,7 +148,7 @@ impl Decoder {
         }
     }
 
-    /// A record that is the header once more. In a file of texts alone it might be a row.
+    /// Handles a repeated header. In an all-text file it might be a row.
     #[cold]
     fn named_again(&mut self, position: u64, line: &[u8]) {
         if self.full.fields().iter().all(|field| Kind::of(field.data_type()) == Kind::Text) {
@@ -174,13 +174,13 @@ impl Decoder {
     }
 }
 
-/// Whether a line is no record of `columns` values (0 where that is not known yet): it is empty, or holds fewer delimiters than a row of nulls
-/// and nothing else. The empty line of a file with one column is a row with null.
+/// Whether a line is blank rather than a record of `columns` values (0 if unknown): empty, or only too few
+/// delimiters for a row of nulls. In a one-column file an empty line is a null row.
 #[inline(always)]
 pub(crate) fn is_blank(csv: &CsvOptions, line: &[u8], columns: usize) -> bool {
     match line.first() {
         None => columns != 1,
-        // DOS ended texts with it.
+        // The DOS end-of-file marker.
         Some(0x1A) => line.len() == 1,
         Some(b) if *b == csv.delimiter || *b == b' ' && columns != 1 => is_bare(csv, line, columns),
         _ => false,
@@ -230,7 +230,7 @@ impl TextDecoder for Decoder {
                 }
                 None => break,
             };
-            // Joined files bring their byte order marks along.
+            // Concatenated files each bring their byte order mark.
             let start = if text[at..end].starts_with(b"\xEF\xBB\xBF") { at + 3 } else { at };
             let line = strip(&text[start..end]);
             if end - at > self.records.max_record_bytes {
@@ -333,7 +333,7 @@ impl Record {
         Ok(true)
     }
 
-    /// Takes the record apart.
+    /// Splits the record into fields.
     #[inline(always)]
     fn fields(&mut self, text: &[u8], start: usize, end: usize) -> Result<(), RowError> {
         let mut fields = Fields::new(&self.csv, text, start, end);
@@ -349,7 +349,7 @@ impl Record {
             match self.slot_of.get(count) {
                 Some(Some(slot)) => self.fields[*slot] = field,
                 Some(None) => {}
-                // Delimiters at the end of a line part nothing.
+                // Trailing delimiters are ignored.
                 None => beyond |= field.start < field.end,
             }
             count += 1;
@@ -376,7 +376,7 @@ impl Record {
         Ok(())
     }
 
-    /// A value as its column wants it.
+    /// Parses a value for its column's type.
     #[inline(always)]
     fn cell(&self, kind: Kind, slot: usize, text: &[u8]) -> Cell {
         let field = self.fields[slot];
@@ -417,7 +417,7 @@ impl Record {
     }
 }
 
-/// Code of a record whose first line leaves a quote open, until it is known what becomes of it.
+/// Provisional code for a record whose first line leaves a quote open.
 const OPEN: &str = "csv-open";
 
 fn quotes(malformed: Malformed) -> RowError {

@@ -1,4 +1,4 @@
-//! Rows into CSV.
+//! Encodes rows as CSV.
 
 use arrow::array::{Array, AsArray, RecordBatch, StringViewArray};
 use arrow::compute::cast;
@@ -29,7 +29,7 @@ pub struct Encoder {
 /// A column being written.
 enum Source {
     Text(StringViewArray),
-    /// Floats have values that JSON does not have.
+    /// Floats include values that JSON lacks.
     Float(arrow::array::Float64Array),
     /// Nested values, which hold delimiters and quotes.
     Other(Value, Option<arrow::buffer::NullBuffer>),
@@ -67,7 +67,7 @@ impl Encoder {
     /// As for [`TextFormat::encoder`](crate::TextFormat::encoder).
     pub fn new(schema: &SchemaRef, csv: CsvOptions) -> Result<Self> {
         crate::check_types("CSV", schema, writable)?;
-        // Readers of CSV know words for floats that are no numbers.
+        // CSV readers understand words for NaN and infinity.
         let (pen, mut value) = (TextWriter::default(), TextWriter::default());
         value.words = true;
         let schema = schema.clone();
@@ -83,7 +83,7 @@ impl Encoder {
         let schema = self.schema.clone();
         for (at, field) in schema.fields().iter().enumerate() {
             self.delimit(at);
-            // Without a quote a header cannot be refused; its delimiters then stand as they are.
+            // A header cannot be rejected, so with quoting disabled its delimiters are written as is.
             if !write(&self.csv, field.name().as_bytes(), &mut self.pen) {
                 self.pen.plain(field.name().as_bytes());
             }
@@ -98,8 +98,8 @@ impl Encoder {
         self.end();
     }
 
-    /// What stands for null in row of `columns` values. A line with nothing on it would be skipped by many readers; where it is not the
-    /// same as an empty value, it has to be.
+    /// The text for null in a row of `columns` values. Many readers skip empty lines, so a lone null is
+    /// written as `""`, unless that would mean empty text.
     fn null(&self, columns: usize) -> Vec<u8> {
         let alone = columns == 1 && self.csv.null_text.is_empty() && self.csv.quote.is_some();
         let kind = self.schema.fields().first().map(|field| Kind::of(field.data_type()));
@@ -125,7 +125,7 @@ impl Encoder {
     /// Writes one value that is not null.
     ///
     /// # Errors
-    /// If it has no form here. `None` says that it needs a quote, and there is none.
+    /// If it cannot be represented. `None` means that it needs quoting, which is disabled.
     #[inline(always)]
     fn write(&mut self, source: &Source, row: usize) -> Result<(), Option<EncodeError>> {
         let quoted = |written: bool| written.then_some(()).ok_or(None);
@@ -156,7 +156,7 @@ impl Encoder {
         }
     }
 
-    /// Writes the value that is ready as JSON; `false` if it needs a quote and there is none.
+    /// Writes the value already formatted as JSON; `false` if it needs quoting, which is disabled.
     fn write_other(&mut self) -> bool {
         self.scratch.clear();
         self.value.flush(&mut self.scratch);
@@ -171,7 +171,7 @@ impl Encoder {
     }
 }
 
-/// Writes text, in quotes if it must be; `false` if it must be and there is no quote.
+/// Writes text, quoted if necessary; `false` if it needs quoting, which is disabled.
 #[inline(always)]
 fn write_text(csv: &CsvOptions, text: &[u8], pen: &mut TextWriter) -> bool {
     let special = |b: &u8| matches!(*b, b'\n' | b'\r') || *b == csv.delimiter || csv.quote == Some(*b);
@@ -187,13 +187,13 @@ fn write_text(csv: &CsvOptions, text: &[u8], pen: &mut TextWriter) -> bool {
     write_quoted(csv, text, pen)
 }
 
-/// Whether a text may be taken for something else without quotes: for null, for a mark at the start of a file, or for one with fewer blanks.
+/// Whether unquoted text could be misread: as null, as a marker at the start of a file, or as trimmed.
 #[inline(always)]
 fn is_ambiguous(text: &[u8]) -> bool {
     matches!(text, [b' ', ..] | [.., b' '] | b"\\N" | [0x1A] | [0xEF, 0xBB, 0xBF, ..])
 }
 
-/// Writes text in quotes; `false` if there are none.
+/// Writes text in quotes; `false` if quoting is disabled.
 fn write_quoted(csv: &CsvOptions, text: &[u8], pen: &mut TextWriter) -> bool {
     let Some(quote) = csv.quote else {
         return false;
@@ -238,7 +238,7 @@ impl crate::Encoder for Encoder {
                 }
             }
             if self.pen.since(start) == self.header && self.csv.quote.is_some() {
-                // A row that reads like the header is told from it by its quotes.
+                // Quote a row that equals the header, to distinguish the two.
                 self.pen.back(start);
                 self.names(write_quoted);
             }

@@ -1,20 +1,20 @@
-//! The values of one record.
+//! Splits a CSV record into fields.
 
 use wide::u8x16;
 
 use super::{CsvOptions, Malformed};
 use crate::text::scan::sixteen;
 
-/// One value as it stands in the input.
+/// One field's location in the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Field {
-    /// First byte, behind the quote if there is one.
+    /// First byte, after the opening quote if any.
     pub(crate) start: usize,
-    /// Behind its last byte.
+    /// End offset, exclusive.
     pub(crate) end: usize,
-    /// Whether it stands in quotes.
+    /// Whether it is quoted.
     pub(crate) quoted: bool,
-    /// Whether quotes or escapes within it must be undone.
+    /// Whether it needs unescaping.
     pub(crate) escaped: bool,
     /// Whether all its bytes are ASCII.
     pub(crate) ascii: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Of the record `start..end`, without its line end.
+    /// Iterates over the record `start..end`, which excludes the line break.
     pub(crate) fn new(csv: &'a CsvOptions, text: &'a [u8], start: usize, end: usize) -> Self {
         Self { csv, text, at: start, end, done: false }
     }
@@ -60,7 +60,7 @@ impl<'a> Fields<'a> {
         Some(Ok(Field { start, end, quoted: false, escaped: false, ascii }))
     }
 
-    /// Goes on behind the value that ends at `end`.
+    /// Advances past the value that ends at `end`.
     #[inline(always)]
     fn behind(&mut self, end: usize) {
         self.done = end >= self.end;
@@ -107,7 +107,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The next delimiter from `at` on, or the text's end, and whether only ASCII stands before it.
+/// The next delimiter from `at` (or the end of the text), and whether only ASCII precedes it.
 #[inline(always)]
 fn delimiter(text: &[u8], mut at: usize, delimiter: u8) -> (usize, bool) {
     let splat = u8x16::splat(delimiter);
@@ -131,7 +131,7 @@ fn delimiter(text: &[u8], mut at: usize, delimiter: u8) -> (usize, bool) {
     (at, ascii)
 }
 
-/// Appends a quoted value with its quotes and escapes undone.
+/// Appends a quoted value, unescaped.
 pub(crate) fn unquote(csv: &CsvOptions, raw: &[u8], out: &mut Vec<u8>) {
     let mut bytes = raw.iter();
     while let Some(&b) = bytes.next() {

@@ -1,4 +1,4 @@
-//! Which column of a file is which of the schema.
+//! Maps a file's columns to the schema's.
 
 use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
@@ -8,28 +8,28 @@ use conveyor_model::{Error, Result};
 
 use crate::unplanned;
 
-/// The places of a file's columns in the schema.
+/// The schema index of each of a file's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Layout {
-    /// For each column of the file its place in the schema, [`NOWHERE`] or [`IN_FOLDER`].
+    /// For each file column: its schema index, [`NOWHERE`] or [`IN_FOLDER`].
     pub(super) places: Vec<usize>,
     /// Whether the file has the schema's columns in its order.
     pub(super) as_planned: bool,
 }
 
-/// Place of a column without a name that the schema does not have: delimiters at the end of each line make it. It holds nothing.
+/// Marks an unnamed column that is not in the schema, caused by trailing delimiters. It must be empty.
 pub(super) const NOWHERE: usize = usize::MAX;
 
-/// Place of a column whose value is taken from the name of a folder.
+/// Marks a column whose value comes from a partition folder.
 const IN_FOLDER: usize = usize::MAX - 1;
 
 impl Layout {
-    /// Columns by their places.
+    /// Maps columns by position.
     pub(super) fn planned(schema: &Schema) -> Self {
         Self { places: (0..schema.fields().len()).collect(), as_planned: true }
     }
 
-    /// Columns by their names. A name that the schema does not have may differ in letter case and in the blanks around it.
+    /// Maps columns by name, falling back on ignoring letter case and surrounding spaces.
     ///
     /// # Errors
     /// `csv-header` for a column that the schema does not know, or if none is known.
@@ -38,7 +38,7 @@ impl Layout {
         let by_name = crate::places(schema);
         let named: HashSet<&str> = names.iter().map(String::as_str).collect();
         let plain = |name: &str| name.trim().to_lowercase();
-        // Columns that are alike by their names, which only some files need.
+        // Index by normalized name, which only some files need.
         let alike = LazyCell::new(|| {
             let mut alike: HashMap<String, Vec<usize>> = HashMap::new();
             for (at, name) in known.iter().enumerate() {
@@ -70,7 +70,7 @@ impl Layout {
     }
 }
 
-/// The name of a column whose header is empty, by its place from 0 on.
+/// The name for a column with an empty header, from its zero-based index.
 pub(crate) fn unnamed(place: usize) -> String {
     format!("column{}", place + 1)
 }

@@ -1,9 +1,9 @@
-//! Where records end: at the end of a line, or of the line in which their last quoted value closes.
+//! Finds record boundaries: the end of a line, or of the line in which the last quoted value closes.
 
 use super::fields::Fields;
 use super::{CsvOptions, Malformed, Multiline};
 
-/// Where the end of a record is looked for.
+/// Parser state while searching for the end of a record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Within {
     /// At the start of a value.
@@ -13,14 +13,14 @@ pub(super) enum Within {
     Plain,
     /// In quotes.
     Quoted,
-    /// Behind a byte that escapes the next.
+    /// After an escape byte.
     Escape,
-    /// Behind a quote within quotes: the end of the value, or half of a doubled quote.
+    /// After a quote within quotes: the end of the value, or half of a doubled quote.
     Quote,
 }
 
-/// Looks for the line end of a record in which quoted values may hold line ends: its place, if it is in `text`. `within`
-/// is where it begins, and where it stopped.
+/// Finds the line break that ends a record whose quoted values may span lines. `within` is the state to start
+/// in, and is updated to the final state.
 pub(super) fn record_end_from(csv: &CsvOptions, text: &[u8], within: &mut Within) -> Option<usize> {
     for (at, &b) in text.iter().enumerate() {
         *within = match *within {
@@ -39,7 +39,7 @@ pub(super) fn record_end_from(csv: &CsvOptions, text: &[u8], within: &mut Within
     None
 }
 
-/// The line end that ends the record at the start of `text`, if it is there and no quoted value is open there.
+/// The line break that ends the record at the start of `text`, if there is one outside quotes.
 pub(super) fn line_end(csv: &CsvOptions, text: &[u8]) -> Option<usize> {
     let comment = csv.comment.is_some() && csv.comment == text.first().copied();
     if csv.multiline == Multiline::Always && !comment {
@@ -54,19 +54,19 @@ pub(crate) fn strip(record: &[u8]) -> &[u8] {
     record.strip_suffix(b"\r").unwrap_or(record)
 }
 
-/// What becomes of a line with a quoted value that is open at its end.
+/// The outcome for a line that ends inside a quoted value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Open {
-    /// The value has line ends in it, and the record ends here.
+    /// The value contains line breaks, and the record ends here.
     Ends(usize),
     /// The quote was left open by mistake: the line is a bad record.
     Mistake,
-    /// The text does not show it.
+    /// More input is needed to decide.
     Unseen,
 }
 
-/// Looks at the record at the start of `text`, whose first line leaves a quote open. It spans lines if it becomes a record of
-/// `columns` values (any number where that is not known) in at most `most` bytes.
+/// Examines a record whose first line leaves a quote open. It spans lines if that gives a record of `columns`
+/// values (any number if unknown) within `most` bytes.
 #[cold]
 pub(super) fn open(
     csv: &CsvOptions,
@@ -105,15 +105,15 @@ pub(super) fn count(csv: &CsvOptions, record: &[u8]) -> Result<usize, Malformed>
 /// Where the record at the start of a text ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// At this line end.
+    /// At this line break.
     Line(usize),
-    /// With the text, behind which nothing follows.
+    /// At the end of the input.
     Text,
-    /// Behind what can be seen.
+    /// Beyond the available input.
     Unseen,
 }
 
-/// Looks for the end of the record at the start of `text`, as the decoder finds it.
+/// Finds the end of the record at the start of `text`, by the decoder's rules.
 pub(crate) fn ending(
     csv: &CsvOptions,
     text: &[u8],
@@ -139,7 +139,7 @@ pub(crate) fn ending(
     if end == text.len() { Ending::Text } else { Ending::Line(end) }
 }
 
-/// The place behind the first `lines` lines and a byte order mark, `None` if it is not in the text.
+/// The offset after a byte order mark and the first `lines` lines; `None` if the text is too short.
 pub(crate) fn skip_lines(text: &[u8], lines: usize) -> Option<usize> {
     let mut at = if text.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 };
     for _ in 0..lines {
@@ -148,14 +148,14 @@ pub(crate) fn skip_lines(text: &[u8], lines: usize) -> Option<usize> {
     Some(at)
 }
 
-/// Bytes before a range that tell whether it starts within quotes.
+/// Bytes before a range used to determine whether it starts within quotes.
 pub(super) const LOOKBACK: usize = 256 << 10;
 
-/// The first record that starts at `at` or behind it, by the records before: the decoder of the range before ends with the one in
-/// which its last byte lies, and both must agree.
+/// Finds the first record at or after `at` by parsing the preceding records. This must agree with the
+/// previous range's decoder, which stops after the record containing its last byte.
 ///
-/// Whether the text starts within quotes cannot be seen, so both is tried: read in the wrong way, records soon have quotes where
-/// none may stand, or another number of values.
+/// Whether the text starts within quotes is unknown, so both are tried: the wrong guess soon gives misplaced
+/// quotes or the wrong number of values.
 pub(super) fn first_record(
     csv: &CsvOptions,
     text: &[u8],
@@ -165,7 +165,7 @@ pub(super) fn first_record(
     let before = &text[..at];
     let quote = csv.quote.filter(|quote| memchr::memchr(*quote, before).is_some());
     let start = match quote {
-        // A record may begin before the text only where it is longer than that: then it is one line of its own.
+        // Only a record longer than the text can begin before it, and such a record is a single line.
         None => memchr::memrchr(b'\n', &before[..at - 1]).map_or(0, |end| end + 1),
         Some(_) => {
             let outside = memchr::memchr(b'\n', before).map_or(0, |end| end + 1);
@@ -186,7 +186,7 @@ pub(super) fn first_record(
     Some(start)
 }
 
-/// Signs that a text does not start with a record.
+/// Counts signs that a text does not start at a record boundary.
 fn faults(csv: &CsvOptions, mut text: &[u8], columns: usize) -> usize {
     let mut faults = 0;
     while let Ending::Line(end) = ending(csv, text, Some(columns), (usize::MAX - 1, false)) {

@@ -1,4 +1,4 @@
-//! Why a value is none of its column's type, and what to do about it.
+//! Explains why a value does not fit its column's type, and suggests a fix.
 
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::types::type_name;

@@ -1,14 +1,14 @@
-//! Numbers as people and spreadsheets write them: with a comma before the fraction, and with marks between thousands.
+//! Localized numbers, with decimal commas and thousands separators.
 
 use std::borrow::Cow;
 
 use super::CsvOptions;
 
-/// Blanks that do not end a line, which stand between thousands in French, Swedish, Polish and other texts.
+/// Non-breaking spaces, used as thousands separators in French, Swedish, Polish and other languages.
 const BLANKS: [&str; 3] = ["\u{a0}", "\u{202f}", "\u{2009}"];
 
 impl CsvOptions {
-    /// A number as programs write it. `None` if it has marks that these options do not allow there.
+    /// Normalizes a number to plain notation. `None` if its separators are invalid under these options.
     pub(crate) fn number<'a>(&self, value: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         if self.decimal == b'.' && self.thousands.is_none() {
             return Some(Cow::Borrowed(value));
@@ -23,13 +23,13 @@ impl CsvOptions {
             number.push(b'.');
             number.extend_from_slice(digits);
         }
-        // A mark that is left parts something else than a fraction.
+        // Any remaining separator is not a decimal point.
         let marks = number.iter().filter(|b| **b == b'.').count();
         (marks == usize::from(point.is_some())).then_some(Cow::Owned(number))
     }
 }
 
-/// Whole digits without the marks between groups of three. `None` if the groups are others.
+/// Strips thousands separators from an integer part. `None` if the groups are not of three digits.
 pub(crate) fn ungrouped(whole: &[u8], mark: u8) -> Option<Vec<u8>> {
     let plain = match (mark, std::str::from_utf8(whole)) {
         (b' ', Ok(text)) if !whole.is_ascii() => {
@@ -54,7 +54,7 @@ pub(crate) fn ungrouped(whole: &[u8], mark: u8) -> Option<Vec<u8>> {
     (whole && begins).then(|| sign.into_iter().chain(groups.flatten().copied()).collect())
 }
 
-/// Whether a point in a number can stand before a fraction as well as between thousands: `1.234`.
+/// Whether a point could be either a decimal or a thousands separator: `1.234`.
 pub(crate) fn may_be_thousands(value: &[u8]) -> bool {
     let number = value.strip_prefix(b"-").unwrap_or(value);
     match number.iter().position(|b| *b == b'.') {
@@ -65,7 +65,7 @@ pub(crate) fn may_be_thousands(value: &[u8]) -> bool {
     }
 }
 
-/// The marks before the fraction and between thousands of a number that has both, and can mean nothing else.
+/// The decimal and thousands separators of a number that unambiguously has both.
 pub(crate) fn marks(value: &[u8]) -> Option<(u8, u8)> {
     let point = value.iter().rposition(|b| matches!(b, b'.' | b','))?;
     let (whole, fraction) = (&value[..point], &value[point + 1..]);

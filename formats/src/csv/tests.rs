@@ -1,4 +1,4 @@
-//! What CSV is read as and written as.
+//! Tests of CSV decoding and encoding.
 
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ fn what_is_wrong_is_said() {
     assert_eq!(found.rows.num_rows(), 1);
 }
 
-/// The rows of a file with the columns `a` (whole numbers) and `b` (text), and the codes of its dead letters.
+/// Rows and dead-letter codes of a file with the columns `a` (integer) and `b` (text).
 fn read(input: &str) -> (String, Vec<String>) {
     let schema = schema(&[("a", DataType::Int64), ("b", DataType::Utf8View)]);
     let found = decode(&csv(|_| {}), all(&schema), input.as_bytes(), &[7, 100]);
@@ -96,7 +96,7 @@ fn no_row_is_lost_and_none_is_made_up() {
     ] {
         assert_eq!(read(input), (rows.concat(), codes.iter().map(|c| (*c).to_owned()).collect()), "{input}");
     }
-    // Where all columns are text, a header within may be a row.
+    // If all columns are text, a repeated header may be a row.
     let texts = schema(&[("a", DataType::Utf8View), ("b", DataType::Utf8View)]);
     let found = decode(&csv(|_| {}), all(&texts), b"a,b\n1,x\na,b\n", &[100]);
     assert_eq!(found.codes(), [("csv-header", "", 8)]);

@@ -1,4 +1,4 @@
-//! What the encoder writes comes back whole, in every type and with every edge value.
+//! CSV round-trip tests, for every type and its edge values.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ fn texts(values: &[&str], kind: &DataType) -> ArrayRef {
     found
 }
 
-/// Columns of all types that CSV holds, with the values at their edges.
+/// Columns of all types that CSV supports, with their edge values.
 fn columns() -> Vec<ArrayRef> {
     let utc = |unit| DataType::Timestamp(unit, Some("UTC".into()));
     let times =

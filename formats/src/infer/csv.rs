@@ -14,7 +14,7 @@ use crate::text::number::{self, float, not_finite, spelled};
 use crate::text::time::date;
 use crate::text::write::shown;
 
-/// The values of a record, if its quotes are right: their text, and whether they are null in a column that is not text.
+/// A record's values, if its quoting is valid: their text, and whether each is null in a non-text column.
 pub(crate) fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool)>> {
     let mut values = Vec::new();
     let mut fields = Fields::new(csv, line, 0, line.len());
@@ -33,7 +33,7 @@ pub(crate) fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool
     Some(values)
 }
 
-/// Names of the columns by the header line; a column without a name is called by its number.
+/// Column names from the header line; an unnamed column is named by its number.
 ///
 /// # Errors
 /// `BadInput` if the header is not UTF-8, its quotes are wrong, or two columns have the same name.
@@ -57,12 +57,12 @@ pub(crate) fn header_names(csv: &CsvOptions, line: &[u8]) -> Result<Vec<String>>
     Ok(names)
 }
 
-/// A column as far as the sample shows it.
+/// What the sample shows about a column.
 struct Column {
     name: String,
     common: Common,
     outliers: Outliers,
-    /// What stands before and behind the number of each value, if that is always the same.
+    /// The prefix and suffix around each value's number, if they are constant.
     unit: Unit,
 }
 
@@ -135,7 +135,7 @@ impl Column {
 /// The schema of CSV.
 ///
 /// # Errors
-/// If there is no header, it is wrong, or a declared column is not there.
+/// If the header is missing or invalid, or a declared column does not exist.
 pub(crate) fn csv(
     csv: &CsvOptions,
     sample: &[u8],
@@ -155,7 +155,7 @@ pub(crate) fn csv(
         };
         let numbered = || (1..=values.len()).map(|n| Column::new(format!("column{n}"))).collect();
         let columns = columns.get_or_insert_with(numbered);
-        // Delimiters at the end of a line part nothing.
+        // Trailing delimiters are ignored.
         let beyond = values.iter().skip(columns.len()).any(|(text, _)| !text.is_empty());
         if values.len() < columns.len() || beyond {
             others.get_or_insert(values.len());
@@ -176,7 +176,7 @@ pub(crate) fn csv(
         return Err(Error::bad_input("schema-unknown", "there is no record to learn the columns from")
             .help("check that the file is not empty, or that its first record is not too long"));
     };
-    // Delimiters at the end of every line make columns that are none.
+    // Trailing delimiters on every line create phantom columns.
     let is_none = |(at, column): (usize, &Column)| {
         at > 0 && csv.header && column.common == Common::Nothing && column.name == unnamed(at)
     };
@@ -201,13 +201,13 @@ pub(crate) fn csv(
         }
         members.add(&name, common);
     }
-    // Beside numbers of other files such columns are numbers, too.
+    // Such columns become numbers if other files have numbers in them.
     let empty = members.empty().into_iter().chain(grouped).collect();
     let schema = declare(members.fields(), declared, false)?;
     Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty })
 }
 
-/// No record has as many values as the header has names.
+/// The error for when no record has as many values as the header has names.
 fn uneven(names: usize, values: usize) -> Error {
     let columns = if names == 1 { "one column".to_owned() } else { format!("{names} columns") };
     let message = format!("the header names {columns}, but the records have {values} values");
@@ -221,8 +221,8 @@ fn uneven(names: usize, values: usize) -> Error {
     Error::bad_input("csv-columns", message).help(help)
 }
 
-/// The records of a sample, without their line ends: the header too, comments and blank ones not. One that the sample cuts says
-/// nothing and is left out.
+/// A sample's records without line breaks, including the header but not comments or blank lines. A record
+/// truncated by the sample is omitted.
 pub(crate) struct Lines<'a> {
     csv: &'a CsvOptions,
     rest: &'a [u8],
@@ -252,7 +252,7 @@ impl<'a> Iterator for Lines<'a> {
                 };
             self.rest = &self.rest[next..];
             let line = strip(line.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(line));
-            // Joined files have their headers within.
+            // Concatenated files repeat their headers.
             let again = self.csv.header && self.columns > Some(1) && line == self.first;
             if again
                 || is_blank(self.csv, line, self.columns.unwrap_or(0))
@@ -270,7 +270,7 @@ impl<'a> Iterator for Lines<'a> {
     }
 }
 
-/// What a value is, by the rules by which a column of that type takes it.
+/// A value's type, by the same rules that decoding uses.
 pub(super) fn common(value: &[u8], csv: &CsvOptions) -> Common {
     match value {
         [] => Common::Nothing,
@@ -291,7 +291,7 @@ fn localized_time(value: &[u8], csv: &CsvOptions) -> Option<Common> {
 
 fn number(value: &[u8], csv: &CsvOptions) -> Option<Common> {
     let number = csv.number(value)?;
-    // What only looks like thousands may be a code or a telephone number.
+    // What only looks like grouped thousands may be a code or a telephone number.
     let grouped = csv.thousands.is_some() && !number.contains(&b'.') && number.len() < value.len();
     let token = spelled(&number)?;
     if token.iter().all(|b| b.is_ascii_digit() || *b == b'-')

@@ -26,7 +26,7 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
         if line.trim_ascii().is_empty() {
             continue;
         }
-        // Such a record fails when it is read, whatever its columns are. The record itself is a level, too.
+        // Such a record fails to decode whatever the schema. The record itself counts as a level.
         let levels = brackets(line).saturating_sub(1);
         if levels > MAX_LEVELS {
             skipped += 1;
@@ -40,7 +40,7 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
         records += 1;
         for JsonField { name, value, raw } in object {
             let Some(value) = value else {
-                // The column is there: where it is wanted, its rows are dead letters.
+                // The column exists; if it is projected, these rows become dead letters.
                 members.add(&name, Common::Nothing);
                 let broken = broken.entry(name.into()).or_default();
                 broken.count += 1;
@@ -83,7 +83,7 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
     Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty })
 }
 
-/// Says that a column has an object with so many members that its keys are probably data.
+/// Warns that an object column has so many members that its keys are probably data.
 fn keys_as_data((name, common): &(String, Common)) -> Option<(String, String)> {
     fn widest(common: &Common) -> usize {
         match common {
@@ -102,7 +102,7 @@ fn keys_as_data((name, common): &(String, Common)) -> Option<(String, String)> {
     Some((name.clone(), message))
 }
 
-/// Says that the one record of a file is a table by columns, as pandas writes it unless it is told otherwise.
+/// Warns that a file's only record is a column-oriented table, as pandas writes by default.
 fn columns_as_records(records: usize, members: &Members) -> Option<(String, String)> {
     let (name, _) = members.types.first().filter(|_| records == 1)?;
     let names: Vec<&str> = members.types.iter().map(|(name, _)| name.as_str()).collect();
@@ -114,7 +114,7 @@ fn columns_as_records(records: usize, members: &Members) -> Option<(String, Stri
     table.then(|| (name.clone(), message.to_owned()))
 }
 
-/// What a value is.
+/// A value's type.
 fn common(value: &Json) -> Common {
     match value {
         Json::Null => Common::Nothing,
@@ -139,7 +139,7 @@ fn common(value: &Json) -> Common {
     }
 }
 
-/// What a number is, by the rules by which a column of that type takes it: text if no other type holds it.
+/// A number's type, by the same rules that decoding uses: text if no other type holds it.
 fn of_number(token: &[u8]) -> Common {
     if token.iter().all(|b| b.is_ascii_digit() || *b == b'-')
         && let Ok(number) = whole_number(token)
@@ -151,11 +151,11 @@ fn of_number(token: &[u8]) -> Common {
     if number { Common::Float } else { Common::Text }
 }
 
-/// Values that are no JSON, of one column.
+/// One column's values that are not valid JSON.
 #[derive(Default)]
 struct Broken {
     count: usize,
-    /// Number of the record, from 1 on, and value of the first.
+    /// The first outlier's record number (from 1) and value.
     first: Option<(usize, String)>,
 }
 

@@ -1,4 +1,4 @@
-//! What schemas are found.
+//! Tests of schema inference.
 
 use std::sync::Arc;
 
@@ -98,7 +98,7 @@ fn csv_says_why_numbers_are_text() {
     );
 }
 
-/// The type that is found for a column of these values, in CSV and, where they are JSON, in NDJSON.
+/// The type inferred for these values, in CSV and, if they are valid JSON, in NDJSON.
 fn found(values: &[&str]) -> (String, Option<String>) {
     let type_of = |format: &TextFormat, sample: String| {
         let found = format.infer(sample.as_bytes(), true, &[]).expect("a schema");

@@ -1,4 +1,4 @@
-//! One JSON value into the cell of its column.
+//! Parses one JSON value into its column's cell.
 
 use super::decoder::LineError;
 use super::resolve::is_json;
@@ -6,11 +6,11 @@ use crate::text::column::{Cell, Kind, Span, decimal, parse_temporal};
 use crate::text::number::{NOT_FINITE, float, integer, single, whole};
 use crate::text::scan::{byte, string_end, value_end};
 
-/// Reads the value at `at` as its column wants it: puts it into `cell` and returns the first byte behind. `now` says that
-/// a condition needs the value at once.
+/// Parses the value at `at` into `cell` and returns the offset after it. `now` means that a condition needs
+/// the value immediately.
 ///
-/// The cell is written in its place, part by part: built elsewhere and copied as a whole, it is loaded before its parts are
-/// stored, for which the processor waits.
+/// The cell is written in place, field by field: building it elsewhere and copying it would load it before
+/// its fields are stored, which stalls the CPU.
 #[inline(always)]
 pub(super) fn read_value(
     kind: &Kind,
@@ -50,7 +50,7 @@ pub(super) fn read_value(
     read_rarer(*kind, text, at, now, cell)
 }
 
-/// The other kinds stand apart: for three, the compiler takes branches, which are predicted better than a jump through a table.
+/// The other kinds are separate: three compile to branches, which predict better than a jump table.
 #[inline(never)]
 fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) -> Result<usize, LineError> {
     match kind {
@@ -84,7 +84,7 @@ fn unended(at: usize) -> LineError {
     LineError::syntax(at, "a string that does not end")
 }
 
-/// Values that are not what their column mostly holds.
+/// Parses values that are not of their column's usual JSON type.
 #[cold]
 fn read_other(kind: Kind, text: &[u8], at: usize) -> Result<(Cell, usize), LineError> {
     let end = value_end(text, at)?;
@@ -103,7 +103,7 @@ fn read_other(kind: Kind, text: &[u8], at: usize) -> Result<(Cell, usize), LineE
             _ => Cell::Bad(span),
         },
         (Kind::Decimal(precision, scale), _) => {
-            // Most programs write decimals as strings, so that no reader makes floats of them.
+            // Most programs write decimals as strings, so that readers do not parse them as floats.
             let digits = token.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\""));
             decimal(digits.unwrap_or(token), precision, scale).map_or(Cell::Bad(span), Cell::Wide)
         }

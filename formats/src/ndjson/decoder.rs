@@ -1,4 +1,4 @@
-//! Lines of JSON into rows.
+//! Decodes lines of JSON into rows.
 
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
@@ -25,19 +25,19 @@ pub struct Decoder {
     line: Line,
 }
 
-/// What reading one line needs.
+/// State for reading one line.
 #[derive(Debug)]
 struct Line {
     keys: Keys,
     cells: Vec<Cell>,
-    /// Rows are probably meant to pass whole: keys behind the last wanted one are looked at, to find those that are not planned.
+    /// Rows probably should pass whole, so keys after the last needed one are checked for unplanned ones.
     wants_most: bool,
-    /// Columns with conditions, and how many of them are not known to hold in this line.
+    /// Number of columns with conditions, and how many are not yet known to hold in this line.
     tested: usize,
     undecided: usize,
 }
 
-/// What became of a line.
+/// The outcome of reading a line.
 enum Outcome {
     Row,
     Pruned,
@@ -152,7 +152,7 @@ impl Decoder {
             end -= 1;
         }
         let mut first = blanks(text, start);
-        // Joined files have the mark of each.
+        // Concatenated files each bring their byte order mark.
         if byte(text, first) != b'{' && text[first..].starts_with(BOM) {
             first = blanks(text, first + BOM.len());
         }
@@ -170,7 +170,7 @@ impl Decoder {
 }
 
 impl Line {
-    /// Reads the line whose first byte is at `start` and whose last is before `end`, and appends its row.
+    /// Reads the line `start..end` and appends its row.
     #[inline(always)]
     fn read(
         &mut self,
@@ -265,14 +265,14 @@ impl Line {
         }
     }
 
-    /// Notes a second value, at `start..end`. What the first has decided is open again.
+    /// Records a duplicate value at `start..end`, undoing any condition that the first one decided.
     #[cold]
     fn twice(&mut self, slot: usize, start: usize, end: usize) {
         self.cells[slot] = Cell::Twice(Span::new(start, end, false));
         self.undecided += 1;
     }
 
-    /// Looks at the rest of the object, `from..end`, as little as shows that it hides no other value and no other record.
+    /// Checks the rest of the object, `from..end`, just enough to rule out a hidden value or record.
     #[inline(always)]
     fn rest(&mut self, text: &[u8], (from, end): (usize, usize), place: usize) -> Result<(), LineError> {
         if !is_delimited(text, from) || self.keys.may_be_in(&text[from..end]) {
@@ -284,7 +284,7 @@ impl Line {
         }
     }
 
-    /// Walks over the rest of the object, and notes which of the keys that were found stand there again.
+    /// Walks the rest of the object and records duplicates of the keys already found.
     #[inline(never)]
     fn walk(&mut self, text: &[u8], mut at: usize, mut place: usize) -> Result<(), LineError> {
         loop {
@@ -303,7 +303,7 @@ impl Line {
         }
     }
 
-    /// Reads a key that is not where it was expected: its slot and the start of its value; `None` at the object's end.
+    /// Reads a mispredicted key, returning its slot and the start of its value; `None` at the object's end.
     #[cold]
     fn key(
         &mut self,
@@ -350,8 +350,8 @@ impl Line {
         Ok(Some((slot, at)))
     }
 
-    /// What becomes of a line by the conditions that its values did not decide: on columns that are not there, and on
-    /// values that their columns cannot hold.
+    /// Evaluates the conditions still undecided: those on missing columns, and on values that their columns
+    /// cannot hold.
     fn filter_outcome(&self, records: &Records, text: &[u8]) -> Option<Outcome> {
         let mut rejected = None;
         for (slot, cell) in records.slots.iter().zip(&self.cells).filter(|(slot, _)| !slot.tests.is_empty()) {
@@ -369,14 +369,14 @@ impl Line {
     }
 }
 
-/// Whether a value that was read up to `at` ends there: the next key or the object's end follows, as most programs write them.
+/// Whether a value read up to `at` ends there, with the next key or the object's end in the usual form.
 #[inline(always)]
 fn is_delimited(text: &[u8], at: usize) -> bool {
     matches!(text[at..], [b',', b'"', ..] | [b',', b' ', b'"', ..] | [b'}', ..])
 }
 
-/// Whether a broken line, whose value of `key` ends at `from` and fails a condition, could yet hold a row that meets it: the value
-/// may be longer than what was read of it, or another record may follow.
+/// Whether a malformed line, whose `key` value ends at `from` and fails a condition, could still hold a
+/// matching row: the value may be longer than what was read, or another record may follow.
 #[cold]
 fn may_hide_a_row(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool {
     let rest = &text[from..end];
@@ -386,7 +386,7 @@ fn may_hide_a_row(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool 
         || memchr::memmem::find(rest, &quoted).is_some()
 }
 
-/// Makes sure that nothing follows the object that ends before `at`: it would be lost.
+/// Checks that nothing follows the object that ends before `at`, since it would be lost.
 fn line_ends(text: &[u8], at: usize) -> Result<(), LineError> {
     let behind = blanks(text, at);
     match byte(text, behind) {

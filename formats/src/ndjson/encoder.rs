@@ -1,4 +1,4 @@
-//! Rows into lines of JSON.
+//! Encodes rows as lines of JSON.
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
@@ -12,7 +12,7 @@ use crate::text::write::{Fixed, TextWriter};
 #[derive(Debug)]
 pub struct Encoder {
     names: Vec<String>,
-    /// What stands before each value: the end of what went before and the key.
+    /// The prefix of each value: the preceding separator and the key.
     keys: Vec<Fixed>,
     pen: TextWriter,
 }
@@ -67,7 +67,7 @@ impl crate::Encoder for Encoder {
     }
 }
 
-/// One row as an object that the decoder takes, whatever others make of it; `None` if there is none.
+/// Encodes one row as an object that our decoder accepts, even if others do not; `None` if impossible.
 pub(crate) fn record(row: &RecordBatch) -> Option<Vec<u8>> {
     use crate::Encoder as _;
     let mut encoder = Encoder::new(&row.schema()).ok()?;
@@ -78,10 +78,10 @@ pub(crate) fn record(row: &RecordBatch) -> Option<Vec<u8>> {
     Some(text)
 }
 
-/// Each value as its JSON text; null where JSON has none for it.
+/// Each value as JSON text; null if JSON cannot represent it.
 ///
 /// # Errors
-/// If JSON has no form for the type.
+/// If JSON cannot represent the type.
 pub fn texts(array: &arrow::array::ArrayRef) -> Result<arrow::array::StringViewArray> {
     use crate::Encoder as _;
     let rows = RecordBatch::try_from_iter([("v", array.clone())]).expect("one column has one length");

@@ -1,4 +1,4 @@
-//! Which key comes next: records of one file mostly have the same keys in the same order, written the same way.
+//! Predicts the next key: a file's records usually have the same keys in the same order and spelling.
 
 use std::collections::HashMap;
 
@@ -8,20 +8,20 @@ use memchr::memmem::Finder;
 use crate::text::scan::{byte, sixteen};
 use crate::unplanned::{self, UnplannedWarner};
 
-/// The slot of a key that is not wanted.
+/// The slot of a key that is not needed.
 pub(super) const UNWANTED: usize = usize::MAX;
 
-/// Most keys that are learned apart from the known ones: a file whose keys are never the same must not fill the memory.
+/// Maximum keys learned besides the known ones, so that ever-changing keys cannot exhaust memory.
 const MAX_LEARNED: usize = 1024;
 
 /// Longest text between two values that is learned.
 const MAX_TEXT: usize = 256;
 
-/// Places behind the expected one that are tried before a key is looked up: keys may be left out.
+/// Positions after the expected one that are tried before a lookup, since keys may be omitted.
 const LOOK_AHEAD: usize = 2;
 
-/// The text from the end of one value to the start of the next, as it stood in an earlier record: `,"key":` or
-/// `, "key": ` or, for the first, `{"key":`.
+/// The text between two values, as seen in an earlier record: `,"key":`, `, "key": ` or, for the first value,
+/// `{"key":`.
 #[derive(Debug)]
 struct Step {
     head: u128,
@@ -39,7 +39,7 @@ impl Step {
         Self { head: u128::from_le_bytes(head), mask, text: text.into(), slot }
     }
 
-    /// Whether the text stands at `at`, and no further blank before the value.
+    /// Whether the text is at `at`, with no further space before the value.
     #[inline(always)]
     fn matches(&self, input: &[u8], at: usize) -> bool {
         let is_there = match sixteen(input, at) {
@@ -53,10 +53,10 @@ impl Step {
     }
 }
 
-/// Wanted keys that are searched for by themselves; where there are more, it takes as long to read what they may stand in.
+/// Maximum needed keys to search for individually; with more, parsing the text is just as fast.
 const SEARCHED: usize = 4;
 
-/// Wanted keys, and the order in which keys were last seen. The order only makes it faster.
+/// The needed keys, and the order in which keys were last seen. The order affects only speed.
 #[derive(Debug)]
 pub(super) struct Keys {
     slots: HashMap<Box<[u8]>, usize>,
@@ -64,12 +64,12 @@ pub(super) struct Keys {
     /// Finds each key in its quotes; none if there are too many.
     finders: Option<Vec<Finder<'static>>>,
     warner: UnplannedWarner,
-    /// Keys that were met and are not planned.
+    /// Number of unplanned keys seen.
     unplanned: usize,
 }
 
 impl Keys {
-    /// Wanted keys by their slot, out of all that are planned.
+    /// Takes the needed keys in slot order, and all planned keys.
     pub(super) fn new<'a>(names: impl Iterator<Item = &'a str>, planned: &Schema) -> Self {
         let mut slots: HashMap<Box<[u8]>, usize> =
             names.enumerate().map(|(slot, name)| (name.as_bytes().into(), slot)).collect();
@@ -81,13 +81,13 @@ impl Keys {
         Self { slots, steps: Vec::new(), finders, warner: UnplannedWarner::of(planned), unplanned: 0 }
     }
 
-    /// Whether a wanted key may stand in a text. One that is written with escapes could be any.
+    /// Whether a text may contain a needed key. A key written with escapes could be any of them.
     pub(super) fn may_be_in(&self, text: &[u8]) -> bool {
         let Some(finders) = &self.finders else { return true };
         memchr::memchr(b'\\', text).is_some() || finders.iter().any(|finder| finder.find(text).is_some())
     }
 
-    /// The slot of a key, [`UNWANTED`] if it is none.
+    /// The slot of a key, or [`UNWANTED`].
     pub(super) fn slot(&mut self, key: &[u8]) -> usize {
         if let Some(slot) = self.slots.get(key) {
             return *slot;
@@ -102,8 +102,8 @@ impl Keys {
         UNWANTED
     }
 
-    /// If the text at `at` is one that stood at place `place` of an earlier record or soon behind it: the place behind
-    /// it, the slot of its key and the start of the value.
+    /// If the text at `at` was seen at or just after position `place` of an earlier record, returns the next
+    /// position, the key's slot and the start of the value.
     #[inline(always)]
     pub(super) fn predict(&self, input: &[u8], at: usize, place: usize) -> Option<(usize, usize, usize)> {
         let step = self.steps.get(place)?;
@@ -124,7 +124,7 @@ impl Keys {
         None
     }
 
-    /// Remembers that `text` stood at place `place`, and led to `slot`.
+    /// Records that `text` appeared at position `place` and led to `slot`.
     pub(super) fn learn(&mut self, place: usize, text: &[u8], slot: usize) {
         if text.len() > MAX_TEXT || place > self.steps.len() || place >= self.slots.len() + MAX_LEARNED {
             return;

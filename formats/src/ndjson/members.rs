@@ -1,11 +1,11 @@
-//! Where the members of a nested type are, so that finding one costs the same however many there are.
+//! Indexes the members of nested types for constant-time lookup.
 
 use std::collections::HashMap;
 
 use arrow::datatypes::{DataType, Fields};
 use conveyor_model::types::map_values;
 
-/// The places of a struct's members.
+/// A struct's member indices by name.
 #[derive(Debug, Default)]
 pub(super) struct Places(HashMap<Box<str>, usize>);
 
@@ -14,7 +14,7 @@ impl Places {
         Self(fields.iter().enumerate().map(|(at, field)| (field.name().as_str().into(), at)).collect())
     }
 
-    /// Where `name` is among the same `fields`. Most objects have their members in the planned order, so `guess` is tried first.
+    /// The index of `name` in `fields`. Members usually come in the planned order, so `guess` is tried first.
     pub(super) fn find(&self, fields: &Fields, name: &str, guess: usize) -> Option<usize> {
         match fields.get(guess) {
             Some(field) if field.name() == name => Some(guess),
@@ -27,7 +27,7 @@ impl Places {
 #[derive(Debug, Default)]
 pub(crate) struct MemberIndex {
     pub(super) places: Places,
-    /// Of each member of a struct; or of the items of a list or map.
+    /// The index of each struct member, or of the items of a list or map.
     pub(super) inner: Vec<MemberIndex>,
 }
 

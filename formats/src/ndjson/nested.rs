@@ -1,4 +1,4 @@
-//! Lists, structs, maps, binary and other rare types: one value at a time, by way of a parsed JSON value.
+//! Decodes lists, structs, maps, binary and other rare types one value at a time, through a parsed JSON tree.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
     }
 }
 
-/// The value of a nested column that stands in a text: JSON, or the base64 of binary.
+/// Parses a nested column's value from text: JSON, or base64 for binary.
 ///
 /// # Errors
 /// Why it does not fit.
@@ -75,8 +75,8 @@ pub(crate) fn value_in_text(slot: &Slot, text: &[u8]) -> Result<Json, RowError> 
     }
 }
 
-/// Whether a value fits a type; if not, the innermost type and value that do not. `unplanned` gets the path of each member for which the
-/// type has no place.
+/// Whether a value fits a type; if not, the innermost type and value that do not. Calls `unplanned` with the
+/// path of each member that the type lacks.
 fn fits(
     data_type: &DataType,
     index: &MemberIndex,
@@ -144,7 +144,7 @@ fn leaf<'a>(data_type: &DataType, value: &'a Json) -> Option<(Cell, Cow<'a, str>
 /// The array of values, all of which fit.
 ///
 /// # Errors
-/// If the type is none that [`check`] lets through.
+/// If the type is one that [`check`] rejects.
 pub(crate) fn nested_array(data_type: &DataType, values: &[Option<&Json>]) -> Result<ArrayRef> {
     let present = |v: &Option<&Json>| !matches!(v, None | Some(Json::Null));
     let nulls = || Some(NullBuffer::from_iter(values.iter().map(present))).filter(|n| n.null_count() > 0);

@@ -1,4 +1,4 @@
-//! Values that do not simply go into their column, and why some do not go there at all.
+//! The slow path for values that need more than a plain append, and errors for those that do not fit.
 
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::types::type_name;
@@ -16,7 +16,7 @@ pub(super) fn is_json(token: &[u8]) -> bool {
     serde_json::from_slice::<serde::de::IgnoredAny>(token).is_ok()
 }
 
-/// Puts a cell that is not plain into its column.
+/// Appends a cell that needs the slow path to its column.
 pub(super) fn resolve(slot: &Slot, cell: Cell, column: &mut Column, text: &[u8]) -> Result<(), RowError> {
     match cell {
         Cell::Text(span) => {

@@ -1,26 +1,26 @@
-//! JSON that is spread over lines or stands in an array: each value gets a line of its own.
+//! Rewrites multi-line JSON and JSON arrays to one value per line.
 
-/// Whether a text is a list of values; `None` if it has nothing but blanks so far.
+/// Whether a text is an array of values; `None` if it is only whitespace so far.
 pub fn is_list(text: &[u8]) -> Option<bool> {
-    // A byte order mark is no blank, and says nothing.
+    // Skip a byte order mark as well as whitespace.
     text.iter().find(|b| !b.is_ascii_whitespace() && b.is_ascii()).map(|b| *b == b'[')
 }
 
-/// Puts each JSON value of a text on a line of its own: line ends within a value become blanks, and so do the brackets of an array
-/// around all values; the commas between its elements become line ends, and objects that follow each other at once get one.
+/// Puts each JSON value on its own line. Line breaks within a value and the brackets of an enclosing array
+/// become spaces; the array's commas become line breaks, and adjacent objects get one between them.
 #[derive(Debug, Default)]
 pub struct JsonSplitter {
     /// Open brackets and braces.
     depth: u32,
     quoted: bool,
     escaped: bool,
-    /// Whether the text is an array of records; not known before its first byte that is no blank.
+    /// Whether the text is an array of records; unknown until the first non-whitespace byte.
     array: Option<bool>,
     /// An object has ended in this line.
     ended: bool,
     /// The record that is open is an object.
     object: bool,
-    /// The last byte that is no blank, outside of strings.
+    /// The last non-whitespace byte outside strings.
     last: u8,
 }
 
@@ -44,7 +44,7 @@ impl JsonSplitter {
             self.last = if b.is_ascii_whitespace() { before } else { *b };
             match *b {
                 b'"' => self.quoted = true,
-                // No value begins here: the record before lacks its `}`, and must not swallow all later ones.
+                // No value can start here: the previous record lacks its `}`, and must not swallow the rest.
                 b'{' if self.depth == top + 1 && self.object && before != b':' => missing.push(at),
                 b'[' | b'{' => {
                     if self.depth == top {

@@ -1,4 +1,4 @@
-//! What NDJSON is read as and written as.
+//! Tests of NDJSON decoding and encoding.
 
 mod broken;
 mod large;
@@ -279,7 +279,7 @@ fn short_texts_do_not_keep_the_input_alive() {
     assert!(name.data_buffers().iter().map(|b| b.len()).sum::<usize>() < 2000);
 }
 
-/// A JSON value of a kind that each column of [`flat`] takes, or not.
+/// A JSON value that the columns of [`flat`] may or may not accept.
 fn any_value() -> impl Strategy<Value = serde_json::Value> {
     let leaf = prop_oneof![
         Just(serde_json::Value::Null),
@@ -311,7 +311,7 @@ fn any_object() -> impl Strategy<Value = serde_json::Value> {
         .prop_map(|o| serde_json::Value::Object(o.into_iter().collect()))
 }
 
-/// Whether a whole number is none of the numbers that a double holds.
+/// Whether a value is an integer that a double cannot hold exactly.
 fn loses_digits(value: &serde_json::Value) -> bool {
     let whole = value.as_i64().map(i128::from).or(value.as_u64().map(i128::from));
     whole.is_some_and(|whole| {
@@ -361,7 +361,7 @@ proptest! {
             let theirs = good[row];
             match theirs.get("id").and_then(serde_json::Value::as_i64) {
                 Some(id) => prop_assert_eq!(ours["id"].as_i64(), Some(id)),
-                // We read a float's text digit by digit; the float that it came from may be the nearest one only.
+                // We parse a float's text exactly; the original float may only be the nearest one.
                 None => prop_assert_eq!(ours["id"].as_f64(), theirs.get("id").and_then(serde_json::Value::as_f64)),
             }
             // serde_json rounds some long numbers wrongly when it reads them, so the value itself is compared.

@@ -1,4 +1,4 @@
-//! JSON values as they are written: numbers keep all their digits, and no key stands in an object twice.
+//! A JSON tree that keeps every digit of numbers and rejects duplicate keys.
 
 use std::fmt::{self, Display, Write as _};
 
@@ -11,14 +11,14 @@ use crate::text::write::shown;
 pub(crate) enum Json {
     Null,
     Bool(bool),
-    /// As it is written; also the words that Python writes for floats that are no numbers.
+    /// The number's original text, or one of Python's words for non-finite floats.
     Number(Box<str>),
     Text(Box<str>),
     List(Vec<Json>),
     Object(Vec<(Box<str>, Json)>),
 }
 
-/// Why a text is no value.
+/// Why a text is not a valid value.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ParseError {
     pub(crate) code: &'static str,
@@ -31,23 +31,23 @@ impl ParseError {
     }
 }
 
-/// Code of records in which a key stands twice.
+/// Error code for records with a duplicate key.
 pub(crate) const TWICE: &str = "json-key-twice";
 
 /// A member of a record.
 pub(crate) struct JsonField<'a> {
     pub(crate) name: Box<str>,
-    /// `None` if a record with this member becomes a dead letter wherever the column is wanted.
+    /// `None` if this member makes the record a dead letter whenever its column is projected.
     pub(crate) value: Option<Json>,
-    /// As it is written.
+    /// Its original text.
     pub(crate) raw: &'a [u8],
 }
 
 impl Json {
-    /// The value that a whole text is.
+    /// Parses a whole text as one value.
     ///
     /// # Errors
-    /// Why it is none.
+    /// Why it is invalid.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, ParseError> {
         let (value, end) = read(text, gap(text, 0), 0)?;
         match gap(text, end) {
@@ -56,7 +56,7 @@ impl Json {
         }
     }
 
-    /// The members of a record, also those whose values are none; `None` if it is no object.
+    /// A record's members, including those with invalid values; `None` if it is not an object.
     pub(crate) fn members(text: &[u8]) -> Option<Vec<JsonField<'_>>> {
         let mut at = gap(text, 0);
         let mut members: Vec<JsonField> = Vec::new();
@@ -82,7 +82,7 @@ impl Json {
     }
 }
 
-/// The first byte from `at` on that is no white space, or the end of the text.
+/// The first non-whitespace byte from `at`, or the end of the text.
 fn gap(text: &[u8], at: usize) -> usize {
     let rest = text.get(at..).unwrap_or_default();
     rest.iter().position(|b| !matches!(b, b' ' | b'\t' | b'\r' | b'\n')).map_or(text.len(), |n| at + n)
@@ -197,7 +197,7 @@ fn object(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), ParseEr
     }
 }
 
-/// As JSON without blanks.
+/// Formats as compact JSON.
 impl Display for Json {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();

@@ -26,7 +26,7 @@ use crate::text::write::{Fixed, TextWriter};
 #[derive(Debug)]
 pub(crate) struct Value {
     nulls: Option<NullBuffer>,
-    /// Which values there were before some of them turned out to have no form as text.
+    /// The original null mask, before values with no text form were nulled.
     before: Option<Option<NullBuffer>>,
     values: Values,
 }
@@ -34,11 +34,11 @@ pub(crate) struct Value {
 /// Why a value cannot be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EncodeError {
-    /// A float that is no number.
+    /// NaN or infinity.
     NotFinite,
-    /// A day before the year 0 or behind the year 9999.
+    /// A date outside the years 0 to 9999.
     FarAway,
-    /// A time of the day that is none, or the like.
+    /// An invalid time of day or similar.
     Formless,
 }
 
@@ -75,13 +75,13 @@ enum Values {
     Map(OffsetBuffer<i32>, StringViewArray, Box<Value>),
 }
 
-/// A key as it stands in an object, with the byte before it.
+/// An encoded object key, with the byte that precedes it.
 pub(super) fn key(name: &str, first: bool) -> Fixed {
     let before = if first { '{' } else { ',' };
     Fixed::new(format!("{before}{}:", serde_json::Value::from(name)).as_bytes())
 }
 
-/// The type that values of a type are brought to before they are written; `None` if they are written as they are.
+/// The type that values are cast to before writing; `None` if they are written as is.
 fn canonical(data_type: &DataType) -> Option<DataType> {
     Some(match data_type {
         DataType::Int8 | DataType::Int16 | DataType::Int32 => DataType::Int64,
@@ -100,7 +100,7 @@ fn canonical(data_type: &DataType) -> Option<DataType> {
     })
 }
 
-/// Null in place of times of the day that are none: one of them would fail the cast of all.
+/// Replaces invalid times of day with null, since one would fail the whole cast.
 fn within_a_day(array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let (DataType::Time32(unit) | DataType::Time64(unit)) = array.data_type() else {
         return Ok(array.clone());
@@ -189,7 +189,7 @@ impl Value {
     /// Writes the value of a row.
     ///
     /// # Errors
-    /// If JSON has no form for it.
+    /// If JSON cannot represent it.
     #[inline(always)]
     pub(crate) fn write(&self, row: usize, pen: &mut TextWriter) -> Result<(), EncodeError> {
         if let Some(nulls) = &self.nulls
@@ -274,7 +274,7 @@ fn in_text(day: i64) -> bool {
     (FIRST..=LAST).contains(&day)
 }
 
-/// Writes a float that is no number as Python does.
+/// Writes a non-finite float as Python does.
 #[cold]
 fn write_word(value: f64, pen: &mut TextWriter) -> Result<(), EncodeError> {
     if !pen.words {
@@ -353,7 +353,7 @@ fn instants(array: &ArrayRef, unit: TimeUnit) -> ScalarBuffer<i64> {
     }
 }
 
-/// One bit for each byte that cannot stand in a JSON string as it is.
+/// One bit for each byte that must be escaped in a JSON string.
 #[inline(always)]
 fn special(chunk: [u8; 16]) -> u32 {
     let v = u8x16::new(chunk);
@@ -361,7 +361,7 @@ fn special(chunk: [u8; 16]) -> u32 {
     (v.simd_eq(u8x16::splat(b'"')) | v.simd_eq(u8x16::splat(b'\\')) | control).to_bitmask()
 }
 
-/// Writes the text of a row as a JSON string. Texts of up to twelve bytes stand in their view itself.
+/// Writes a row's text as a JSON string. Texts of up to twelve bytes are inlined in their view.
 #[inline(always)]
 fn write_view(array: &StringViewArray, row: usize, pen: &mut TextWriter) {
     let view = array.views()[row];
@@ -370,7 +370,7 @@ fn write_view(array: &StringViewArray, row: usize, pen: &mut TextWriter) {
         let (buffer, start) = ((view >> 64) as u32 as usize, (view >> 96) as usize);
         return write_first(&array.data_buffers()[buffer][start..], len, pen);
     }
-    // Loaded as a whole: put together from two halves, it would have to pass through memory.
+    // Load it whole: assembling it from two halves would go through memory.
     let chunk = sixteen(array.views().inner(), 16 * row + 4);
     match chunk.filter(|chunk| special(*chunk).trailing_zeros() as usize >= len) {
         Some(chunk) => pen.quoted(chunk, len),
@@ -383,7 +383,7 @@ fn write_text(text: &[u8], pen: &mut TextWriter) {
     write_first(text, text.len(), pen);
 }
 
-/// The same for the first `len` of some bytes. With those behind them, the end of the text is taken in one step too.
+/// The same for the first `len` bytes. Any bytes after them let the tail be handled in one step too.
 #[inline(always)]
 fn write_first(bytes: &[u8], len: usize, pen: &mut TextWriter) {
     let (chunks, _) = bytes.as_chunks::<16>();

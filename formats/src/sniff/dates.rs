@@ -1,11 +1,11 @@
-//! Which comes first in the dates of a file, the day or the month.
+//! Detects whether a file's dates put the day or the month first.
 
 use serde_json::json;
 
 use super::{Row, Sniffed};
 use crate::text::date::{DateOrder, evidence, spelled};
 
-/// Finds the order by a date that can be read in one way only.
+/// Determines the order from an unambiguous date.
 pub(super) fn detect(rows: &[Row], given: bool, shape: &mut Sniffed) {
     let (mut day, mut month, mut unclear, mut short) = (None, None, None, None);
     for (text, _) in rows.iter().flat_map(|row| &row.values) {

@@ -1,25 +1,25 @@
-//! Which character separates the values of a CSV file.
+//! Detects the delimiter of a CSV file.
 
 use super::title::{self, Title};
 use super::{Row, looked_at, usual};
 use crate::csv::CsvOptions;
 
-/// What separates values, beside commas: of spreadsheets, databases, Hive.
+/// Candidate delimiters: the comma, and those of spreadsheets, databases and Hive.
 const DELIMITERS: [u8; 8] = [b';', b'\t', b'|', b',', 1, 0x1F, b'^', b'~'];
 
 /// How well a character separates the values of a sample.
 pub(super) struct Score {
     pub(super) delimiter: u8,
     pub(super) rows: Vec<Row>,
-    /// What stands above the header.
+    /// The lines above the header.
     pub(super) title: Title,
     /// Nearly all records have the same number of values, and more than one.
     even: bool,
-    /// The header has names that are known.
+    /// The header contains expected column names.
     known: bool,
-    /// Other such characters in the header, which are no part of a sentence.
+    /// Other candidate delimiters in the header that are not punctuation.
     others: usize,
-    /// Columns with nothing but numbers.
+    /// Number of all-numeric columns.
     numbers: usize,
 }
 
@@ -37,7 +37,7 @@ impl Score {
         let alike = table.iter().filter(|row| row.values.len() == columns).count();
         let headed = !csv.header || table.first().is_some_and(|row| row.values.len() == columns);
         let even = columns > 1 && headed && alike * 1_000 >= 800 * (table.len() + wrong);
-        // Quotes may be letters like others, as those of inches and titles are.
+        // Quotes may be ordinary characters, as in inches and titles.
         let bare =
             || super::usual(&super::rows(&CsvOptions { quote: None, ..csv.clone() }, sample, complete));
         let even = even || wrong > 0 && columns > 1 && headed && bare() == (columns, 1_000);
@@ -56,20 +56,20 @@ impl Score {
         }
     }
 
-    /// A greater one separates better.
+    /// A higher rank is a better delimiter.
     fn rank(&self) -> (bool, bool, std::cmp::Reverse<usize>, usize) {
         let sure = self.even && !matches!(self.title, Title::Unsure(_));
         (sure, self.known, std::cmp::Reverse(self.others), self.numbers)
     }
 }
 
-/// Delimiters within a name that no blank follows, as one would after a comma in a sentence.
+/// Counts delimiters in a name that no space follows, unlike a comma in a sentence.
 fn tight(name: &[u8], delimiter: u8) -> usize {
     let other = |b: &u8| *b != delimiter && DELIMITERS.contains(b);
     name.windows(2).filter(|pair| other(&pair[0]) && pair[1] != b' ').count()
 }
 
-/// Columns with nothing but numbers, however they are spelled.
+/// Counts all-numeric columns, in any number format.
 fn numbers(rows: &[Row], columns: usize) -> usize {
     let number = |row: &Row, at: usize| row.values.get(at).is_none_or(|(text, _)| title::is_number(text));
     let filled =
@@ -77,8 +77,8 @@ fn numbers(rows: &[Row], columns: usize) -> usize {
     (0..columns).filter(|at| filled(*at) && rows.iter().all(|row| number(row, *at))).count()
 }
 
-/// The character that separates best. That of `csv` stays where no other is better; with it comes how another one would do that may
-/// also be meant.
+/// The best delimiter, keeping that of `csv` unless another is better. Also returns a plausible runner-up, if
+/// there is one.
 pub(super) fn best(csv: &CsvOptions, known: &[String], sample: (&[u8], bool)) -> (Score, Option<Score>) {
     let usual = Score::of(csv, known, sample);
     let there =

@@ -1,8 +1,8 @@
-//! Files that are no text at all, whatever they are called: they would be read as rows of nothing, or of nonsense.
+//! Detects files that are not text, whatever their name, and would be read as empty or garbage rows.
 
 use conveyor_model::{Error, Result};
 
-/// First bytes, what begins with them, and what to do.
+/// Magic bytes, the kind of file that they indicate, and a suggested fix.
 const KINDS: [(&[u8], &str, &str); 14] = [
     (b"\x1F\x8B", "compressed with gzip", "set `compression: gzip`, or call it `.gz`"),
     (b"\x28\xB5\x2F\xFD", "compressed with zstd", "set `compression: zstd`, or call it `.zst`"),
@@ -20,7 +20,7 @@ const KINDS: [(&[u8], &str, &str); 14] = [
     (b"<?xml", "XML", "write it as NDJSON or CSV"),
 ];
 
-/// What to do with a file whose name says that no `format` reads it.
+/// The suggested fix for a file whose extension indicates an unsupported format.
 pub fn help_for_extension(name: &str) -> Option<&'static str> {
     match name.rsplit_once('.')?.1.to_ascii_lowercase().as_str() {
         "zip" | "7z" | "rar" | "tar" | "tgz" | "bz2" | "xz" => {
@@ -31,10 +31,10 @@ pub fn help_for_extension(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Refuses such a file by its first bytes. Plain `lines` may be those of a web page.
+/// Rejects such a file by its first bytes. Plain `lines` may be a web page.
 ///
 /// # Errors
-/// `file-format` that says what it is, and what to do.
+/// `file-format`, with the kind of file and a suggested fix.
 pub fn check_text(sample: &[u8], lines: bool) -> Result<()> {
     let text = sample.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(sample).trim_ascii_start();
     let begins = |with: &[u8]| match with {
@@ -52,7 +52,7 @@ pub fn check_text(sample: &[u8], lines: bool) -> Result<()> {
     Err(Error::bad_input("file-format", format!("the file is no text: it is {what}")).help(*help))
 }
 
-/// Whether a line is drawn above or below the names of the columns.
+/// Whether a ruled line is drawn above or below the column names.
 fn is_drawn(text: &[u8]) -> bool {
     let drawn = |line: &[u8]| {
         let line = line.trim_ascii();
@@ -63,7 +63,7 @@ fn is_drawn(text: &[u8]) -> bool {
     super::split_lines(text).take(2).any(drawn)
 }
 
-/// How a file is compressed, by its first bytes: `gzip` or `zstd`.
+/// Detects compression from a file's first bytes: `gzip` or `zstd`.
 pub fn packed(sample: &[u8]) -> Option<&'static str> {
     match sample {
         [0x1F, 0x8B, 8, ..] => Some("gzip"),
@@ -72,7 +72,7 @@ pub fn packed(sample: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// What a file is that is not of the columnar format that its name says, and what to do.
+/// The actual kind of a file that is not in the columnar format its name implies, and a suggested fix.
 pub fn kind_of(sample: &[u8]) -> Option<(String, String)> {
     if let Some((_, what, help)) = KINDS.iter().find(|(with, ..)| with[0] != b'<' && sample.starts_with(with))
     {
@@ -81,7 +81,7 @@ pub fn kind_of(sample: &[u8]) -> Option<(String, String)> {
     let text = sample.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(sample);
     let text = match std::str::from_utf8(text) {
         Ok(text) => text,
-        // The sample may cut the last letter.
+        // The sample may end within a character.
         Err(e) if e.error_len().is_none() => std::str::from_utf8(&text[..e.valid_up_to()]).ok()?,
         Err(_) => return None,
     };

@@ -1,30 +1,30 @@
-//! What stands before the fraction of numbers and between their thousands, by all numbers of a file together.
+//! Detects a file's decimal and thousands separators from all its numbers together.
 
 use serde_json::json;
 
 use super::{Row, Sniffed};
 use crate::csv::{CsvOptions, marks, ungrouped};
 
-/// What the numbers of a file tell, each with the first value that does.
+/// Evidence about the separators, each with the first value that gave it.
 #[derive(Debug, Default)]
 struct Evidence<'a> {
-    /// A comma stands before a fraction, and can mean nothing else: `12,5`.
+    /// A comma is unambiguously the decimal separator: `12,5`.
     comma: Option<&'a [u8]>,
-    /// So does a point.
+    /// The same for a point.
     point: Option<&'a [u8]>,
-    /// A comma stands before a fraction or between thousands: `1,234`.
+    /// A comma could be a decimal or a thousands separator: `1,234`.
     unclear_comma: Option<&'a [u8]>,
-    /// So does a point.
+    /// The same for a point.
     unclear_point: Option<&'a [u8]>,
-    /// What stands between thousands.
+    /// The thousands separator.
     between: Option<u8>,
-    /// There may be blanks between thousands: `1 234`.
+    /// Spaces may separate thousands: `1 234`.
     blanks: bool,
-    /// A number has both marks.
+    /// A number has both separators.
     both: bool,
     /// There are values that only look like numbers, as `192.168.1.1` does.
     codes: bool,
-    /// There are texts, in which anything may stand.
+    /// There is free text, which may contain anything.
     texts: bool,
 }
 
@@ -51,7 +51,7 @@ impl<'a> Evidence<'a> {
                 (false, _) => self.unclear_point = self.unclear_point.or(Some(text)),
             }
         } else if ungrouped(text, mark).is_some_and(|plain| plain.iter().all(u8::is_ascii_digit)) {
-            // 1.234.567 has no fraction, and shows what one would begin with.
+            // 1.234.567 has no fraction, but implies the decimal separator.
             self.between = self.between.or(Some(mark));
             match mark {
                 b'.' => self.comma = self.comma.or(Some(text)),
@@ -63,7 +63,7 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// What two columns tell together.
+    /// Combines the evidence of two columns.
     fn and(self, other: &Self) -> Self {
         if other.codes {
             return self;
@@ -87,7 +87,7 @@ impl<'a> Evidence<'a> {
     }
 }
 
-/// A number without the sign of a currency or a share around it.
+/// Strips a currency or percent sign from a number.
 fn bare(text: &[u8]) -> &[u8] {
     let digit = |b: &u8| b.is_ascii_digit();
     let (Some(first), Some(last)) = (text.iter().position(digit), text.iter().rposition(digit)) else {
@@ -100,7 +100,7 @@ fn bare(text: &[u8]) -> &[u8] {
     if sign(before) && sign(behind) && !code { &text[first..=last] } else { text }
 }
 
-/// Finds both marks. Where numbers can be read in two ways, none of them is one.
+/// Detects both separators. Ambiguous values are not treated as numbers.
 pub(super) fn detect(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> bool, shape: &mut Sniffed) {
     let count = rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
     let column = |at: usize| {
@@ -109,7 +109,7 @@ pub(super) fn detect(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> boo
         seen
     };
     let columns: Vec<Evidence> = (0..count).map(column).collect();
-    // Programs that part values by commas write points before fractions, and a text may well hold `1,5`.
+    // Comma-delimited files use decimal points, and a text value may well be `1,5`.
     let plain = csv.delimiter == b',';
     let all =
         columns.iter().filter(|column| !(plain && column.texts)).fold(Evidence::default(), Evidence::and);
@@ -126,14 +126,14 @@ pub(super) fn detect(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> boo
                 |column: &Evidence| !column.codes && column.unclear_point.is_some() && column.point.is_none();
             shape.unclear = (0..count).filter(|at| unclear(&columns[*at])).collect();
         }
-        // Points between values that commas part do not become marks of thousands by what other files show.
+        // In a comma-delimited file, other files cannot turn points into thousands separators.
         let points = columns.iter().any(|column| column.point.or(column.unclear_point).is_some());
         if all.comma.is_some() || plain && count > 1 && points {
             shape.own.push("decimal");
         }
         return shape.warnings.extend(ambiguity(&all, !shape.unclear.is_empty()));
     };
-    // Beside semicolons mostly a comma stands before the fraction: a point there is worth saying.
+    // Semicolon-delimited files usually have decimal commas, so a decimal point is worth recording.
     if !given("decimal") && (decimal == b',' || csv.delimiter == b';') {
         shape.settings.insert("decimal", json!(char::from(decimal).to_string()));
     }
@@ -147,7 +147,7 @@ pub(super) fn detect(rows: &[Row], csv: &CsvOptions, given: impl Fn(&str) -> boo
     shape.own.push("decimal");
 }
 
-/// What can be read in two ways, with the setting that decides it.
+/// The ambiguity, if any, and the setting that resolves it.
 fn ambiguity(all: &Evidence, unclear: bool) -> Option<(&'static str, String)> {
     let shown = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
     if let (Some(comma), Some(point)) = (all.comma, all.point.or(all.unclear_point)) {

@@ -1,4 +1,4 @@
-//! How values of CSV are quoted, where it is not as most programs do.
+//! Detects unusual CSV quoting.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::{RECORDS, Row, looked_at, usual};
 use crate::csv::{CsvOptions, Fields};
 use crate::infer::Lines;
 
-/// A setting that makes sense of quotes, where there is exactly one; `csv` gets it.
+/// Finds the one setting, if any, under which the quoting is valid, and applies it to `csv`.
 pub(super) fn found(
     csv: &mut CsvOptions,
     given: impl Fn(&str) -> bool,
@@ -17,7 +17,7 @@ pub(super) fn found(
         let (rows, wrong) = looked_at(csv, sample, complete);
         (wrong == 0 && usual(&rows).1 == 1_000).then_some(rows)
     };
-    // Exports of MySQL, Hive and Snowflake have a backslash before a quote within quotes.
+    // MySQL, Hive and Snowflake exports escape quotes with a backslash.
     let escaped = CsvOptions { escape: Some(b'\\'), ..csv.clone() };
     let backslashes = wrong > 0 && memchr::memmem::find(sample, b"\\\"").is_some();
     if backslashes && !given("escape") && looked_at(&escaped, sample, complete).1 == 0 {
@@ -29,13 +29,13 @@ pub(super) fn found(
     }
     let begin = |rows: &[Row]| count(rows, |text| text.starts_with(b"'"));
     let single = CsvOptions { quote: Some(b'\''), ..csv.clone() };
-    // One alone may be an apostrophe, unless the values are uneven without it.
+    // A single one may be an apostrophe, unless the rows are uneven without it.
     let least = if usual(&rows).1 == 1_000 { 2 } else { 1 };
     if begin(&rows) >= least && !sample.contains(&b'"') && clean(&single).is_some() {
         *csv = single;
         return Some(("quote", json!("'")));
     }
-    // Quotes are inches or titles, and no value is held by two.
+    // The quotes mark inches or titles, and no value is enclosed in them.
     let plain = CsvOptions { quote: None, ..csv.clone() };
     let held = |text: &[u8]| matches!(text, [b'"', inner @ .., b'"'] if !inner.contains(&b'"'));
     if wrong > 0 && clean(&plain).is_some_and(|rows| usual(&rows).0 > 1 && count(&rows, held) == 0) {
@@ -45,7 +45,7 @@ pub(super) fn found(
     None
 }
 
-/// Whether all values stand in quotes, and one at least that needs none: many programs write an empty one for null then.
+/// Whether all values are quoted, at least one needlessly. Many such programs write null as an empty value.
 pub(super) fn everywhere(csv: &CsvOptions, sample: &[u8], complete: bool) -> bool {
     let Some(quote) = csv.quote else { return false };
     let needs = |text: &[u8]| {

@@ -1,4 +1,4 @@
-//! What files tell of their shape.
+//! Tests of dialect sniffing.
 
 use super::*;
 
@@ -79,10 +79,10 @@ fn a_title_is_not_taken_for_a_name_nor_a_name_for_a_title() {
         error.contains("`name`") && error.contains("skipLines: 1") && error.contains("delimiter: \"|\""),
         "{error}"
     );
-    // Names that are known decide.
+    // Expected column names decide.
     let title = look("Kunden\nname,ort\nAnna,Berlin\n", &["name", "ort"]).expect("a shape");
     assert_eq!(json!(title.settings), json!({"skipLines": 1}));
-    // A list in one column stays one, and the other way to read it is said.
+    // A one-column list stays one column, with a warning about the alternative.
     assert_eq!(found("tags\nred;green\nblue;black\n"), (json!({}), 1));
     assert_eq!(found("note\na; b\nc; d\n"), (json!({}), 0));
 }

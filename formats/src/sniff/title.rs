@@ -1,27 +1,27 @@
-//! Lines above the header of a CSV file: a title and the like.
+//! Detects titles and other lines above the header of a CSV file.
 
 use std::collections::HashSet;
 
 use super::Row;
 use crate::text::date;
 
-/// Lines that may stand above a header.
+/// Maximum number of lines above a header.
 const TITLE: usize = 20;
 
-/// What stands above the header.
+/// The lines above the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Title {
     /// Nothing.
     None,
-    /// So many records, which end before this line.
+    /// This many records, ending before this line.
     Lines(usize, usize),
     /// One record that ends before this line, and may also be a header that names only the first column.
     Likely(usize),
-    /// So many records, of which the first may also name the only column.
+    /// This many records, the first of which may instead name the only column.
     Unsure(usize),
 }
 
-/// Looks for a title: it has one value at most where the header and the records have several.
+/// Looks for a title: a line with at most one value, where the header and records have several.
 pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
     let names = |row: &Row| row.values.len() == columns && row.is_header();
     // A comment with as many values as the records may be their header, as numpy writes it.
@@ -51,13 +51,13 @@ pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
         _ if apart || named || has_numbers(&table[1..], columns, 1) => Title::Lines(header, table[0].line),
         [] | [_] => Title::Unsure(header),
         _ if above[0].filled() == 0 => Title::Lines(header, table[0].line),
-        // A title begins in the first column, which pandas and R leave without a name.
+        // A title starts in the first column, which pandas and R leave unnamed.
         [(first, _), ..] if first.trim_ascii().is_empty() => Title::None,
         _ => Title::Likely(table[0].line),
     }
 }
 
-/// How many records at the start are comments: `# Source: NOAA, 2024`. One that begins with `#id` or `#,` names columns.
+/// Counts leading comment records, like `# Source: NOAA, 2024`. One starting with `#id` or `#,` is a header.
 pub(super) fn remarks(rows: &[Row]) -> usize {
     let begins = |row: &Row, with: &[u8]| row.values.first().is_some_and(|(text, _)| text.starts_with(with));
     let marked = rows.iter().take_while(|row| begins(row, b"#")).count();
@@ -71,7 +71,7 @@ pub(super) fn is_known(row: &Row, known: &[String]) -> bool {
     row.values.iter().all(|(name, _)| known.contains(&plain(&String::from_utf8_lossy(name))))
 }
 
-/// Whether a text is a number or a date in any spelling, or nothing.
+/// Whether a text is empty, or a number or date in any format.
 pub(super) fn is_number(text: &[u8]) -> bool {
     let text = text.trim_ascii();
     let numeral = |b: &u8| b.is_ascii_digit() || matches!(b, b'.' | b',' | b'\'' | b'-' | b'+' | b' ' | b'%');
@@ -82,7 +82,7 @@ pub(super) fn is_number(text: &[u8]) -> bool {
         || date::spelled(text, None).is_some()
 }
 
-/// Whether a column has nothing but numbers, in `least` records at least.
+/// Whether some column is all-numeric, in at least `least` records.
 fn has_numbers(rows: &[Row], columns: usize, least: usize) -> bool {
     let number = |row: &Row, at: usize| {
         row.values.get(at).is_some_and(|(text, _)| !text.is_empty() && is_number(text))

@@ -1,4 +1,4 @@
-//! Columns being built: cells of one row come in, Arrow arrays go out.
+//! Column builders: append one row's cells at a time, and produce Arrow arrays.
 
 use std::sync::Arc;
 
@@ -23,25 +23,25 @@ use crate::ndjson::Json;
 pub(crate) enum Kind {
     /// `true` and `false`.
     Bool,
-    /// Whole numbers between two bounds, both of which an `i64` holds.
+    /// Integers between two `i64` bounds.
     Int(i64, i64),
-    /// Whole numbers from 0 on that need 64 bits.
+    /// Unsigned 64-bit integers.
     Unsigned,
-    /// Numbers.
+    /// Double-precision floats.
     Float,
-    /// Numbers of single precision.
+    /// Single-precision floats.
     Single,
-    /// Numbers with a precision and a scale.
+    /// Decimals with a precision and a scale.
     Decimal(u8, i8),
     /// Text.
     Text,
-    /// Points in time, in a unit.
+    /// Timestamps with a zone, in a unit.
     Timestamp(TimeUnit),
-    /// Times of the day and date without a zone, in a unit.
+    /// Timestamps without a zone, in a unit.
     Local(TimeUnit),
     /// Days.
     Date,
-    /// Times of the day, in a unit.
+    /// Times of day, in a unit.
     Time(TimeUnit),
     /// Lists, structs, maps, binary and the rest: read one value at a time.
     Other,
@@ -72,12 +72,12 @@ impl Kind {
         }
     }
 
-    /// Whether its values are strings in JSON that mean a time.
+    /// Whether its values are dates or times, which are strings in JSON.
     pub(crate) fn is_temporal(self) -> bool {
         matches!(self, Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_))
     }
 
-    /// What a person calls it.
+    /// Its display name.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Bool => "a boolean",
@@ -94,7 +94,7 @@ impl Kind {
     }
 }
 
-/// One value of the row at hand.
+/// One value of the current row.
 #[derive(Debug, Clone, Copy, PartialEq)]
 #[repr(u8)]
 pub(crate) enum Cell {
@@ -104,21 +104,21 @@ pub(crate) enum Cell {
     Null,
     /// A boolean.
     Bool(bool),
-    /// A whole number, a timestamp in its column's unit or a date.
+    /// An integer, a timestamp in its column's unit, or a date.
     Int(i64),
     /// A number.
     Float(f64),
-    /// A whole number beyond `i64`, or a decimal times its scale.
+    /// An integer beyond `i64`, or an unscaled decimal.
     Wide(i128),
-    /// Text that stands in the input as it is.
+    /// Text that needs no unescaping.
     Text(Span),
     /// Text with escapes.
     Escaped(Span),
-    /// A value that is read when the row is taken, if it is.
+    /// A value that is parsed only if the row is kept.
     Raw(Span),
     /// A value that its column cannot hold.
     Bad(Span),
-    /// One of several values under the same name, of which nobody can tell which is meant.
+    /// An ambiguous value: its key occurs more than once.
     Twice(Span),
 }
 
@@ -132,7 +132,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// Bytes `start..end`. Inputs are cut to what 31 bits address.
+    /// Bytes `start..end`. Inputs are limited to 31-bit offsets.
     #[inline(always)]
     pub(crate) fn new(start: usize, end: usize, ascii: bool) -> Self {
         Self { start: start as u32, len: (end - start) as u32, ascii }
@@ -154,7 +154,7 @@ pub(crate) fn parse_temporal(kind: Kind, text: &[u8]) -> Option<Cell> {
         Kind::Local(_) => return None,
         Kind::Time(unit) => time::in_unit(time::time(text)?, unit)?,
         _ if text.len() == 10 => time::date(text)?,
-        // A day that was written as its midnight.
+        // A date written as a timestamp at midnight.
         _ if time::has_zone(text) => return None,
         _ => match time::timestamp(text)? {
             (seconds, 0) if seconds % 86_400 == 0 => seconds / 86_400,
@@ -163,7 +163,7 @@ pub(crate) fn parse_temporal(kind: Kind, text: &[u8]) -> Option<Cell> {
     }))
 }
 
-/// A decimal: digits beyond the scale would be lost and are refused, unless they are zeros.
+/// Parses a decimal. Non-zero digits beyond the scale would be lost, so they are rejected.
 pub(crate) fn decimal(token: &[u8], precision: u8, scale: i8) -> Result<i128, NumberError> {
     if number_end(token, 0) != Some(token.len()) {
         return Err(NumberError::Form);
@@ -209,7 +209,7 @@ impl Column {
         Self { data_type: data_type.clone(), values, nulls: NullBufferBuilder::new(0) }
     }
 
-    /// Makes room for `rows` rows.
+    /// Reserves space for `rows` rows.
     pub(crate) fn reserve(&mut self, rows: usize) {
         match &mut self.values {
             Values::Bool(v) => v.reserve(rows),
@@ -221,7 +221,7 @@ impl Column {
         }
     }
 
-    /// Lets a text that makes up most of `input` stay where it is, until [`Column::finish`].
+    /// Lets a text that makes up most of `input` reference it without copying, until [`Column::finish`].
     pub(crate) fn share(&mut self, input: &Bytes) {
         if let Values::Text(texts) = &mut self.values {
             texts.share(input);
@@ -284,10 +284,10 @@ impl Column {
         true
     }
 
-    /// Appends the text that `write` appends to the bytes it is given: UTF-8. Nothing if it fails.
+    /// Appends the UTF-8 text that `write` produces; nothing if it fails.
     ///
     /// # Errors
-    /// What `write` says.
+    /// The error of `write`.
     pub(crate) fn push_text<E>(
         &mut self,
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,

@@ -1,7 +1,7 @@
-//! Dates and times as people and spreadsheets spell them, beside ISO 8601: `31.12.2024`, `2024/12/31 8:05`, `31 Dec 2024`,
+//! Parses localized dates and times other than ISO 8601: `31.12.2024`, `2024/12/31 8:05`, `31 Dec 2024`,
 //! `12/31/2024 1:45 PM`.
 //!
-//! Only what can be read in one way is read. `01/02/2024` is a date where somebody has said which comes first, the day or the month.
+//! Only unambiguous forms are accepted: `01/02/2024` is a date only if the order of day and month is given.
 
 use super::time::{Instant, days, month_length};
 
@@ -14,10 +14,10 @@ pub enum DateOrder {
     MonthFirst,
 }
 
-/// What a text says of a point in time.
+/// A parsed date or timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ParsedTime {
-    /// Seconds and nanoseconds since 1970, as if the time were in UTC where no zone is named.
+    /// Seconds and nanoseconds since the Unix epoch, assuming UTC if there is no zone.
     pub(crate) instant: Instant,
     /// Whether there is a time of day.
     pub(crate) timed: bool,
@@ -55,7 +55,7 @@ pub(crate) fn spelled(text: &[u8], order: Option<DateOrder>) -> Option<ParsedTim
     Some(ParsedTime { instant, timed: true, zoned: offset.is_some() })
 }
 
-/// What a date with two numbers before its year tells of their order.
+/// What a date with two numbers before its year implies about their order.
 pub(crate) fn evidence(text: &[u8]) -> Option<Option<DateOrder>> {
     let text = std::str::from_utf8(text).ok()?;
     let (first, rest) = number(text, 2)?;
@@ -71,7 +71,7 @@ pub(crate) fn evidence(text: &[u8]) -> Option<Option<DateOrder>> {
     plain.then_some(order)
 }
 
-/// Digits at the front, `most` at most, and what follows them.
+/// Parses up to `most` leading digits, and returns the rest.
 fn number(text: &str, most: usize) -> Option<(u32, &str)> {
     let count = text.bytes().take_while(u8::is_ascii_digit).count();
     if count == 0 || count > most {
@@ -85,7 +85,7 @@ fn separator(text: &str) -> Option<(char, &str)> {
     Some((first, &text[first.len_utf8()..]))
 }
 
-/// The month that an English name or its first three letters mean.
+/// Parses an English month name or its first three letters.
 fn month(text: &str) -> Option<(u32, &str)> {
     let letters = text.bytes().take_while(u8::is_ascii_alphabetic).count();
     let name = text[..letters].to_ascii_lowercase();
@@ -98,7 +98,7 @@ fn valid(year: u32, month: u32, day: u32) -> Option<i64> {
     fits.then(|| days(year.into(), month, day))
 }
 
-/// A date at the front: its day since 1970, and what follows it.
+/// Parses a leading date into days since 1970, and returns the rest.
 fn date(text: &str, order: Option<DateOrder>) -> Option<(i64, &str)> {
     if let Some((month, rest)) = month(text) {
         // Dec 31, 2024
@@ -126,7 +126,7 @@ fn date(text: &str, order: Option<DateOrder>) -> Option<(i64, &str)> {
     let (second, rest) = number(rest, 2)?;
     let (year, rest) = number(rest.strip_prefix(mark)?, 4)?;
     let (day, month) = match (mark, order) {
-        // With points the day comes first wherever they are used.
+        // Dates written with points always put the day first.
         ('.', _) | ('/' | '-', Some(DateOrder::DayFirst)) => (first, second),
         ('/' | '-', Some(DateOrder::MonthFirst)) => (second, first),
         _ => return None,
@@ -134,7 +134,7 @@ fn date(text: &str, order: Option<DateOrder>) -> Option<(i64, &str)> {
     Some((valid(year, month, day).filter(|_| year > 999)?, rest))
 }
 
-/// A time of day and nothing behind it: seconds, nanoseconds, and the zone's seconds east of UTC.
+/// Parses a whole text as a time of day: seconds, nanoseconds, and the zone's seconds east of UTC.
 fn time(text: &str) -> Option<(i64, u32, Option<i64>)> {
     let (mut hour, rest) = number(text, 2)?;
     let (minute, mut rest) = number(rest.strip_prefix(':')?, 2)?;
@@ -164,7 +164,7 @@ fn time(text: &str) -> Option<(i64, u32, Option<i64>)> {
     Some((i64::from(hour * 3_600 + minute * 60 + second), nanos, zone(rest.trim_start())?))
 }
 
-/// The zone that a text names, `None` within if it is empty.
+/// Parses a zone; `Some(None)` for empty text.
 fn zone(text: &str) -> Option<Option<i64>> {
     let (sign, rest) = match text.as_bytes().first() {
         None => return Some(None),

@@ -1,4 +1,4 @@
-//! Numbers from text: eight digits at a time, correctly rounded.
+//! Parses numbers eight digits at a time, with correct rounding.
 
 use std::borrow::Cow;
 
@@ -12,8 +12,8 @@ const EXACT10: [f64; 23] = [
     1e19, 1e20, 1e21, 1e22,
 ];
 
-/// Reads digits from `at` on behind the `value` read so far. Gives the value (wrapped, if there are too many) and the
-/// place of the first byte that is no digit.
+/// Appends the digits at `at` to `value`. Returns the value (wrapping on overflow) and the offset of the
+/// first non-digit.
 #[inline(always)]
 fn digits(text: &[u8], mut at: usize, mut value: u64) -> (u64, usize) {
     while let Some(chunk) = text.get(at..).and_then(|rest| rest.first_chunk::<8>()) {
@@ -24,7 +24,7 @@ fn digits(text: &[u8], mut at: usize, mut value: u64) -> (u64, usize) {
         if count == 0 {
             return (value, at);
         }
-        // Leading zeros take the place of what is not a digit; then neighbours are joined in pairs three times.
+        // Shift out non-digits, leaving leading zeros, then combine neighbours pairwise three times.
         let word = word << (64 - 8 * count);
         let word = word.wrapping_mul(2561) >> 8 & 0x00FF_00FF_00FF_00FF;
         let word = word.wrapping_mul(6_553_601) >> 16 & 0x0000_FFFF_0000_FFFF;
@@ -42,8 +42,8 @@ fn digits(text: &[u8], mut at: usize, mut value: u64) -> (u64, usize) {
     (value, at)
 }
 
-/// Reads the JSON integer at `at`: its value and its end. `None` if there is none, it goes on as a fraction, or it has
-/// more than 18 digits; the slow way then says more.
+/// Parses the JSON integer at `at` into its value and end. `None` if there is none, it has a fraction, or it
+/// has more than 18 digits; the slow path then decides.
 #[inline(always)]
 pub(crate) fn integer(text: &[u8], at: usize) -> Option<(i64, usize)> {
     let negative = byte(text, at) == b'-';
@@ -88,12 +88,12 @@ pub(crate) fn float(text: &[u8], at: usize) -> Option<(f64, usize)> {
     Some((if negative { -value } else { value }, end))
 }
 
-/// Whether a text is a number that no double holds.
+/// Whether a text is a number that a double cannot hold.
 pub fn exceeds_float(text: &[u8]) -> bool {
     number_end(text, 0) == Some(text.len()) && float(text, 0).is_none()
 }
 
-/// Numbers with exponents or too many digits for exact arithmetic. `end` is behind the digits of the fraction.
+/// Parses numbers with an exponent or too many digits for exact arithmetic. `end` is after the fraction.
 fn float_slow(text: &[u8], at: usize, mut end: usize) -> Option<(f64, usize)> {
     if matches!(byte(text, end), b'e' | b'E') {
         end += 1 + usize::from(matches!(byte(text, end + 1), b'+' | b'-'));
@@ -110,8 +110,8 @@ fn float_slow(text: &[u8], at: usize, mut end: usize) -> Option<(f64, usize)> {
     (value.is_finite() && keeps_digits(token, value)).then_some((value, end))
 }
 
-/// Whether a number comes back from the float `value`: what is shown of it in the shortest way, or with as many digits, is the number.
-/// Identifiers and sums of 17 digits and more often do not: they would silently become others.
+/// Whether a number round-trips through `value`, printed in shortest form or with as many digits. Ids and
+/// sums of 17 or more digits often do not, and would silently change.
 fn keeps_digits(token: &[u8], value: f64) -> bool {
     let digits = significant(token);
     if value == 0.0 {
@@ -128,7 +128,7 @@ fn keeps_digits(token: &[u8], value: f64) -> bool {
     shown(format!("{value:e}")) || !whole && shown(format!("{value:.*e}", digits.len() - 1))
 }
 
-/// The digits of a number that count: without its exponent, and without zeros at either end.
+/// A number's significant digits: without the exponent, or zeros at either end.
 fn significant(number: &[u8]) -> Vec<u8> {
     let plain = number.split(|b| matches!(b, b'e' | b'E')).next().unwrap_or(number);
     let digits = plain.iter().copied().filter(u8::is_ascii_digit).skip_while(|b| *b == b'0');
@@ -137,8 +137,8 @@ fn significant(number: &[u8]) -> Vec<u8> {
     digits
 }
 
-/// Whether a number with a fraction and no exponent is the one of its length that is nearest to `value`. Computers print so many of them
-/// that this must be quick; `false` where it takes more than whole numbers of 128 bits to know.
+/// Whether a fractional number without exponent is the nearest of its length to `value`. Such numbers are
+/// common, so this must be fast; `false` if 128-bit integers are not enough to decide.
 fn is_near(token: &[u8], value: f64) -> bool {
     let Some(point) = token.iter().position(|b| *b == b'.') else { return false };
     let places = token.len() - point - 1;
@@ -162,19 +162,19 @@ fn is_near(token: &[u8], value: f64) -> bool {
     exact.abs_diff(u128::from(number) << -exponent) <= 1 << (-exponent - 1)
 }
 
-/// The value of a number as a single-precision float holds it; `None` if it is out of range or loses digits of a whole number.
+/// Narrows a number to single precision; `None` if it is out of range or an integer loses digits.
 pub(crate) fn single(token: &[u8], value: f64) -> Option<f64> {
     let narrow = value as f32;
     let fits = (narrow.is_finite() || !value.is_finite()) && (narrow != 0.0 || value == 0.0);
-    // Who wants single precision has fractions rounded.
+    // Choosing single precision accepts that fractions are rounded.
     let rounds = token.iter().any(|b| matches!(b, b'.' | b'e' | b'E'));
     let exact =
         || f64::from(narrow) == value || significant(format!("{narrow:e}").as_bytes()) == significant(token);
     (fits && (rounds || exact())).then(|| f64::from(narrow))
 }
 
-/// A number as people's files spell it, in JSON's grammar: `.5`, `5.` and `+1.5` are numbers too. A whole number with a plus or
-/// a zero before it is a telephone number or a post code, and none.
+/// Normalizes a loosely written number such as `.5`, `5.` or `+1.5` to JSON's grammar. An integer with a
+/// leading plus or zero is a telephone number or post code, not a number.
 pub(crate) fn spelled(token: &[u8]) -> Option<Cow<'_, [u8]>> {
     if number_end(token, 0) == Some(token.len()) {
         return Some(Cow::Borrowed(token));
@@ -197,11 +197,11 @@ pub(crate) fn spelled(token: &[u8]) -> Option<Cow<'_, [u8]>> {
     (number_end(&token, 0) == Some(token.len())).then_some(Cow::Owned(token))
 }
 
-/// The words that Python and others write in JSON for floats that are no numbers.
+/// The words that Python and others write in JSON for non-finite floats.
 pub(crate) const NOT_FINITE: [(&[u8], f64); 3] =
     [(b"NaN", f64::NAN), (b"Infinity", f64::INFINITY), (b"-Infinity", f64::NEG_INFINITY)];
 
-/// The float that a text without numerals means: `nan`, `inf` and `infinity`, in any letter case.
+/// Parses `nan`, `inf` and `infinity`, in any letter case.
 pub(crate) fn not_finite(token: &[u8]) -> Option<f64> {
     let (sign, word) = match token {
         [b'-', rest @ ..] => (-1.0, rest),
@@ -250,13 +250,13 @@ pub(crate) fn number_end(text: &[u8], at: usize) -> Option<usize> {
 /// Why a number does not fit its column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NumberError {
-    /// It is no number of this kind.
+    /// It is not a number of this kind.
     Form,
     /// It is too large or too small.
     Range,
 }
 
-/// A whole number from a whole token, at any length. `1.0` and `1e3` are whole numbers too.
+/// Parses an entire token of any length as an integer. `1.0` and `1e3` count as integers.
 pub(crate) fn whole(token: &[u8]) -> Result<i128, NumberError> {
     if number_end(token, 0) != Some(token.len()) {
         return Err(NumberError::Form);
@@ -264,7 +264,7 @@ pub(crate) fn whole(token: &[u8]) -> Result<i128, NumberError> {
     scaled(token, 0)
 }
 
-/// A number from a whole token (JSON's grammar, already checked), times ten to the power `scale`, as a whole number.
+/// Parses an entire token (already checked against JSON's grammar), times 10^`scale`, as an integer.
 pub(crate) fn scaled(token: &[u8], scale: i32) -> Result<i128, NumberError> {
     let (mantissa, exponent) = match token.iter().position(|b| matches!(b, b'e' | b'E')) {
         Some(e) => {
@@ -283,7 +283,7 @@ pub(crate) fn scaled(token: &[u8], scale: i32) -> Result<i128, NumberError> {
         mantissa.iter().filter(|b| b.is_ascii_digit()).map(|b| i128::from(b - b'0')).collect();
     let zeros = digits.iter().rev().take_while(|d| **d == 0).count();
     let all_zero = zeros == digits.len();
-    // Zeros at the end say nothing that the shift cannot say.
+    // Trailing zeros are folded into the shift.
     let kept = &digits[..digits.len() - zeros];
     shift = shift.saturating_add(i32::try_from(zeros).map_err(|_| NumberError::Range)?);
     for d in kept {
@@ -301,7 +301,7 @@ pub(crate) fn scaled(token: &[u8], scale: i32) -> Result<i128, NumberError> {
     Ok(if negative { -value } else { value })
 }
 
-/// Floats that are not spelled as JSON has them.
+/// Parses floats that are not in JSON's grammar.
 #[cold]
 pub(crate) fn rare_float(value: &[u8]) -> Option<f64> {
     match spelled(value) {
@@ -409,10 +409,10 @@ mod tests {
         fn floats_are_rounded_as_the_standard_library_does(v in "-?(0|[1-9][0-9]{0,22})(\\.[0-9]{1,25})?([eE][+-]?[0-9]{1,2})?", tail in "[,} ]{0,12}") {
             let text = format!("{v}{tail}");
             let Some((ours, end)) = float(text.as_bytes(), 0) else {
-                // A number that no double holds.
+                // A number that a double cannot hold.
                 let near = v.parse::<f64>().expect("a number");
                 let wanted = significant(v.as_bytes());
-                // The zeros at the end of a whole number count too.
+                // Trailing zeros of an integer count too.
                 let whole = !v.contains(['.', 'e', 'E']);
                 let found = if whole { format!("{near:.0}") } else { format!("{near:.*e}", wanted.len().max(1) - 1) };
                 prop_assert!(wanted.len() > 15 && significant(found.as_bytes()) != wanted, "{v}");

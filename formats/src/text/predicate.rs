@@ -1,6 +1,6 @@
-//! Pushed-down conditions, made ready for cells.
+//! Pushed-down conditions, compiled for evaluation on cells.
 //!
-//! Numbers compare as Arrow's kernels compare them (floats in their total order), text by its bytes.
+//! Numbers compare as in Arrow's kernels (floats by total order), and text bytewise.
 
 use std::cmp::Ordering;
 
@@ -27,7 +27,7 @@ enum Constant {
 /// One condition.
 #[derive(Debug, Clone)]
 enum Test {
-    /// Whether it holds for a value that is less, equal, greater.
+    /// The result for a value that is less, equal or greater.
     Compare([bool; 3], Constant),
     In(Vec<Constant>),
     Null(bool),
@@ -64,7 +64,7 @@ impl Constant {
         })
     }
 
-    /// How the cell compares; `None` if the two have nothing in common.
+    /// Compares a cell with the constant; `None` if they are not comparable.
     #[inline(always)]
     fn order(&self, cell: &Cell, text: &[u8]) -> Option<Ordering> {
         Some(match (self, cell) {
@@ -128,7 +128,7 @@ impl ColumnFilter {
         self.0.is_empty()
     }
 
-    /// Whether all conditions are true for a cell; `None` if the cell holds no value of its column.
+    /// Whether all conditions hold for a cell; `None` if its value is invalid for its column.
     #[inline(always)]
     pub(crate) fn hold(&self, cell: &Cell, input: &[u8]) -> Option<bool> {
         match (&self.0[..], cell) {

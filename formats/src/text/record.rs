@@ -1,4 +1,4 @@
-//! What the text decoders share: which columns are wanted, and the rows and rejected records of one call.
+//! State shared by the text decoders: the needed columns, and one call's rows and rejected records.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,24 +15,24 @@ use crate::ndjson::MemberIndex;
 use crate::unplanned::UnplannedWarner;
 use crate::{DecodeOptions, Decoded, OVERLONG_KEPT, RejectedRecord};
 
-/// Bytes of rejected records after which a call returns, so that a file of nothing else stays within bounds.
+/// A call returns after this many rejected bytes, which bounds memory for a file of only bad records.
 const REJECTED_BYTES: usize = 1 << 20;
 
-/// Most cells for which room is made in advance: of wide rows, one call's input holds far fewer than a batch may have.
+/// Maximum cells to preallocate: with wide rows, one call's input holds far fewer than a full batch.
 const RESERVED_CELLS: usize = 400_000;
 
-/// Most cells of a batch. Records that leave out most of many keys are short, and their rows are not.
+/// Maximum cells per batch. Sparse records are short in the input, but their rows are not.
 const BATCH_CELLS: usize = 4 << 20;
 
-/// Bytes of input that one call looks at: places within it fit 31 bits.
+/// Maximum input per call, so that offsets fit in 31 bits.
 const MAX_INPUT: usize = i32::MAX as usize;
 
-/// A wanted column: one that is delivered or has a condition.
+/// A needed column: projected, or used in a condition.
 #[derive(Debug)]
 pub(crate) struct Slot {
     /// Its name.
     pub(crate) name: Arc<str>,
-    /// Its place in the full schema.
+    /// Its index in the full schema.
     pub(crate) index: usize,
     /// Its type.
     pub(crate) data_type: DataType,
@@ -40,17 +40,17 @@ pub(crate) struct Slot {
     pub(crate) kind: Kind,
     /// The conditions on it.
     pub(crate) tests: ColumnFilter,
-    /// Where its members are, if it is nested.
+    /// Index of its members, if it is nested.
     pub(crate) members: MemberIndex,
-    /// For members that its type lacks.
+    /// Warns about members that its type lacks.
     pub(crate) warner: UnplannedWarner,
 }
 
-/// Wanted columns, and what one call of `decode` has gathered.
+/// The needed columns, and the output of one `decode` call.
 #[derive(Debug)]
 pub(crate) struct Records {
     schema: SchemaRef,
-    /// Wanted columns: those delivered first, in their order.
+    /// The needed columns, projected ones first and in order.
     pub(crate) slots: Vec<Slot>,
     /// Columns delivered, each with its slot.
     columns: Vec<(usize, Column)>,
@@ -58,9 +58,9 @@ pub(crate) struct Records {
     pub(crate) filtered: bool,
     /// Rows per batch.
     batch_rows: usize,
-    /// Rows that make [`BATCH_CELLS`].
+    /// The row count that reaches [`BATCH_CELLS`].
     most_rows: usize,
-    /// Longest record.
+    /// Maximum record size.
     pub(crate) max_record_bytes: usize,
     at: Vec<u64>,
     rejected: Vec<RejectedRecord>,
@@ -68,7 +68,7 @@ pub(crate) struct Records {
     pruned: u64,
 }
 
-/// Where each column of a schema is, by its name.
+/// Maps a schema's column names to indices.
 pub fn places(schema: &Schema) -> HashMap<&str, usize> {
     let fields = schema.fields().iter().enumerate().rev();
     fields.map(|(at, field)| (field.name().as_str(), at)).collect()
@@ -140,7 +140,7 @@ impl Records {
         self.schema.clone()
     }
 
-    /// Cuts an input to what one call can address. `true` with it if it is not cut.
+    /// Truncates an input to what one call can address. Also returns `true` if it was not truncated.
     pub(crate) fn cut(input: &Bytes) -> (Bytes, bool) {
         match input.len() > MAX_INPUT {
             true => (input.slice(..MAX_INPUT), false),
@@ -148,12 +148,12 @@ impl Records {
         }
     }
 
-    /// Rows per batch from now on.
+    /// Sets the rows per batch.
     pub(crate) fn set_batch_rows(&mut self, rows: usize) {
         self.batch_rows = rows.clamp(1, self.most_rows);
     }
 
-    /// Makes ready for a call.
+    /// Prepares for a `decode` call.
     pub(crate) fn begin(&mut self, input: &Bytes) {
         let rows = self.batch_rows.min(RESERVED_CELLS / self.columns.len().max(1));
         for (_, column) in &mut self.columns {
@@ -163,22 +163,22 @@ impl Records {
         self.at.reserve(self.batch_rows);
     }
 
-    /// Whether the call has enough.
+    /// Whether the call has collected enough to return.
     #[inline(always)]
     pub(crate) fn full(&self) -> bool {
         self.at.len() >= self.batch_rows || self.rejected_bytes >= REJECTED_BYTES
     }
 
-    /// Counts a row that the predicate left out.
+    /// Counts a row that the predicate dropped.
     #[inline(always)]
     pub(crate) fn prune(&mut self) {
         self.pruned += 1;
     }
 
-    /// Appends a row of cells, one a slot. `resolve` reads what is neither plain nor null and puts it into its column.
+    /// Appends a row with one cell per slot. `resolve` handles cells that are neither plain nor null.
     ///
     /// # Errors
-    /// Why the first failing column, in the order of delivery, fails; then no column has the row.
+    /// The error of the first failing column in output order. The row is then not added to any column.
     #[inline(always)]
     pub(crate) fn push(
         &mut self,
@@ -215,7 +215,7 @@ impl Records {
     /// Keeps the first bytes of a record that is too long.
     pub(crate) fn reject_overlong(&mut self, offset: u64, bytes: &[u8]) {
         let message = format!("the record is longer than {} bytes (`maxRecordBytes`)", self.max_record_bytes);
-        // No more than is there wherever the input is cut.
+        // Keep only what is available however the input is cut.
         let kept = &bytes[..bytes.len().min(OVERLONG_KEPT).min(self.max_record_bytes)];
         self.reject(offset, RowError::new("record-too-long", message), kept);
     }
@@ -240,10 +240,10 @@ impl Records {
     }
 }
 
-/// Makes sure that the text of a column is UTF-8.
+/// Checks that a column's text is UTF-8.
 ///
 /// # Errors
-/// `invalid-utf8` with the byte within the value.
+/// `invalid-utf8`, with the byte offset in the value.
 pub(crate) fn check_utf8(slot: &Slot, text: &[u8]) -> Result<(), RowError> {
     match simdutf8::compat::from_utf8(text) {
         Ok(_) => Ok(()),

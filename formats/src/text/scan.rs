@@ -1,10 +1,10 @@
-//! Finding the structure of text: sixteen bytes at a time where there are as many.
+//! Scans text for structure, sixteen bytes at a time where possible.
 //!
-//! JSON tokens never span lines here: every scan stops at a control byte, and the end of the input counts as one.
+//! JSON tokens never span lines here: every scan stops at a control byte or at the end of the input.
 
 use wide::u8x16;
 
-/// The byte at `at`; beyond the end it reads as a line end, which ends every token.
+/// The byte at `at`. Past the end it reads as a line break, which ends every token.
 #[inline(always)]
 pub(crate) fn byte(text: &[u8], at: usize) -> u8 {
     text.get(at).copied().unwrap_or(b'\n')
@@ -16,7 +16,7 @@ pub(crate) fn sixteen(text: &[u8], at: usize) -> Option<[u8; 16]> {
     text.get(at..).and_then(|rest| rest.first_chunk::<16>()).copied()
 }
 
-/// First byte that is not a blank or a tab or a carriage return.
+/// The first byte that is not a space, tab or carriage return.
 #[inline(always)]
 pub(crate) fn blanks(text: &[u8], mut at: usize) -> usize {
     while matches!(byte(text, at), b' ' | b'\t' | b'\r') {
@@ -36,10 +36,10 @@ pub(crate) struct StringEnd {
     pub(crate) ascii: bool,
 }
 
-/// Finds the closing quote of the JSON string whose first byte behind the opening quote is at `start`.
+/// Finds the closing quote of the JSON string whose content starts at `start`.
 ///
 /// # Errors
-/// The place of a control byte, or of the end of the text, that comes first.
+/// The offset of a control byte, or of the end of the text, if that comes first.
 #[inline(always)]
 pub(crate) fn string_end(text: &[u8], start: usize) -> Result<StringEnd, usize> {
     let (quote, slash) = (u8x16::splat(b'"'), u8x16::splat(b'\\'));
@@ -89,15 +89,15 @@ fn string_tail(text: &[u8], mut at: usize, mut escaped: bool, mut ascii: bool) -
     }
 }
 
-/// Whether the rest of an object, `from..end`, surely has no `key`, no escape, and no `}` before its last byte.
+/// Whether the rest of an object, `from..end`, certainly has no `key`, no escape, and no early `}`.
 ///
-/// A key is suspected wherever two quotes have its length between them, and its first byte.
+/// A key is suspected wherever two quotes enclose text with its length and first byte.
 #[inline(always)]
 pub(crate) fn is_plain_rest(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool {
     let Some(&initial) = key.first() else { return false };
     let is = |chunk: [u8; 16], byte: u8| u8x16::new(chunk).simd_eq(u8x16::splat(byte));
     let mut at = from;
-    // Three overlapping views: at a quote, behind it, and behind a key.
+    // Three overlapping views: at a quote, after it, and after a key.
     while let Some(window) = text.get(at..at + key.len() + 17) {
         let (Some(&here), Some(&next), Some(&behind)) =
             (window.first_chunk(), window[1..].first_chunk(), window.last_chunk())
@@ -120,17 +120,17 @@ pub(crate) fn is_plain_rest(text: &[u8], (from, end): (usize, usize), key: &[u8]
 /// Why a JSON value could not be skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SkipError {
-    /// It is broken at this byte.
+    /// It is malformed at this byte.
     Syntax(usize),
     /// It nests deeper than [`MAX_DEPTH`].
     Depth(usize),
 }
 
-/// Deepest nesting of arrays and objects in a value.
+/// Maximum nesting depth of arrays and objects in a value.
 pub(crate) const MAX_DEPTH: usize = conveyor_model::nested::MAX_LEVELS;
 
-/// End of the JSON value that starts at `at`. Only its outline is looked at: brackets are counted, strings are walked
-/// over, other bytes are taken as they are.
+/// The end of the JSON value at `at`. Only its outline is checked: brackets are counted, strings are skipped,
+/// and other bytes are not validated.
 ///
 /// # Errors
 /// If it does not end on its line, or nests too deep.
@@ -148,7 +148,7 @@ pub(crate) fn value_end(text: &[u8], at: usize) -> Result<usize, SkipError> {
     }
 }
 
-/// The end of what is open `depth` levels deep at `at`.
+/// The end of a value that is already open `depth` levels deep at `at`.
 pub(crate) fn nested_end(text: &[u8], mut at: usize, mut depth: usize) -> Result<usize, SkipError> {
     loop {
         match byte(text, at) {
@@ -173,10 +173,10 @@ pub(crate) fn nested_end(text: &[u8], mut at: usize, mut depth: usize) -> Result
     }
 }
 
-/// Appends a JSON string's bytes with its escapes undone.
+/// Appends a JSON string's bytes, unescaped.
 ///
 /// # Errors
-/// Why and where (within `raw`) an escape is wrong; a surrogate without its partner is one, because no text can hold it.
+/// The reason and offset in `raw` of an invalid escape. Unpaired surrogates are invalid in UTF-8.
 pub(crate) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Result<(), (usize, &'static str)> {
     let mut at = 0;
     while let Some(next) = memchr::memchr(b'\\', &raw[at..]) {
@@ -204,8 +204,7 @@ pub(crate) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Result<(), (usize, &'st
     Ok(())
 }
 
-/// Appends the character of the `\u` escape at `at`, of which there are two for one beyond the basic plane, and returns
-/// the escape's length.
+/// Appends the character of the `\u` escape (or surrogate pair) at `at`, and returns the escape's length.
 fn unescape_unit(raw: &[u8], at: usize, out: &mut Vec<u8>) -> Result<usize, (usize, &'static str)> {
     let hex = |from: usize| {
         let digits = raw.get(from..from + 4).ok_or((at, "cut \\u escape"))?;

@@ -8,7 +8,7 @@ use conveyor_model::predicate::Predicate;
 
 use crate::{DecodeOptions, RejectedRecord, TextFormat};
 
-/// All that a decoder made of an input.
+/// A decoder's complete output for an input.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Everything {
     pub(crate) rows: RecordBatch,
@@ -32,7 +32,7 @@ impl Everything {
     }
 }
 
-/// Options that want every column of a schema.
+/// Options that project every column of a schema.
 pub(crate) fn all(schema: &SchemaRef) -> DecodeOptions {
     DecodeOptions {
         full_schema: schema.clone(),
@@ -49,7 +49,7 @@ pub(crate) fn schema(fields: &[(&str, arrow::datatypes::DataType)]) -> SchemaRef
     std::sync::Arc::new(Schema::new(fields))
 }
 
-/// Decodes all of `input`, which arrives in pieces of the given sizes, over and over.
+/// Decodes all of `input`, fed in pieces that cycle through the given sizes.
 pub(crate) fn decode(
     format: &TextFormat,
     options: DecodeOptions,
@@ -93,7 +93,7 @@ pub(crate) fn decode(
     Everything { rows, at: found.0, rejected: found.1, pruned: found.2 }
 }
 
-/// The file that an encoder makes of rows, none of which is refused.
+/// Encodes rows to a file, expecting none to be rejected.
 pub(crate) fn encode(format: &TextFormat, rows: &RecordBatch) -> String {
     let mut encoder = format.encoder(&rows.schema()).expect("the schema is right");
     let mut out = Vec::new();

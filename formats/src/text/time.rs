@@ -1,10 +1,10 @@
-//! Dates and timestamps (RFC 3339, UTC) from text and to text.
+//! Parses and formats dates and timestamps (RFC 3339, UTC).
 
 use arrow::datatypes::TimeUnit;
 
 use super::write::TextWriter;
 
-/// A point in time: seconds since 1970-01-01T00:00:00Z and nanoseconds behind them.
+/// An instant: seconds since 1970-01-01T00:00:00Z, plus nanoseconds.
 pub(crate) type Instant = (i64, u32);
 
 /// Two digits.
@@ -14,8 +14,8 @@ fn two(text: &[u8], at: usize) -> Option<u32> {
     (a < 10 && b < 10).then(|| u32::from(a) * 10 + u32::from(b))
 }
 
-/// Days from 1970-01-01 to a day of the proleptic Gregorian calendar. Counts years from March on, so that the day
-/// that comes and goes is the last of its year.
+/// Days from 1970-01-01 to a proleptic Gregorian date. Years are counted from March, so that the leap day
+/// comes last.
 #[inline(always)]
 pub(crate) fn days(year: i64, month: u32, day: u32) -> i64 {
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
@@ -45,8 +45,8 @@ pub(crate) fn date(text: &[u8]) -> Option<i64> {
     (in_range && (day <= 28 || day <= month_length(year, month))).then(|| days(year, month, day))
 }
 
-/// A timestamp `YYYY-MM-DDTHH:MM:SS[.fraction][Z|±HH:MM]`. A blank may stand for the `T`; without a zone it is UTC.
-/// Digits of the fraction beyond the ninth must be zeros.
+/// Parses `YYYY-MM-DDTHH:MM:SS[.fraction][Z|±HH:MM]`. A space may replace the `T`, and the default zone is
+/// UTC. Fraction digits beyond the ninth must be zeros.
 #[inline(always)]
 pub(crate) fn timestamp(text: &[u8]) -> Option<Instant> {
     let head: &[u8; 19] = text.first_chunk()?;
@@ -63,7 +63,7 @@ pub(crate) fn timestamp(text: &[u8]) -> Option<Instant> {
     }
 }
 
-/// A time of the day `HH:MM[:SS[.fraction]]`: seconds since midnight.
+/// Parses a time of day, `HH:MM[:SS[.fraction]]`, as time since midnight.
 pub(crate) fn time(text: &[u8]) -> Option<Instant> {
     let head: &[u8; 5] = text.first_chunk()?;
     let (hour, minute) = (two(head, 0)?, two(head, 3)?);
@@ -124,12 +124,12 @@ fn fraction_and_zone(mut rest: &[u8], seconds: i64) -> Option<Instant> {
     Some((seconds - offset, nanos))
 }
 
-/// Whether a timestamp that [`timestamp`] takes names its zone.
+/// Whether a text that [`timestamp`] accepts has a zone.
 pub(crate) fn has_zone(text: &[u8]) -> bool {
     text.get(19..).is_some_and(|rest| rest.iter().any(|b| matches!(b, b'Z' | b'z' | b'+' | b'-')))
 }
 
-/// A point in time in a column's unit; `None` if the unit cannot hold it, or only with digits lost.
+/// Converts an instant to a column's unit; `None` on overflow or loss of precision.
 #[inline(always)]
 pub(crate) fn in_unit((seconds, nanos): Instant, unit: TimeUnit) -> Option<i64> {
     let nanos = i64::from(nanos);
@@ -138,7 +138,7 @@ pub(crate) fn in_unit((seconds, nanos): Instant, unit: TimeUnit) -> Option<i64> 
         TimeUnit::Millisecond => (seconds * 1_000 + nanos / 1_000_000, nanos % 1_000_000),
         TimeUnit::Microsecond => (seconds * 1_000_000 + nanos / 1_000, nanos % 1_000),
         TimeUnit::Nanosecond => {
-            // Before 1970 the seconds alone may be beyond what they are together with the nanoseconds.
+            // Before 1970 the seconds alone may overflow even though the total does not.
             let value = i128::from(seconds) * 1_000_000_000 + i128::from(nanos);
             (i64::try_from(value).ok()?, 0)
         }
@@ -179,7 +179,7 @@ fn put_two(out: &mut [u8], at: usize, value: u32) {
     out[at + 1] = b'0' + (value % 10) as u8;
 }
 
-/// Writes a date as `YYYY-MM-DD`. Years beyond 9999 get a sign and more digits, as ISO 8601 has them.
+/// Writes a date as `YYYY-MM-DD`. Years beyond 9999 get a sign and more digits, as in ISO 8601.
 #[inline(always)]
 pub(crate) fn write_date(value: i64, out: &mut TextWriter) {
     let (year, month, day) = civil(value);

@@ -1,4 +1,4 @@
-//! A column of text being built, as Arrow's string views.
+//! A builder for text columns, as Arrow string views.
 
 use arrow::array::StringViewArray;
 use arrow::buffer::{Buffer, NullBuffer, ScalarBuffer};
@@ -8,17 +8,17 @@ use conveyor_model::Result;
 use super::column::{Span, broken_invariant};
 use super::scan::sixteen;
 
-/// Bytes from which on a text is not copied, if it is most of its input.
+/// A text of at least this size is not copied if it makes up most of its input.
 const SHARED: usize = 4 << 20;
 
-/// Texts of one column, copied out of the input: a batch that pointed into it would keep all of it in memory for the few
-/// bytes that are wanted, and the input could not be read into again.
+/// One column's texts, copied out of the input. Referencing the input would keep all of it alive for a few
+/// bytes, and prevent reusing its buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Texts {
     views: Vec<u128>,
-    /// The texts that are too long for their view.
+    /// The texts that are too long to inline in their views.
     bytes: Vec<u8>,
-    /// An input that may hold a very long text, and that text: the buffer behind `bytes`.
+    /// An input that may hold a very long text, and that text, which becomes the buffer after `bytes`.
     input: Option<Bytes>,
     shared: Option<Buffer>,
 }
@@ -36,7 +36,7 @@ impl Texts {
         self.input = (input.len() >= SHARED).then(|| input.clone());
     }
 
-    /// Appends a text without a copy, and says whether it did.
+    /// Appends a text without copying, if possible. Returns whether it did.
     #[cold]
     fn push_shared(&mut self, text: &[u8]) -> bool {
         let is_most =
@@ -49,7 +49,7 @@ impl Texts {
         true
     }
 
-    /// Appends text, all of which is UTF-8.
+    /// Appends text, which must be valid UTF-8.
     #[inline(always)]
     pub(crate) fn push(&mut self, text: &[u8]) {
         if text.len() > INLINE {
@@ -64,7 +64,7 @@ impl Texts {
         }
     }
 
-    /// The same for text that stands in `input`, where a short one can be taken with what is behind it.
+    /// The same for a span of `input`, where a short text can be loaded together with the bytes after it.
     #[inline(always)]
     pub(crate) fn push_span(&mut self, input: &[u8], span: Span) {
         let len = span.len as usize;
@@ -94,7 +94,7 @@ impl Texts {
         Ok(())
     }
 
-    /// The array of the texts; none is left, and there is room for about as many bytes.
+    /// Builds the array and resets the builder, reserving about as many bytes again.
     pub(crate) fn finish(&mut self, nulls: Option<NullBuffer>) -> Result<StringViewArray> {
         let (views, bytes) = (std::mem::take(&mut self.views), std::mem::take(&mut self.bytes));
         self.bytes = Vec::with_capacity((bytes.len() + bytes.len() / 8).max(bytes.capacity() / 2));
@@ -112,8 +112,8 @@ impl Texts {
     }
 }
 
-/// The array of views that [`Texts`] made. Arrow's own check of every text costs as much as a tenth of reading and writing
-/// the row; debug builds do it nevertheless, so that tests would see a broken promise.
+/// Builds the array from the views of [`Texts`]. Arrow's validation costs up to a tenth of reading and
+/// writing a row, so it runs only in debug builds, where tests would catch a violation.
 #[allow(unsafe_code)]
 fn text_array(
     views: ScalarBuffer<u128>,
@@ -123,13 +123,14 @@ fn text_array(
     if cfg!(debug_assertions) {
         return StringViewArray::try_new(views, buffers, nulls).map_err(broken_invariant);
     }
-    // SAFETY: `Texts` makes each view from a slice that it has just put at that place of the first buffer, which afterwards
-    // only grows, from all of the second, which is set once, or from the text itself with zeros behind it. Decoders push nothing that they have not found to be
-    // ASCII or checked as UTF-8. Nulls are as many as views: `Column` appends to both.
+    // SAFETY: `Texts` builds each view from a slice just placed at that offset of the first buffer, which
+    // only grows; from the whole second buffer, which is set once; or inline, padded with zeros. Decoders
+    // push only text checked to be ASCII or UTF-8. Nulls and views have equal length: `Column` appends to
+    // both.
     Ok(unsafe { StringViewArray::new_unchecked(views, buffers, nulls) })
 }
 
-/// Longest text that stands in its view.
+/// Longest text that is inlined in its view.
 const INLINE: usize = 12;
 
 /// The view of a text of at most [`INLINE`] bytes at `at` of `data`.
@@ -147,7 +148,7 @@ fn short_view(data: &[u8], at: usize, len: usize) -> u128 {
     len as u128 | kept << 32
 }
 
-/// The view of a longer text, which starts at `start` of the column's bytes; 32 bits hold both (see [`Texts::finish`]).
+/// The view of a longer text at offset `start`. Offset and length fit in 32 bits (see [`Texts::finish`]).
 #[inline(always)]
 fn long_view(text: &[u8], start: usize) -> u128 {
     let prefix = u32::from_le_bytes([text[0], text[1], text[2], text[3]]);

@@ -5,7 +5,7 @@ use super::scan::sixteen;
 /// Bytes of a value shown in a message.
 const SHOWN: usize = 60;
 
-/// A value for a message: cut, and with what is not text replaced.
+/// Formats a value for a message: truncated, with non-text bytes replaced.
 pub(crate) fn shown(value: &[u8]) -> String {
     let cut = &value[..value.len().min(SHOWN)];
     let text = String::from_utf8_lossy(cut);
@@ -16,20 +16,20 @@ pub(crate) fn shown(value: &[u8]) -> String {
     if value.len() > SHOWN { format!("`{text}…`") } else { format!("`{text}`") }
 }
 
-/// Bytes gathered before they go out: small enough to stay in the processor's cache.
+/// Bytes buffered before output: small enough to stay in the CPU cache.
 const GATHERED: usize = 48 << 10;
 
-/// Room that is there for every short value.
+/// Space that is always reserved for a short value.
 pub(crate) const SHORT: usize = 64;
 
-/// Text being written. Its buffer is initialized beyond what is written, so that sixteen bytes can be put down where
-/// fewer count.
+/// A text writer. Its buffer is initialized past the end, so that sixteen bytes can be stored at once even if
+/// fewer are valid.
 #[derive(Debug, Default)]
 pub(crate) struct TextWriter {
     buffer: Vec<u8>,
     /// Bytes written.
     at: usize,
-    /// Writes floats that are no numbers as words.
+    /// Whether to write non-finite floats as words.
     pub(crate) words: bool,
     /// Writes years that have more than four digits.
     pub(crate) long_years: bool,
@@ -43,7 +43,7 @@ pub(crate) struct Fixed {
 }
 
 impl Fixed {
-    /// From its bytes.
+    /// Creates it from its bytes.
     pub(crate) fn new(text: &[u8]) -> Self {
         let mut head = [0; 16];
         let n = text.len().min(16);
@@ -52,9 +52,9 @@ impl Fixed {
     }
 }
 
-/// Whole part and ten-thousandths of a number that is the double closest to a decimal with at most four digits behind the
-/// point, as prices and measurements are. Such a decimal of up to fifteen digits is the only one of so few digits
-/// that reads back as this double, so it is the shortest; to find it costs a division instead of a search.
+/// Integer part and ten-thousandths of a double that is nearest to a decimal with at most four fraction
+/// digits, as prices and measurements are. With up to fifteen digits, no other decimal that short round-trips
+/// to it, so this is the shortest form, found by a division instead of a search.
 #[inline(always)]
 fn short_decimal(value: f64) -> Option<(u64, u64)> {
     // Smaller numbers are written with an exponent, larger ones have too many digits.
@@ -70,8 +70,8 @@ const NINE_DIGITS: u64 = 100_000_000;
 /// Eight times the character `0`.
 const ZEROS: u64 = u64::from_le_bytes([b'0'; 8]);
 
-/// The digits of a number below [`NINE_DIGITS`], one a byte, the first in the lowest. It is halved three times, all parts at once; the
-/// products and shifts divide by 100 and by 10.
+/// The digits of a number below [`NINE_DIGITS`], one per byte, first digit lowest. It is split in half three
+/// times, all parts in parallel; the multiplications and shifts divide by 100 and by 10.
 #[inline(always)]
 fn eight_digits(number: u64) -> u64 {
     let fours = (number / 10_000) | (number % 10_000) << 32;
@@ -82,7 +82,7 @@ fn eight_digits(number: u64) -> u64 {
 }
 
 impl TextWriter {
-    /// Makes room for `more` bytes and a short value.
+    /// Reserves `more` bytes plus a short value.
     #[inline(always)]
     pub(crate) fn room(&mut self, more: usize) {
         if self.buffer.len() < self.at + more + SHORT {
@@ -102,7 +102,7 @@ impl TextWriter {
         self.at += bytes;
     }
 
-    /// Makes room and writes the first `count` of sixteen bytes in quotes.
+    /// Reserves space and writes the first `count` of sixteen bytes in quotes.
     #[inline(always)]
     pub(crate) fn quoted(&mut self, bytes: [u8; 16], count: usize) {
         let space = self.space(0);
@@ -128,12 +128,12 @@ impl TextWriter {
         &self.buffer[at..self.at]
     }
 
-    /// Takes back what was written from `at` on.
+    /// Discards what was written from `at` on.
     pub(crate) fn back(&mut self, at: usize) {
         self.at = at;
     }
 
-    /// Sends what was written, if it is worth it.
+    /// Flushes to `out` if enough is buffered.
     #[inline(always)]
     pub(crate) fn send(&mut self, out: &mut Vec<u8>) {
         if self.at >= GATHERED {
@@ -141,38 +141,38 @@ impl TextWriter {
         }
     }
 
-    /// Sends what was written.
+    /// Flushes to `out`.
     pub(crate) fn flush(&mut self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.buffer[..self.at]);
         self.at = 0;
-        // One giant value must not be paid for ever after.
+        // Do not keep a huge buffer because of one huge value.
         if self.buffer.len() > 16 * GATHERED {
             self.buffer = Vec::new();
         }
     }
 
-    /// Writes a byte; there must be room.
+    /// Writes a byte; space must be reserved.
     #[inline(always)]
     pub(crate) fn byte(&mut self, byte: u8) {
         self.buffer[self.at] = byte;
         self.at += 1;
     }
 
-    /// Writes bytes; there must be room.
+    /// Writes bytes; space must be reserved.
     #[inline(always)]
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.buffer[self.at..self.at + bytes.len()].copy_from_slice(bytes);
         self.at += bytes.len();
     }
 
-    /// Writes the first `count` of sixteen bytes; there must be room for all.
+    /// Writes the first `count` of sixteen bytes; space must be reserved for all.
     #[inline(always)]
     pub(crate) fn part(&mut self, bytes: [u8; 16], count: usize) {
         self.buffer[self.at..self.at + 16].copy_from_slice(&bytes);
         self.at += count;
     }
 
-    /// Makes room and writes a constant.
+    /// Reserves space and writes a constant.
     #[inline(always)]
     pub(crate) fn fixed(&mut self, text: &Fixed) {
         self.room(text.text.len());
@@ -205,7 +205,7 @@ impl TextWriter {
         self.unsigned(value.unsigned_abs());
     }
 
-    /// Writes an integer without a sign; there must be room.
+    /// Writes an unsigned integer; space must be reserved.
     #[inline(always)]
     pub(crate) fn unsigned(&mut self, value: u64) {
         if value >= NINE_DIGITS {
@@ -221,14 +221,14 @@ impl TextWriter {
         self.word(eight_digits(value % NINE_DIGITS) | ZEROS, 8);
     }
 
-    /// Writes the lowest `count` of eight bytes; there must be room for all.
+    /// Writes the lowest `count` of eight bytes; space must be reserved for all.
     #[inline(always)]
     fn word(&mut self, bytes: u64, count: usize) {
         self.buffer[self.at..self.at + 8].copy_from_slice(&bytes.to_le_bytes());
         self.at += count;
     }
 
-    /// Writes a finite number with as few digits as read back the same.
+    /// Writes a finite number with the fewest digits that round-trip.
     #[inline(always)]
     pub(crate) fn float(&mut self, value: f64) {
         self.room(0);
@@ -243,7 +243,7 @@ impl TextWriter {
         self.bytes(text.format_finite(value).as_bytes());
     }
 
-    /// Writes the point and up to four digits, without zeros at the end but at least one digit.
+    /// Writes the point and one to four digits, without trailing zeros.
     #[inline(always)]
     fn fraction(&mut self, ten_thousandths: u64) {
         let digits = eight_digits(ten_thousandths) >> 32;

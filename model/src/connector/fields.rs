@@ -1,8 +1,8 @@
-//! Short ways to write a [`FieldSpec`] in a connector's table of settings.
+//! Shorthand constructors for [`FieldSpec`].
 
 use super::{FieldKind, FieldSpec};
 
-/// A setting that may be left out, with or without a default.
+/// An optional setting, with or without a default.
 pub const fn field(
     name: &'static str,
     kind: FieldKind,
@@ -12,7 +12,7 @@ pub const fn field(
     FieldSpec { name, kind, required: false, default, doc }
 }
 
-/// A setting that may be left out and has no default.
+/// An optional setting without a default.
 pub const fn optional(name: &'static str, kind: FieldKind, doc: &'static str) -> FieldSpec {
     field(name, kind, None, doc)
 }
@@ -27,7 +27,7 @@ pub const fn preset(
     field(name, kind, Some(default), doc)
 }
 
-/// A setting that must be there.
+/// A required setting.
 pub const fn required(name: &'static str, kind: FieldKind, doc: &'static str) -> FieldSpec {
     FieldSpec { required: true, ..optional(name, kind, doc) }
 }

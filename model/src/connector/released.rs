@@ -1,16 +1,16 @@
-//! What the first release took for granted of every connector, by the names of settings. Connectors that were written for it do not say it
-//! themselves, so these are the defaults of the contract.
+//! Default implementations of the connector traits. The first release inferred this behaviour from setting
+//! names, and connectors written for it rely on that.
 
 use serde_json::Value;
 
 use crate::source::Survival;
 
-/// Settings that said what positions are counted in.
+/// Settings that determine the unit of positions.
 const UNITS: [&str; 2] = ["format", "compression"];
-/// The setting that said where a sink writes.
+/// The setting that holds a sink's destination.
 const PLACE: &str = "path";
 
-/// What became of positions.
+/// Whether saved positions survive a change of settings.
 pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {
     if before == after {
         return Survival::Whole;
@@ -23,8 +23,8 @@ pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {
     Survival::Partly("splits that are still there are read on, others from the start".to_owned())
 }
 
-/// What told a sink's target from others. Where it has no place of that name, any setting may be a part of it but a secret, which only opens
-/// the door: two targets that pass for one would let a committed epoch go to the wrong one.
+/// Identifies a sink's target. Without a `path`, every setting except secrets is part of the identity:
+/// confusing two targets would publish a committed epoch to the wrong one.
 pub(crate) fn target(config: &Value) -> Value {
     match config.get(PLACE) {
         Some(place) => place.clone(),

@@ -1,7 +1,7 @@
-//! Arrays without what their values do not use.
+//! Compaction of arrays that retain memory their values do not use.
 //!
-//! A view keeps every buffer that it points into, and a slice or a selection of nested rows may keep whole children: a few rows then hold,
-//! and send, far more than they cost.
+//! A view array keeps every buffer it points into, and a slice or selection of nested rows may keep whole
+//! child arrays. A few rows then retain, and send, far more than their cost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use arrow_select::take::take_record_batch;
 use super::cost::{of_rows, of_used};
 use super::used::{Runs, Used, children, covered};
 
-/// Whether buffers of so many bytes are too much for values of so many: `(kept, used)`.
+/// Decides from `(kept, used)` bytes whether buffers are worth compacting.
 pub type TooMuch<'a> = &'a dyn Fn(usize, usize) -> bool;
 
-/// The same values in an array that keeps little else. Children at any depth are cut to what the rows cover; the buffers of views are
-/// copied where they are `too_much`.
+/// Copies the values into an array that retains little else. Children at any depth are trimmed to the rows;
+/// view buffers are copied if `too_much` says so.
 ///
-/// None where the array is fine as it is, or breaks Arrow's own rules and can only go on as it is.
+/// Returns `None` if the array is already compact, or violates Arrow's invariants and cannot be rebuilt.
 pub fn compact(array: &ArrayRef, too_much: TooMuch<'_>) -> Option<ArrayRef> {
     if !may_keep_more(array.data_type()) {
         return None;
@@ -68,7 +68,7 @@ pub fn compact(array: &ArrayRef, too_much: TooMuch<'_>) -> Option<ArrayRef> {
     }
 }
 
-/// A copy of some rows that shares no buffer with their batch.
+/// A deep copy of some rows that shares no buffer with their batch.
 ///
 /// # Errors
 /// If a column cannot be copied.
@@ -79,7 +79,7 @@ pub fn detached(rows: &RecordBatch, which: Range<usize>) -> Result<RecordBatch, 
     RecordBatch::try_new(schema, own.collect())
 }
 
-/// Whether arrays of a type can keep more than they cost; all others are cut where they are written.
+/// Whether arrays of this type can retain more than they cost; other types are trimmed when serialized.
 fn may_keep_more(data_type: &DataType) -> bool {
     match data_type {
         DataType::Utf8View | DataType::BinaryView => true,
@@ -94,7 +94,7 @@ fn may_keep_more(data_type: &DataType) -> bool {
     }
 }
 
-/// The array with other buffers, if there are any, and other children.
+/// Rebuilds the array with new children and, if given, new buffers.
 fn rebuilt(array: &ArrayRef, buffers: Option<Vec<Buffer>>, children: &[ArrayRef]) -> Option<ArrayRef> {
     let mut data = array.to_data().into_builder().offset(0);
     if let Some(buffers) = buffers {
@@ -104,7 +104,7 @@ fn rebuilt(array: &ArrayRef, buffers: Option<Vec<Buffer>>, children: &[ArrayRef]
     data.child_data(children).build().ok().map(make_array)
 }
 
-/// All children, where one of them is not fine.
+/// All children, if at least one needed compaction.
 fn smaller(all: &[ArrayRef], too_much: TooMuch<'_>) -> Option<Vec<ArrayRef>> {
     let small: Vec<_> = all.iter().map(|child| compact(child, too_much)).collect();
     let any = small.iter().any(Option::is_some);
@@ -122,7 +122,7 @@ fn views<T: ByteViewType>(array: &GenericByteViewArray<T>, too_much: TooMuch<'_>
     if !too_much(kept, used) {
         return None;
     }
-    // A copy takes along what nulls hide.
+    // The copy includes bytes hidden under nulls.
     Some(if array.total_buffer_bytes_used() > used {
         Arc::new(array.iter().collect::<GenericByteViewArray<T>>())
     } else {
@@ -130,7 +130,7 @@ fn views<T: ByteViewType>(array: &GenericByteViewArray<T>, too_much: TooMuch<'_>
     })
 }
 
-/// Bytes of the buffers that values point to. Where nulls point is of no interest.
+/// Buffer bytes referenced by non-null values.
 fn bytes_used<T: ByteViewType>(array: &GenericByteViewArray<T>) -> usize {
     let Some(nulls) = array.nulls().filter(|nulls| nulls.null_count() > 0) else {
         return array.total_buffer_bytes_used();
@@ -206,17 +206,17 @@ fn union(array: &UnionArray, too_much: TooMuch<'_>) -> Option<ArrayRef> {
     made(Some(moved.into()), smaller(&picked, too_much).unwrap_or(picked))
 }
 
-/// Memory of some arrays that is not their rows' own: buffers of views, and children of which only some elements are used.
+/// Memory that arrays may retain beyond their rows: view buffers and partly used children.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Held {
-    /// Bytes that are kept alive. A buffer that several arrays have counts once.
+    /// Bytes kept alive. A buffer shared by several arrays counts once.
     pub kept: usize,
-    /// Bytes of it that values use.
+    /// Bytes of those that values use.
     pub used: usize,
 }
 
 impl Held {
-    /// What these arrays hold.
+    /// Measures these arrays.
     pub fn by(arrays: &[ArrayRef]) -> Self {
         let (mut held, mut buffers) = (Self::default(), Vec::new());
         arrays.iter().for_each(|array| held.add(array, &mut buffers));
@@ -226,7 +226,7 @@ impl Held {
         held
     }
 
-    /// `buffers` takes the place and the size of each buffer that views point into.
+    /// `buffers` collects the address and size of each buffer that views point into.
     fn add(&mut self, array: &dyn Array, buffers: &mut Vec<(usize, usize)>) {
         if !may_keep_more(array.data_type()) {
             return;
@@ -238,7 +238,7 @@ impl Held {
             _ => {}
         }
         for (child, used) in children(array) {
-            // One range is a slice, and the others of the batch have the rest.
+            // A single range is a slice: the other slices of the batch use the rest.
             if used.ranges().len() > 1 {
                 self.kept += of_rows(&child) as usize;
                 self.used += of_used(&used, &child) as usize;
@@ -275,7 +275,7 @@ mod tests {
         format!("a text that is longer than a view {row}")
     }
 
-    /// Columns whose texts lie in views, at the top and deeper.
+    /// Columns with string views, both top-level and nested.
     fn columns() -> Vec<ArrayRef> {
         let mut lists = ListBuilder::new(StringViewBuilder::new());
         let mut list_views = ListViewBuilder::new(StringBuilder::new());

@@ -1,4 +1,4 @@
-//! What rows cost: the memory that they reference, however large the buffers are that they lie in.
+//! The credit cost of rows: the memory they reference, regardless of the size of the underlying buffers.
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, RecordBatch};
@@ -21,7 +21,7 @@ pub fn column_cost(array: &dyn Array) -> u64 {
     of_rows(array) + beside(array)
 }
 
-/// What the rows take by themselves: parts of them cost parts of it.
+/// The cost of the rows themselves, which is divided when they are split.
 pub(super) fn of_rows(array: &dyn Array) -> u64 {
     let nulls = array.nulls().map_or(0, |_| array.len().div_ceil(8) as u64);
     let rows = array.len() as u64;
@@ -45,12 +45,12 @@ pub(super) fn of_rows(array: &dyn Array) -> u64 {
     nulls + own + children(array).iter().map(|(child, used)| of_used(used, child)).sum::<u64>()
 }
 
-/// What the used elements of a child take.
+/// The cost of a child's used elements.
 pub(super) fn of_used(used: &Used, child: &ArrayRef) -> u64 {
     used.ranges().iter().map(|range| of_rows(&child.slice(range.start, range.len()))).sum()
 }
 
-/// What all rows share, and each part of them takes along: dictionaries, at any depth.
+/// The cost that all rows share and every slice pays in full: dictionaries, at any depth.
 fn beside(array: &dyn Array) -> u64 {
     match array.data_type() {
         DataType::Dictionary(..) => column_cost(array.as_any_dictionary().values()),

@@ -1,4 +1,4 @@
-//! Which elements of their children the rows of a nested array use.
+//! Finds which child elements the rows of a nested array use.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use arrow_array::{
 use arrow_schema::DataType;
 use arrow_select::take::take;
 
-/// The children of a nested array, and what its rows use of each. What a dictionary's keys point to is no child of this kind: all rows
-/// share it.
+/// The children of a nested array, each with the elements in use. Dictionary values are excluded, because all
+/// rows share them.
 pub(super) fn children(array: &dyn Array) -> Vec<(ArrayRef, Used)> {
     let all = |child: &ArrayRef| (child.clone(), Used::range(0..child.len()));
     match array.data_type() {
@@ -49,7 +49,7 @@ pub(super) fn children(array: &dyn Array) -> Vec<(ArrayRef, Used)> {
             };
             fields.iter().map(|(id, _)| used(id)).collect()
         }
-        // Those of these are cut to the rows already.
+        // The children of these types are already sliced to the rows.
         DataType::FixedSizeList(..) => vec![all(array.as_fixed_size_list().values())],
         DataType::Struct(_) => array.as_struct().columns().iter().map(all).collect(),
         _ => Vec::new(),
@@ -62,14 +62,14 @@ pub(super) fn covered<O: OffsetSizeTrait>(offsets: &[O]) -> Range<usize> {
     at(offsets.first())..at(offsets.last())
 }
 
-/// Elements of a child, as ranges in order that do not touch.
+/// A set of child elements, as sorted, non-adjacent ranges.
 #[derive(Debug, PartialEq)]
 pub(super) struct Used {
     ranges: Vec<Range<usize>>,
 }
 
 impl Used {
-    /// What any of these ranges has.
+    /// The union of these ranges.
     pub(super) fn new(all: impl Iterator<Item = Range<usize>>) -> Self {
         let (ranges, in_order) = joined(all);
         if in_order {
@@ -85,29 +85,28 @@ impl Used {
         Self::new(std::iter::once(range))
     }
 
-    /// Elements in the rows of a list that says for each row where it begins and how long it is.
+    /// The elements used by a list view, which has an offset and a length per row.
     pub(super) fn by_views<O: OffsetSizeTrait>(list: &GenericListViewArray<O>) -> Self {
         let rows = list.offsets().iter().zip(list.sizes()).enumerate().filter(|(row, _)| list.is_valid(*row));
         Self::new(rows.map(|(_, (start, size))| start.as_usize()..start.as_usize() + size.as_usize()))
     }
 
-    /// Elements of the child `id` of a union whose children have elements for their own rows alone.
+    /// The elements used in child `id` of a dense union.
     pub(super) fn by_rows(union: &UnionArray, offsets: &[i32], id: i8) -> Self {
         let rows = union.type_ids().iter().zip(offsets).filter(|(row, _)| **row == id);
         Self::new(rows.map(|(_, at)| *at as usize..*at as usize + 1))
     }
 
-    /// The ranges, in order.
     pub(super) fn ranges(&self) -> &[Range<usize>] {
         &self.ranges
     }
 
-    /// Whether a child of this length has nothing else.
+    /// Whether the set covers a whole child of this length.
     pub(super) fn is_all(&self, length: usize) -> bool {
         self.ranges.iter().map(Range::len).sum::<usize>() == length
     }
 
-    /// A child with these elements alone; none if its type cannot be picked from.
+    /// Selects these elements from a child; `None` if its type does not support that.
     pub(super) fn pick(&self, child: &ArrayRef) -> Option<ArrayRef> {
         match &self.ranges[..] {
             [] => Some(new_empty_array(child.data_type())),
@@ -119,7 +118,7 @@ impl Used {
         }
     }
 
-    /// Where the elements are in what [`Self::pick`] gives.
+    /// Maps old element indices to those in the result of [`Self::pick`].
     pub(super) fn places(&self) -> Places<'_> {
         let before = self.ranges.iter().scan(0, |sum, range| {
             let before = *sum;
@@ -130,7 +129,7 @@ impl Used {
     }
 }
 
-/// Joins ranges that overlap or touch the one before them; whether all begin in order.
+/// Merges each range into its predecessor if they overlap or touch; also returns if all were sorted.
 fn joined(all: impl Iterator<Item = Range<usize>>) -> (Vec<Range<usize>>, bool) {
     let mut ranges: Vec<Range<usize>> = Vec::new();
     let mut in_order = true;
@@ -151,12 +150,12 @@ fn joined(all: impl Iterator<Item = Range<usize>>) -> (Vec<Range<usize>>, bool) 
 /// See [`Used::places`].
 pub(super) struct Places<'a> {
     ranges: &'a [Range<usize>],
-    /// Elements in the ranges before each.
+    /// For each range, the number of elements in the ranges before it.
     before: Vec<usize>,
 }
 
 impl Places<'_> {
-    /// The new place of an element that is used.
+    /// The new index of a used element.
     pub(super) fn of(&self, element: usize) -> usize {
         let range = self.ranges.partition_point(|range| range.end <= element);
         self.before[range] + element - self.ranges[range].start
@@ -172,7 +171,7 @@ pub(super) struct Runs {
 }
 
 impl Runs {
-    /// Those of `array`, which must be run-end encoded.
+    /// The runs of `array`, which must be run-end encoded.
     pub(super) fn of(array: &dyn Array) -> Self {
         let DataType::RunEndEncoded(ends, _) = array.data_type() else {
             unreachable!("only run-end encoded arrays have runs")

@@ -48,7 +48,7 @@ enum Acks {
 struct Login {
     /// The user.
     user: String,
-    /// Tries.
+    /// Number of attempts.
     #[setting(default = 3, min = 1, only = Source)]
     tries: u8,
 }

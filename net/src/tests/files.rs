@@ -1,4 +1,4 @@
-//! Identity files that are no good: the error names the file, the mistake and the way out.
+//! Invalid identity files: the error names the file, the problem and the fix.
 
 use std::fs;
 

@@ -50,7 +50,7 @@ fn whoever_is_not_known_is_not_let_in() {
     for header in wrong.into_iter().chain([format!("Bearer {hash}").as_str()]).map(Some).chain([None]) {
         let denied = guard.user(header, Access::Viewer).unwrap_err();
         assert_eq!(denied.code(), "unauthenticated", "{header:?}");
-        // What was presented is not repeated: it may be a token with a slip of the pen.
+        // The presented value is not echoed: it may be a mistyped token.
         assert!(header.is_none_or(|h| h.len() < 8 || !denied.to_string().contains(&h[7..])), "{denied}");
     }
     let mut metadata = MetadataMap::new();

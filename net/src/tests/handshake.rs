@@ -1,4 +1,4 @@
-//! Who gets through a handshake, and who does not.
+//! Which peers pass the TLS handshake.
 
 use std::io::ErrorKind;
 
@@ -40,10 +40,10 @@ async fn a_strange_authority_is_not_believed() {
     let error = stranger.connect(&server.at(), expect.clone(), Traffic::Control).await.unwrap_err();
     assert_eq!((error.kind(), error.code()), (Kind::Unavailable, "peer-tls"), "{error}");
 
-    // The stranger believes us, but we do not believe them.
+    // The foreign client trusts our CA, but we do not trust its.
     let config = raw_client(ours.path(), Some((theirs.path(), "sidecar-1")));
     refused(server.address, config).await;
-    // Nor where a certificate may be left away.
+    // Nor where a client certificate is optional.
     let server = Server::start(Some(tls(ours.path(), "router-1")), Callers::Grpc).await;
     refused(server.address, raw_client(ours.path(), Some((theirs.path(), "sidecar-1")))).await;
 }
@@ -56,7 +56,7 @@ async fn an_expired_certificate_is_not_believed() {
     let server = Server::start(Some(good.clone()), Callers::Peers).await;
     refused(server.address, raw_client(folder.path(), Some((folder.path(), "sidecar-1")))).await;
 
-    // A server with an expired certificate is not believed either.
+    // A server with an expired certificate is rejected too.
     let chain = vec![CertificateDer::from_pem_file(folder.path().join("router-2.crt")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(folder.path().join("router-2.key")).unwrap();
     let expired = rustls::ServerConfig::builder_with_provider(provider())

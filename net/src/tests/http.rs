@@ -65,7 +65,7 @@ async fn both_versions_are_spoken() {
     driver.await.unwrap().ok();
 }
 
-/// Time stands still but for waiting, so that time-outs cost nothing.
+/// Time is paused, so that timeouts are instant.
 #[tokio::test(start_paused = true)]
 async fn slow_callers_are_cut() {
     let stop = CancellationToken::new();

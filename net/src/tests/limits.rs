@@ -1,4 +1,4 @@
-//! What a caller cannot use up.
+//! Resources that a client cannot exhaust.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{Dialer, Expect, Role};
 
 const ROUTER: Expect = Expect::Role(Role::Router);
 
-/// Time stands still but for waiting, so that time-outs cost nothing.
+/// Time is paused, so that timeouts are instant.
 #[tokio::test(start_paused = true)]
 async fn a_slow_handshake_is_cut() {
     let folder = authority();
@@ -97,7 +97,7 @@ async fn who_connects_and_says_nothing_gives_the_place_back() {
             falls_silent(TcpStream::connect(address).await.unwrap(), begun).await;
         }
     }
-    // Who has spoken once may be silent for longer.
+    // A client that has sent its first bytes may stay idle for longer.
     let mut channel = Dialer::new(None).connect(&plain_grpc.at(), ROUTER, Traffic::Control).await.unwrap();
     ask(&mut channel).await.unwrap();
     tokio::time::advance(Duration::from_secs(600)).await;

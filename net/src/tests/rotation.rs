@@ -1,4 +1,4 @@
-//! Certificates and tokens that are exchanged while the process runs.
+//! Rotation of certificates and tokens while the process runs.
 
 use std::fs;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -116,7 +116,7 @@ fn a_certificate_that_is_not_valid_yet_is_taken_once_it_is() {
     assert!(!Arc::ptr_eq(&before, &router.client()));
 }
 
-/// Time stands still but for waiting, so that the watcher's pauses cost nothing.
+/// Time is paused, so that the watcher's delays are instant.
 #[tokio::test(start_paused = true)]
 async fn the_watcher_takes_good_files_and_leaves_broken_ones() {
     let folder = authority();

@@ -1,4 +1,4 @@
-//! What a client asks whom, shown by connections that lead nowhere: each request is noted and answered here.
+//! Checks which requests a client sends, using a mock connector that records and answers them.
 
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
@@ -7,7 +7,7 @@ use super::*;
 use crate::errors::store_error;
 use crate::tests::{KEYS, Nowhere, answer};
 
-/// Looks at one object, and says what was asked and how it ended.
+/// Stats one object and returns the requests made and the result.
 async fn look(
     url: &str,
     settings: serde_json::Value,
@@ -60,7 +60,7 @@ async fn keys_of_settings_variables_and_profiles_sign_what_goes_to_the_endpoint(
     let open = serde_json::json!({"endpoint": "http://127.0.0.1:9", "anonymous": true});
     let (asked, _) = look("s3://b", open, &profile, 404).await;
     assert_eq!(asked, ["HEAD http://127.0.0.1:9/b/x.csv"]);
-    // A setting comes before any variable.
+    // A setting takes precedence over any variable.
     let elsewhere = [&KEYS[..], &[("AWS_ENDPOINT_URL_S3", "http://127.0.0.1:8")]].concat();
     let (asked, _) = look("s3://b", endpoint, &elsewhere, 404).await;
     assert_eq!(asked, ["HEAD http://127.0.0.1:9/b/x.csv signed"]);

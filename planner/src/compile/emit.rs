@@ -1,4 +1,4 @@
-//! The flow to a plan: cut into nodes, columns left out where nobody needs them, edges between the nodes.
+//! Turns the dataflow into a plan: cuts it into nodes, prunes unused columns, and adds the edges.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -21,7 +21,6 @@ use crate::graph::Graph;
 use crate::plan_format::newer;
 use crate::steps::operation;
 
-/// Builds the plan.
 pub(crate) fn emit(
     optimized: Optimized,
     pipeline: &PipelineId,
@@ -80,7 +79,7 @@ pub(crate) fn emit(
     Ok(plan)
 }
 
-/// Whether each vertex begins a node of its own. The others run in the task of the vertex before them.
+/// Whether each vertex starts a new node. The others are fused into their predecessor's task.
 fn starts(flow: &[Vertex]) -> Vec<bool> {
     let count = consumers(flow);
     let alone = |vertex: &Vertex| match &vertex.kind {
@@ -108,7 +107,7 @@ struct Emitter<'a> {
     edges: Vec<Edge>,
     /// Node of each vertex.
     node_of: Vec<usize>,
-    /// Schema of each vertex's rows after columns were left out.
+    /// Output schema of each vertex after column pruning.
     out: Vec<SchemaRef>,
     predicates: BTreeMap<usize, conveyor_model::predicate::Predicate>,
 }
@@ -145,7 +144,7 @@ impl Emitter<'_> {
         Ok(())
     }
 
-    /// Columns that the vertex takes of its input, in the order that all inputs share.
+    /// The input columns that the vertex needs, in the order that all inputs share.
     fn wanted(&self, v: usize, from: usize) -> Vec<String> {
         let wide = &self.flow[from].schema;
         if self.graph.dlq.whole_rows {
@@ -198,7 +197,7 @@ impl Emitter<'_> {
         schema
     }
 
-    /// Begins a node with an edge from every input. Returns the schema of what comes in.
+    /// Starts a node with an edge from every input. Returns its input schema.
     fn start_node(&mut self, v: usize) -> SchemaRef {
         let vertex = &self.flow[v];
         let output = match vertex.kind {
@@ -245,8 +244,8 @@ impl Emitter<'_> {
         input
     }
 
-    /// Goes on in the node of the vertex before. Behind a filter, columns that nobody needs any more are left out at
-    /// once, so that they are not gathered.
+    /// Continues the predecessor's node. After a filter, unused columns are dropped at once so that they are
+    /// not copied.
     fn fuse(&mut self, v: usize) -> SchemaRef {
         let from = self.flow[v].inputs[0].from;
         self.node_of.push(self.node_of[from]);

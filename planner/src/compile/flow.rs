@@ -1,16 +1,15 @@
-//! The dataflow while it is planned: sources, steps and sinks as vertices, each after those it takes rows from.
+//! The logical dataflow: sources, steps and sinks as vertices in topological order.
 
 use arrow_schema::SchemaRef;
 use conveyor_model::step::Op;
 
-/// A vertex.
 #[derive(Debug, Clone)]
 pub(crate) struct Vertex {
     /// Stable and unique in the plan.
     pub(crate) id: String,
     pub(crate) kind: Kind,
     pub(crate) inputs: Vec<Port>,
-    /// Schema of the rows it hands on; of the rows it takes for a sink.
+    /// Its output schema; for a sink, its input schema.
     pub(crate) schema: SchemaRef,
     pub(crate) parallelism: u32,
 }
@@ -20,13 +19,13 @@ pub(crate) enum Kind {
     /// Index of the pipeline's source.
     Source(usize),
     Op(Op),
-    /// Hands its rows on.
+    /// Passes its rows through.
     Pass,
     /// Index of the pipeline's sink.
     Sink(usize),
 }
 
-/// Rows of another vertex, all or those for which a condition holds.
+/// An input: the rows of another vertex, optionally filtered by a condition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Port {
     /// Index of the vertex; always lower than that of the vertex that has the port.
@@ -34,7 +33,7 @@ pub(crate) struct Port {
     pub(crate) when: Option<String>,
 }
 
-/// Both conditions.
+/// The conjunction of two conditions.
 pub(crate) fn both(a: Option<&str>, b: Option<&str>) -> Option<String> {
     match (a, b) {
         (Some(a), Some(b)) => Some(format!("({a}) AND ({b})")),

@@ -1,4 +1,5 @@
-//! A step as written to a step as planned: names checked against the rows that come in, expressions typed.
+//! Lowers a manifest step to a plan step: resolves column names against its input and type-checks
+//! expressions.
 
 use arrow_schema::DataType;
 use conveyor_expr::Expr;
@@ -43,7 +44,8 @@ impl Context<'_> {
     }
 }
 
-/// The planned step, or `None` when its rows just go on (a split) or it has a mistake. Leaves its output in `cx.after`.
+/// Returns the planned step, or `None` for a split (which passes rows through) or after an error. Leaves its
+/// output in `cx.after`.
 pub(crate) fn lower(step: &dyn Definition, cx: &mut Context<'_>) -> Option<Op> {
     let before = cx.diags.errors();
     let op = step.check(cx)?;

@@ -1,4 +1,4 @@
-//! Which columns each vertex must hand on: found from the sinks backwards.
+//! Column pruning: works backwards from the sinks to find the columns that each vertex must output.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use conveyor_model::Columns;
 use super::flow::{Kind, Vertex};
 use crate::steps::operation;
 
-/// All columns of each vertex's rows: a row that fails later is kept with all that it has.
+/// All columns of each vertex, so that dead letters contain whole rows.
 pub(crate) fn everything(flow: &[Vertex]) -> Vec<BTreeSet<String>> {
     flow.iter().map(|v| v.schema.fields().iter().map(|f| f.name().clone()).collect()).collect()
 }
@@ -47,7 +47,7 @@ fn at_least_one(columns: &mut BTreeSet<String>, schema: &Schema) {
     }
 }
 
-/// Columns that a vertex takes when `after` is needed of its own rows.
+/// The input columns that a vertex needs in order to output `after`.
 pub(crate) fn before(kind: &Kind, after: &BTreeSet<String>, input: &SchemaRef) -> BTreeSet<String> {
     let mut columns = after.clone();
     if let Kind::Op(op) = kind {
@@ -58,7 +58,7 @@ pub(crate) fn before(kind: &Kind, after: &BTreeSet<String>, input: &SchemaRef) -
     columns
 }
 
-/// The columns that an expression uses; all of them should it not compile, which typing has ruled out.
+/// The columns that an expression uses. Falls back to all if it does not compile, which typing rules out.
 pub(crate) fn columns_of(sql: &str, input: &SchemaRef) -> BTreeSet<String> {
     match Expr::compile(sql, input) {
         Ok(expr) => expr.columns().clone(),

@@ -1,5 +1,5 @@
-//! Rewrites of the flow that keep its meaning: what only hands on is left out, equal steps over the same rows run once,
-//! filters right behind a source move into it.
+//! Semantics-preserving rewrites: remove pass-through vertices, share identical steps over the same input,
+//! and push filters down into the source that they directly follow.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,13 @@ use super::Catalog;
 use super::flow::{Kind, Port, Vertex, consumers};
 use crate::graph::Graph;
 
-/// A flow ready to be cut into nodes.
 pub(crate) struct Optimized {
     pub(crate) flow: Vec<Vertex>,
     /// By index of the pipeline's source.
     pub(crate) predicates: BTreeMap<usize, Predicate>,
 }
 
-/// All rewrites, in an order in which each finds what the one before made possible.
+/// Applies all rewrites, ordered so that each can exploit the previous ones.
 pub(crate) fn optimize(flow: Vec<Vertex>, graph: &Graph, catalog: &Catalog) -> Optimized {
     let flow = remove_passes(flow);
     let flow = merge_equal(flow);
@@ -35,7 +34,7 @@ pub(crate) fn optimize(flow: Vec<Vertex>, graph: &Graph, catalog: &Catalog) -> O
     Optimized { flow, predicates }
 }
 
-/// Leaves out vertices that hand all rows of one input on.
+/// Removes vertices that pass one input through unchanged.
 fn remove_passes(mut flow: Vec<Vertex>) -> Vec<Vertex> {
     let mut replacement: Vec<usize> = (0..flow.len()).collect();
     for v in 0..flow.len() {
@@ -67,7 +66,7 @@ fn merge_equal(mut flow: Vec<Vertex>) -> Vec<Vertex> {
     flow
 }
 
-/// Vertices whose rows get to a sink, numbered anew.
+/// Keeps the vertices whose rows reach a sink, and renumbers them.
 fn remove_unused(flow: Vec<Vertex>) -> Vec<Vertex> {
     let mut used = vec![false; flow.len()];
     for v in (0..flow.len()).rev() {
@@ -86,8 +85,8 @@ fn remove_unused(flow: Vec<Vertex>) -> Vec<Vertex> {
     out
 }
 
-/// The part of the filters right behind a source that the source can apply. Where it applies them exactly they leave
-/// the flow.
+/// Pushes down what a source can apply of the filters directly after it, and removes those it applies
+/// exactly.
 fn push_down(
     flow: &mut [Vertex],
     source: usize,
@@ -96,7 +95,7 @@ fn push_down(
 ) -> Predicate {
     let mut predicate = Predicate::default();
     let how = catalog.sources.get(&def.name.value).map_or(Pushdown::No, |d| d.predicate);
-    // With an event time every row counts for the watermark and for lateness, also those that a filter drops later.
+    // With an event time, even rows that a filter later drops affect the watermark and lateness.
     if how == Pushdown::No || def.event_time.is_some() {
         return predicate;
     }

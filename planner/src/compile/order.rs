@@ -1,4 +1,4 @@
-//! Where a sink's target knows rows again by key, rows of one key stay in the order in which their source has read them.
+//! Preserves per-key source order for sinks whose target identifies rows by key.
 
 use conveyor_model::step::Partitioning;
 
@@ -6,7 +6,7 @@ use super::Catalog;
 use super::flow::{Kind, Vertex};
 use crate::graph::Graph;
 
-/// Columns in which equal rows have to come to one subtask of a sink.
+/// The columns by which a sink's input must be partitioned.
 pub(crate) fn keys(graph: &Graph, catalog: &Catalog, sink: usize) -> Vec<String> {
     let Some(def) = &graph.sinks[sink].def.connector else { return Vec::new() };
     let connector = catalog.registry.sinks.get(def.name.as_str());
@@ -18,15 +18,15 @@ fn is_serial(graph: &Graph, catalog: &Catalog, sink: usize) -> bool {
     catalog.registry.sinks.get(def.name.as_str()).is_some_and(|connector| connector.is_serial(&def.config))
 }
 
-/// Whether only a single subtask reads the source in its order, and nobody has asked for more.
+/// Whether the source needs a single subtask to preserve order, and the user has not asked for more.
 fn needs_one_reader(graph: &Graph, catalog: &Catalog, source: usize) -> bool {
     let def = &graph.sources[source];
     let connector = def.connector.as_ref().and_then(|def| catalog.registry.sources.get(def.name.as_str()));
     def.parallelism.is_none() && connector.is_some_and(|connector| connector.scatters_keys())
 }
 
-/// Gives the steps on the way to such sinks as many subtasks as what is before them has: each subtask then hands its rows on to one of the
-/// next, and none overtakes another.
+/// Gives the steps leading to such sinks the parallelism of their input, so that rows are forwarded
+/// one-to-one and cannot overtake each other.
 pub(crate) fn preserve(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
     let mut ordered = vec![false; flow.len()];
     for v in (0..flow.len()).rev() {
@@ -49,7 +49,7 @@ pub(crate) fn preserve(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
         let Some(first) = before.next() else { continue };
         flow[v].parallelism = match &flow[v].kind {
             Kind::Sink(_) => continue,
-            // It spreads rows by keys of its own.
+            // It repartitions by its own keys.
             Kind::Op(op) if op.properties().partitioning != Partitioning::Any => 1,
             _ if before.all(|other| other == first) => first,
             _ => 1,

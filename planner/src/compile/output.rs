@@ -1,4 +1,4 @@
-//! The schema that a step produces. Written once: used when names are checked and again after columns are left out.
+//! Computes a step's output schema, both when names are checked and again after column pruning.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::steps::operation;
 /// Schemas of lookup tables, by name.
 pub(crate) type Tables = BTreeMap<String, SchemaRef>;
 
-/// What went wrong: the offending column where there is one, a code and a sentence.
+/// A schema error: the offending column if any, a code and a message.
 #[derive(Debug)]
 pub(crate) struct TypeError {
     pub(crate) code: &'static str,
@@ -31,12 +31,12 @@ pub(crate) fn type_error<T>(code: &'static str, message: String) -> Result<T, Ty
     Err(TypeError { code, message })
 }
 
-/// A column that may be null: rows of other origins, misses and masks put nulls anywhere, so no column promises more.
+/// A nullable column. All columns are nullable, since unions, lookup misses and masks can put nulls anywhere.
 pub(crate) fn column(name: &str, data_type: DataType) -> FieldRef {
     Arc::new(Field::new(name, data_type, true))
 }
 
-/// A schema in the planner's form: every column may be null, and of its metadata only what its text means is left.
+/// Normalizes a schema: all columns nullable, and no metadata except the logical text type.
 pub(crate) fn normal(schema: &Schema) -> SchemaRef {
     let fields = schema.fields().iter().map(|f| like(f.name(), f));
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
@@ -65,7 +65,7 @@ impl Input<'_> {
     }
 }
 
-/// Columns on their way to a schema.
+/// A schema under construction.
 #[derive(Default)]
 pub(crate) struct Fields {
     all: Vec<FieldRef>,

@@ -1,7 +1,7 @@
-//! What is known of the rows between two steps while a plan is typed.
+//! What is known about the rows between two steps during type checking.
 //!
-//! After a mistake typing goes on: a column whose type could not be found is remembered as doubtful, and nothing that
-//! mentions it is reported again.
+//! Checking continues after an error. A column whose type is unknown is marked as doubtful, which suppresses
+//! follow-on errors that mention it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 #[derive(Debug, Clone)]
 pub(crate) struct Rows {
     pub(crate) schema: SchemaRef,
-    /// Whether `schema` and `doubtful` are all columns; if not, nothing is reported as unknown.
+    /// Whether `schema` and `doubtful` cover all columns; if not, no column is reported as unknown.
     pub(crate) known: bool,
-    /// Columns that exist, but whose type is not known because of an earlier mistake.
+    /// Columns whose type is unknown because of an earlier error.
     pub(crate) untyped: BTreeSet<String>,
 }
 
@@ -35,7 +35,7 @@ impl Rows {
         self.known && self.untyped.is_empty()
     }
 
-    /// The same rows with another schema, keeping the doubts about columns that it does not have.
+    /// The same rows with a new schema. Doubtful columns that it lacks stay doubtful.
     pub(crate) fn with(&self, schema: SchemaRef) -> Self {
         let untyped = self.untyped.iter().filter(|d| schema.field_with_name(d).is_err()).cloned().collect();
         Self { schema, known: self.known, untyped }
@@ -54,19 +54,18 @@ impl Rows {
         None
     }
 
-    /// Types an expression; reports what is wrong with it unless that follows from an earlier mistake.
+    /// Type-checks an expression and reports its errors, unless they follow from an earlier one.
     pub(crate) fn expr(&self, sql: &Located<String>, diags: &mut Diagnostics) -> Option<Expr> {
         let expr = Expr::compile(&sql.value, &self.schema);
         self.report_lints(expr, Expr::doubt, sql, diags)
     }
 
-    /// Types a condition.
     pub(crate) fn condition(&self, sql: &Located<String>, diags: &mut Diagnostics) -> Option<Expr> {
         let expr = Expr::compile_boolean(&sql.value, &self.schema);
         self.report_lints(expr, Expr::doubt, sql, diags)
     }
 
-    /// As `report`; also refuses what can hardly mean what was written. Plans that are stored may have it, and run.
+    /// Like `report`, but also rejects suspicious expressions. Stored plans may contain them and still run.
     pub(crate) fn report_lints<T>(
         &self,
         result: Result<T, ExprError>,
@@ -75,7 +74,7 @@ impl Rows {
         diags: &mut Diagnostics,
     ) -> Option<T> {
         let result = result.and_then(|value| match doubt(&value).cloned() {
-            // It is sure what it means, if not that it was meant.
+            // Its meaning is clear, even if probably unintended.
             Some(doubt) if doubt.code == "never-true" => {
                 diags.warning(doubt.code, &place(diags, sql, doubt.offset), doubt.message, doubt.help);
                 Ok(value)
@@ -86,7 +85,8 @@ impl Rows {
         self.report(result, sql, diags)
     }
 
-    /// A column whose name has blanks or other signs and stands in the text without quotes, and the text with them.
+    /// Finds an unquoted column name that contains spaces or special characters; also returns the text with
+    /// it quoted.
     fn bare_name(&self, sql: &str) -> Option<(String, String)> {
         let word = |c: char| c.is_alphanumeric() || c == '_';
         let names = self.schema.fields().iter().map(|field| field.name().as_str());
@@ -143,7 +143,7 @@ fn place(diags: &Diagnostics, sql: &Located<String>, offset: Option<usize>) -> A
     }
 }
 
-/// Whether `name` stands in the text as a word of its own.
+/// Whether `name` occurs in the text as a whole word.
 fn mentions(text: &str, name: &str) -> bool {
     let word = |c: char| c.is_alphanumeric() || c == '_';
     text.match_indices(name).any(|(i, _)| {

@@ -1,5 +1,5 @@
-//! Types flow from the sources through every step to the sinks. Everything that is wrong is reported; the flow that
-//! comes out is used only when nothing was.
+//! Type checking, from the sources through every step to the sinks. All errors are reported, and the
+//! resulting flow is used only if there are none.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -48,7 +48,7 @@ pub(crate) fn build(
         let connector = def.connector.as_ref();
         t.failure(name, "lookup", connector.map_or(&def.name.at, |c| &c.at));
     }
-    // Names that people gave are taken before names are made.
+    // Reserve explicit names before generating any.
     t.ids.extend(graph.steps.iter().filter_map(|s| s.name.as_ref().map(|n| format!("{}{n}", s.scope))));
     for &i in &graph.order {
         t.step(i, &graph.steps[i]);
@@ -77,11 +77,11 @@ struct Typing<'a> {
     flow: Vec<Vertex>,
     at: HashMap<From, Typed>,
     ids: BTreeSet<String>,
-    /// What sinks make that nobody else can make beside them, and which.
+    /// Exclusive sink outputs, with the sink that creates each.
     made: BTreeMap<String, String>,
 }
 
-/// Rows of all inputs as one.
+/// The union of all inputs.
 struct Union {
     ports: Vec<Port>,
     rows: Rows,
@@ -117,7 +117,7 @@ impl Typing<'_> {
         if let Some(error) = self.catalog.failures.get(name) {
             let help = error.help_text().map(str::to_owned);
             let bare = error.to_string();
-            // The code and the help have places of their own in a diagnostic.
+            // A diagnostic has separate fields for the code and the help.
             let bare = bare.split(&format!(" [{}]", error.code())).next().unwrap_or_default();
             self.diags.error_help(error.code(), at, format!("the {what} cannot be read: {bare}"), help);
         }
@@ -165,7 +165,7 @@ impl Typing<'_> {
         self.at.insert(From::Source(i), Typed { vertex, rows, event_times, ordered: false });
     }
 
-    /// Refuses a column that nests deeper than what is stored of it could be read again.
+    /// Rejects a column nested too deeply for its stored form to be read back.
     fn check_depth(&mut self, schema: &SchemaRef, at: &At) {
         if let Some(why) = nested::too_deep(schema) {
             let help = "keep its inner part as text, or take the column apart";
@@ -186,7 +186,7 @@ impl Typing<'_> {
         }
     }
 
-    /// Brings the inputs to one schema, with steps of their own where they differ.
+    /// Unifies the inputs' schemas, adding conversion steps where they differ.
     fn unite(&mut self, inputs: &[Input], at: &At, user: &str) -> Union {
         let mut origins = Vec::new();
         let mut ports = Vec::new();
@@ -201,7 +201,7 @@ impl Typing<'_> {
             ordered &= typed.ordered;
         }
         if origins.len() < inputs.len() {
-            // An input in a circle, which has been reported.
+            // An input in a cycle, which has already been reported.
             return Union { ports, rows: Rows::unknown(), event_times, ordered };
         }
         let (rows, adapt) = unite(&origins, at, self.diags, self.notes);
@@ -298,8 +298,8 @@ impl Typing<'_> {
         self.push(id, Kind::Sink(i), ports, rows.schema.clone(), parallelism);
     }
 
-    /// Types what was written out for a sink with `otherwise`: the conditions of the others over the rows of each place. Mistakes in them
-    /// are told where they stand.
+    /// Type-checks the generated conditions of an `otherwise` sink against each input. Errors are reported at
+    /// the conditions they came from.
     fn otherwise(&mut self, sink: &GraphSink) {
         if sink.def.otherwise.is_none() || self.diags.errors() > 0 {
             return;
@@ -311,7 +311,7 @@ impl Typing<'_> {
         }
     }
 
-    /// Looks whether other sinks make what this one makes, or sources read it.
+    /// Checks whether another sink writes this sink's output, or a source reads it.
     fn check_targets(&mut self, product: Option<Product>, sink: &str, connector: &ConnectorDef) {
         let Some(Product { name, only }) = product else { return };
         let kind = connector.name.as_str();

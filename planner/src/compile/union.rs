@@ -1,4 +1,5 @@
-//! One schema for rows of several origins: columns by name, missing ones null, types widened where nothing is lost.
+//! Unifies the schemas of several inputs: columns match by name, missing ones are null, types widen
+//! losslessly.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,13 +14,13 @@ use super::rows::Rows;
 use crate::diagnostic::{At, Diagnostics};
 use crate::types::type_name;
 
-/// Rows with the name of where they come from.
+/// An input's rows and name.
 pub(crate) struct Origin {
     pub(crate) name: String,
     pub(crate) rows: Rows,
 }
 
-/// The common rows, and for each origin the steps that make its rows such.
+/// The unified rows, and the steps that convert each input to them.
 pub(crate) fn unite(
     origins: &[Origin],
     at: &At,
@@ -90,7 +91,7 @@ pub(crate) fn unite(
     (rows, adapt)
 }
 
-/// A common column with what its text means, if that is the same in all origins that have it.
+/// Keeps a unified column's logical text type if all inputs that have the column agree on it.
 fn with_common_metadata(origins: &[Columns<'_>], common: FieldRef) -> FieldRef {
     let mut found = origins.iter().filter_map(|columns| columns.get(common.name()));
     let Some(first) = found.next() else { return common };
@@ -98,7 +99,7 @@ fn with_common_metadata(origins: &[Columns<'_>], common: FieldRef) -> FieldRef {
     if same { Arc::new(like(common.name(), first)) } else { common }
 }
 
-/// Origins that have nothing in common are a mistake far more often than a wish.
+/// Inputs with no column in common are far more often a mistake than intended.
 fn disjoint(origins: &[Origin], common: &[(String, DataType, &str)], at: &At, diags: &mut Diagnostics) {
     let sure: Vec<_> = origins.iter().filter(|o| o.rows.is_complete()).collect();
     let columns: Vec<Columns<'_>> = sure.iter().map(|o| Columns::of(&o.rows.schema)).collect();
@@ -147,7 +148,7 @@ fn adapt(origin: &Origin, common: &SchemaRef, notes: &mut Vec<String>) -> Vec<Op
     ops
 }
 
-/// A type that holds all values of both, and whether it holds them exactly.
+/// A type that holds all values of both, and whether it does so exactly.
 fn wider(a: &DataType, b: &DataType) -> Option<(DataType, bool)> {
     if a == b {
         return Some((a.clone(), true));

@@ -1,4 +1,4 @@
-//! How many steps a pipeline has once its Transforms are written out, counted before any is.
+//! Counts a pipeline's steps after Transform expansion, without expanding any.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use super::{MAX_NESTING, Resolver};
 use crate::manifest::defs::{PipelineDef, StepDef};
 use crate::steps::Link;
 
-/// Most steps of a pipeline after its Transforms are written out: Transforms that use others twice grow fast.
+/// Maximum steps after expansion: Transforms that use others twice grow exponentially.
 const MAX_STEPS: u64 = 10_000;
 
 impl Resolver<'_> {
-    /// Whether the steps are not too many once the Transforms are written out, which is counted before any is.
+    /// Checks, before expanding Transforms, that the result stays within the step limit.
     pub(super) fn fits(&mut self, def: &PipelineDef) -> bool {
         let mut known = BTreeMap::new();
         let mut total = 0u64;
@@ -32,7 +32,7 @@ impl Resolver<'_> {
             return *count;
         }
         let transform = self.objects.transforms.get(&(self.namespace.to_owned(), name.value.clone()));
-        // One that is not there, uses itself or is too deep is told when it is written out.
+        // A missing, recursive or too deeply nested Transform is reported during expansion.
         let Some(transform) = transform.filter(|_| depth <= MAX_NESTING) else { return 1 };
         known.insert(name.value.clone(), 1);
         let add = |sum: u64, step| sum.saturating_add(self.count(step, known, depth + 1));

@@ -1,4 +1,4 @@
-//! The order of a pipeline's steps, and what no sink gets.
+//! Sorts a pipeline's steps topologically, and finds those whose rows reach no sink.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::{From, Graph, GraphStep};
 use crate::diagnostic::Diagnostics;
 use crate::steps::merge::MERGE;
 
-/// Inputs before those that use them; steps in a circle are reported and left out.
+/// Topological order; steps in a cycle are reported and omitted.
 pub(super) fn order(steps: &[GraphStep], diags: &mut Diagnostics) -> Vec<usize> {
     let mut order = Vec::with_capacity(steps.len());
     let mut placed = vec![false; steps.len()];

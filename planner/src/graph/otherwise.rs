@@ -1,18 +1,18 @@
-//! Sinks that take what no other sink takes: their conditions are written out of those of the others, so that a plan knows nothing new.
+//! `otherwise` sinks: their conditions derive from the other sinks', so plans need no new concept.
 
 use super::{From, GraphSink, GraphStep, Input};
 use crate::diagnostic::{At, Diagnostics, Located};
 use crate::steps::Link;
 
-/// What others take of the rows of one place.
+/// Which rows of one input the other sinks take.
 enum Coverage<'a> {
     /// Those for which one of these conditions is true.
     Some(Vec<&'a str>),
-    /// All: the name of who takes them.
+    /// All rows, with the name of their consumer.
     All(&'a str),
 }
 
-/// Gives each sink with `otherwise` its conditions, one for each place that it takes rows from.
+/// Generates the conditions of each `otherwise` sink, one per input.
 pub(super) fn expand(sinks: &mut [GraphSink], steps: &[GraphStep], diags: &mut Diagnostics) {
     let mut written = Vec::new();
     for (i, sink) in sinks.iter().enumerate() {

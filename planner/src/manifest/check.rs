@@ -1,4 +1,4 @@
-//! Checks nodes against the tables and turns connector settings into JSON. Reports everything; decides nothing.
+//! Validates YAML nodes against the schema tables, reports all errors, and converts settings to JSON.
 
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::units::{duration_ms, size_bytes};
@@ -10,7 +10,6 @@ use super::tables::STEP;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
 use crate::yaml::{Node, Value, shown};
 
-/// What checking needs.
 pub(crate) struct Checker<'a> {
     pub(crate) registry: &'a Registry,
     pub(crate) diags: &'a mut Diagnostics,
@@ -232,7 +231,7 @@ impl Checker<'_> {
         self.diags.error("wrong-type", &node.at, message);
     }
 
-    /// Reports what stands in place of settings; `first` is the one that is most likely meant.
+    /// Reports a value given instead of a settings mapping; `first` is the setting most likely meant.
     fn no_settings(&mut self, node: &Node, first: Option<&str>) {
         let message = format!("expected a mapping, found {}", node.kind());
         let help =
@@ -366,7 +365,7 @@ impl Checker<'_> {
     pub(crate) fn settings(&mut self, node: &Node, fields: &[FieldSpec]) -> Json {
         let entries = match &node.value {
             Value::Map(entries) => entries.as_slice(),
-            // `console:` with nothing behind it: all settings have defaults.
+            // `console:` without a value: all settings have defaults.
             Value::Null => &[],
             _ => {
                 self.no_settings(node, fields.iter().find(|f| f.required).map(|f| f.name));
@@ -429,7 +428,6 @@ impl Checker<'_> {
     }
 }
 
-/// The connectors of a role.
 pub(crate) fn specs(registry: &Registry, role: Role) -> Vec<&'static ConnectorSpec> {
     match role {
         Role::Source => registry.sources.values().map(|c| c.spec()).collect(),
@@ -456,7 +454,7 @@ pub fn is_name(text: &str) -> bool {
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-/// What was probably meant by a text that is no name.
+/// Suggests a fix for an invalid name.
 fn name_help(name: &str) -> String {
     let mut help =
         "names are 1 to 63 lower-case letters, digits and `-`, and begin and end with a letter or digit"

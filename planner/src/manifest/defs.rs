@@ -1,4 +1,4 @@
-//! Objects as read from manifests: typed, each piece with its place, nothing resolved yet.
+//! Object definitions as parsed from manifests: typed and with source locations, but not yet resolved.
 
 use std::sync::Arc;
 
@@ -9,7 +9,6 @@ use crate::diagnostic::{At, Located};
 use crate::steps::Definition;
 use crate::steps::merge::MergeDef;
 
-/// A connector and its checked settings.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectorDef {
     pub(crate) name: String,
@@ -37,7 +36,7 @@ pub(crate) struct SinkDef {
     pub(crate) refers: Option<Located<String>>,
     pub(crate) from: Vec<Located<String>>,
     pub(crate) when: Option<Located<String>>,
-    /// It takes what no other sink takes; where that stands.
+    /// The location of `otherwise`, if the sink takes the rows that no other sink does.
     pub(crate) otherwise: Option<At>,
     pub(crate) parallelism: Option<u32>,
     pub(crate) retry: Option<Retry>,
@@ -56,7 +55,7 @@ pub(crate) struct TransformDef {
     pub(crate) steps: Vec<StepDef>,
 }
 
-/// A name, or an object in its place.
+/// A reference by name, or an inline object.
 #[derive(Debug, Clone)]
 pub(crate) enum Named<T> {
     Name(Located<String>),
@@ -77,7 +76,7 @@ pub(crate) struct PipelineDef {
     pub(crate) sinks: Vec<Named<SinkDef>>,
     pub(crate) dlq: DlqPlan,
     pub(crate) placement: Wishes,
-    /// Its own text has errors: it can be typed as far as it goes, but never gives a plan.
+    /// It has errors: it is type-checked as far as possible, but never yields a plan.
     pub(crate) broken: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Connectors as other tools call them, and what is meant here.
+//! Suggestions for connector names used by other tools.
 
 use conveyor_model::connector::ConnectorSpec;
 

@@ -1,5 +1,5 @@
-//! Nodes to definitions of objects. Everything has been checked against the tables: what is not of the right form has
-//! been reported, and is left out here without another word.
+//! Converts validated YAML nodes to object definitions. Malformed parts have already been reported and are
+//! skipped silently.
 
 use std::sync::Arc;
 
@@ -268,7 +268,7 @@ fn one_or_many<'n>(cx: &mut Checker<'_>, node: &'n Node, one: &str, many: &str) 
         }
         all.extend(list.items());
     }
-    // What is no list has been reported.
+    // A value that is not a list has already been reported.
     if all.is_empty() && node.get(many).is_none_or(|given| matches!(given.value, Value::List(_))) {
         let message = format!("the pipeline has no {one}");
         cx.diags.error_help(
@@ -298,7 +298,7 @@ fn placement(node: Option<&Node>) -> Wishes {
     }
 }
 
-/// How the store of the dead letters is reached, if anything is said of it.
+/// The connection settings of the dead-letter store, if there are any.
 fn store(cx: &mut Checker<'_>, node: &Node) -> Option<Json> {
     let said = STORE_FIELDS.iter().filter_map(|field| {
         let value = node.get(field.name).filter(|value| !matches!(value.value, Value::Null))?;

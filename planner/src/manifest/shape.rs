@@ -1,4 +1,4 @@
-//! What a manifest may look like, as data: the parser checks with these tables and the JSON Schema is made of them.
+//! Types that describe the manifest schema as data, used both for validation and to generate the JSON Schema.
 
 use conveyor_model::connector::{FieldKind, STORE_FIELDS};
 
@@ -28,13 +28,13 @@ pub(crate) enum Shape {
     List(&'static Shape),
     Map(&'static Shape),
     Object(&'static Table),
-    /// One of several forms, told apart by what stands there.
+    /// One of several shapes, chosen by the YAML node's type.
     Either(Forms),
     /// A setting as connectors have them; checked when it is read.
     Setting(FieldKind),
 }
 
-/// Forms by what stands in the manifest; `None` is not allowed.
+/// The shape for each YAML node type; `None` means that type is not allowed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Forms {
     pub(crate) scalar: Option<&'static Shape>,
@@ -50,14 +50,13 @@ pub(crate) struct Table {
     pub(crate) connector: Option<Role>,
 }
 
-/// What a connector is used as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Source,
     Sink,
-    /// A lookup object: a connector must be there.
+    /// A lookup object, which requires a connector.
     Lookup,
-    /// A lookup step: a connector stands in place of a table's name.
+    /// A lookup step, where a connector may replace the table name.
     InlineLookup,
 }
 
@@ -71,7 +70,6 @@ impl Role {
     }
 }
 
-/// One key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
     pub(crate) name: &'static str,
@@ -88,7 +86,7 @@ pub(crate) const fn required(name: &'static str, shape: Shape, doc: &'static str
     Key { name, shape, required: true, doc }
 }
 
-/// A setting that says how an object store is reached.
+/// An object store connection setting.
 pub(crate) const fn of_store(number: usize) -> Key {
     let field = &STORE_FIELDS[number];
     key(field.name, Shape::Setting(field.kind), field.doc)

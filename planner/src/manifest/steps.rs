@@ -1,4 +1,4 @@
-//! Steps of a pipeline or Transform to definitions.
+//! Parses the steps of a pipeline or Transform into definitions.
 
 use std::sync::Arc;
 
@@ -13,7 +13,6 @@ use crate::compile::rows::Rows;
 use crate::steps::{Definition, KINDS, Link, StepKind, USE};
 use crate::yaml::Node;
 
-/// All steps of a list.
 pub(crate) fn steps(cx: &mut Checker<'_>, node: Option<&Node>) -> Vec<StepDef> {
     node.map(Node::items).unwrap_or_default().iter().map(|n| step(cx, n)).collect()
 }

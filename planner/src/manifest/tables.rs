@@ -3,11 +3,10 @@
 use super::shape::{Forms, Key, Role, Shape, Table, key, of_store, required};
 use crate::steps;
 
-/// The one apiVersion.
 pub(crate) const API_VERSION: &str = "etl.router/v1";
 /// Kinds; each also with the prefix `Etl`.
 pub(crate) const KINDS: &[&str] = &["Source", "Transform", "Lookup", "Sink", "Pipeline"];
-/// Most subtasks of a node.
+/// Maximum subtasks per node.
 pub(crate) const MAX_PARALLELISM: i64 = 1024;
 
 pub(crate) const NAMES: Shape =

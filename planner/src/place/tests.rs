@@ -1,4 +1,4 @@
-//! Laws of placement.
+//! Properties of placement.
 
 use std::sync::Arc;
 

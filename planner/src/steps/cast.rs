@@ -32,7 +32,7 @@ impl Definition for Written {
                 cx.after.untyped.remove(&name.value);
                 continue;
             };
-            // The expression engine is asked, so that what is planned is what will run.
+            // Ask the expression engine, so that planning and execution agree.
             let sql = format!("arrow_cast(\"{}\", '{to}')", name.value.replace('"', "\"\""));
             if from != *to
                 && (to.is_nested() != from.is_nested()

@@ -55,7 +55,7 @@ impl Operation for Compute<'_> {
         for made in self.0 {
             columns.remove(&made.name);
         }
-        // All of them run, needed or not: a row for which one fails is a dead letter either way.
+        // All expressions run, needed or not, because a failure in any makes the row a dead letter.
         columns.extend(self.0.iter().flat_map(|made| columns_of(&made.expr, input)));
     }
 

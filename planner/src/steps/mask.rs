@@ -132,7 +132,7 @@ impl Operation for Mask<'_> {
     }
 
     fn needs(&self, _: &mut BTreeSet<String>, _: &SchemaRef) {
-        // A mask cannot fail, so that a masked column which nobody needs is not read.
+        // A mask cannot fail, so an unused masked column is not read.
     }
 
     fn describe(&self) -> String {

@@ -27,7 +27,7 @@ impl Definition for Written {
                 cx.after.untyped.insert(new.value.clone());
             }
         }
-        // Of two new names for one column the first counts.
+        // If a column is renamed twice, the first name wins.
         let renamed: HashMap<&String, &String> =
             self.0.iter().rev().map(|(old, new)| (&old.value, &new.value)).collect();
         let columns = cx.rows.schema.fields().iter().map(|f| {

@@ -1,15 +1,14 @@
-//! A comma within `{…}` and `[…]` ends a value, also where it stands between the arguments of a function:
-//! `{total: round(price, 2)}` is `total: round(price` and a key `2)`. This is found, said once, and put together again, so that nothing
-//! else is reported of it.
+//! Inside `{…}` and `[…]` a comma ends a value, even between function arguments: `{total: round(price, 2)}`
+//! parses as `total: round(price` and a key `2)`. This module reports that once and rejoins the value, to
+//! avoid follow-on errors.
 
 use super::{Entry, Node, Value, shown};
 use crate::diagnostic::{At, Diagnostics};
 
-/// What to do about it.
 pub(super) const HELP: &str =
     "a comma or a bracket ends a value inside {…} and […]: put the value in quotes, or on a line of its own";
 
-/// Most pieces into which commas cut a value, as far as they are put together again.
+/// Maximum number of comma-separated pieces that are rejoined.
 const MOST_PARTS: usize = 32;
 
 /// Whether a line has a value with parentheses or quotes inside braces or brackets, so that a comma may be why it cannot be read.
@@ -18,7 +17,7 @@ pub(super) fn may_end_a_value(line: &str) -> bool {
     inside.is_some_and(|inside| inside.contains('(') && inside.contains(',') || inside[1..].contains('['))
 }
 
-/// Parentheses that are open at the end of a text, or closed beyond those that it opens.
+/// Opening minus closing parentheses in a text.
 fn open(text: &str) -> i64 {
     let (mut open, mut quoted) = (0, false);
     for c in text.chars() {
@@ -41,7 +40,7 @@ fn unfinished(node: &Node) -> Option<(&str, i64)> {
     (call && open > 0).then_some((text, open))
 }
 
-/// How many of the texts behind an unfinished one belong to it, if they finish it.
+/// How many of the following texts complete an unfinished one, if they do.
 fn rest<'a>(mut open_now: i64, texts: impl Iterator<Item = Option<&'a str>>) -> Option<usize> {
     for (place, text) in texts.take(MOST_PARTS).enumerate() {
         open_now += open(text?);
@@ -59,7 +58,7 @@ fn report(whole: &str, at: &At, diags: &mut Diagnostics) {
     diags.error_help("yaml-comma", at, message, quoted);
 }
 
-/// The entries of a mapping, with values put together that a comma has cut.
+/// The entries of a mapping, with comma-split values rejoined.
 pub(super) fn in_map(entries: Vec<Entry>, diags: &mut Diagnostics) -> Vec<Entry> {
     if !entries.iter().any(|entry| matches!(entry.node.value, Value::Null) && entry.key.contains(')')) {
         return entries;
@@ -86,7 +85,7 @@ pub(super) fn in_map(entries: Vec<Entry>, diags: &mut Diagnostics) -> Vec<Entry>
     whole
 }
 
-/// The elements of a list, with values put together that a comma has cut.
+/// The elements of a list, with comma-split values rejoined.
 pub(super) fn in_list(items: Vec<Node>, diags: &mut Diagnostics) -> Vec<Node> {
     if !items.iter().any(|item| unfinished(item).is_some()) {
         return items;

@@ -1,12 +1,12 @@
-//! Slips of people who write YAML for the first time, each with the line as it was probably meant. A correction is offered only if the text
-//! can be read further with it.
+//! Suggests corrections for common YAML beginner mistakes. A correction is offered only if it lets the parser
+//! get further.
 
 use saphyr_parser::Parser;
 
-/// Lines before the place of an error in which its cause is looked for.
+/// How many lines before an error are searched for its cause.
 const BACK: usize = 20;
 
-/// A line as it was probably meant.
+/// A corrected line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Fix {
     /// From 1.
@@ -17,7 +17,7 @@ pub(super) struct Fix {
     pub(super) text: String,
 }
 
-/// The first correction with which the text can be read beyond this line, counted from 1.
+/// The first correction that lets the parser get past this line (counted from 1).
 pub(super) fn suggest_fix(text: &str, line: usize) -> Option<Fix> {
     let lines: Vec<&str> = text.lines().collect();
     let at = (0..line.min(lines.len())).rev().find(|&i| !lines[i].trim().is_empty())?;
@@ -68,7 +68,7 @@ fn candidates(lines: &[&str], at: usize) -> Vec<Fix> {
             add(at, "a `- ` is missing before this element of a list".to_owned(), text);
         }
     }
-    // `filter:` with its value on the next line, not further in.
+    // `filter:` with its value on the next line, not indented further.
     for line in std::iter::once(at).chain(before) {
         let parent = (0..line)
             .rev()
@@ -99,7 +99,7 @@ fn without_tabs(line: &str, width: usize) -> Option<String> {
     line[..line.len() - rest.len()].contains('\t').then(|| format!("{}{rest}", " ".repeat(width.max(2))))
 }
 
-/// What stands before a value, with its key, and the value without a comment.
+/// Splits a line into its prefix, its key, and its value without a comment.
 fn parts(line: &str) -> Option<(&str, &str, &str)> {
     let rest = line.trim_start().trim_start_matches("- ");
     let (key, _) = rest.split_once(": ")?;
@@ -112,7 +112,7 @@ fn parts(line: &str) -> Option<(&str, &str, &str)> {
     Some((key, &line[..begin], line[begin..end].trim_end()))
 }
 
-/// Where a comment begins that does not stand within single quotes.
+/// The start of a comment outside single quotes.
 fn comment(text: &str) -> Option<usize> {
     let quoted = |at: usize| text[..at].matches('\'').count() % 2 == 1;
     text.match_indices(" #").map(|(at, _)| at).find(|&at| !quoted(at))
@@ -195,7 +195,7 @@ fn brackets(line: &str) -> Correction {
         .then(|| (format!("`{missing}` is missing at the end"), format!("{text}{missing}{tail}")))
 }
 
-/// A text as a value that YAML leaves as it is.
+/// Quotes a text so that YAML reads it verbatim.
 pub(crate) fn quoted(text: &str) -> String {
     match text.contains(['"', '\\']) {
         false => format!("\"{text}\""),
@@ -203,7 +203,8 @@ pub(crate) fn quoted(text: &str) -> String {
     }
 }
 
-/// The whole of a value that ends at ` #` within quotes of its own, as in `filter: code = 'A #1'`; `line` begins with the value.
+/// Recovers a value truncated at a ` #` inside its own quotes, as in `filter: code = 'A #1'`. `line` starts
+/// at the value.
 pub(super) fn cut_by_comment<'t>(line: &'t str, value: &str) -> Option<&'t str> {
     let behind = line.strip_prefix(value)?;
     if !behind.trim_start().starts_with('#')

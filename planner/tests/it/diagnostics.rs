@@ -1,4 +1,4 @@
-//! What is said about manifests that are not in order.
+//! Diagnostics for invalid manifests.
 
 use conveyor_model::Error;
 use conveyor_model::source::Pushdown;

@@ -1,4 +1,4 @@
-//! From one plan to the next.
+//! Plan diffs.
 
 use std::collections::BTreeMap;
 
@@ -165,7 +165,7 @@ fn a_source_that_comes_back_is_read_from_the_start_once_more() {
     let (with, without) = (plan(&two), plan(TEXT));
     let mut back = diff(Some(&without), &with);
     assert!(back.adds_source() && back.loses_state().is_empty());
-    // A plan that had it not says nothing, and one that had it says it once.
+    // A plan without the source adds no loss, and one with it adds the loss once.
     back.returning(&without, &with);
     assert_eq!(back.loses_state(), Vec::<String>::new());
     back.returning(&with, &with);

@@ -1,4 +1,4 @@
-//! What holds for every text.
+//! Properties that hold for any input text.
 
 use conveyor_model::source::{Discovered, Pushdown};
 use conveyor_planner::{Catalog, Discoveries, Options};
@@ -27,7 +27,7 @@ fn survive(text: &str) {
     }
 }
 
-/// A catalogue that has an answer to each question, as whoever looks outside has: damage may have given a source another name.
+/// A catalog with a result for every request, as real discovery gives: a mutation may have renamed a source.
 fn catalog_of(asked: &Discoveries) -> Catalog {
     let mut catalog = catalog(Pushdown::Exact);
     for (_, source) in &asked.sources {

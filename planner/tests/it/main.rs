@@ -1,4 +1,4 @@
-//! The planner from outside: text in, findings, plans and pictures out.
+//! Black-box tests of the planner: text in; diagnostics, plans and diagrams out.
 
 mod diagnostics;
 mod diffs;

@@ -1,4 +1,4 @@
-//! Plans: what becomes of manifests that are in order.
+//! Plans compiled from valid manifests.
 
 use conveyor_model::plan::{Edge, NodeInput, Partition, Plan};
 use conveyor_model::source::Pushdown;

@@ -1,4 +1,4 @@
-//! What people write who are new to YAML and SQL: each message names the line, the cause, and how it is written.
+//! Beginner mistakes in YAML and SQL: each message gives the line, the cause and the correction.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use conveyor_model::source::{Discovered, Pushdown};
 
 use crate::support::*;
 
-/// What is said of a pipeline over orders; `spec` is what stands below `spec:`.
+/// The diagnostics for a pipeline over orders; `spec` is the text under `spec:`.
 fn said(spec: &str) -> String {
     let time = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
     let columns = [
@@ -39,7 +39,7 @@ fn with_step(step: &str) -> String {
     ))
 }
 
-/// The one thing that is said of a step, with its line and what to write.
+/// Asserts a single diagnostic for a step, with its line and suggested fix.
 fn checked(step: &str, help: &str) {
     let said = with_step(step);
     let findings = said.matches("error[").count() + said.matches("warning[").count();

@@ -1,4 +1,4 @@
-//! Connectors that exist only as a description, and short ways from text to plan.
+//! Stub connectors, and helpers that compile text into plans.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ fn not_here<T>() -> Result<T> {
     Err(Error::runtime("fake", "this connector is a description only"))
 }
 
-/// A source that says nothing of what the first release did not ask.
+/// A source that implements only the methods of the first release.
 struct NoWord;
 
 #[async_trait]
@@ -239,7 +239,7 @@ pub(crate) fn show(diagnostics: &[Diagnostic]) -> String {
     diagnostics.iter().map(|d| format!("{d}\n")).collect::<Vec<_>>().join("\n")
 }
 
-/// The first pipeline of a text, which must be in order.
+/// The first pipeline of a text, which must be valid.
 pub(crate) fn compiled_with(text: &str, pushdown: Pushdown, parallelism: u32) -> Compiled {
     let objects: Objects = {
         let parsed = parse(text);

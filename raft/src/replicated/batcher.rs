@@ -1,4 +1,4 @@
-//! Commands that wait at the same moment become one entry: one write and one fsync on each node for all of them.
+//! Group commit: concurrently queued commands share one entry, and so one write and one fsync per node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,19 +15,19 @@ use super::progress::{PendingGuard, Progress};
 use super::term;
 use super::types::{Answers, Batch, Peer, Types};
 
-/// Most commands in an entry.
+/// Maximum commands per entry.
 const BATCH: usize = 1024;
-/// Bytes of commands in an entry, if there is more than one.
+/// Maximum bytes of commands per entry, unless it has only one.
 const BATCH_BYTES: usize = 128 << 10;
-/// Entries on their way at once: while one travels to the followers, the next is written here.
+/// Entries in flight: while one replicates to the followers, the next is written locally.
 const IN_FLIGHT: usize = 2;
-/// Bytes of commands that may wait. Who comes later waits for room, without end: the caller has the deadline.
+/// Maximum bytes of queued commands. Further callers wait without a timeout; they have their own deadline.
 const QUEUE_BYTES: usize = 8 << 20;
 
-/// Why a command has no answer.
+/// Why a command has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ProposeError {
-    /// This node does not lead; the command is in no log that will be agreed.
+    /// This node is not the leader; the command will never be committed.
     NotLeader,
     /// It may or may not be applied.
     Unknown(String),
@@ -45,22 +45,22 @@ struct Waiting {
     waits: PendingGuard,
 }
 
-/// Where commands wait for the next entry.
+/// Queues commands for the next entry.
 pub(crate) struct Batcher {
     queue: mpsc::UnboundedSender<Waiting>,
     room: Arc<Semaphore>,
-    /// One for each entry on its way.
+    /// One permit per entry in flight.
     #[cfg(test)]
     pub(crate) slots: Arc<Semaphore>,
     progress: Arc<Progress>,
     /// Commands that were applied.
     applied: AtomicU64,
-    /// Microseconds that they took together, with their wait for an entry.
+    /// Their total latency in microseconds, including queueing.
     took_us: AtomicU64,
 }
 
 impl Batcher {
-    /// Starts the task that makes entries; it ends with the batcher. Nobody waits for an answer for longer than `within`.
+    /// Starts the task that builds entries; it ends with the batcher. `within` is the timeout for an outcome.
     pub(crate) fn start(raft: openraft::Raft<Types>, progress: Arc<Progress>, within: Duration) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         let writer = Writer { raft, progress: progress.clone(), within };
@@ -77,8 +77,8 @@ impl Batcher {
         }
     }
 
-    /// Proposes a command of `bytes` encoded bytes here, and waits until it is applied. Cancel-safe: a command whose caller
-    /// has gone before its entry was made is dropped.
+    /// Proposes a command of `bytes` encoded bytes and waits until it is applied. Cancel-safe: the command is
+    /// dropped if its caller goes away before its entry is built.
     pub(crate) async fn propose(&self, command: Command, bytes: usize) -> Answer {
         let began = Instant::now();
         let stopped = || ProposeError::Stopped("its queue is closed".to_owned());
@@ -110,7 +110,8 @@ async fn propose_all(writer: Writer, mut queue: mpsc::UnboundedReceiver<Waiting>
                 None => return,
             },
         };
-        // Taken before the queue is emptied: whatever comes while the disk is busy goes into this entry.
+        // Acquired before draining the queue, so that everything arriving while the disk is busy joins this
+        // entry.
         let slot = slots.clone().acquire_owned().await.expect("never closed");
         let mut bytes = first.bytes;
         let mut group = vec![first];
@@ -131,7 +132,7 @@ async fn propose_all(writer: Writer, mut queue: mpsc::UnboundedReceiver<Waiting>
     }
 }
 
-/// Makes entries and waits for what becomes of them.
+/// Proposes entries and awaits their outcomes.
 #[derive(Clone)]
 struct Writer {
     raft: openraft::Raft<Types>,
@@ -143,7 +144,7 @@ type Written =
     tokio::sync::oneshot::Receiver<Result<ClientWriteResponse<Types>, ClientWriteError<u64, Peer>>>;
 
 impl Writer {
-    /// Hands a group to openraft and lets a task of its own give out the answers.
+    /// Submits a group to openraft and spawns a task to deliver the outcomes.
     async fn propose(&self, group: Vec<Waiting>, slot: OwnedSemaphorePermit) {
         let mut commands = Vec::with_capacity(group.len());
         let mut answers = Vec::with_capacity(group.len());
@@ -161,7 +162,7 @@ impl Writer {
                 Err(fatal) => Err(ProposeError::Stopped(fatal.to_string())),
                 Ok(answer) => writer.answer(answer, term, (slot, waits)).await,
             };
-            // A caller that no longer waits has given up its answer.
+            // The caller may have stopped waiting.
             match outcome {
                 Ok(Answers(outcomes)) => {
                     for ((answer, _), outcome) in answers.into_iter().zip(outcomes) {
@@ -173,14 +174,14 @@ impl Writer {
         });
     }
 
-    /// What becomes of an entry that was handed over in `term`. It holds `slot` for no longer than that term lasts: the next entries must not wait
-    /// for one that is never answered.
+    /// Awaits the outcome of an entry submitted in `term`. Releases `slot` when that term ends at the latest,
+    /// so that an entry that is never answered does not block later ones.
     async fn answer<S>(&self, mut answer: Written, term: u64, slot: S) -> Result<Answers, ProposeError> {
         let answered = term::within(&self.raft, term, &mut answer).await;
         drop(slot);
         let answered = match answered {
             Some(answered) => answered,
-            // The next leader's entries soon tell whether this one was agreed.
+            // The next leader's entries will soon show whether this one was committed.
             None => match timeout(self.within, answer).await {
                 Ok(answered) => answered,
                 Err(_) => {

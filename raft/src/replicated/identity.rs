@@ -1,7 +1,7 @@
-//! Who a node is: cluster, id and disk, in a sealed file of its data directory.
+//! A node's identity (cluster, id and disk), stored in a sealed file in its data directory.
 //!
-//! The disk's name is made anew with every data directory and stands in the membership beside the node's id. A node that has
-//! lost its disk and is started under its old id is thereby told from the node that voted: it could vote twice in a term.
+//! The disk name is generated for each data directory and recorded in the membership with the node id. It
+//! detects a node that lost its disk and restarted under its old id, which could vote twice in a term.
 
 use std::path::Path;
 
@@ -16,14 +16,14 @@ use crate::{error, segment};
 const FILE: &str = "node.id";
 const FORM: Form = Form { magic: b"CNVYNOD", version: 1, what: "the node's identity" };
 
-/// Who a node is.
+/// A node's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster; nodes of different ones refuse each other.
     pub cluster: String,
-    /// The node's id: never given to a second data directory.
+    /// The node's id, never reused for another data directory.
     pub node: u64,
-    /// Name of the data directory: made at random when it is made.
+    /// A random name, generated when the data directory is created.
     pub disk: String,
 }
 

@@ -1,4 +1,4 @@
-//! Who leads, as a node sees it, and which pipelines have changed: what a control plane over the log acts on.
+//! Leadership and pipeline change notifications, for the control plane on top of the log.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -12,28 +12,28 @@ use tokio::sync::Notify;
 use super::types::Peer;
 use super::{NodeAddress, ReplicatedLog, stopped};
 
-/// Who leads, as this node sees it.
+/// This node's view of the leadership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The node's term.
     pub term: u64,
     /// The leader, where one is known.
     pub leader: Option<NodeAddress>,
-    /// This node leads, a majority has answered it a short time ago, and what is proposed gets agreed. One that is cut off says no long before it
-    /// hears of another leader.
+    /// This node is the leader, has recently heard from a majority, and is committing proposals. A
+    /// partitioned leader reports false long before it learns of a successor.
     pub leads: bool,
 }
 
 impl ReplicatedLog {
-    /// Who leads, as this node sees it now.
+    /// This node's current view of the leadership.
     pub fn leadership(&self) -> Leadership {
         self.leadership_of(&self.raft.metrics().borrow())
     }
 
-    /// Waits until it is no longer as in `seen`. Cancel-safe.
+    /// Waits until the leadership differs from `seen`. Cancel-safe.
     ///
     /// # Errors
-    /// `log-stopped` when the node has stopped, or why it takes no further part.
+    /// `log-stopped` if the node has stopped, or the reason why it has halted.
     pub async fn leadership_change(&self, seen: &Leadership) -> Result<Leadership> {
         let mut metrics = self.raft.metrics();
         loop {
@@ -56,12 +56,14 @@ impl ReplicatedLog {
     }
 
     fn leadership_of(&self, seen: &openraft::RaftMetrics<u64, Peer>) -> Leadership {
-        // One that has removed itself goes on until another is elected, but nobody finds it any more.
+        // A leader that removed itself continues until another is elected, but its address is no longer
+        // known.
         let member = |id: u64| {
             let node = seen.membership_config.membership().get_node(&id)?;
             Some(NodeAddress { id, address: node.address.clone() })
         };
-        // A leader without a majority may have been replaced; after the longest wait of an election it says so itself.
+        // A leader without a majority may have been replaced, so it stops claiming to lead after the election
+        // timeout.
         let leader_timeout = self.settings.leader_timeout();
         let heard = seen.millis_since_quorum_ack.is_some_and(|ms| Duration::from_millis(ms) < leader_timeout);
         let goes_on = self.progress.standstill().is_none();
@@ -72,26 +74,26 @@ impl ReplicatedLog {
         }
     }
 
-    /// Waits until this node, as the leader, has applied all that was agreed before the call.
+    /// Waits until this node, as the leader, has applied everything committed before the call.
     ///
     /// # Errors
-    /// `no-leader` if no majority answers in time.
+    /// `no-leader` if no majority responds in time.
     pub async fn settle(&self) -> Result<()> {
         self.linearize().await
     }
 
-    /// A pipeline as this node has applied it, which may be behind what is agreed.
+    /// A pipeline's locally applied state, which may be stale.
     pub fn applied(&self, pipeline: &PipelineId) -> Option<PipelineState> {
         self.machine.applied().read().state.pipelines().get(pipeline).cloned()
     }
 
-    /// The same with the index of the last entry that is in it. The index in the node's status may be older.
+    /// Like `applied`, with the index of the last applied entry. The index in the node's status may be older.
     pub fn applied_at(&self, pipeline: &PipelineId) -> Option<(u64, PipelineState)> {
         let applied = self.machine.applied().read();
         Some((applied.last?.index, applied.state.pipelines().get(pipeline)?.clone()))
     }
 
-    /// From now on, which pipelines change on this node in version, incarnation or phase.
+    /// Subscribes to changes of pipelines' version, incarnation or phase on this node.
     pub fn changes(&self) -> Changes {
         self.machine.watchers().subscribe()
     }
@@ -115,7 +117,7 @@ struct Watcher {
     notify: Notify,
 }
 
-/// Pipelines that have changed since they were last asked for. Holds each once, however often it changed.
+/// The set of pipelines that have changed since it was last read.
 pub struct Changes(Arc<Watcher>);
 
 impl Changes {
@@ -132,7 +134,7 @@ impl Changes {
     }
 }
 
-/// Those who want to know of changes.
+/// Subscribers to changes.
 #[derive(Clone, Default)]
 pub(crate) struct Watchers(Arc<Mutex<Vec<Weak<Watcher>>>>);
 
@@ -145,7 +147,7 @@ impl Watchers {
         Changes(watcher)
     }
 
-    /// Tells all of them.
+    /// Notifies all subscribers.
     pub(crate) fn tell(&self, changed: BTreeSet<PipelineId>) {
         if changed.is_empty() {
             return;

@@ -1,13 +1,14 @@
-//! Which forms of the log all members can read, so that routers of two versions live in one cluster.
+//! Log format negotiation, so that routers of two versions can share a cluster.
 //!
-//! A reader halts at what it does not know, so nobody writes a newer form before every member can read it. That is agreed in
-//! the log itself: its *level* is raised by an entry, once all members have said that they know the next one, and never goes back.
+//! A reader halts on unknown data, so a newer format is written only once every member can read it. This is
+//! agreed in the log itself: an entry raises its *level* once all members report support for the next one.
+//! The level never decreases.
 
 use conveyor_model::Incarnation;
 pub(crate) use conveyor_model::level::{FIRST, NEWEST};
 use conveyor_model::log::Command;
 
-/// Takes out of a command what a log of this level does not have yet. What is left does what it did in the release of that level.
+/// Strips the fields that a log of this level does not support. The rest behaves as in that level's release.
 pub(crate) fn fit(command: &mut Command, level: u32) {
     if level >= 2 {
         return;
@@ -27,7 +28,7 @@ pub(crate) fn fit(command: &mut Command, level: u32) {
     }
 }
 
-/// The level that the log can be raised to, given what each member knows; `None` for one that has not said.
+/// The level that the log can be raised to, given each member's supported level (`None` if unreported).
 pub(crate) fn next(now: u32, members: impl IntoIterator<Item = Option<u32>>) -> Option<u32> {
     let next = members.into_iter().min()??.min(NEWEST);
     (next > now).then_some(next)

@@ -27,10 +27,9 @@ use crate::{ClusterState, error};
 
 type Snapshot = openraft::Snapshot<Types>;
 
-/// Name of the snapshot file.
 pub(crate) const FILE: &str = "raft.snap";
 const FORM: Form = Form { magic: b"CNVYSNP", version: 2, what: "a snapshot" };
-/// Largest snapshot that is taken from another node, in bytes.
+/// Largest snapshot accepted from another node, in bytes.
 pub(crate) const MAX_SNAPSHOT: usize = 1 << 30;
 
 /// The state after an entry.
@@ -39,14 +38,14 @@ pub(crate) struct MachineState {
     pub(crate) state: ClusterState,
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
-    /// Every node that ever was a member: its id stays that of its data directory.
+    /// Every node that was ever a member, so that its id stays bound to its data directory.
     pub(crate) ever: BTreeMap<u64, Peer>,
-    /// See [`super::level`]; 0 as long as nobody has raised it.
+    /// The log's format level; 0 until it is first raised.
     pub(crate) raised: u32,
 }
 
 impl MachineState {
-    /// The level of the forms that entries may have.
+    /// The format level that entries may use.
     pub(crate) fn level(&self) -> u32 {
         self.raised.max(level::FIRST)
     }
@@ -97,7 +96,7 @@ impl MachineState {
         SnapshotMeta {
             last_log_id: self.last,
             last_membership: self.membership.clone(),
-            // The same entries always give the same bytes, so the position names them.
+            // The same entries always give the same bytes, so the position identifies the snapshot.
             snapshot_id: format!("{}-{}", last.leader_id.term, last.index),
         }
     }
@@ -106,7 +105,7 @@ impl MachineState {
 struct Files {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// What the file holds, whole, and up to which entry.
+    /// The snapshot file's metadata and full contents.
     current: Option<(SnapshotMeta, Arc<Vec<u8>>)>,
     closed: bool,
 }
@@ -157,12 +156,12 @@ impl Machine {
         Ok(Self { applied, files: Arc::new(Mutex::new(files)), watchers: Watchers::default() })
     }
 
-    /// The state as this node has applied it, which may be behind what is agreed.
+    /// The locally applied state, which may be stale.
     pub(crate) fn applied(&self) -> &RwLock<MachineState> {
         &self.applied
     }
 
-    /// Those who want to know which pipelines change.
+    /// Subscribers to pipeline changes.
     pub(crate) fn watchers(&self) -> &Watchers {
         &self.watchers
     }
@@ -272,7 +271,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
     }
 }
 
-/// Applies a command, and notes the pipeline if it now is what its control loop has to look at.
+/// Applies a command, and records the pipeline if the change concerns its control loop.
 fn apply(state: &mut ClusterState, command: &Command, changed: &mut BTreeSet<PipelineId>) -> Outcome {
     let id = command.pipeline();
     let seen = |s: &PipelineState| (s.version, s.incarnation, s.phase);
@@ -284,7 +283,7 @@ fn apply(state: &mut ClusterState, command: &Command, changed: &mut BTreeSet<Pip
     outcome
 }
 
-/// Files are written on a thread that may wait.
+/// Runs file I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     if conveyor_model::simulation::on() {
         return work();

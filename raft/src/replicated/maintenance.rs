@@ -1,4 +1,4 @@
-//! What a leader does unasked: it ends changes of members that somebody has left halfway, and raises the log's level.
+//! The leader's background maintenance: completes abandoned membership changes and raises the log level.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use super::transport::Link;
 use super::types::{Batch, Peer, Types};
 use super::{Settings, level, term};
 
-/// The right to change who takes part: one at a time on a node.
+/// Serializes membership changes on a node.
 pub(crate) type MembershipLock = Mutex<()>;
 
-/// The newest level that those know who read what the log's pipelines leave, without being its members.
+/// The newest level supported by non-members that read the pipelines' stored data.
 pub(crate) type Readers = AtomicU32;
 
-/// The task that does it. It ends when this is dropped.
+/// The maintenance task, aborted on drop.
 pub(crate) struct Maintenance(AbortHandle);
 
 impl Drop for Maintenance {
@@ -31,12 +31,12 @@ impl Drop for Maintenance {
     }
 }
 
-/// Something to do.
+/// A maintenance action.
 #[derive(Debug, PartialEq, Eq)]
 enum Action {
-    /// Those who vote before and after a change both vote, and whoever wanted to end that is gone.
+    /// Leave a joint configuration whose initiator is gone.
     Finish,
-    /// All members know this level.
+    /// All members support this level.
     Raise(u32),
 }
 
@@ -105,7 +105,7 @@ impl Maintainer {
     fn duty(&self, seen: &RaftMetrics<u64, Peer>) -> Option<Action> {
         let me = self.link.identity.node;
         let stored = &seen.membership_config;
-        // Before the members are agreed, nothing about them can be changed.
+        // The membership cannot be changed until it is committed.
         if seen.current_leader != Some(me) || *stored.log_id() > seen.last_applied {
             return None;
         }
@@ -125,7 +125,7 @@ impl Maintainer {
     async fn perform(&self, duty: &Action) {
         let failed = match duty {
             Action::Finish => {
-                // Whoever holds the turn ends the change himself.
+                // If the lock is held, its holder completes the change.
                 let Ok(_turn) = self.changing.try_lock() else { return };
                 let nobody_new = ChangeMembers::AddVoterIds(BTreeSet::new());
                 let done = self.raft.change_membership(nobody_new, false).await;

@@ -1,4 +1,4 @@
-//! Who takes part: the first voters, learners, promotion, removal. And what a node says of itself.
+//! Cluster membership (bootstrap, learners, promotion, removal) and node status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,16 +17,16 @@ use super::transport::{failed, unexpected_response};
 use super::types::Peer;
 use super::{NodeAddress, ReplicatedLog, Rpc, in_time, stopped, term, unanswered};
 
-/// What a node is to the log.
+/// A node's role in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Its fsync counts for a commit, and it votes.
     Voter,
-    /// It receives everything and decides nothing.
+    /// It replicates the log but does not vote.
     Learner,
 }
 
-/// A member and how it stands, as one node sees it.
+/// A member's status, as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
     /// The member.
@@ -35,13 +35,13 @@ pub struct NodeStatus {
     pub role: Role,
     /// Index of the last entry that it is known to have; only the leader knows.
     pub matched: Option<u64>,
-    /// Whether it answers.
+    /// Whether it is reachable.
     pub reach: Reach,
-    /// The newest level of the log that it knows; of others only who has asked them.
+    /// The newest log level that it supports. Known for other nodes only after contacting them.
     pub level: Option<u32>,
 }
 
-/// What a node says of itself and of the others. Not linearizable: for people and metrics.
+/// A node's view of itself and the others. Not linearizable: for display and metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// Its id.
@@ -58,19 +58,19 @@ pub struct Status {
     pub snapshot: Option<u64>,
     /// All members, by id.
     pub members: Vec<NodeStatus>,
-    /// While a change of who votes is being made: those who vote after it. Until then it takes a majority of these and one of those before.
+    /// During joint consensus, the new voters. Commits then need a majority of both the old and the new.
     pub next_voters: Option<Vec<u64>>,
-    /// The level of the forms that entries may have, see [`ReplicatedLog::level`].
+    /// The format level that entries may use; see [`ReplicatedLog::level`].
     pub level: u32,
-    /// For how long this node, as the leader, has got nothing agreed although somebody waits for it, if that is too long. Soon it makes room for
-    /// another leader.
+    /// How long this leader has committed nothing despite pending proposals, if that is too long. It will
+    /// soon yield to another leader.
     pub standstill: Option<Duration>,
     /// Why it has stopped, if it has.
     pub stopped: Option<String>,
 }
 
 impl Status {
-    /// How the members stand, for [`check_change`].
+    /// The members' voting status and reachability, for [`check_change`].
     pub fn standings(&self) -> Vec<Standing> {
         let one = |node: &NodeStatus| Standing {
             id: node.member.id,
@@ -84,12 +84,12 @@ impl Status {
 type ChangeError = RaftError<u64, ClientWriteError<u64, Peer>>;
 
 impl ReplicatedLog {
-    /// Makes the first voters of a new cluster; this node must be one, all must run. Once: more than one node may do it if all
-    /// give the same members.
+    /// Initializes a new cluster with these voters, which must all be running and include this node. Several
+    /// nodes may call it if they pass the same members.
     ///
     /// # Errors
-    /// `log-unanswered` if a member does not answer, `node-refused` if it is of another cluster, `cluster-exists` if this
-    /// node has a log already.
+    /// `log-unanswered` if a member does not respond, `node-refused` if it belongs to another cluster,
+    /// `cluster-exists` if this node already has a log.
     pub async fn bootstrap(&self, members: &[NodeAddress]) -> Result<()> {
         let mut nodes = BTreeMap::new();
         for member in members {
@@ -114,11 +114,12 @@ impl ReplicatedLog {
         }
     }
 
-    /// Adds a node that only listens, and waits until it has nearly everything. Again for the same node changes nothing but its address.
+    /// Adds a learner and waits until it has nearly caught up. Repeating it only updates the node's address.
     ///
     /// # Errors
-    /// `node-id-known` if the id belongs, or ever belonged, to another data directory: a node that lost its disk needs a new id.
-    /// `node-too-old` if it cannot read what the log holds. `not-leader`, naming the leader; `log-unanswered` if the node is not reached or does not catch up in time.
+    /// `node-id-known` if the id was ever used by another data directory: a node that lost its disk needs a
+    /// new id. `node-too-old` if it cannot read the log. `not-leader`, naming the leader. `log-unanswered` if
+    /// the node is unreachable or does not catch up in time.
     pub async fn add_learner(&self, member: &NodeAddress) -> Result<()> {
         let disk = self.ask_disk(member).await?;
         let (knows, level) = (self.link.answers.level(member.id), self.level());
@@ -129,7 +130,7 @@ impl ReplicatedLog {
                 Error::new(Kind::Fenced, "node-too-old", why).help("give it the version of the others")
             );
         }
-        // What this node has not applied yet is refused to a change of members anyway: one is under way.
+        // A stale read is safe: while a membership change is unapplied, further changes are rejected anyway.
         let known = self.machine.applied().read().ever.get(&member.id).cloned();
         if known.is_some_and(|known| known.disk != disk) {
             let why =
@@ -172,7 +173,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// What this node knows of itself and the others.
+    /// This node's view of itself and the others.
     pub fn status(&self) -> Status {
         let metrics = self.raft.metrics();
         let seen = metrics.borrow();
@@ -210,20 +211,20 @@ impl ReplicatedLog {
         }
     }
 
-    /// Commands that were applied through this node as the leader, and the seconds from their proposals to their answers together.
+    /// The number of commands applied through this node as leader, and their total latency in seconds.
     pub fn latency(&self) -> (u64, f64) {
         self.server.batcher.latency()
     }
 
-    /// Whether another node has a log of this cluster: a cluster that runs, or one that is just being made.
+    /// Whether another node has a log of this cluster, which is then running or being bootstrapped.
     ///
     /// # Errors
-    /// `log-unanswered` if it does not answer, `node-refused` if it is of another cluster.
+    /// `log-unanswered` if it does not respond, `node-refused` if it belongs to another cluster.
     pub async fn is_initialized(&self, member: &NodeAddress) -> Result<bool> {
         Ok(self.introduction(member).await?.initialized)
     }
 
-    /// The name of a node's data directory; also says whether the node is of this cluster.
+    /// Fetches a node's disk name, which also verifies that it belongs to this cluster.
     async fn ask_disk(&self, member: &NodeAddress) -> Result<String> {
         Ok(self.introduction(member).await?.disk)
     }
@@ -238,7 +239,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// Checks a change before it is made. In its first moments a leader does not know yet who answers, and waits for that.
+    /// Validates a change. A new leader first waits until it knows which members are reachable.
     async fn check(&self, change: Change) -> Result<()> {
         let deadline = Instant::now() + self.settings.leader_timeout();
         let mut metrics = self.raft.metrics();
@@ -246,7 +247,7 @@ impl ReplicatedLog {
             metrics.mark_unchanged();
             let status = self.status();
             if status.leader != Some(status.node) {
-                // openraft refuses the change, and names who leads.
+                // openraft will reject the change and name the leader.
                 return Ok(());
             }
             let unknown = status.members.iter().any(|m| m.role == Role::Voter && m.reach == Reach::Unknown);
@@ -256,13 +257,14 @@ impl ReplicatedLog {
         }
     }
 
-    /// Changes who takes part. That takes two entries; who waits no longer does not keep the second one from being made.
+    /// Changes the membership. This takes two entries; the second is written even if the caller stops
+    /// waiting.
     async fn change(&self, change: ChangeMembers<u64, Peer>) -> Result<()> {
         let turn = in_time(self.settings.answer_within, self.changing.clone().lock_owned()).await?;
         let (raft, term) = (self.raft.clone(), term::current(&self.raft));
         let made = tokio::spawn(async move {
             let _turn = turn;
-            // Voters that go are no longer wanted as learners either.
+            // Removed voters are not retained as learners.
             term::within(&raft, term, raft.change_membership(change, false)).await
         });
         match in_time(self.settings.answer_within, made).await? {

@@ -1,9 +1,9 @@
-//! The log of a cluster: openraft over the same records, snapshots and pure state machine that a single voter uses.
+//! The replicated log: openraft on the same records, snapshots and pure state machine as the single-voter
+//! log.
 //!
-//! openraft decides who leads and what is agreed. Around it: [`store`] makes log and vote durable, [`machine`] applies,
-//! [`batcher`] makes many commands one entry, [`transport`] and [`server`] are the two ends of the network seam, [`members`]
-//! changes who takes part, [`maintenance`] does what a leader does unasked, [`identity`] says who a data directory belongs to. No type of openraft
-//! leaves this module.
+//! openraft handles elections and commits. The submodules provide durable storage of log and vote, the state
+//! machine, group commit, both ends of the network transport, membership changes, the leader's background
+//! maintenance, and the identity of a data directory. No openraft type leaves this module.
 
 mod batcher;
 mod identity;
@@ -66,10 +66,10 @@ pub use self::reach::Reach;
 pub use self::settings::Settings;
 pub use self::transport::{NodeAddress, Reply, Rpc, Transport};
 
-/// Largest command: an entry has one or more, and an entry fits a record.
+/// Maximum command size, so that an entry with one command fits in a record.
 const MAX_COMMAND: usize = MAX_PAYLOAD - 64;
 
-/// A node of a replicated log. Any node takes proposals and reads: one that does not lead asks the one that does.
+/// A node of a replicated log. Any node accepts proposals and reads; followers forward them to the leader.
 ///
 /// Needs a tokio runtime with time. Call [`ReplicatedLog::shutdown`] before the data directory is used again.
 pub struct ReplicatedLog {
@@ -79,7 +79,7 @@ pub struct ReplicatedLog {
     settings: Settings,
     machine: Machine,
     progress: Arc<Progress>,
-    /// Held by who changes the members.
+    /// Held during a membership change.
     changing: Arc<MembershipLock>,
     readers: Arc<Readers>,
     _maintenance: Maintenance,
@@ -87,13 +87,13 @@ pub struct ReplicatedLog {
 }
 
 impl ReplicatedLog {
-    /// Makes a data directory for a node that never was. The directory is created if it does not exist.
+    /// Initializes the data directory of a new node, creating the directory if needed.
     ///
-    /// A node whose disk was lost gets a new id here and joins as a learner: under its old id it could vote twice.
+    /// A node that lost its disk joins with a new id as a learner: under its old id it could vote twice.
     ///
     /// # Errors
-    /// `data-dir-in-use` if the directory has a node already, `data-dir-in-other-use` if it has a single voter's log,
-    /// `log-io` or `disk-full` if it cannot be written.
+    /// `data-dir-in-use` if the directory already has a node, `data-dir-in-other-use` if it has a single
+    /// voter's log, `log-io` or `disk-full` if it cannot be written.
     pub fn create_dir(dir: &Path, identity: &Identity) -> Result<()> {
         #[cfg(feature = "simulation")]
         if conveyor_model::simulation::on() {
@@ -169,29 +169,29 @@ impl ReplicatedLog {
         Ok(Self { raft, link, server, settings, machine, progress, changing, readers, _maintenance, lock })
     }
 
-    /// Who this node is.
+    /// This node's identity.
     pub fn identity(&self) -> &Identity {
         &self.link.identity
     }
 
-    /// Answers a request that another node's [`Transport`] has brought. Requests may come at once and in any order.
+    /// Handles a request from another node's [`Transport`]. Requests may be concurrent or reordered.
     pub async fn serve(&self, request: &[u8]) -> Reply {
         self.server.serve(request, self.settings.answer_within).await
     }
 
-    /// The level of the forms that its entries may have, as this node has applied it: 1 are those of the first release. It is raised once
-    /// all members know the next one, and never goes back.
+    /// The format level that entries may use, as applied locally; 1 is the first release's. It is raised once
+    /// all members support the next one, and never decreases.
     pub fn level(&self) -> u32 {
         self.machine.applied().read().level()
     }
 
-    /// Says which level those know who read what its pipelines leave, without being its members: as the leader this node raises it no
-    /// further. Until this is called, no such readers are known.
+    /// Sets the level supported by non-members that read the pipelines' stored data. As leader, this node
+    /// does not raise the level beyond it. Until this is called, no such readers are known.
     pub fn set_readers(&self, level: u32) {
         self.readers.store(level, Ordering::Relaxed);
     }
 
-    /// Makes of a command what [`Log::propose`] would make of it now: what a log of this level does not take is left out.
+    /// Strips what the current log level does not support from a command, as [`Log::propose`] would.
     pub fn fit(&self, command: &mut Command) {
         level::fit(command, self.level());
     }
@@ -201,7 +201,7 @@ impl ReplicatedLog {
         &self.raft
     }
 
-    /// From here on nothing that is proposed here gets into the log, until what this returns is dropped.
+    /// Blocks this node's proposals until the result is dropped.
     #[cfg(test)]
     pub(crate) async fn hold_queue(&self) -> tokio::sync::OwnedSemaphorePermit {
         let slots = self.server.batcher.slots.clone();
@@ -215,7 +215,7 @@ impl ReplicatedLog {
         self.machine.applied().read().state.clone()
     }
 
-    /// Whether the data directory is still there. Without it what is written is lost with the process.
+    /// Checks that the data directory still exists. Without it, writes are lost when the process ends.
     ///
     /// # Errors
     /// `data-dir-gone`.
@@ -227,7 +227,7 @@ impl ReplicatedLog {
         Err(Error::new(Kind::Corrupt, "data-dir-gone", why).help(error::REPLACE_NODE))
     }
 
-    /// Stops the node and gives its data directory back. What was acknowledged stays.
+    /// Stops the node and releases its data directory. Acknowledged entries remain durable.
     pub async fn shutdown(&self) {
         if let Err(cause) = self.raft.shutdown().await {
             tracing::warn!(%cause, "the log's node did not stop cleanly");
@@ -282,12 +282,12 @@ impl ReplicatedLog {
         }
     }
 
-    /// Waits a moment for news of another leader, after `leader` has said that it is none.
+    /// Briefly waits for a new leader, after `leader` has said that it no longer leads.
     async fn leader_changed(&self, leader: u64, deadline: Instant) {
         let soon = deadline.min(Instant::now() + self.settings.heartbeat);
         let mut metrics = self.raft.metrics();
         let changed = metrics.wait_for(|seen| seen.current_leader != Some(leader));
-        // Nothing new in time is no failure: the next round asks again, until the deadline.
+        // A timeout is fine: the next round retries until the deadline.
         drop(timeout_at(soon, changed).await);
     }
 
@@ -324,7 +324,7 @@ impl ReplicatedLog {
             match timeout_at(deadline, self.server.read_next()).await.map_err(|_| no_leader())? {
                 Ok(next) => next,
                 Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => return Ok(false),
-                // Without a quorum nobody can say that nothing newer was agreed. One may come back before the deadline.
+                // Without a quorum the read could be stale. One may return before the deadline.
                 Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => return Ok(false),
                 Err(RaftError::Fatal(fatal)) => return Err(stopped().because(fatal)),
             }
@@ -334,7 +334,8 @@ impl ReplicatedLog {
                 Ok(None) => return Ok(false),
                 Ok(Some(Response::ReadNext(next))) => next,
                 Ok(Some(_)) => return Err(unexpected_response()),
-                // The leader has gone. A question does no harm twice, and another leader may come before the deadline.
+                // The leader is gone. Reads are safe to retry, and another leader may be elected before the
+                // deadline.
                 Err(error) if error.code() == "log-unanswered" => return Ok(false),
                 Err(error) => return Err(error),
             }
@@ -415,13 +416,12 @@ pub(crate) fn create_on(disk: Arc<dyn Disk>, dir: &Path, identity: &Identity) ->
             .in_split(dir.display())
             .help("start it with that identity, or give the new node an empty directory"));
     }
-    // Without an identity nothing was ever answered from these files.
+    // Without an identity, these files never served a request.
     remove(disk.as_ref(), dir, |name| wal::parse_name(name).is_some() || name.ends_with(".tmp"))?;
     Wal::create(disk.clone(), dir, u64::MAX)?;
     identity::write(disk.as_ref(), dir, identity)
 }
 
-/// Opens the files of a node.
 pub(crate) fn open_files(
     disk: Arc<dyn Disk>,
     dir: &Path,

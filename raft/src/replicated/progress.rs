@@ -1,4 +1,4 @@
-//! Whether anything is agreed while somebody waits for it: heartbeats alone do not tell.
+//! Detects stalled commits, which heartbeats alone do not reveal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What this node's proposals wait for.
+/// Tracks this node's pending proposals.
 pub(crate) struct Progress {
     state: Mutex<State>,
-    /// Longest time without anything agreed that is no standstill.
+    /// Longest time without a commit that does not count as a stall.
     stall_timeout: Duration,
 }
 
 struct State {
     waiting: usize,
-    /// When something was agreed last, or somebody began to wait after nobody did.
+    /// The time of the last commit, or of the first proposal after an idle period.
     since: Instant,
 }
 
@@ -25,7 +25,7 @@ impl Progress {
         Arc::new(Self { state: Mutex::new(state), stall_timeout })
     }
 
-    /// A command waits until what this returns is dropped.
+    /// Counts a command as pending until the result is dropped.
     pub(crate) fn wait(self: &Arc<Self>) -> PendingGuard {
         let mut state = self.state.lock();
         if state.waiting == 0 {
@@ -35,17 +35,17 @@ impl Progress {
         PendingGuard(self.clone())
     }
 
-    /// Something that was proposed here is agreed.
+    /// Records that a local proposal was committed.
     pub(crate) fn agreed(&self) {
         self.state.lock().since = Instant::now();
     }
 
-    /// For how long nothing was agreed although somebody waits, if that is a standstill.
+    /// How long proposals have been pending without a commit, if that counts as a stall.
     pub(crate) fn standstill(&self) -> Option<Duration> {
         self.waits_for(self.stall_timeout)
     }
 
-    /// The same early enough that people hear of it before the leader makes room.
+    /// The same with a lower threshold, so that users see it before the leader yields.
     pub(crate) fn slow(&self) -> Option<Duration> {
         self.waits_for(self.stall_timeout / 2)
     }
@@ -61,7 +61,7 @@ impl Progress {
     }
 }
 
-/// Somebody waits for something to be agreed.
+/// Guard for a pending proposal.
 pub(crate) struct PendingGuard(Arc<Progress>);
 
 impl Drop for PendingGuard {

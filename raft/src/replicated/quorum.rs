@@ -1,34 +1,35 @@
-//! Whether a change of who votes can be carried through. Pure: the leader asks it before it changes anything, and whoever only wants to
-//! know asks the same.
+//! Checks whether a change of voters is safe. Pure: used by the leader before a change, and by callers that
+//! only validate one.
 
 use std::collections::BTreeSet;
 
 use conveyor_model::{Error, Kind, Result};
 
-/// How a member stands.
+/// A member's voting status and reachability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standing {
     /// Its id.
     pub id: u64,
     /// It votes.
     pub votes: bool,
-    /// It answers the leader now, or is the leader.
+    /// It is the leader or is responding to it.
     pub answers: bool,
 }
 
-/// A change of who votes.
+/// A change of voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// A node that answers gets a vote.
+    /// A reachable node becomes a voter.
     Add(u64),
     /// A node loses its vote.
     Remove(u64),
 }
 
-/// Checks that those who answer now are a majority of the voters afterwards. While it is made, the change also needs one of the voters before.
+/// Checks that the reachable members form a majority of the new voters. The change itself also needs an old
+/// majority.
 ///
 /// # Errors
-/// `majority-would-be-lost`, naming those who do not answer; `last-voter` if nobody would vote.
+/// `majority-would-be-lost`, naming the unreachable members; `last-voter` if no voter would remain.
 pub fn check_change(members: &[Standing], change: Change) -> Result<()> {
     let before: BTreeSet<u64> = members.iter().filter(|m| m.votes).map(|m| m.id).collect();
     let mut answer: BTreeSet<u64> = members.iter().filter(|m| m.answers).map(|m| m.id).collect();

@@ -1,4 +1,4 @@
-//! Which members answer the leader: it finds out with every heartbeat.
+//! Tracks which members respond to the leader's heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,22 +8,22 @@ use tokio::time::Instant;
 
 use super::types::LogId;
 
-/// Whether a member answers.
+/// Whether a member is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// Only the leader knows, and not in its first moments.
+    /// Only the leader knows, and not right after its election.
     Unknown,
-    /// It does.
+    /// It responds.
     Answers,
-    /// It has not for so long, or for as long as this node leads.
+    /// It has not responded for this long, counted from this node's election at the earliest.
     Silent(Duration),
 }
 
-/// When members last answered this node as the leader.
+/// When members last responded to this node as leader.
 #[derive(Default)]
 pub(crate) struct Answers {
     heard: Mutex<BTreeMap<u64, Heard>>,
-    /// The newest level of the log that a node said it knows, with its last answer to anything.
+    /// The newest log level that each node reported in its last response.
     levels: Mutex<BTreeMap<u64, u32>>,
 }
 
@@ -32,24 +32,24 @@ struct Heard {
     term: u64,
     /// It has answered in this term.
     answered: bool,
-    /// The last answer, or else the first question of the term.
+    /// The time of the last response, or else of the term's first request.
     at: Instant,
     /// The newest entry that it has acknowledged in this term.
     has: Option<LogId>,
 }
 
 impl Answers {
-    /// A node has said which level it knows.
+    /// Records a node's supported level.
     pub(crate) fn knows(&self, node: u64, level: u32) {
         self.levels.lock().insert(node, level);
     }
 
-    /// The newest level of the log that a node knows, if it ever answered.
+    /// The newest log level that a node supports, if it has ever responded.
     pub(crate) fn level(&self, node: u64) -> Option<u32> {
         self.levels.lock().get(&node).copied()
     }
 
-    /// A member is asked by the leader of `term`.
+    /// Records a request to a member by the leader of `term`.
     pub(crate) fn asked(&self, member: u64, term: u64) {
         let mut all = self.heard.lock();
         if all.get(&member).is_none_or(|heard| heard.term != term) {
@@ -57,26 +57,25 @@ impl Answers {
         }
     }
 
-    /// It has answered.
+    /// Records a response.
     pub(crate) fn answered(&self, member: u64) {
         if let Some(heard) = self.heard.lock().get_mut(&member) {
             (heard.answered, heard.at) = (true, Instant::now());
         }
     }
 
-    /// It has all entries up to this one, on its disk.
+    /// Records that a member has persisted all entries up to this one.
     pub(crate) fn acknowledged(&self, member: u64, entry: Option<LogId>) {
         if let Some(heard) = self.heard.lock().get_mut(&member) {
             heard.has = heard.has.max(entry);
         }
     }
 
-    /// Whether it has acknowledged this entry.
     pub(crate) fn has_acknowledged(&self, member: u64, entry: Option<LogId>) -> bool {
         entry.is_some() && self.heard.lock().get(&member).is_some_and(|heard| heard.has >= entry)
     }
 
-    /// How a member does for the leader of `term`, who waits for an answer for as long as `patience`.
+    /// A member's reachability for the leader of `term`, given the timeout for a response.
     pub(crate) fn reach(&self, member: u64, term: u64, leader_timeout: Duration) -> Reach {
         let all = self.heard.lock();
         let Some(heard) = all.get(&member).filter(|heard| heard.term == term) else { return Reach::Unknown };

@@ -1,4 +1,4 @@
-//! Opening a replicated node's log: replays the records, tells a torn tail from damage.
+//! Recovers a replicated node's log: replays its records and distinguishes a torn tail from corruption.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -56,7 +56,7 @@ pub(crate) fn recover(
         tracing::warn!(file = %path.display(), at = good, bytes = torn, "cutting off a write that was never acknowledged");
         file.truncate(good as u64).map_err(failed)?;
     }
-    // What was read but perhaps never fsynced is answered with from here on, so it must be durable from here on.
+    // This data may never have been fsynced, and must be durable before responses rely on it.
     file.sync().map_err(failed)?;
     let wal = Wal {
         disk: disk.clone(),
@@ -90,7 +90,8 @@ impl Replay {
         self.top = 0;
         while at < bytes.len() {
             let Some((found, length)) = record::read(&bytes[at..]) else {
-                // A segment gets its name only when its head is durable, and a successor only when all of it is.
+                // A segment is named only once its head is durable, and gets a successor only once all of it
+                // is.
                 if !last || at == segment::HEADER || was_durable(&bytes[at + 1..], at) {
                     return Err(error::corrupt(path, at as u64, "a record is damaged"));
                 }

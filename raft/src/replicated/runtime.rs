@@ -1,4 +1,4 @@
-//! openraft's surroundings in a simulation: tokio as ever, and chance that follows the seed.
+//! openraft's runtime for simulations: tokio with seeded randomness.
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use rand_core_06::{Error, RngCore};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Runtime;
 
-/// Chance: of the simulation, or the thread's.
+/// The random number generator: the simulation's or the thread's.
 pub(crate) enum Random {
     Seeded,
     Thread(<TokioRuntime as AsyncRuntime>::ThreadLocalRng),
@@ -69,8 +69,8 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep(duration)
     }
 
-    /// Up to half as long again, by chance. openraft waits so for its next tick alone, and draws its election time-out once a
-    /// process: two nodes whose ticks fall together would stand for election against each other again and again.
+    /// Adds up to 50% jitter. openraft uses this only for its tick and draws its election timeout once per
+    /// process, so two nodes with synchronized ticks would keep splitting the vote.
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
         let wait = deadline.saturating_duration_since(Self::Instant::now());
         TokioRuntime::sleep_until(deadline + wait * (Self::thread_rng().next_u32() >> 24) / 512)

@@ -1,4 +1,4 @@
-//! The receiving end of the network seam: who asks is checked first, then openraft or the batcher answers.
+//! The receiving end of the transport: verifies the sender, then dispatches to openraft or the batcher.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,9 +32,9 @@ pub(crate) struct Server {
     pub(crate) link: Arc<Link>,
     pub(crate) batcher: Batcher,
     pub(crate) reader: Reader,
-    /// The newest level of the log that this node says it knows.
+    /// The newest log level that this node advertises.
     pub(crate) level: u32,
-    /// Why this node takes no further part, if it does not.
+    /// Why this node has halted, if it has.
     pub(crate) halted: Mutex<Option<(Kind, &'static str, String)>>,
 }
 
@@ -49,7 +49,7 @@ impl Server {
         Reply { bytes: encode(&v1::RaftResponse { body: Some(body) }), level: self.level }
     }
 
-    /// Why this node takes no further part, if it does not.
+    /// Why this node has halted, if it has.
     pub(crate) fn check_halted(&self) -> Result<()> {
         match &*self.halted.lock() {
             None => Ok(()),
@@ -58,9 +58,9 @@ impl Server {
         }
     }
 
-    /// Index below which all must be applied before a read that starts now.
+    /// The read index: entries below it must be applied before a read that starts now.
     ///
-    /// openraft takes the leader's first entry of its term into account: what was committed before it led is not missed.
+    /// openraft includes the leader's first entry of its term, so commits of earlier leaders are not missed.
     pub(crate) async fn read_next(&self) -> Result<u64, ReadError> {
         let (read, _) = self.raft.get_read_log_id().await?;
         Ok(read.map_or(0, |id| id.index + 1))
@@ -70,14 +70,14 @@ impl Server {
         let (request, strange) = decode_known::<v1::RaftRequest>("request", request).map_err(|e| bad(&e))?;
         self.check_sender(&request).await?;
         match strange {
-            // Only what the log holds has to be read whole, sooner or later.
+            // Unknown fields matter only in data that becomes part of the log.
             Some(e) if request.body.as_ref().is_some_and(brings_log) => {
                 return Err(self.unreadable(&e).await);
             }
             Some(e) => return Err(bad(&e)),
             None => {}
         }
-        // Who a node is can be asked also when it takes no part any more.
+        // A halted node still reports its identity.
         let introduces = matches!(request.body, Some(Request::Hello(_)));
         if let (false, Err(halted)) = (introduces, self.check_halted()) {
             return Err(failure(v1::FailureKind::Stopped, halted.to_string()));
@@ -121,7 +121,7 @@ impl Server {
         }
     }
 
-    /// Another cluster, another node, or another disk than the membership names: refused before anything is looked at.
+    /// Rejects a request whose cluster, node or disk does not match, before anything else is examined.
     async fn check_sender(&self, request: &v1::RaftRequest) -> Result<(), v1::Failure> {
         let me = &self.identity;
         let refused = |why: String| failure(v1::FailureKind::Refused, why);
@@ -134,7 +134,7 @@ impl Server {
         if !request.to_disk.is_empty() && request.to_disk != me.disk {
             let why = format!("node {} is a member with another data directory than this one", me.node);
             if self.reader.reached() == Reached::default() {
-                // Empty, under the id of a node that has voted: it must never take part.
+                // An empty disk under the id of a node that has voted: it must never participate.
                 self.halt(Kind::Fenced, "node-disk-lost", &why).await;
             }
             return Err(refused(why));
@@ -149,8 +149,8 @@ impl Server {
         Ok(())
     }
 
-    /// Why a leader's entries cannot be taken: where this node has applied an entry, no later term has another. That happens only if a
-    /// majority has forgotten what it acknowledged.
+    /// Detects leader entries that conflict with one already applied here. That can only happen if a majority
+    /// has lost acknowledged data.
     fn contradiction(&self, rpc: &AppendEntriesRequest<Types>) -> Option<String> {
         let applied = self.raft.metrics().borrow().last_applied?;
         let sent = rpc.prev_log_id.iter().chain(rpc.entries.iter().map(|entry| &entry.log_id));
@@ -190,7 +190,8 @@ impl Server {
         for answer in join_all(batch.commands.into_iter().map(one)).await {
             match answer {
                 Ok(outcome) => outcomes.push((&outcome).into()),
-                // Some of the commands may be done; only a request of one can be said not to be.
+                // Earlier commands may have been applied, so "not leader" is only true if none has an outcome
+                // yet.
                 Err(ProposeError::NotLeader) if outcomes.is_empty() => return Err(self.not_leader()),
                 Err(ProposeError::NotLeader) => {
                     return Err(failure(v1::FailureKind::Unknown, "the leader changed"));
@@ -213,7 +214,7 @@ impl Server {
         failure
     }
 
-    /// What a newer version has put into the log cannot be skipped: this node stops where it is.
+    /// Entries from a newer version cannot be skipped, so this node halts.
     async fn unreadable(&self, cause: &Error) -> v1::Failure {
         if cause.code() == "proto-unknown" {
             self.halt(Kind::Corrupt, "proto-unknown", &cause.to_string()).await;
@@ -230,7 +231,7 @@ impl Server {
     }
 }
 
-/// Whether a request brings what becomes part of this node's log.
+/// Whether a request carries data for this node's log.
 fn brings_log(body: &Request) -> bool {
     match body {
         Request::Append(append) => !append.entries.is_empty(),

@@ -1,4 +1,4 @@
-//! Settings of a node, apart from its components.
+//! Settings of a replicated log node.
 
 use std::time::Duration;
 
@@ -10,22 +10,22 @@ use super::level::NEWEST;
 /// Settings of a [`ReplicatedLog`](super::ReplicatedLog). All nodes of a cluster should have the same.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Pause between a leader's heartbeats, and the time that a follower has to answer one. Above the time of an fsync.
+    /// The heartbeat interval, and a follower's time to respond to one. Must exceed the time of an fsync.
     pub heartbeat: Duration,
     /// A follower without a leader waits for `election.1` and then a random time between the two before it stands for
     /// election. At least three heartbeats.
     pub election: (Duration, Duration),
-    /// Time for a piece of a snapshot to be taken.
+    /// Timeout for sending one snapshot chunk.
     pub snapshot_piece: Duration,
-    /// Longest wait of a proposal, a read or a change of the membership.
+    /// Timeout for a proposal, a read or a membership change.
     pub answer_within: Duration,
     /// Entries between two snapshots.
     pub snapshot_every: u64,
-    /// Entries that a snapshot covers and that are kept, for followers that are a little behind.
+    /// Entries kept after a snapshot covers them, for slightly lagging followers.
     pub keep_entries: u64,
     /// Bytes after which a new segment is started.
     pub segment_bytes: u64,
-    /// The newest level of the log that this node says it knows. Less than it does know only to try out how an upgrade goes.
+    /// The newest log level that this node advertises. Lower it only to test upgrades.
     pub level: u32,
 }
 
@@ -45,19 +45,18 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// How long a leader may go without an answer before it counts as none: the longest wait of an election, when another
-    /// one may lead.
+    /// How long a leader may go without responses before it no longer counts as one: the maximum election
+    /// timeout, after which another may lead.
     pub(crate) fn leader_timeout(&self) -> Duration {
         2 * self.election.1
     }
 
-    /// How long a leader may go without anything agreed while somebody waits for it. Whoever waits still has time then for an answer of the
+    /// How long a leader may fail to commit pending proposals. Leaves callers time to get a response from the
     /// next leader.
     pub(crate) fn standstill(&self) -> Duration {
         self.answer_within / 2
     }
 
-    /// openraft's settings.
     pub(crate) fn config(&self) -> Result<Config> {
         let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let config = Config {

@@ -1,11 +1,13 @@
-//! A leader that cannot get anything agreed falls silent for a while, so that another one can be elected.
+//! A leader that cannot commit suspends its heartbeats for a while, so that another can be elected.
 //!
-//! Where only the way to the leader is broken, or where its heartbeats pass and its entries do not, followers go on hearing it and elect nobody:
-//! the cluster would stand still for as long as the fault lasts. After the silence it speaks again for a moment, since it may be the
-//! only one that can lead: then an answer brings it back, or makes it step down.
+//! If only messages to the leader are lost, or its heartbeats get through but its entries do not, followers
+//! keep hearing it and hold no election, which stalls the cluster for as long as the fault lasts. After each
+//! pause it briefly resumes, since it may be the only possible leader; a response then restores it or makes
+//! it step down.
 //!
-//! It also speaks when it has to refuse its vote because it knows more of the log than who asks. While it says nothing it is never told that its term
-//! is over, and the others, who all miss entries that it has, may stand for election against each other again and again.
+//! It also resumes when it refuses a vote because its log is ahead of the candidate's. While silent it never
+//! learns that its term is over, and the others, which all lack some of its entries, could keep failing to
+//! elect a leader.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -18,45 +20,45 @@ use tokio::time::Instant;
 use super::progress::Progress;
 use super::types::Peer;
 
-/// When this node is silent.
+/// Decides when this node suspends its heartbeats.
 pub(crate) struct Silence {
     metrics: OnceLock<watch::Receiver<RaftMetrics<u64, Peer>>>,
     progress: Arc<Progress>,
     timing: Timing,
-    /// Until then it speaks, because somebody stands for election who cannot win against its log.
+    /// Heartbeats continue until then, because a candidate cannot win against this node's log.
     speaks_until: Mutex<Option<Instant>>,
 }
 
-/// Lengths of the silence and of what is before and between.
+/// The timing of the pauses.
 #[derive(Debug, Clone, Copy)]
 struct Timing {
-    /// Without an answer of a majority for so long, the leader falls silent; without anything agreed, after the patience of [`Progress`].
+    /// Heartbeats pause after this long without a majority's response, or once [`Progress`] reports a stall.
     after: Duration,
-    /// For so long, which is more than followers wait before they elect another one.
+    /// The length of a pause, which exceeds the followers' election timeout.
     quiet: Duration,
-    /// Then it speaks for so long.
+    /// How long heartbeats resume between pauses.
     speak: Duration,
 }
 
 impl Silence {
-    /// For these settings of the log: the longest wait before an election, and the pause between heartbeats.
+    /// Derives the timing from the maximum election timeout and the heartbeat interval.
     pub(crate) fn new(election: Duration, heartbeat: Duration, progress: Arc<Progress>) -> Self {
         let timing = Timing { after: 2 * election, quiet: 3 * election, speak: 2 * heartbeat };
         Self { metrics: OnceLock::new(), progress, timing, speaks_until: Mutex::default() }
     }
 
-    /// From now on the node says how it stands; before that nobody is silent.
+    /// Attaches the node's metrics. Heartbeats are never suspended before this.
     pub(crate) fn follow(&self, metrics: watch::Receiver<RaftMetrics<u64, Peer>>) {
         // A node has one stream of metrics, which is set once, when it starts.
         drop(self.metrics.set(metrics));
     }
 
-    /// This node has refused its vote to somebody of a later term.
+    /// Records that this node refused its vote to a candidate of a later term.
     pub(crate) fn refused_vote(&self) {
         *self.speaks_until.lock() = Some(Instant::now() + 2 * self.timing.speak);
     }
 
-    /// Whether this node leads and is to be silent now.
+    /// Whether this node is the leader and must suspend its heartbeats now.
     pub(crate) fn holds(&self) -> bool {
         if self.speaks_until.lock().is_some_and(|until| Instant::now() < until) {
             return false;

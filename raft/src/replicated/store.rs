@@ -21,12 +21,12 @@ use super::recover::Entries;
 use super::types::{Entry, LogId, StorageError, Types, Vote, entry_to_wire};
 use super::wal::{Failure, Op, Reached, Wal};
 
-/// Most changes in one write.
+/// Maximum changes per write.
 const GROUP: usize = 1024;
 /// Bytes of entries that go into one message to a follower, if there is more than one entry.
 const MESSAGE_BYTES: usize = 1 << 20;
 
-/// Who waits for a change.
+/// The waiter for a change.
 enum Waiting {
     Append(LogFlushed<Types>),
     Other(oneshot::Sender<Result<(), io::Error>>),
@@ -55,7 +55,7 @@ impl Memory {
 #[derive(Clone)]
 pub(crate) struct Reader(Arc<RwLock<Memory>>);
 
-/// The way to who writes.
+/// The queue to the writer.
 enum Jobs {
     /// A thread, which may wait for the disk.
     Thread(Mutex<Sender<Job>>),
@@ -128,7 +128,7 @@ fn gone() -> io::Error {
     io::Error::other("the log's writer has stopped")
 }
 
-/// Works until all senders are gone: takes everything that waits, writes it at once, then answers.
+/// Runs until all senders are gone: drains the queue, writes everything at once, then responds.
 fn write_all(mut wal: Wal, jobs: &Receiver<Job>) {
     while let Ok(first) = jobs.recv() {
         let mut group = vec![first];
@@ -148,7 +148,7 @@ fn write_group(wal: &mut Wal, mut group: Vec<Job>) {
         let result = done.clone().map_err(|(kind, why): Failure| io::Error::new(kind, why));
         match job.waiting {
             Waiting::Append(flushed) => flushed.log_io_completed(result),
-            // Who no longer waits has given up its answer.
+            // The waiter may have gone.
             Waiting::Other(waiting) => drop(waiting.send(result)),
             Waiting::Nobody => {}
         }
@@ -269,7 +269,7 @@ impl RaftLogStorage<Types> for LogStore {
             for entry in entries {
                 let (index, term) = (entry.log_id.index, entry.log_id.leader_id.term);
                 if index < memory.reached.next {
-                    // openraft truncates before it appends anew; its suite does not.
+                    // openraft truncates before it re-appends; its test suite does not.
                     memory.truncate(index);
                     ops.push(Op::Truncate(index));
                 }
@@ -303,7 +303,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 }
 
-/// What entries are about, for crash points at the moment when they are proposed and not agreed.
+/// The kinds of commands in entries, for crash points between proposal and commit.
 #[derive(Default)]
 struct EntryKinds {
     commits: bool,

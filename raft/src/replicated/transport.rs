@@ -1,4 +1,4 @@
-//! The seam to the network: encoded requests go out, encoded answers come back. Who carries them is not this crate's affair.
+//! The network interface: encoded requests go out and encoded responses come back. Other crates implement it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,44 +26,44 @@ use super::types::{Peer, Types};
 use super::wire;
 use crate::error;
 
-/// A node as its peers reach it.
+/// A node's id and address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddress {
-    /// Its id, never given twice.
+    /// Its id, never reused.
     pub id: u64,
-    /// Its address, in the words of the [`Transport`].
+    /// Its address, in the [`Transport`]'s format.
     pub address: String,
 }
 
-/// What a request asks for, so that a transport can give each its own route, limit and priority.
+/// The kind of a request, so that a transport can give each its own route, limit and priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Rpc {
-    /// Who are you?
+    /// Asks for the node's identity.
     Hello,
-    /// Entries and heartbeats from the leader: nothing may wait in front of them for long.
+    /// Entries and heartbeats from the leader; must not be queued behind slow requests.
     Append,
     /// A vote in an election.
     Vote,
     /// A piece of a snapshot, up to 1 MiB.
     Snapshot,
-    /// Commands on their way to the leader.
+    /// Commands forwarded to the leader.
     Propose,
-    /// Asks the leader how far a reader must have applied.
+    /// Asks the leader for the read index.
     ReadIndex,
 }
 
-/// What a node answers.
+/// A node's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// The answer; only this crate reads it.
+    /// The encoded response; opaque outside this crate.
     pub bytes: Vec<u8>,
-    /// The newest level of the log that the node knows. It is 0 where it does not say: nodes of the first release do not.
+    /// The newest log level that the node supports, or 0 if unreported, as by nodes of the first release.
     pub level: u32,
 }
 
-/// Carries requests to other nodes: gRPC between routers, a table of channels in tests.
+/// Carries requests to other nodes: gRPC between routers, in-memory channels in tests.
 ///
-/// A transport may lose, delay, repeat and reorder: the protocol stands it. It must not change bytes.
+/// A transport may lose, delay, duplicate and reorder messages, but must not corrupt them.
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
     /// Hands `request` to [`ReplicatedLog::serve`](super::ReplicatedLog::serve) of the node `to` and returns its answer.
@@ -80,17 +80,17 @@ pub(crate) struct Link {
     pub(crate) transport: Arc<dyn Transport>,
     /// Pause before an unreachable node is tried again.
     pub(crate) retry_after: Duration,
-    /// When a leader without a majority says nothing.
+    /// Decides when a leader without a majority suspends its heartbeats.
     pub(crate) silence: Silence,
-    /// Who has answered it as the leader, and when.
+    /// Which members have responded to this node as leader, and when.
     pub(crate) answers: Answers,
 }
 
 impl Link {
-    /// Asks a node; `peer.disk` may be empty where it is not known.
+    /// Sends a request to a node; `peer.disk` may be empty if unknown.
     ///
     /// # Errors
-    /// When there is no answer, or one that cannot be read. A [`v1::Failure`] is an answer.
+    /// If there is no readable response. A [`v1::Failure`] counts as a response.
     pub(crate) async fn ask(&self, to: u64, peer: &Peer, rpc: Rpc, body: Request) -> Result<Response> {
         let request = v1::RaftRequest {
             cluster: self.identity.cluster.clone(),
@@ -108,7 +108,7 @@ impl Link {
     }
 }
 
-/// The error of a node that answered that it will not.
+/// The error for a failure response.
 pub(crate) fn failed(failure: v1::Failure) -> Error {
     use v1::FailureKind as F;
     let (kind, code) = match failure.kind() {
@@ -127,12 +127,11 @@ pub(crate) fn failed(failure: v1::Failure) -> Error {
     }
 }
 
-/// An answer of another kind than the question.
+/// The error for a response of the wrong kind.
 pub(crate) fn unexpected_response() -> Error {
     unknown("answer", "is not one to what was asked")
 }
 
-/// Makes clients for openraft.
 pub(crate) struct Clients(pub(crate) Arc<Link>);
 
 impl RaftNetworkFactory<Types> for Clients {
@@ -179,7 +178,8 @@ impl Client {
 }
 
 impl Client {
-    /// A member without entries that were counted as its own: nothing that it says can be built on, and nobody goes on with it.
+    /// The error for a member that has lost entries it acknowledged. It cannot be trusted or used any
+    /// further.
     fn has_lost_entries(&self) -> Error {
         let (node, address) = (self.target, &self.peer.address);
         let why = format!("node {node} at {address} has lost entries that it had acknowledged");

@@ -1,4 +1,4 @@
-//! openraft's types as this crate fills them, and their wire forms. Nothing outside `raft` sees them.
+//! This crate's openraft type configuration and its wire formats. Not visible outside `raft`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,7 +33,7 @@ pub(crate) type StoredMembership = openraft::StoredMembership<u64, Peer>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Peer>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 
-/// Where a node is found and which disk it must have.
+/// A node's address and expected disk name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Peer {
     pub(crate) address: String,
@@ -44,7 +44,7 @@ pub(crate) struct Peer {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Batch {
     pub(crate) commands: Vec<Command>,
-    /// Raises the log's level to this one, see [`super::level`]; 0 leaves it.
+    /// Raises the log's format level to this value; 0 leaves it unchanged.
     pub(crate) level: u32,
 }
 
@@ -54,7 +54,7 @@ impl Batch {
     }
 }
 
-/// One answer for each command of an entry.
+/// One outcome for each command of an entry.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Answers(pub(crate) Vec<Outcome>);
 
@@ -135,7 +135,7 @@ pub(crate) fn batch_from_wire(message: v1::CommandBatch) -> Result<Batch> {
     Ok(Batch { commands, level: level_from_wire(message.level)? })
 }
 
-/// A level that this program does not know is followed by forms that it does not know.
+/// An unknown level will be followed by unknown formats.
 pub(crate) fn level_from_wire(level: u32) -> Result<u32> {
     if level > NEWEST {
         return Err(unknown(

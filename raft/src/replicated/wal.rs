@@ -1,10 +1,10 @@
-//! Log and vote of a replicated node on disk: one stream of records, only ever appended to.
+//! The write-ahead log of a replicated node: entries and votes in one append-only stream of records.
 //!
-//! Nothing is overwritten and nothing is cut off, apart from a torn tail when the log is opened: that entries were replaced is
-//! a record of its own. So a vote, an append and a truncation cost one write and one fsync together, and a crash leaves a
-//! prefix. Each segment starts with what the ones before it have led to, so that those can go once a snapshot covers them.
+//! Nothing is overwritten or cut off, except a torn tail on open; a truncation is itself a record. A vote, an
+//! append and a truncation thus share one write and one fsync, and a crash leaves a prefix. Each segment
+//! starts with the accumulated state of its predecessors, so they can be deleted once a snapshot covers them.
 //!
-//! It does not know openraft: payloads of entries are bytes here.
+//! This module is independent of openraft: entry payloads are plain bytes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,10 +19,9 @@ use crate::disk::{Disk, DiskFile};
 use crate::record::{Kind, Record};
 use crate::{error, segment};
 
-/// Version of the form of a replicated log's segments.
+/// Format version of a replicated log's segments.
 pub(crate) const VERSION: u8 = 2;
 
-/// File name of a segment.
 pub(crate) fn name(sequence: u64) -> String {
     format!("raft-{sequence:020}.log")
 }
@@ -32,7 +31,6 @@ pub(crate) fn parse_name(name: &str) -> Option<u64> {
     name.strip_prefix("raft-")?.strip_suffix(".log").filter(|n| n.len() == 20)?.parse().ok()
 }
 
-/// A change of the log.
 #[derive(Debug, Clone)]
 pub(crate) enum Op {
     Vote(Vote),
@@ -44,13 +42,13 @@ pub(crate) enum Op {
     },
     /// Voids the entries from this index on.
     Truncate(u64),
-    /// Entries up to and with this one are in a snapshot.
+    /// Entries up to and including this one are in a snapshot.
     Purge(LogId),
-    /// Entries below this index are committed. Not worth an fsync: what is lost of it is learnt again.
+    /// Entries below this index are committed. Not fsynced, because it can be relearned.
     Committed(u64),
 }
 
-/// What all records so far have led to.
+/// The accumulated state of all records so far.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Reached {
     pub(crate) vote: Option<Vote>,
@@ -58,7 +56,7 @@ pub(crate) struct Reached {
     /// Index that the next entry gets.
     pub(crate) next: u64,
     pub(crate) committed_next: u64,
-    /// Index of the first entry ever. The first entry may have any: that is openraft's affair.
+    /// Index of the very first entry, which openraft chooses.
     pub(crate) origin: u64,
 }
 
@@ -78,7 +76,7 @@ impl Reached {
         self.purged.map_or(self.origin, |p| p.index + 1)
     }
 
-    /// Takes note of an entry; `false` if it does not follow.
+    /// Records an entry; `false` if its index is not the next one.
     pub(crate) fn append(&mut self, index: u64) -> bool {
         if self.purged.is_none() && self.next == self.origin {
             (self.origin, self.next) = (index, index);
@@ -110,10 +108,9 @@ pub(crate) struct Closed {
     pub(crate) top: u64,
 }
 
-/// A failed write: the log takes nothing more until a restart, which reads what is there.
+/// A failed write. The log rejects all writes until a restart rereads it.
 pub(crate) type Failure = (io::ErrorKind, String);
 
-/// The log as it is written.
 pub(crate) struct Wal {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
@@ -221,7 +218,7 @@ impl Wal {
     }
 
     fn sync(&mut self) -> Result<(), Failure> {
-        // After a failed fsync the kernel may have dropped the pages and forgotten the error: a second try would lie.
+        // After a failed fsync the kernel may drop the pages and clear the error, so never retry it.
         self.file.sync().map_err(|e| (e.kind(), format!("fsync failed ({e})")))?;
         self.synced = self.end;
         Ok(())
@@ -268,7 +265,7 @@ impl Wal {
     }
 }
 
-/// Changes that no correct caller asks for.
+/// Rejects changes that no correct caller makes.
 fn check(reached: &Reached, op: &Op) -> Result<(), Failure> {
     let wrong = match op {
         Op::Append { index, .. } if !reached.clone().append(*index) => {

@@ -1,5 +1,5 @@
-//! What tests and measurements of a replicated log share: a network within the process that can be cut, slowed and made to
-//! lose messages under a seed.
+//! Test and benchmark support for the replicated log: an in-process network with seeded partitions, delays
+//! and message loss.
 
 #[cfg(feature = "simulation")]
 pub mod disks;

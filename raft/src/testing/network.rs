@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::{NodeAddress, ReplicatedLog, Reply, Rpc, Transport};
 
-/// How badly messages fare.
+/// Network faults to inject.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Faults {
     /// Share of requests that never arrive, 0 to 1.
@@ -52,22 +52,22 @@ impl LocalNetwork {
         Arc::new(Wire { network: self.clone(), from })
     }
 
-    /// Lets a node be reached, in the place of one with its id.
+    /// Makes a node reachable, replacing any with the same id.
     pub fn attach(&self, node: &Arc<ReplicatedLog>) {
         self.0.lock().nodes.insert(node.identity().node, Arc::downgrade(node));
     }
 
-    /// A node is reached no more.
+    /// Makes a node unreachable.
     pub fn detach(&self, id: u64) {
         self.0.lock().nodes.remove(&id);
     }
 
-    /// From here on messages fare so.
+    /// Sets the faults for subsequent messages.
     pub fn set_faults(&self, faults: Faults) {
         self.0.lock().faults = faults;
     }
 
-    /// Cuts the way from one node to another; the way back stays.
+    /// Cuts the link from one node to another, in that direction only.
     pub fn cut(&self, from: u64, to: u64) {
         self.0.lock().cut.insert((from, to));
     }
@@ -80,7 +80,7 @@ impl LocalNetwork {
         }
     }
 
-    /// All ways are open again.
+    /// Restores all links.
     pub fn heal(&self) {
         self.0.lock().cut.clear();
     }
@@ -106,7 +106,7 @@ impl Transport for Wire {
         let delay = self.network.pass(self.from, to.id, |f| f.lose_request).ok_or_else(lost)?;
         wait(delay).await;
         let node = self.network.0.lock().nodes.get(&to.id).and_then(Weak::upgrade).ok_or_else(lost)?;
-        // On a task of its own: that the caller no longer waits does not stop what has arrived.
+        // Spawned, so that a delivered request completes even if the caller stops waiting.
         let served = tokio::spawn(async move { node.serve(&request).await });
         let answer = served.await.map_err(|_| lost())?;
         let delay = self.network.pass(to.id, self.from, |f| f.lose_answer).ok_or_else(lost)?;

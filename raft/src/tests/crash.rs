@@ -1,4 +1,4 @@
-//! A disk that lies: acknowledged entries are never lost, whatever happens between them.
+//! With a faulty disk, acknowledged entries are never lost.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ fn run(writer: &mut Writer, commands: &[Command], done: usize, rng: &mut ChaCha8
     (acked, acked)
 }
 
-/// One life after the other on one disk, each ended by a crash at a random operation.
+/// Repeated runs on one disk, each ended by a crash at a random operation.
 fn crash_again_and_again(seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let commands = good_life(40);

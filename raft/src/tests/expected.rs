@@ -1,4 +1,4 @@
-//! Commands that say what they were decided from are refused once it is otherwise.
+//! Commands with preconditions are refused once those no longer hold.
 
 use conveyor_model::log::{Outcome, Refusal};
 

@@ -1,4 +1,4 @@
-//! Laws of the state machine, crashes of the log, damage to its files.
+//! Properties of the state machine, log crashes, and file corruption.
 
 mod crash;
 mod expected;
@@ -57,7 +57,7 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Commands of a life as it should go: plan, start, and `epochs` epochs that commit one after the other.
+/// The commands of a normal run: plan, start, and `epochs` committed epochs.
 fn good_life(epochs: u64) -> Vec<Command> {
     let p = pipeline(0);
     let mut commands = vec![

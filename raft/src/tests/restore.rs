@@ -158,7 +158,7 @@ fn a_name_that_was_used_and_deleted_comes_back_above_the_numbers_of_both() {
         assert_eq!(new.apply(&restore(saved, Some(Incarnation(RESTORED_AHEAD * 2)))), Outcome::Done);
         let state = &new.pipelines()[&p];
         assert_eq!((state.incarnation.0, state.next_epoch), (RESTORED_AHEAD * 2, RESTORED_AHEAD * 3));
-        // What the deleted one has published tells nothing of the target that the backup's goes on with.
+        // The deleted pipeline's output says nothing about the restored one's target.
         assert_eq!(state.forgotten, if saved.plan.is_some() { None } else { Some(Epoch(5)) });
     }
 }

@@ -1,7 +1,7 @@
-//! The control state as it is kept outside of the cluster; how it comes back is in [`restore`](super::restore).
+//! Backups of the control state; see [`restore`](super::restore) for restoring them.
 //!
-//! A backup holds what the log holds: references and hashes of plans and manifests, never rows. The objects that it names stay
-//! in the cluster's store, and are checked before anything is restored.
+//! A backup holds what the log holds: references and hashes of plans and manifests, never rows. The
+//! referenced objects stay in the cluster's store and are verified before anything is restored.
 
 use conveyor_model::log::{Log as _, PipelineState};
 use conveyor_model::{Error, PipelineId, Result};
@@ -14,11 +14,11 @@ use super::Control;
 
 pub use conveyor_api::status::Restored;
 
-/// The newest form: all that the log knows of a pipeline, whatever that is.
+/// The newest format, which holds a pipeline's complete state.
 pub(crate) const NEWEST: u64 = 2;
 
-/// What a pipeline's state has in the first form. Its readers write anew what they have understood and compare the checksum of that, so that it
-/// never gets another field.
+/// The fields of a pipeline's state in format 1. Its readers checksum a re-serialization of the fields they
+/// know, so none may ever be added.
 const FIRST: [&str; 16] = [
     "version",
     "plan",
@@ -42,17 +42,17 @@ const FIRST: [&str; 16] = [
 #[derive(Debug, Clone, PartialEq, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Backup {
-    /// Version of this form: 1 or 2.
+    /// The format version: 1 or 2.
     pub format: u64,
     /// Name of the cluster.
     pub cluster: String,
     /// When it was taken, microseconds since 1970.
     pub taken_at_us: i64,
-    /// All pipelines that ever were, in order; deleted ones keep their numbers.
+    /// All pipelines that ever existed, in order. Deleted ones keep their counters.
     pub pipelines: Vec<SavedPipeline>,
     /// SHA-256 in hex of all of the above as JSON.
     pub sha256: String,
-    /// The document as it was written, which is what the checksum is of.
+    /// The document as written, which the checksum covers.
     #[serde(skip)]
     #[schema(ignore)]
     document: Value,
@@ -72,7 +72,7 @@ pub struct SavedPipeline {
     pub namespace: String,
     /// Name.
     pub name: String,
-    /// What the log knows of it.
+    /// Its state in the log.
     #[schema(value_type = Object)]
     pub state: PipelineState,
 }
@@ -108,7 +108,7 @@ impl Backup {
             None => return Err(damaged("it names no format")),
         }
         let whole = document["sha256"] == checksum(&document)?;
-        // Nothing is missing of what was written: what is not understood was written by another version.
+        // The checksum holds, so anything unparsable was written by another version.
         let read = Self::deserialize(&document).map_err(|e| match whole {
             true => later("the backup has something that is not known here".to_owned()).because(e),
             false => damaged("its checksum does not hold").because(e),
@@ -120,7 +120,7 @@ impl Backup {
         Ok(Self { document, ..read })
     }
 
-    /// A backup of these pipelines in one of the forms that are known.
+    /// Creates a backup of these pipelines in a supported format.
     pub(super) fn write(
         format: u64,
         cluster: &str,
@@ -149,13 +149,13 @@ impl Backup {
         Ok(json!({ "format": format, "cluster": cluster, "takenAtUs": taken_at_us, "pipelines": pipelines }))
     }
 
-    /// What histories call it.
+    /// Its name in pipeline histories.
     pub(super) fn name(&self) -> String {
         format!("backup {}", self.sha256.get(..16).unwrap_or(&self.sha256))
     }
 }
 
-/// SHA-256 in hex of what a document says, as a list without spaces.
+/// The hex SHA-256 of a document's contents, serialized as a list without spaces.
 fn checksum(document: &Value) -> Result<String> {
     let said = ["format", "cluster", "takenAtUs", "pipelines"].map(|name| &document[name]);
     let bytes = serde_json::to_vec(&said).map_err(|e| not_json().because(e))?;
@@ -198,10 +198,10 @@ fn later(why: String) -> Error {
 }
 
 impl Control {
-    /// The control state as agreed now, in one of the forms that are known.
+    /// A backup of the committed control state, in a supported format.
     ///
     /// # Errors
-    /// If no leader answers.
+    /// If no leader responds.
     pub async fn backup(&self, format: u64) -> Result<Backup> {
         let pipelines = self.log().list().await?;
         Backup::write(format, &self.log().identity().cluster, self.0.clock.wall_us(), pipelines)

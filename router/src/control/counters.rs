@@ -1,4 +1,4 @@
-//! Rows and dead letters of a pipeline: what its tasks count while they run, and what is committed once none do.
+//! A pipeline's row and dead-letter counts: live while its tasks run, otherwise from the committed epoch.
 
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
@@ -8,10 +8,10 @@ use super::Control;
 use super::types::{NodeStatus, PipelineStatus, SetAsideStatus};
 
 impl Control {
-    /// One pipeline in detail, with the rows that are committed where no tasks run that would count.
+    /// A pipeline's detailed status, with committed row counts if no tasks are running.
     ///
     /// # Errors
-    /// As [`Control::get`]. An epoch that cannot be read leaves the numbers out: how the pipeline stands is told all the same.
+    /// As [`Control::get`]. If the epoch cannot be read, the status is returned without counts.
     pub async fn status(&self, id: &PipelineId) -> Result<PipelineStatus> {
         let mut status = self.get(id).await?;
         if status.tasks.is_empty() {
@@ -32,7 +32,7 @@ impl Control {
         if status.tasks.is_empty() { self.committed(id).await } else { Ok(status.live.nodes) }
     }
 
-    /// What the newest committed epoch says of all epochs until then. Nothing where none is committed.
+    /// The totals of the newest committed epoch; empty if there is none.
     async fn committed(&self, id: &PipelineId) -> Result<Vec<NodeStatus>> {
         let state = self.state(id).await?;
         let (Some(committed), Some(plan)) = (&state.committed, self.current_plan(&state).await?) else {
@@ -52,7 +52,7 @@ fn nodes(plan: &Plan, mut manifest: Manifest) -> Vec<NodeStatus> {
         counted.push(NodeStatus {
             name: node.name.clone(),
             counters,
-            // A part that has none yet holds the whole back.
+            // A subtask without a watermark holds back the whole node.
             watermark_us: tasks.map(|task| task.ack.watermark.map(|w| w.0)).min().flatten(),
             rejected: manifest.rejected.remove(&node.name).unwrap_or_default(),
             idle: false,

@@ -1,4 +1,4 @@
-//! Questions that only the leader can answer: answered here if this router leads, passed on to the one that does if not.
+//! Queries that only the leader can answer: handled locally on the leader, and forwarded to it otherwise.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -30,19 +30,19 @@ use crate::input::Input;
 use crate::logs::{LineFilter, LogLine};
 use crate::network::Net;
 
-/// How long a question waits for a leader that can answer it.
+/// How long a query waits for a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long what any router may know waits for those that do not answer.
+/// How long a query to all routers waits for unresponsive ones.
 const OTHERS_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long the others are asked whether this router takes part at all.
+/// Timeout for asking the others whether this router is still a member.
 const TAKES_PART_WITHIN: Duration = Duration::from_secs(1);
 
 /// Pause before the leader is looked for again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// What is asked of the leader; lines of logs any router gives that has them.
+/// A query for the leader. Log lines are served by any router that has them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Question {
     Pipelines,
@@ -50,7 +50,7 @@ pub(crate) enum Question {
     Sidecars,
     Cluster,
     Logs(LineFilter),
-    /// How far the restore is that the router was asked for last; any router answers.
+    /// The status of a router's most recent restore; any router answers.
     Restore,
     AddRouter {
         id: u64,
@@ -67,8 +67,8 @@ pub(crate) enum Question {
 }
 
 impl Question {
-    /// Whether another answer than this error may come: no leader has heard it, or nothing is changed by it and the leader that was
-    /// known has gone.
+    /// Whether to retry after this error: no leader received the query, or it is read-only and the known
+    /// leader is gone.
     fn may_retry(&self, error: &Error) -> bool {
         let changes =
             matches!(self, Self::AddRouter { .. } | Self::PromoteRouter { .. } | Self::RemoveRouter { .. });
@@ -81,7 +81,7 @@ pub(crate) struct LeaderClient {
     hub: Arc<Hub>,
     net: Net,
     channels: Mutex<BTreeMap<(u64, String), Channel>>,
-    /// Changes of who takes part: one at a time.
+    /// Serializes membership changes.
     turns: Semaphore,
 }
 
@@ -94,7 +94,7 @@ impl LeaderClient {
         &self.hub
     }
 
-    /// The answer of the leader, whoever it is.
+    /// Sends a query to the current leader.
     pub(crate) async fn ask<T: DeserializeOwned>(&self, question: &Question) -> Result<T> {
         self.check_membership().await?;
         let deadline = Instant::now() + ANSWER_WITHIN;
@@ -109,10 +109,10 @@ impl LeaderClient {
         read(&bytes)
     }
 
-    /// Finds out whether this router was removed, where it knows no leader: nobody tells it so.
+    /// Checks whether this router was removed, if it knows no leader. Removed routers are not notified.
     ///
     /// # Errors
-    /// `router-removed`, with the routers that there are.
+    /// `router-removed`, listing the current routers.
     pub(crate) async fn check_membership(&self) -> Result<()> {
         let log = self.hub.log();
         if self.hub.leading().is_some() || log.leadership().leader.is_some() {
@@ -124,7 +124,7 @@ impl LeaderClient {
         let mut answers: FuturesUnordered<_> =
             others.iter().map(|m| self.ask_other(m, &Question::Cluster, deadline)).collect();
         while let Some(answer) = answers.next().await {
-            // Only the leader answers, and what it says is so.
+            // Only the leader answers, so the response is authoritative.
             let Ok(cluster) = answer.and_then(|bytes| read::<ClusterStatus>(&bytes)) else { continue };
             return if cluster.routers.iter().any(|r| r.id == me) {
                 Ok(())
@@ -159,7 +159,7 @@ impl LeaderClient {
         all.extend(
             self.ask_others::<Vec<LogLine>>(&Question::Logs(wanted.clone())).await.into_iter().flatten(),
         );
-        // What a sidecar has said to one leader it has said to the next one, too.
+        // A sidecar resends its lines to each new leader.
         let mut seen = HashSet::new();
         all.retain(|line| seen.insert(line.clone()));
         all.sort_by_key(|line| line.at_us);
@@ -167,7 +167,7 @@ impl LeaderClient {
         all
     }
 
-    /// What all other routers say that answer soon.
+    /// The responses of all other routers that answer in time.
     pub(crate) async fn ask_others<T: DeserializeOwned>(&self, question: &Question) -> Vec<T> {
         let deadline = Instant::now() + OTHERS_WITHIN;
         let me = self.hub.log().identity().node;
@@ -236,7 +236,7 @@ impl LeaderClient {
                 let _turn = self.turn(None).await?;
                 json(&log.promote(*id).await?)
             }
-            // Whoever asks again, after the leader has removed itself, finds it done.
+            // A retry after the leader has removed itself finds the removal done.
             Question::RemoveRouter { id, .. } if log.member(*id).is_err() => json(&()),
             Question::RemoveRouter { id, expect } => {
                 let _turn = self.turn(*expect).await?;
@@ -245,8 +245,8 @@ impl LeaderClient {
         }
     }
 
-    /// The right to change who takes part, one change at a time, if those take part that the caller has seen. Only the leader
-    /// changes anything, so nothing comes between this look and the change.
+    /// Takes the membership lock and checks that the members are those the caller saw. Only the leader
+    /// changes them, so nothing can intervene between this check and the change.
     async fn turn(&self, expect: Option<u64>) -> Result<SemaphorePermit<'_>> {
         let turn = self.turns.acquire().await.map_err(|_| not_leader())?;
         match expect {
@@ -258,7 +258,7 @@ impl LeaderClient {
     }
 }
 
-/// Looks at the control loop's state.
+/// Queries the control loop's state.
 async fn look(leading: &Leading, question: view::Question) -> Result<serde_json::Value> {
     let (send, answer) = oneshot::channel();
     let sent = leading.inputs.send(Input::Look(question, send)).await;

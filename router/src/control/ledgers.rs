@@ -1,4 +1,4 @@
-//! What targets know of a pipeline: the newest epoch that each sink's ledger names.
+//! Reads the newest epoch in each sink's ledger.
 
 use conveyor_model::Result;
 use conveyor_model::log::PipelineState;

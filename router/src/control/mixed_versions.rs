@@ -1,4 +1,4 @@
-//! What a cluster does not take while processes of an earlier release are in it.
+//! Features that are rejected while processes of an earlier release are in the cluster.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use tokio::time::Instant;
 
 use super::Control;
 
-/// How long a new cluster may take to find out which version all its processes know, and how often that is looked at.
+/// How long a new cluster may take to determine the version that all its processes support.
 const KNOWN_WITHIN: Duration = Duration::from_secs(5);
-/// See [`KNOWN_WITHIN`].
+/// Polling interval during [`KNOWN_WITHIN`].
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Control {
-    /// Waits until the cluster has this version, which it soon has if it is new, and not while processes of an earlier release take part.
-    /// Returns whether it has.
+    /// Waits briefly for the cluster to reach this version, and returns whether it did. A new cluster soon
+    /// does; one with processes of an earlier release does not.
     pub(super) async fn wait_for_level(&self, version: u32) -> bool {
         let deadline = Instant::now() + KNOWN_WITHIN;
         while self.log().level() < version && Instant::now() < deadline {
@@ -24,9 +24,9 @@ impl Control {
         self.log().level() >= version
     }
 
-    /// Refuses a plan with settings that a process of an earlier release would pass over.
+    /// Rejects a plan with settings that a process of an earlier release would ignore.
     pub(super) async fn check_settings_supported(&self, plan: &Plan) -> Result<()> {
-        // The versions of plans are counted as those of clusters are.
+        // Plan formats and cluster versions share their numbering.
         if self.wait_for_level(plan.format.min(level::NEWEST)).await {
             return Ok(());
         }

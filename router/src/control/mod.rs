@@ -1,6 +1,6 @@
-//! What people and tools can do with the cluster, whichever way they come: REST, gRPC, `conveyorctl`.
+//! The cluster operations behind REST, gRPC and `conveyorctl`.
 //!
-//! Every router answers everything: what is agreed goes through the log, what only the leader knows is asked of it.
+//! Every router serves every operation: changes go through the log, and leader-only queries are forwarded.
 
 pub mod backup;
 mod counters;
@@ -29,7 +29,7 @@ pub use self::plans::{Accept, Apply, ApplyResult, PlanProposal};
 pub(crate) use self::queries::MetricsSnapshot;
 use crate::background::Background;
 
-/// The façade of a router. Clones are the same one.
+/// The façade of a router. Clones share their state.
 #[derive(Clone)]
 pub struct Control(Arc<Parts>);
 
@@ -41,7 +41,7 @@ pub(crate) struct Parts {
     pub(crate) registry: Registry,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) background: Background,
-    /// Subtasks of a node where no manifest says how many.
+    /// Subtasks per node, unless the manifest sets it.
     pub(crate) parallelism: u32,
 }
 
@@ -54,7 +54,7 @@ impl Control {
         self.0.leader_client.hub().log()
     }
 
-    /// The state of a pipeline that has a plan, as agreed now.
+    /// The committed state of a pipeline that has a plan.
     async fn state(&self, id: &PipelineId) -> Result<PipelineState> {
         self.0.leader_client.check_membership().await?;
         let state = self.log().read(id).await?.filter(|s| s.plan.is_some());
@@ -80,7 +80,7 @@ fn unknown(id: &PipelineId) -> Error {
         .help("apply its manifest first; `get` lists what there is")
 }
 
-/// The error for a command that the log did not take.
+/// The error for a command that the log refused.
 fn refused(id: &PipelineId, what: &str, outcome: &Outcome) -> Error {
     let error = match outcome {
         Outcome::Refused(why @ Refusal::StalePlan { got, current }) => {
@@ -98,7 +98,7 @@ fn refused(id: &PipelineId, what: &str, outcome: &Outcome) -> Error {
     error.in_pipeline(id)
 }
 
-/// The error for somebody who has seen another version than the current one; 0 is none.
+/// The error for a caller that expected a different version; 0 means none.
 pub(crate) fn stale(got: u64, current: u64) -> Error {
     let why = match (got, current) {
         (_, 0) => format!("version {got} of the pipeline was expected, and there is none now"),

@@ -7,11 +7,11 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 
 use super::{Control, refused, stale};
 
-/// Tries of a change of a pipeline that changes meanwhile.
+/// Attempts when a pipeline changes concurrently.
 pub(super) const TRIES: usize = 8;
-/// How long a deletion waits for a pipeline to be drained, and how often it looks.
+/// How long a deletion waits for a pipeline to drain.
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(20);
-/// See [`PUBLISHED_WITHIN`].
+/// Polling interval during [`PUBLISHED_WITHIN`].
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl Control {
@@ -24,7 +24,7 @@ impl Control {
         self.request_stop(id, &format!("paused by {by}"), expect).await
     }
 
-    /// The same, said of a pipeline that is to stop for a while, as before an upgrade.
+    /// Like `pause`, for a temporary stop such as before an upgrade.
     ///
     /// # Errors
     /// As [`Control::pause`].
@@ -55,11 +55,11 @@ impl Control {
         can_resume(id, &self.state(id).await?).map(drop)
     }
 
-    /// Lets a pipeline run again that was paused, has failed or has finished.
+    /// Resumes a paused, failed or finished pipeline.
     ///
     /// # Errors
-    /// `unknown-pipeline`; `stale-plan` if another version than `expect` is current then; `still-draining` if it is about to
-    /// pause; those of the log.
+    /// `unknown-pipeline`; `stale-plan` if the current version is not `expect`; `still-draining` if it is
+    /// about to pause; or the log's error.
     pub async fn resume(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
         self.change_phase(id, expect, |state| {
             Ok(can_resume(id, state)?.then(|| (Phase::Pending, format!("resumed by {by}"))))
@@ -67,12 +67,12 @@ impl Control {
         .await
     }
 
-    /// Forgets a pipeline, once all that it has committed is published: until then it is drained, unless `force` gives up what targets
-    /// do not have yet. What it has published stays; its numbers are never given again.
+    /// Deletes a pipeline after draining it until everything committed is published. With `force`,
+    /// unpublished rows are lost. Published output stays, and the pipeline's numbers are never reused.
     ///
     /// # Errors
-    /// `unknown-pipeline`; `stale-plan` if another version than `expect` is current; `not-published` if it cannot be drained, or not
-    /// soon; those of the log.
+    /// `unknown-pipeline`; `stale-plan` if the current version is not `expect`; `not-published` if it cannot
+    /// be drained in time; or the log's error.
     pub async fn delete(&self, id: &PipelineId, expect: Option<u64>, force: bool) -> Result<()> {
         if !force {
             self.publish_all(id, expect).await?;
@@ -82,7 +82,7 @@ impl Control {
         let command = Command::DeletePipeline { pipeline: id.clone(), expect_version, published: !force };
         match self.propose(command).await? {
             Outcome::Done => Ok(()),
-            // Somebody has resumed it in between.
+            // It was resumed concurrently.
             Outcome::Refused(Refusal::Unpublished(_)) => Err(not_published(id, self.state(id).await?)),
             other => Err(refused(id, "the deletion", &other)),
         }
@@ -102,7 +102,7 @@ impl Control {
                 return Err(not_published(id, state));
             }
             match self.request_stop(id, "drained to be deleted", expect).await {
-                // It has ended in between: look again.
+                // It has ended meanwhile; check again.
                 Err(error) if error.code() == "not-running" => {}
                 done => done?,
             }
@@ -119,8 +119,8 @@ impl Control {
         if current == expect { Ok(()) } else { Err(stale(expect, current).in_pipeline(id)) }
     }
 
-    /// Changes the phase to what `decide` says of the state as it is, also when it changes in between. Whether the plan's version
-    /// is the one that the caller `expect`s is decided by the log together with the change.
+    /// Sets the phase that `decide` derives from the current state, retrying on concurrent changes. The log
+    /// checks the `expect`ed plan version atomically with the change.
     pub(super) async fn change_phase(
         &self,
         id: &PipelineId,
@@ -145,7 +145,7 @@ impl Control {
             };
             match self.propose(command).await? {
                 Outcome::Done => return Ok(()),
-                // It was started anew or is in another phase by now: look again.
+                // It has restarted or changed phase; check again.
                 Outcome::Refused(Refusal::Fenced { .. } | Refusal::OtherPhase { .. }) => {}
                 other => return Err(refused(id, "the phase", &other)),
             }

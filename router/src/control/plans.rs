@@ -1,4 +1,4 @@
-//! Plan, apply, rollback: from manifests to what runs, with what happens to state said before it happens.
+//! Plan, apply and rollback: turns manifests into running plans, and reports the effect on state beforehand.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,36 +20,36 @@ use crate::manifests::{self, Failure, Selection};
 use crate::migration;
 use crate::reconcile::is_untried;
 
-/// Longest time that a plan waits for the ledgers of a new pipeline's targets.
+/// Timeout for reading the ledgers of a new pipeline's targets.
 const LEDGERS_WITHIN: Duration = Duration::from_secs(5);
 
-/// A plan beside the one that runs.
+/// A proposed plan, compared with the current one.
 #[derive(Debug)]
 pub struct PlanProposal {
-    /// What would run.
+    /// The proposed plan.
     pub plan: Plan,
-    /// The version that it was compared with, 0 for none: `apply` takes it as what was seen.
+    /// The version that it was compared with, 0 for none. Pass it to `apply` as the expected version.
     pub version: u64,
-    /// SHA-256 of what would run.
+    /// SHA-256 of the proposed plan.
     pub sha256: String,
-    /// Where the pipeline stands, if there is one.
+    /// The pipeline's phase, if it exists.
     pub phase: Option<Phase>,
     /// What changes, and what becomes of state.
     pub diff: PlanDiff,
-    /// The plan in words, with whole schemas.
+    /// The plan as text, with whole schemas.
     pub explained: String,
-    /// The plan in words, with what each step does to the columns.
+    /// The plan as text, with each step's column changes.
     pub summary: String,
-    /// What is worth a look.
+    /// Warnings.
     pub warnings: Vec<Diagnostic>,
 }
 
-/// What a person has agreed to.
+/// The losses that the user has accepted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Accept {
-    /// State that the changed plan cannot take up may be lost.
+    /// State that the changed plan cannot reuse may be lost.
     pub state_loss: bool,
-    /// Progress is forgotten; what sinks have published stays.
+    /// Progress is discarded; published output stays.
     pub reset: bool,
 }
 
@@ -62,17 +62,17 @@ pub struct Apply {
     pub selection: Selection,
     /// Everything is checked, nothing is changed.
     pub validate_only: bool,
-    /// Versions that the caller has seen; pipelines that are not named here are taken as they are.
+    /// Expected versions. Pipelines that are not listed are not checked.
     pub expect: BTreeMap<PipelineId, u64>,
-    /// [`PlanProposal::sha256`] of plans that the caller has seen; other pipelines are taken as they come out now.
+    /// Expected [`PlanProposal::sha256`] values. Pipelines that are not listed are not checked.
     pub seen: BTreeMap<PipelineId, String>,
-    /// What was agreed to.
+    /// The accepted losses.
     pub accept: Accept,
-    /// Pipelines are changed, and none is made.
+    /// Only update existing pipelines; create none.
     pub must_exist: bool,
 }
 
-/// What came of one pipeline.
+/// The result for one pipeline.
 #[derive(Debug)]
 pub struct ApplyResult {
     /// The pipeline.
@@ -120,7 +120,7 @@ impl Control {
             planned.warnings.extend(stdio_warnings(&loaded.objects, &planned.plan, &self.0.registry));
             planned.warnings.extend(folders::warning(&loaded.objects, &planned.plan, &self.0.registry));
             if planned.version == 0 {
-                // A target that does not answer now is asked again before it is written to.
+                // A target that is unavailable now is checked again before it is written to.
                 let ahead = timeout(LEDGERS_WITHIN, self.ahead(&planned.plan, &state)).await;
                 if let Ok(Ok(Some(ahead))) = ahead {
                     planned.warnings.extend(foreign_ledger_warning(&loaded.objects, &id, &ahead));
@@ -134,7 +134,7 @@ impl Control {
         Ok(all)
     }
 
-    /// Where the pipelines of these manifests go on. What is wrong with one of them is said when it is compared.
+    /// The resume positions of these manifests' pipelines. Errors are reported later, by the comparison.
     async fn positions(&self, documents: &[Document]) -> BTreeMap<PipelineId, Positions> {
         let mut all = BTreeMap::new();
         for id in conveyor_planner::parse(documents, &self.0.registry).objects.pipelines() {
@@ -147,7 +147,7 @@ impl Control {
         all
     }
 
-    /// What would become of a pipeline, and how it stands.
+    /// The proposed change to a pipeline, and its current state.
     async fn compare(
         &self,
         compiled: Compiled,
@@ -173,10 +173,10 @@ impl Control {
         Ok((planned, state))
     }
 
-    /// Applies manifests: all are compiled and checked first, and then each pipeline is changed for itself.
+    /// Applies manifests: compiles and checks all of them first, then changes each pipeline independently.
     ///
     /// # Errors
-    /// All mistakes of the manifests at once. What goes wrong with one pipeline stands in its own [`ApplyResult`].
+    /// All manifest errors at once. A failure of one pipeline is in its own [`ApplyResult`].
     pub async fn apply(&self, apply: Apply) -> Result<Vec<ApplyResult>, Failure> {
         let planned = self.plan_for(&apply.documents, &apply.selection, apply.accept).await?;
         let mut all = Vec::new();
@@ -210,7 +210,7 @@ impl Control {
         Err(Error::runtime("busy-pipeline", "the pipeline changes again and again").in_pipeline(&id))
     }
 
-    /// As [`Control::put`]; `None` if an epoch was committed meanwhile that makes another plan of it.
+    /// Like [`Control::put`]; `None` if a concurrent commit changes the resulting plan.
     async fn try_put(
         &self,
         plan: Plan,
@@ -228,7 +228,7 @@ impl Control {
             migration::migrate(&self.0.store, &self.0.registry, &state, old.as_ref(), plan, accept).await?;
         self.check_settings_supported(&plan).await?;
         if accept.reset && state.committed.is_some() {
-            // A target that does not answer in time is waited for by the start.
+            // If a target does not respond in time, the start waits for it instead.
             let refused = timeout(LEDGERS_WITHIN, self.targets().take_reset(&plan, &state)).await;
             refused.unwrap_or(Ok(())).map_err(|e| e.in_pipeline(&id))?;
         }
@@ -253,9 +253,9 @@ impl Control {
             Outcome::Refused(Refusal::WrongParent { .. }) => return Ok(None),
             other => return Err(refused(&id, "the plan", &other)),
         };
-        // What has stopped by itself is tried again, since its cause may be mended outside of the plan; what a person has paused stays
-        // so, and what has finished has nothing to do before there is another plan. How it stands is asked now: it may have ended while
-        // the plan was on its way. The leader does the same for a new version, should this router not come to it.
+        // Retry a pipeline that stopped by itself, since the cause may have been fixed outside the plan. One
+        // that a user paused stays paused, and a finished one needs a different plan. Reread its state, as it
+        // may have ended meanwhile. The leader does the same for a new version if this router fails first.
         let again = |s: &PipelineState| {
             is_untried(s) || same && s.version == version && (s.phase == Phase::Failed || s.paused_itself())
         };
@@ -264,8 +264,8 @@ impl Control {
         Ok(Some(version))
     }
 
-    /// The committed epoch that decides what a new plan takes over: none, or one of a version before the current one. Others that come
-    /// later change nothing about it.
+    /// The committed epoch that determines what a new plan inherits: none, or one from an earlier version.
+    /// Later epochs do not affect that.
     async fn plan_for_state(
         &self,
         id: &PipelineId,
@@ -280,10 +280,10 @@ impl Control {
         Ok((manifest.plan_version < state.version).then_some(committed.epoch))
     }
 
-    /// Goes back to the plan of an earlier version, as a new version. Returns that.
+    /// Rolls back to an earlier version's plan, as a new version, and returns that version.
     ///
     /// # Errors
-    /// `unknown-version` if it is not kept; else as [`Control::put`].
+    /// `unknown-version` if it is not retained; otherwise as [`Control::put`].
     pub async fn rollback(
         &self,
         id: &PipelineId,
@@ -294,13 +294,13 @@ impl Control {
     ) -> Result<u64> {
         let current = self.state(id).await?.version;
         let mut plan = self.plan_of(id, Some(version)).await?;
-        // What it once gave up is found anew from what is committed now.
+        // Recompute the discarded state from what is committed now.
         plan.forget = Default::default();
         self.put(plan, expect.unwrap_or(current), accept, validate_only).await
     }
 
-    /// How the pipeline of a plan stands, and the plan that it has. One whose object is lost or damaged is made anew from the same manifest,
-    /// and not needed for a reset.
+    /// A pipeline's state and current plan. A lost or damaged plan object is recreated from the same
+    /// manifest, and is not needed for a reset.
     async fn known(&self, new: &Plan, accept: Accept) -> Result<(PipelineState, Option<Plan>)> {
         let state =
             conveyor_model::log::Log::read(self.log().as_ref(), &new.pipeline).await?.unwrap_or_default();
@@ -330,7 +330,7 @@ impl Control {
     }
 }
 
-/// The error for a plan that comes out otherwise than the caller has seen it.
+/// The error for a plan that differs from the one the caller saw.
 fn plan_mismatch(id: &PipelineId) -> Error {
     let why = "the plan no longer matches the saved one: a source or lookup has other columns, or the routers have other settings";
     Error::new(Kind::Fenced, "plan-differs", why)
@@ -338,7 +338,8 @@ fn plan_mismatch(id: &PipelineId) -> Error {
         .help("plan again, and look at what is different")
 }
 
-/// The warning about a pipeline whose name another one had, which was deleted or left out of a restore. Its targets may have been emptied since; that nobody here knows.
+/// The warning for reusing the name of a deleted or unrestored pipeline, whose targets may or may not be
+/// empty.
 fn reused_name_warning(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Option<Diagnostic> {
     let message = format!(
         "there was a pipeline {id} before, until epoch {epoch}: this one reads its sources from the start, and writes all rows again \
@@ -348,7 +349,7 @@ fn reused_name_warning(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Opti
     objects.warning(id, "deleted-before", message, help.to_owned())
 }
 
-/// The warning about a target that somebody else has written to under this name: the pipeline will refuse to.
+/// The warning for a target that another pipeline of this name has written to, and that this one will refuse.
 fn foreign_ledger_warning(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> Option<Diagnostic> {
     let place = ahead.place.as_ref().map_or(String::new(), |place| format!(" ({place})"));
     let message = format!(
@@ -360,7 +361,7 @@ fn foreign_ledger_warning(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> 
     objects.warning(id, "ledger-ahead", message, help.to_owned())
 }
 
-/// Warnings about standard input and output, which are those of whichever sidecar has the task.
+/// Warnings about standard input and output, which belong to whichever sidecar runs the task.
 fn stdio_warnings(objects: &Objects, plan: &Plan, registry: &Registry) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for node in &plan.nodes {

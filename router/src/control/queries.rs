@@ -69,16 +69,17 @@ impl Control {
         self.0.store.get_plan(found).await
     }
 
-    /// The cluster's store, and where a plan's dead letters lie: folders as this router finds them, or URLs.
+    /// Locations of the cluster's store and a plan's dead letters: absolute paths on this router, or URLs.
     pub fn places(&self, plan: &Plan) -> (String, String) {
         let store = &self.0.location;
         (absolute(store), absolute(&conveyor_store::dlq::location(store, plan)))
     }
 
-    /// What the log knows of a pipeline: its newest committed epoch, the last epoch before it began anew, its life.
+    /// A pipeline's state in the log, including its committed epoch, its last epoch before a reset and its
+    /// life id.
     ///
     /// # Errors
-    /// `unknown-pipeline`, or those of the log.
+    /// `unknown-pipeline`, or the log's error.
     pub async fn known_of(&self, id: &PipelineId) -> Result<PipelineState> {
         self.state(id).await
     }
@@ -113,7 +114,8 @@ impl Control {
         })
     }
 
-    /// Versions that do what an earlier one did, with the newest such: a rollback, or an older manifest that was applied again.
+    /// Maps each version that repeats an earlier plan, by rollback or re-apply, to the newest such earlier
+    /// version.
     async fn repeated_versions(&self, state: &PipelineState) -> BTreeMap<u64, u64> {
         let read = state.plans.iter().map(|version| async {
             let plan = self.0.store.get_plan(&version.plan).await.ok()?;
@@ -132,11 +134,11 @@ impl Control {
         self.0.leader_client.ask(&Question::Sidecars).await
     }
 
-    /// What routers and sidecars have said lately, as far as routers that answer have it.
+    /// Recent log lines of routers and sidecars, from all routers that respond.
     ///
     /// # Errors
-    /// Where there are no lines because there is nothing that could have said them: `unknown-pipeline`, `unknown-node`,
-    /// `unknown-process`; or if no leader answers that knows.
+    /// `unknown-pipeline`, `unknown-node` or `unknown-process` if there are no lines because the filter names
+    /// something that does not exist; or if no leader responds to check that.
     pub async fn logs(&self, wanted: LineFilter) -> Result<Vec<LogLine>> {
         let lines = self.0.leader_client.lines(&wanted).await;
         if lines.is_empty() {
@@ -145,7 +147,7 @@ impl Control {
         Ok(lines)
     }
 
-    /// Whether there is what lines are wanted of.
+    /// Checks that everything the filter names exists.
     async fn check_log_filter(&self, wanted: &LineFilter) -> Result<()> {
         if let Some(process) = &wanted.process {
             let router = |id: &str| id.parse().is_ok_and(|id| self.log().member(id).is_ok());
@@ -186,12 +188,12 @@ impl Control {
         self.0.leader_client.ask(&Question::Cluster).await
     }
 
-    /// The routers, as this one sees them. Needs nobody else.
+    /// The routers, as this one sees them. Contacts no other router.
     pub fn own_status(&self) -> ClusterStatus {
         cluster_status(self.log())
     }
 
-    /// Everything that is counted here: of the cluster only where this router leads it, so that nothing is counted twice.
+    /// This router's metrics. Cluster-wide ones come only from the leader, so that nothing is counted twice.
     ///
     /// # Errors
     /// If the leadership is lost meanwhile.
@@ -221,20 +223,21 @@ impl Control {
         })
     }
 
-    /// Lets a router that was started with a new data directory take part: it learns everything, then it votes.
+    /// Adds a router that was started with a new data directory. It catches up as a learner and then votes.
     ///
     /// # Errors
-    /// `node-id-known`, `membership-refused`, `stale-cluster` if the members are not those of the tag `expect`, or if it is not reached or does not catch up in time.
+    /// `node-id-known`, `membership-refused`, `stale-cluster` if the members do not match the tag `expect`;
+    /// or if it is unreachable or does not catch up in time.
     pub async fn add_router(&self, id: u64, address: &str, expect: Option<u64>) -> Result<()> {
         let address = address.to_owned();
         let _: () = self.0.leader_client.ask(&Question::AddRouter { id, address, expect }).await?;
         self.0.leader_client.ask(&Question::PromoteRouter { id }).await
     }
 
-    /// Whether a router that could be added answers, and is one of this cluster.
+    /// Checks that a router to be added is reachable and belongs to this cluster.
     ///
     /// # Errors
-    /// `log-unanswered` if it does not answer, `node-refused` if it is of another cluster.
+    /// `log-unanswered` if it does not respond, `node-refused` if it belongs to another cluster.
     pub async fn check_router(&self, id: u64, address: &str) -> Result<()> {
         self.log().is_initialized(&NodeAddress { id, address: address.to_owned() }).await.map(drop)
     }
@@ -249,8 +252,8 @@ impl Control {
     }
 }
 
-/// Adds a change, unless it only gives the reason for the one before: the log calls a job finished with its last commit, and says
-/// why once all is published.
+/// Appends a change, unless it only adds the reason for the previous one: the log marks a job as finished at
+/// its last commit, and gives the reason once everything is published.
 fn deduplicate_history(mut all: Vec<HistoryEntry>, change: HistoryEntry) -> Vec<HistoryEntry> {
     let same = |before: &&mut HistoryEntry| {
         let key = |c: &HistoryEntry| (c.what, c.phase, c.version, c.incarnation);
@@ -263,7 +266,7 @@ fn deduplicate_history(mut all: Vec<HistoryEntry>, change: HistoryEntry) -> Vec<
     all
 }
 
-/// A folder from the root on; a URL as it is.
+/// Makes a folder path absolute; leaves a URL unchanged.
 fn absolute(location: &str) -> String {
     if location.contains("://") {
         return location.to_owned();
@@ -275,13 +278,13 @@ fn absolute(location: &str) -> String {
 /// What [`Control::metrics_snapshot`] gives.
 pub(crate) struct MetricsSnapshot {
     pub(crate) router: ClusterStatus,
-    /// Commands of the log that this router has led, and the seconds that they took together.
+    /// The number of log commands committed under this leader, and their total latency in seconds.
     pub(crate) commits: (u64, f64),
     pub(crate) pipelines: Vec<(PipelineSummary, Live)>,
     pub(crate) sidecars: Vec<SidecarStatus>,
 }
 
-/// What a job does between its last commit and its end.
+/// The reason shown for a job between its last commit and its end.
 const PUBLISHING: &str = "all rows are committed; the last of them are being published";
 
 fn summary(
@@ -293,10 +296,11 @@ fn summary(
     let waiting = view.and_then(|v| v.waiting.clone());
     let assignment = view.and_then(|v| v.assignment.as_ref());
     let phase = state.visible_phase();
-    // Whoever is done, or stops, does not wait.
+    // A pipeline that has ended or is stopping is not waiting.
     let waits = matches!(phase, Phase::Pending | Phase::Running | Phase::Degraded);
     let publishing = (phase != state.phase).then(|| PUBLISHING.to_owned());
-    // The log keeps the phase of what waits for sidecars, since it may run on; people are told that nobody is known to run it.
+    // The log keeps the phase while waiting for sidecars, as tasks may still run; users see that none is
+    // known to.
     let waiting = waiting.filter(|_| waits);
     let phase = if waiting.is_some() { Phase::Pending } else { phase };
     let said = publishing.or_else(|| Some(state.reason.clone()).filter(|r| !r.is_empty()));
@@ -316,7 +320,7 @@ fn summary(
     }
 }
 
-/// Seconds by which a watermark is behind. Without event time, and at the end of all sources, there is nothing to be behind.
+/// Watermark lag in seconds; `None` without event time or after all sources have ended.
 fn lag(watermark: Watermark, now_us: i64) -> Option<f64> {
     let behind = now_us.saturating_sub(watermark.0).max(0);
     (watermark != Watermark::MIN && watermark != Watermark::MAX).then_some(behind as f64 / 1e6)
@@ -326,7 +330,7 @@ fn placed(view: &PipelineView) -> Vec<PlacedTask> {
     let placement = view.assignment.as_ref().map(Assignment::placement).unwrap_or_default();
     let one = |(task, sidecar): (TaskId, String)| {
         let node = task.node.0;
-        // A leader of an earlier version does not say the names.
+        // A leader of an earlier version does not send the names.
         let name = view.names.get(node as usize).cloned().unwrap_or_else(|| format!("n{node}"));
         PlacedTask { node, name, subtask: task.subtask, sidecar }
     };
@@ -337,7 +341,7 @@ fn placed(view: &PipelineView) -> Vec<PlacedTask> {
 pub(crate) fn cluster_status(log: &ReplicatedLog) -> ClusterStatus {
     let status = log.status();
     let leadership = log.leadership();
-    // A leader that no majority answers leads nobody.
+    // A leader that no majority responds to does not count.
     let followed = |leader: &u64| *leader != status.node || leadership.leads;
     ClusterStatus {
         cluster: log.identity().cluster.clone(),

@@ -1,4 +1,4 @@
-//! What it means to apply a pipeline again: for rows that it has read, and for those that its targets have of it.
+//! Warnings about re-applying a pipeline: the effect on rows that it has already read or published.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use super::Control;
 use super::plans::{Accept, PlanProposal};
 use crate::targets;
 
-/// Longest time that a plan waits for its targets.
+/// Timeout for querying targets while planning.
 const TARGETS_WITHIN: Duration = Duration::from_secs(5);
 
 impl Control {
-    /// Warnings about a pipeline that is there already. Nothing that cannot be read keeps anybody from applying it.
+    /// Warnings about an existing pipeline. Best effort: read errors never block the apply.
     pub(super) async fn reapply_warnings(
         &self,
         objects: &Objects,
@@ -54,13 +54,13 @@ impl Control {
         doubled.into_iter().map(|(why, help)| ("rows-stay", why, help)).collect()
     }
 
-    /// Rows that went through the version before.
+    /// Rows processed by the previous version.
     async fn edited(
         &self,
         planned: &PlanProposal,
         state: &PipelineState,
     ) -> Result<Vec<(&'static str, String, String)>> {
-        // An edit of what streams is an ordinary thing: it holds from now on.
+        // Editing a streaming pipeline is routine: the change applies from now on.
         let Some(committed) = state.committed.as_ref().filter(|_| planned.plan.mode == Mode::Job) else {
             return Ok(Vec::new());
         };

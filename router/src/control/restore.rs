@@ -1,5 +1,5 @@
-//! How a backup comes back: what the log will say to each pipeline is found out first, then whether each can go on, and only then are they
-//! entered.
+//! Restores a backup: first simulates the log's response for each pipeline, then checks that each can resume,
+//! and only then adds them to the log.
 
 mod dry_run;
 pub(crate) mod intent;
@@ -19,13 +19,13 @@ use self::under_way::RestoreStatus;
 use super::Control;
 use super::backup::{Backup, Restored, SavedPipeline};
 
-/// The level of the log from which on it takes all that a backup has.
+/// The log level that supports everything in a backup.
 const WHOLE: u32 = 2;
 
-/// Which pipelines of a backup are wanted; all by default.
+/// Which pipelines of a backup to restore; all by default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Choice {
-    /// Only these, unless there are none.
+    /// Only these, unless empty.
     pub only: BTreeSet<PipelineId>,
     /// All but these.
     pub except: BTreeSet<PipelineId>,
@@ -36,7 +36,7 @@ impl Choice {
         (self.only.is_empty() || self.only.contains(id)) && !self.except.contains(id)
     }
 
-    /// A name that the backup does not have is a slip of whoever wrote it.
+    /// Rejects names that are not in the backup, as likely typos.
     fn check(&self, backup: &Backup) -> Result<()> {
         let planned = backup.pipelines.iter().filter(|p| p.state.plan.is_some());
         let there: BTreeSet<PipelineId> = planned.map(SavedPipeline::id).collect();
@@ -52,18 +52,19 @@ impl Choice {
 }
 
 impl Control {
-    /// Restores a backup, or some of its pipelines, into a new cluster or one that has come from this backup. Everything is checked before
-    /// anything is changed, and what was begun is ended by whoever leads, should this router be lost.
+    /// Restores some or all of a backup's pipelines into a new cluster or one restored from the same backup.
+    /// All is checked before anything changes, and the leader completes the restore if this router is lost.
     ///
     /// # Errors
-    /// `backup-other-cluster`, `cluster-not-empty`, `not-in-backup`, `name-taken`; what is wrong with an object that the backup names;
-    /// `ledger-ahead` if a target has had a later epoch than the backup knows: restoring would write rows twice.
+    /// `backup-other-cluster`, `cluster-not-empty`, `not-in-backup`, `name-taken`; errors about referenced
+    /// objects; `ledger-ahead` if a target has a later epoch than the backup, so that restoring would
+    /// duplicate rows.
     pub async fn restore(&self, backup: Backup, choice: &Choice, validate_only: bool) -> Result<Restored> {
         let (status, _) = watch::channel(RestoreStatus::new(&backup, validate_only, self.0.clock.wall_us()));
         self.restore_with_progress(backup, choice, validate_only, &status).await
     }
 
-    /// The same; `status` hears how far it is.
+    /// The same, reporting progress to `status`.
     async fn restore_with_progress(
         &self,
         backup: Backup,
@@ -78,7 +79,7 @@ impl Control {
                 .help("restore it where the routers have its --cluster-name"));
         }
         choice.check(&backup)?;
-        // With processes of an earlier release it takes less, which is what they know.
+        // With processes of an earlier release, the log accepts only the fields that they support.
         self.wait_for_level(WHOLE).await;
         let (name, known) = (backup.name(), self.log().list().await?);
         let log = self.log().clone();
@@ -91,7 +92,7 @@ impl Control {
             let kept = self.0.store.begin_restore(order.to_json()?).await?;
             order.execute(self.log().as_ref(), || status.send_modify(|s| s.entered += 1)).await?;
             if let Err(error) = self.0.store.end_restore(&kept).await {
-                // Whoever leads will find nothing left to do.
+                // The leader will find nothing left to do.
                 tracing::warn!(%error, "the note of a restore that has ended could not be deleted");
             }
         }

@@ -1,4 +1,4 @@
-//! What the leader knows of one pipeline.
+//! The leader's state for one pipeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,27 +18,27 @@ use crate::reconcile::wants_run;
 use crate::restarts::Restarts;
 use crate::runner::RunId;
 
-/// Most reports that are kept of an incarnation before this router drives it.
+/// Maximum reports buffered for an incarnation before this router drives it.
 const EARLY: usize = 1 << 14;
 
 /// A pipeline.
 pub(crate) struct Entry {
     pub(crate) state: PipelineState,
-    /// What the log says of who runs it.
+    /// The assignment recorded in the log.
     pub(crate) assignment: Option<Assignment>,
     pub(crate) plan: Option<(ManifestRef, Arc<Plan>)>,
-    /// Its plan is on its way from the store.
+    /// Its plan is being loaded.
     pub(crate) loading: bool,
-    /// A phase is on its way to the log.
+    /// A phase change is being proposed.
     pub(crate) noting: bool,
     pub(crate) run: Option<Run>,
-    /// The incarnation that this leader has found, until it starts another.
+    /// The incarnation inherited from the previous leader, until this one starts another.
     pub(crate) inherited: Option<Incarnation>,
     pub(crate) early: EarlyReports,
     pub(crate) restarts: Restarts,
     /// Why it cannot run now.
     pub(crate) waiting: Option<String>,
-    /// Why what ran has ended, until it is started anew.
+    /// Why the last run ended; cleared on restart.
     pub(crate) ended: Option<String>,
     /// Counters by sidecar.
     pub(crate) metrics: BTreeMap<String, v1::MemberMetrics>,
@@ -66,25 +66,26 @@ impl Entry {
         }
     }
 
-    /// Takes what the log says now.
+    /// Applies the log's current state.
     pub(crate) fn update(&mut self, state: PipelineState) {
         if state.assignment != self.state.assignment {
             self.assignment = Assignment::parse(&state.assignment);
         }
         if state.version != self.state.version {
-            // Another plan may do what the one before could not.
+            // A new plan may succeed where the old one failed.
             self.restarts.succeeded();
             self.waiting = None;
         }
         let stopped = |phase| matches!(phase, Phase::Paused | Phase::Failed | Phase::Finished);
         if stopped(self.state.phase) && !stopped(state.phase) {
-            // A person wants it to be tried again.
+            // A user has asked for a retry.
             self.restarts.succeeded();
         }
         self.state = state;
     }
 
-    /// Why it is started again, once. None where the change before says it: it is new, or somebody has resumed it.
+    /// Takes the reason for a restart. `None` if the preceding change explains it: the pipeline is new or was
+    /// resumed.
     pub(crate) fn reason_to_start(&mut self) -> Option<String> {
         let ended = self.ended.take();
         match self.state.phase {
@@ -103,7 +104,7 @@ impl Entry {
         (Some(reference) == self.state.plan.as_ref()).then(|| plan.clone())
     }
 
-    /// Whether members of this incarnation may go on: it runs, is being started, or may be taken over.
+    /// Whether this incarnation's members may keep running: it is running, starting, or may be adopted.
     pub(crate) fn is_current(&self, incarnation: Incarnation) -> bool {
         if self.deployment_of(incarnation).is_some() {
             return true;
@@ -125,20 +126,20 @@ pub(crate) struct Run {
     pub(crate) id: RunId,
     pub(crate) version: u64,
     pub(crate) members: Vec<Assignee>,
-    /// Once the log has given the incarnation.
+    /// Set once the log has issued the incarnation.
     pub(crate) deployment: Option<SharedDeployment>,
     pub(crate) drain: CancellationToken,
     pub(crate) stop: CancellationToken,
-    /// Which process under it was lost, if it was stopped for that.
+    /// The lost process, if that is why it was stopped.
     pub(crate) lost: Option<String>,
-    /// Sidecars that have said something as members.
+    /// Sidecars that have reported as members.
     pub(crate) heard: BTreeSet<String>,
-    /// What it takes of each sidecar.
+    /// Its load on each sidecar.
     pub(crate) load: BTreeMap<String, Load>,
 }
 
 impl Run {
-    /// Whether something else is agreed by now than what has run: another version of the plan, another start, or that it begins anew.
+    /// Whether the log has moved on from this run: to another plan version, another start, or a reset.
     pub(crate) fn is_outdated(&self, state: &PipelineState) -> bool {
         let incarnation = self.deployment.as_ref().map(|deployment| deployment.incarnation);
         self.version != state.version
@@ -147,17 +148,17 @@ impl Run {
     }
 }
 
-/// What tasks take of a sidecar.
+/// The load of tasks on a sidecar.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     /// How many there are.
     pub(crate) tasks: u32,
-    /// What their credits can take.
+    /// Memory that their channel credits may use.
     pub(crate) bytes: u64,
 }
 
 impl Load {
-    /// What a plan takes of each sidecar.
+    /// A plan's load on each sidecar.
     pub(crate) fn of(plan: &Plan, placed: impl Iterator<Item = (TaskId, String)>) -> BTreeMap<String, Self> {
         let mut all: BTreeMap<String, Self> = BTreeMap::new();
         for (task, sidecar) in placed {
@@ -169,7 +170,7 @@ impl Load {
     }
 }
 
-/// What members of an incarnation have said before this router drives it.
+/// Reports received for an incarnation before this router drives it.
 #[derive(Default)]
 pub(crate) struct EarlyReports {
     incarnation: Incarnation,
@@ -178,7 +179,7 @@ pub(crate) struct EarlyReports {
 }
 
 impl EarlyReports {
-    /// Keeps a report; of an older incarnation nothing is kept, and nothing beyond the limit.
+    /// Buffers a report, unless it is from an older incarnation or the buffer is full.
     pub(crate) fn push(&mut self, incarnation: Incarnation, report: Report) {
         if incarnation > self.incarnation {
             *self = Self { incarnation, ..Self::default() };
@@ -192,12 +193,12 @@ impl EarlyReports {
         self.reports.push(report);
     }
 
-    /// Whether this many members have said that they run.
+    /// Whether this many members have reported that they are running.
     pub(crate) fn all_run(&self, incarnation: Incarnation, members: usize) -> bool {
         self.incarnation == incarnation && self.running.len() == members
     }
 
-    /// What was said of an incarnation.
+    /// Takes the reports of an incarnation.
     pub(crate) fn take(&mut self, incarnation: Incarnation) -> Vec<Report> {
         let all = std::mem::take(self);
         if all.incarnation == incarnation { all.reports } else { Vec::new() }

@@ -1,4 +1,4 @@
-//! Looks at pipelines and does what [`reconcile`](crate::reconcile) decides.
+//! Evaluates pipelines and executes the decisions of [`reconcile`](crate::reconcile).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::assignment::{Assignee, Assignment};
 use crate::reconcile::{Decision, Runner, Situation, decide, wants_run};
 use crate::runner::{Event, Job, StartMode};
 
-/// Longest time that a plan may take to come from the store.
+/// Timeout for loading a plan.
 const PLAN_WITHIN: Duration = Duration::from_secs(60);
 
 impl Controller {
@@ -72,14 +72,15 @@ impl Controller {
         })
     }
 
-    /// The current plan; if it is not here yet it is sent for, and the pipeline is looked at again when it comes.
+    /// The current plan. If it is not loaded, starts loading it and re-evaluates the pipeline when it
+    /// arrives.
     fn plan(&mut self, id: &PipelineId) -> Option<Arc<Plan>> {
         let now_us = self.now_us();
         let entry = self.entries.get_mut(id)?;
         if let Some(plan) = entry.current_plan() {
             return Some(plan);
         }
-        // A store that has just failed is left in peace, also where a running incarnation is to be taken over.
+        // Back off after a store failure, even when adopting a running incarnation.
         let not_before_us = entry.restarts.not_before_us;
         if now_us < not_before_us {
             self.wake_at(id, not_before_us);
@@ -139,8 +140,8 @@ impl Controller {
         if entry.state.phase == Phase::Draining {
             return self.abandon_drain(id, &why);
         }
-        // One that has run keeps its phase: its tasks may go on, on sidecars that this leader has not heard yet. That it waits is told by
-        // whoever leads.
+        // A pipeline that has run keeps its phase, as its tasks may still be running on sidecars that have
+        // not attached yet. The leader reports the wait separately.
         if entry.state.phase == Phase::Pending && entry.state.reason != why {
             self.note(id, Phase::Pending, &why);
         }
@@ -230,8 +231,8 @@ impl Controller {
         entry.ended = Some(why.to_owned());
     }
 
-    /// Proposes a phase, which the log takes only if the pipeline stands as it is known here: what was decided from another state may be
-    /// wrong by now. The pipeline rests until the log has answered, and then is looked at again.
+    /// Proposes a phase, conditional on the state known here, since the decision may be wrong for any other.
+    /// The pipeline is not evaluated again until the log responds.
     pub(super) fn note(&mut self, id: &PipelineId, phase: Phase, reason: &str) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         entry.noting = true;
@@ -265,7 +266,7 @@ impl Controller {
         });
     }
 
-    /// Runs something of this term on a task of its own; it ends with the term.
+    /// Spawns a task that ends with this term.
     pub(super) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         let end = self.end.clone();
         self.tasks.spawn(async move {

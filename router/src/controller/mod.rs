@@ -1,7 +1,7 @@
-//! The control loop of the leader: one task that hears everything, decides, and does.
+//! The leader's control loop: a single task that receives all events, decides and acts.
 //!
-//! Decisions are pure ([`crate::reconcile`], [`crate::sidecars::fleet`], [`crate::restarts`], the planner's placement).
-//! What takes time runs on tasks of its own and comes back as an event. All of it ends with the leader's term.
+//! Decisions are pure ([`crate::reconcile`], [`crate::sidecars::fleet`], [`crate::restarts`], the planner's
+//! placement). Slow work runs on other tasks and reports events. All of it ends with the leader's term.
 
 mod entry;
 mod evaluate;
@@ -34,13 +34,13 @@ use crate::runner::{Event, RunId};
 use crate::sidecars::fleet::Lease;
 use crate::sidecars::{Fleet, Outboxes, SidecarLevels, StartupGrace};
 
-/// Heartbeats for which sidecars are waited for that nobody knows of yet.
+/// Heartbeat intervals to wait for sidecars that are not yet known.
 const GATHER_BEATS: u32 = 2;
 
-/// Inputs and events that wait at most.
+/// Capacity of the input and event queues.
 pub(crate) const QUEUE: usize = 4096;
 
-/// What the control loop works with.
+/// The control loop's dependencies.
 #[derive(Clone)]
 pub(crate) struct LeaderContext {
     pub(crate) log: Arc<ReplicatedLog>,
@@ -63,21 +63,21 @@ pub(crate) struct Controller {
     fleet: Fleet,
     boxes: Outboxes,
     entries: BTreeMap<PipelineId, Entry>,
-    /// To be looked at.
+    /// Pipelines to evaluate.
     dirty: BTreeSet<PipelineId>,
-    /// When to look at pipelines again.
+    /// When to re-evaluate pipelines.
     wakes: BTreeSet<(u64, PipelineId)>,
-    /// What runs take of sidecars.
+    /// The load of all runs on each sidecar.
     loads: BTreeMap<String, Load>,
     next_run: RunId,
     gathering: StartupGrace,
     readers: SidecarLevels,
-    /// When to look for restores that were broken off.
+    /// When to check for abandoned restores.
     restores_us: Option<u64>,
 }
 
 impl Controller {
-    /// Takes over from the leader before: reads what is agreed.
+    /// Takes over from the previous leader by reading the committed state.
     ///
     /// # Errors
     /// If the log cannot be read.
@@ -157,7 +157,7 @@ impl Controller {
         }
     }
 
-    /// Tells the log which version all sidecars know.
+    /// Reports the format version that all sidecars support to the log.
     fn report_sidecar_level(&mut self) {
         let level = self.readers.level(self.now_us(), &self.fleet, !self.entries.is_empty());
         self.world.log.set_readers(level);
@@ -168,7 +168,7 @@ impl Controller {
         self.report_sidecar_level();
         let slept = now_us.saturating_sub(planned_us);
         if slept > self.us(self.world.settings.lease) / 2 {
-            // This process itself was stopped: what it has not heard says nothing about sidecars.
+            // This process was suspended, so missed heartbeats say nothing about the sidecars.
             tracing::warn!(slept_ms = slept / 1000, "the router was not running; leases begin again");
             self.fleet.renew_all(now_us);
         }
@@ -222,7 +222,7 @@ impl Controller {
             .with_jitter(jitter_seed())
     }
 
-    /// The parts of the world that an epoch's control loop touches.
+    /// The dependencies of an epoch control loop.
     fn epoch_components(&self) -> conveyor_epoch::EpochComponents {
         conveyor_epoch::EpochComponents {
             log: self.world.log.clone(),
@@ -232,7 +232,7 @@ impl Controller {
     }
 }
 
-/// Begins to wait for the sidecars that run what is to run.
+/// Starts waiting for the sidecars that are assigned to active pipelines.
 fn gather(world: &LeaderContext, lease: Lease, entries: &BTreeMap<PipelineId, Entry>) -> StartupGrace {
     let run = entries.values().filter(|entry| wants_run(&entry.state));
     let members = run.filter_map(|entry| entry.assignment.as_ref()).flat_map(|a| &a.members);
@@ -249,7 +249,7 @@ fn gather(world: &LeaderContext, lease: Lease, entries: &BTreeMap<PipelineId, En
 impl Drop for Controller {
     fn drop(&mut self) {
         self.world.log.set_readers(FIRST);
-        // Nothing that was begun under this term may go on after it.
+        // Nothing started in this term may outlive it.
         self.end.cancel();
         self.boxes.close();
         for run in self.entries.values().filter_map(|e| e.run.as_ref()) {

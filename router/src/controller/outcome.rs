@@ -1,4 +1,4 @@
-//! What comes back from tasks: plans, begun and ended incarnations, noted phases.
+//! Handles results from background tasks: loaded plans, started and ended incarnations, and phase changes.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl Controller {
             Event::Noted { pipeline } => {
                 if let Some(entry) = self.entries.get_mut(&pipeline) {
                     entry.noting = false;
-                    // The answer may be here before the news of the change is.
+                    // The response may arrive before the change notification.
                     if let Some(state) = self.world.log.applied(&pipeline) {
                         entry.update(state);
                     }
@@ -38,7 +38,7 @@ impl Controller {
         match plan {
             Ok(plan) => entry.plan = Some((reference, plan)),
             Err(error) if entry.state.plan.as_ref() == Some(&reference) => self.failed(id, false, &error),
-            // Another version is current by now, and its plan is sent for.
+            // If another version is current by now, its plan is being loaded.
             Err(error) => {
                 tracing::debug!(pipeline = %id, %error, "the plan of an older version did not come")
             }
@@ -81,7 +81,7 @@ impl Controller {
         self.dirty.insert(id.clone());
         let outdated = over.is_outdated(&entry.state);
         match end.result {
-            // How it ended says nothing of what is to run now.
+            // The end of an outdated run says nothing about what should run now.
             Some(end) if outdated => {
                 tracing::info!(pipeline = %id, ?end, "it has ended, and something else is to run")
             }
@@ -97,7 +97,8 @@ impl Controller {
         }
     }
 
-    /// It was left before its end. What has to run all the same begins anew; that something else was agreed is no failure.
+    /// Handles an abandoned run, restarting the pipeline if it should still run. Being superseded is not a
+    /// failure.
     fn interrupted(&mut self, id: &PipelineId, progressed: bool, lost: Option<String>) {
         let Some(why) = lost else { return };
         let (now_us, pauses) = (self.now_us(), self.pauses());
@@ -127,7 +128,7 @@ impl Controller {
     }
 }
 
-/// The same error with what to do in a cluster, where the engine speaks of the data directory of a single process.
+/// Replaces the engine's advice about a standalone data directory with advice for a cluster.
 fn with_cluster_help(error: Error) -> Error {
     if error.code() != "ledger-ahead" {
         return error;

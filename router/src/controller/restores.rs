@@ -1,4 +1,4 @@
-//! Ends restores that the router which began them has left halfway.
+//! Completes restores that were abandoned by the router that started them.
 
 use std::time::Duration;
 
@@ -7,23 +7,23 @@ use conveyor_model::log::{PipelineState, What};
 use super::Controller;
 use crate::control::restore::intent;
 
-/// Leases for which nothing has to be restored before a restore is taken for broken off.
+/// Lease periods without progress after which a restore counts as abandoned.
 const QUIET_LEASES: u32 = 3;
-/// Pause before a store that does not answer is asked again.
+/// Retry delay when the store is unavailable.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 impl Controller {
-    /// From when on a restore is broken off that says nothing from now on.
+    /// The deadline after which a silent restore counts as abandoned.
     pub(super) fn restore_deadline_us(&self) -> u64 {
         self.now_us() + self.us(self.world.settings.lease * QUIET_LEASES)
     }
 
-    /// Whether the last thing that has happened to a pipeline is that it was restored: somebody is at work, or was.
+    /// Whether a pipeline's latest change is a restore, which suggests that one is or was in progress.
     pub(super) fn is_restored(state: &PipelineState) -> bool {
         state.history.last().is_some_and(|change| change.what == What::Restore)
     }
 
-    /// Looks for restores that have not ended, and ends them.
+    /// Finds and completes unfinished restores.
     pub(super) fn finish_abandoned_restores(&mut self) {
         self.restores_us = None;
         let (log, store) = (self.world.log.clone(), self.world.store.clone());

@@ -1,4 +1,4 @@
-//! What sidecars say, and that they come and go.
+//! Handles sidecars' messages, connections and disconnections.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl Controller {
                 }
             }
             Input::Look(question, answer) => {
-                // Who no longer waits for the answer needs none.
+                // The caller may have stopped waiting.
                 drop(answer.send(self.look(&question)));
             }
         }
@@ -68,12 +68,12 @@ impl Controller {
             self.check_member(&sidecar, what);
         }
         self.redeploy(&sidecar, &runs);
-        // It may have what others wait for.
+        // It may be able to run pipelines that are waiting.
         let waiting = self.entries.iter().filter(|(_, e)| e.run.is_none() && wants_run(&e.state));
         self.dirty.extend(waiting.map(|(id, _)| id.clone()));
     }
 
-    /// Says again what its members are to run. A member that has begun and is not there any more has ended unheard.
+    /// Resends a sidecar's deployments. A member that had started but is now missing has ended unreported.
     fn redeploy(&mut self, sidecar: &str, runs: &[IncarnationId]) {
         for (id, entry) in &self.entries {
             let Some(run) = &entry.run else { continue };
@@ -113,7 +113,7 @@ impl Controller {
                 self.touch(&sidecar);
                 self.drained(&sidecar);
             }
-            // Once is enough.
+            // Ignore a repeated hello.
             Message::Hello(_) => {}
         }
     }
@@ -121,7 +121,7 @@ impl Controller {
     fn on_heartbeat(&mut self, session: SessionId, sidecar: &str, mut beat: v1::Heartbeat) {
         self.report_sidecar_level();
         if let Some(known) = self.fleet.get(sidecar) {
-            // It has come while the version rose.
+            // It attached while the version was being raised.
             if let (Some(why), Some(outbox)) =
                 (too_old(&known.hello, self.world.log.level()), self.boxes.get(sidecar))
             {
@@ -143,7 +143,7 @@ impl Controller {
                 _ => self.check_member(sidecar, &what),
             }
         }
-        // Said again until it is seen to be done: what was told once may have been lost with a stream.
+        // Repeat until confirmed, since a message may have been lost with a stream.
         let runs = self.fleet.get(sidecar).into_iter().flat_map(|s| &s.running);
         for what in runs {
             match self.entries.get(&what.0).and_then(|entry| entry.deployment_of(what.1)) {
@@ -155,7 +155,7 @@ impl Controller {
         self.drained(sidecar);
     }
 
-    /// Ends a member that is of no current incarnation. The sidecar answers when it has ended, or that there is none.
+    /// Stops a member of a stale incarnation. The sidecar confirms when it has ended or does not exist.
     fn check_member(&self, sidecar: &str, (id, incarnation): &IncarnationId) {
         let current = self.entries.get(id).is_some_and(|entry| entry.is_current(*incarnation));
         if let (false, Some(outbox)) = (current, self.boxes.get(sidecar)) {
@@ -167,7 +167,7 @@ impl Controller {
     fn on_report(&mut self, sidecar: &str, id: PipelineId, incarnation: Incarnation, report: Report) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let Some(run) = entry.run.as_mut() else {
-            // Not ours yet: kept in case that this router takes it over.
+            // Not adopted yet: buffer it in case this router takes it over.
             if incarnation == entry.state.incarnation {
                 if matches!(report, Report::Failed(_)) {
                     entry.inherited = None;
@@ -191,7 +191,7 @@ impl Controller {
         }
     }
 
-    /// A member has ended: so has its incarnation, unless it was told to.
+    /// Handles a member's end, which ends its incarnation unless the stop was requested.
     fn on_stopped(&mut self, sidecar: &str, (id, incarnation): &IncarnationId) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         match entry.deployment_of(*incarnation) {
@@ -204,7 +204,7 @@ impl Controller {
         }
     }
 
-    /// All that a sidecar ran is lost, or has to move.
+    /// Handles a sidecar whose tasks are lost or must move.
     pub(super) fn on_gone(&mut self, sidecar: &str) {
         tracing::warn!(sidecar, "a sidecar is gone");
         if self.fleet.get(sidecar).is_none() {
@@ -213,7 +213,7 @@ impl Controller {
         self.touch(sidecar);
     }
 
-    /// Looks again at all pipelines of a sidecar.
+    /// Re-evaluates all pipelines of a sidecar.
     fn touch(&mut self, sidecar: &str) {
         let of = |e: &super::entry::Entry| {
             let runs = e.run.as_ref().is_some_and(|r| r.members.iter().any(|m| m.sidecar == sidecar));
@@ -223,7 +223,7 @@ impl Controller {
         self.dirty.extend(self.entries.iter().filter(|(_, e)| of(e)).map(|(id, _)| id.clone()));
     }
 
-    /// Tells a sidecar that wants to go that it may, once nothing runs on it.
+    /// Releases a draining sidecar once nothing runs on it.
     fn drained(&mut self, sidecar: &str) {
         let Some(alive) = self.fleet.get(sidecar) else { return };
         if !alive.draining || !alive.running.is_empty() {
@@ -240,7 +240,7 @@ impl Controller {
     }
 }
 
-/// The error for a member that ended without saying why: another one may still say it.
+/// The error for a member that ended without a reason; another member may still report the cause.
 fn gone(sidecar: &str) -> Error {
     Error::new(
         Kind::Unavailable,

@@ -1,4 +1,4 @@
-//! How things are, for those who ask.
+//! Status queries on the control loop's state.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::control::types::{
 };
 use crate::sidecars::{Sidecar, levels};
 
-/// What is asked.
+/// A status query.
 pub(crate) enum Question {
     /// All pipelines, without counters: `Vec<(PipelineId, PipelineView)>`.
     Pipelines,
@@ -30,13 +30,13 @@ pub(crate) enum Question {
     Sidecars,
 }
 
-/// The answer to it as JSON, in which form it goes to whoever asked.
+/// A query's result, as the JSON that is sent to the caller.
 pub(crate) type Answer = serde_json::Value;
 
 /// A pipeline as the leader runs it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct PipelineView {
-    /// Who runs it.
+    /// Its assignment.
     pub(crate) assignment: Option<Assignment>,
     /// Why it cannot run now.
     pub(crate) waiting: Option<String>,
@@ -96,7 +96,8 @@ impl Controller {
     }
 }
 
-/// Failures in a row, and the last one. What has failed for good has failed once at least, also under a leader before this one.
+/// Consecutive failures and the last error. A permanently failed pipeline has at least one, even from an
+/// earlier leader.
 fn failures(entry: &Entry, committed: bool) -> (u32, Option<String>) {
     let last = entry.restarts.last.clone();
     if entry.state.phase == Phase::Failed {
@@ -135,7 +136,7 @@ fn nodes<'a>(members: impl Iterator<Item = &'a v1::MemberMetrics>) -> Vec<NodeSt
         for (code, rows) in &one.rejected {
             *node.rejected.entry(code.clone()).or_default() += rows;
         }
-        // A part that has none yet holds the whole back.
+        // A subtask without a watermark holds back the whole node.
         node.watermark_us = if first { one.watermark } else { node.watermark_us.min(one.watermark) };
         node.idle = one.idle && (first || node.idle);
         node.set_aside.count += one.set_aside;

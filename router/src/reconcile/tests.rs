@@ -1,4 +1,4 @@
-//! Laws of reconciliation.
+//! Properties of reconciliation.
 
 use conveyor_model::Epoch;
 use conveyor_model::log::{Change, Committed};

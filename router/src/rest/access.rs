@@ -1,4 +1,4 @@
-//! Who may do what, before anything else is looked at.
+//! Authorization, which runs before any other request handling.
 
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
@@ -9,15 +9,15 @@ use conveyor_net::{Access, Denied, Guard};
 
 use super::problem::Problem;
 
-/// What is shown to anybody: whether the process lives, and how the API is used.
+/// Paths that need no token: health probes and API documentation.
 fn is_public(path: &str) -> bool {
     matches!(path, "/healthz" | "/readyz" | "/openapi.json" | "/docs") || path.starts_with("/docs/")
 }
 
-/// Looking needs a viewer, changes of pipelines an operator, changes of the cluster an admin.
+/// Reads require a viewer, pipeline changes an operator, and cluster changes an admin.
 fn required_access(method: &Method, path: &str) -> Access {
     match *method {
-        // All of what is agreed, in one piece.
+        // A backup exposes the whole control state.
         _ if path == "/v1/cluster/backup" => Access::Admin,
         Method::GET | Method::HEAD | Method::OPTIONS => Access::Viewer,
         _ if path.starts_with("/v1/cluster/") => Access::Admin,
@@ -25,7 +25,7 @@ fn required_access(method: &Method, path: &str) -> Access {
     }
 }
 
-/// Lets a request through, or answers 401 or 403. Who makes a change is in the log.
+/// Passes a request on or responds with 401 or 403. Logs who makes each change.
 pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
     let path = request.uri().path();
     if is_public(path) {
@@ -53,7 +53,7 @@ pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next
     next.run(request).await
 }
 
-/// A page of another site makes a browser send requests here; without tokens nothing else would stop them.
+/// Detects cross-site browser requests (CSRF), which nothing else would stop if tokens are not required.
 fn is_from_another_site(request: &Request) -> bool {
     let Some(origin) = request.headers().get(ORIGIN) else { return false };
     let origin = origin.to_str().ok().and_then(|text| text.parse::<Uri>().ok());

@@ -1,4 +1,4 @@
-//! What can be done to a pipeline besides editing it.
+//! Pipeline actions other than editing.
 
 use axum::extract::State;
 use axum::response::Response;
@@ -56,7 +56,7 @@ async fn pause(
     summary(&control, &id).await
 }
 
-/// Lets a pipeline run again that was paused, has failed or has finished.
+/// Resumes a paused, failed or finished pipeline.
 #[utoipa::path(post, path = "/v1/pipelines/{namespace}/{name}/resume", tag = "actions",
     operation_id = "resumePipeline", params(PipelinePath, ChangeQuery,
         IfMatch),
@@ -78,7 +78,7 @@ async fn resume(
     summary(&control, &id).await
 }
 
-/// Pauses a pipeline that is to stop for a while, as before an upgrade.
+/// Pauses a pipeline for a temporary stop, such as before an upgrade.
 #[utoipa::path(post, path = "/v1/pipelines/{namespace}/{name}/drain", tag = "actions",
     operation_id = "drainPipeline", params(PipelinePath, ChangeQuery,
         IfMatch),

@@ -1,4 +1,4 @@
-//! The control state as a document, and back.
+//! Backup and restore of the control state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::control::backup::{Backup, NEWEST, Restored};
 use crate::control::restore::Choice;
 use crate::control::restore::under_way::{RestorePhase, RestoreStatus};
 
-/// How long a request waits for the end of a restore: less than any request may take, so that it is answered.
+/// How long a request waits for a restore: less than the request timeout, so that it gets a response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
@@ -33,12 +33,12 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
     )
 }
 
-/// Which form a backup has.
+/// The backup format.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct BackupQuery {
-    /// 1 is what the first release reads; 2 has all that is known.
+    /// 1 is readable by the first release; 2 holds the complete state.
     #[serde(default = "first")]
     #[param(required = false, minimum = 1, maximum = 2, default = 1)]
     format: u64,
@@ -48,7 +48,7 @@ fn first() -> u64 {
     1
 }
 
-/// Gives the control state: what is agreed of plans, assignments, watermarks and commits. Needs an admin.
+/// Returns a backup of the control state: plans, assignments, watermarks and commits. Requires an admin.
 #[utoipa::path(get, path = "/v1/cluster/backup", tag = "cluster", operation_id = "takeBackup", params(BackupQuery),
     security(("bearer" = [])),
     responses((status = 200, description = "The control state with its checksum", body = Backup), ReadErrors))]
@@ -65,7 +65,7 @@ async fn backup(
     Ok(Json(control.backup(query.format).await?))
 }
 
-/// Which pipelines are restored, and whether they are.
+/// Which pipelines to restore, and whether only to validate.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
@@ -77,7 +77,7 @@ struct RestoreQuery {
     /// Only these pipelines, `namespace/name`, separated by commas.
     #[param(required = false, nullable = false, example = "default/orders")]
     only: Option<String>,
-    /// All pipelines but these, written so.
+    /// All pipelines except these, in the same format.
     #[param(required = false, nullable = false, example = "default/orders")]
     except: Option<String>,
 }
@@ -91,15 +91,15 @@ fn names(list: Option<&str>) -> BTreeSet<PipelineId> {
     list.into_iter().flat_map(|list| list.split(',')).map(one).collect()
 }
 
-/// The newest restore that any router knows of.
+/// The newest restore known to any router.
 #[derive(Debug, Serialize, ToSchema)]
 struct NewestRestore {
-    /// How far it is; absent if no router that answers was asked to restore anything.
+    /// Its status; absent if no reachable router has been asked to restore anything.
     #[serde(skip_serializing_if = "Option::is_none")]
     restore: Option<RestoreStatus>,
 }
 
-/// Tells how far the newest restore is.
+/// Shows the status of the newest restore.
 #[utoipa::path(get, path = "/v1/cluster/restore", tag = "cluster", operation_id = "getRestore", security(("bearer" = [])),
     responses((status = 200, description = "The restore that goes on, or the last one", body = NewestRestore), ReadErrors))]
 async fn restore_status(
@@ -109,8 +109,9 @@ async fn restore_status(
     Ok(Json(NewestRestore { restore: control.restore_status().await }))
 }
 
-/// Restores a backup, or some of its pipelines, into a new cluster or one that has come from it. All of it is checked before anything is
-/// changed. It goes on if it takes longer than a request may: the same request again waits for its end.
+/// Restores some or all of a backup's pipelines into a new cluster or one restored from the same backup.
+/// Everything is checked before anything changes. If it outlasts the request, it continues; repeat the
+/// request to wait for it.
 #[utoipa::path(post, path = "/v1/cluster/restore", tag = "cluster", operation_id = "restoreBackup",
     params(RestoreQuery, IfMatch), request_body(content = Backup, content_type = "application/json"),
     security(("bearer" = [])),
@@ -134,7 +135,7 @@ async fn restore(
     }
 }
 
-/// The answer to who has waited for as long as a request may take.
+/// The response for a restore that is still running when the wait ends.
 fn still_running(phase: RestorePhase, checked: u64, entered: u64, all: u64) -> Problem {
     let far = match phase {
         RestorePhase::Entering => format!("{entered} of {all} pipelines are entered"),

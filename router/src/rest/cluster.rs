@@ -46,7 +46,7 @@ async fn transforms(
     objects(&control, Kind::Step, &page).await
 }
 
-/// Lists the lookups that pipelines ask.
+/// Lists the lookups that pipelines use.
 #[utoipa::path(get, path = "/v1/lookups", tag = "objects", operation_id = "listLookups", params(PageQuery),
     security(("bearer" = [])), responses((status = 200, description = "Lookups", body = Page<PlanObject>), ReadErrors))]
 async fn lookups(
@@ -76,7 +76,7 @@ async fn sidecars(
     page.of(control.sidecars().await?, |sidecar| sidecar.id.clone())
 }
 
-/// Says what applying a manifest would do, and does nothing.
+/// Shows what applying a manifest would do, without changing anything.
 #[utoipa::path(post, path = "/v1/plan", tag = "cluster", operation_id = "plan",
     request_body(content = PlanBody, content_type = "application/json"), security(("bearer" = [])),
     responses((status = 200, description = "What would change", body = DryRun), PlanErrors))]

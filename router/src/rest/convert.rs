@@ -1,4 +1,4 @@
-//! The planner's findings and differences as REST shows them.
+//! Converts the planner's diagnostics and diffs to their REST forms.
 
 use conveyor_planner::{Action, Diagnostic, PlanDiff, Severity, StateVerdict};
 

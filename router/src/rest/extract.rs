@@ -1,4 +1,4 @@
-//! What comes in with a request, with every refusal as a [`Problem`].
+//! Request extractors, which reject with a [`Problem`].
 
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
@@ -88,7 +88,7 @@ impl<S: Send + Sync> FromRequestParts<S> for RouterPath {
     }
 }
 
-/// The query, with nothing in it that is not known.
+/// The query parameters, rejecting unknown ones.
 pub(super) struct QueryParams<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
@@ -127,20 +127,20 @@ pub(super) struct DeleteQuery {
     #[serde(default)]
     #[param(required = false)]
     pub(super) validate_only: bool,
-    /// Does not wait until all that is committed is in the targets: what they do not have by now is lost.
+    /// Do not wait until everything committed is published. Unpublished rows are lost.
     #[serde(default)]
     #[param(required = false)]
     pub(super) force: bool,
 }
 
-/// A JSON body of at most `MOST` bytes; a route that takes more than usual has a layer that says so, too.
+/// A JSON body of at most `MOST` bytes. A route with a larger limit also needs a layer that raises it.
 pub(super) struct JsonBody<T, const MOST: usize = MAX_REST_BODY>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync, const MOST: usize> FromRequest<S> for JsonBody<T, MOST> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
-        // Said before a byte of it is read.
+        // Reject by the declared length before reading anything.
         let length = request.headers().get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
         if length.is_some_and(|length| length > MOST as u64) {
             return Err(too_large(MOST));
@@ -161,7 +161,7 @@ impl<T: DeserializeOwned, S: Send + Sync, const MOST: usize> FromRequest<S> for 
     }
 }
 
-/// What is wrong, without how it was found out: that something "failed to deserialize into the target type" helps nobody.
+/// Strips unhelpful wrapping such as "failed to deserialize into the target type" from an error message.
 fn reason(text: &str) -> &str {
     text.split_once(": ").map_or(text, |(_, reason)| reason)
 }
@@ -176,7 +176,7 @@ fn too_large(most: usize) -> Problem {
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "it is only described")]
 pub(super) struct IfMatch {
-    /// The ETag that the caller saw: 412 if the plan is at another version by now. `*` means any version, but one that is there.
+    /// The ETag that the caller saw; 412 if the plan version has changed. `*` matches any existing version.
     #[param(
         rename = "if-match",
         pattern = "^((W/)?\"[0-9]{1,16}\"|[0-9]{1,16}|\\*)$",
@@ -197,7 +197,7 @@ impl<S: Send + Sync> FromRequestParts<S> for ExpectedVersion {
     }
 }
 
-/// Whether `If-Match` is `*`: there has to be something, at whatever version.
+/// Whether `If-Match` is `*`: the resource must exist, at any version.
 pub(super) struct MustExist(pub(super) bool);
 
 impl<S: Send + Sync> FromRequestParts<S> for MustExist {
@@ -214,7 +214,7 @@ fn is_any(headers: &HeaderMap) -> bool {
 
 fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     if let Some(absent) = headers.get(IF_NONE_MATCH) {
-        // Nothing may be there: a version that no pipeline has.
+        // The pipeline must not exist, so expect a version that none has.
         return if absent == "*" && !headers.contains_key(IF_MATCH) {
             Ok(Some(0))
         } else {
@@ -229,7 +229,7 @@ fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     }
     let mut values = headers.get_all(IF_MATCH).iter();
     let Some(value) = values.next() else { return Ok(None) };
-    // Without its quotes it is no ETag, but what it means is plain. A proxy that compresses makes it weak; it still names one version.
+    // Also accept an unquoted ETag, and a weak one from a compressing proxy: both still name one version.
     let version = value
         .to_str()
         .ok()
@@ -258,7 +258,7 @@ pub(super) fn digits<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, 
     }
 }
 
-/// Who asks, as the guard found out.
+/// The authenticated caller.
 pub(super) struct Caller(pub(super) String);
 
 impl<S: Sync> FromRequestParts<S> for Caller {

@@ -1,4 +1,4 @@
-//! What processes have said lately.
+//! Recent log lines of the cluster's processes.
 
 use axum::Json;
 use axum::extract::State;
@@ -13,7 +13,7 @@ use super::views::MAX_NUMBER;
 use crate::control::Control;
 use crate::logs::{LineFilter, LogLine};
 
-/// Lines of an answer where nobody says how many.
+/// Default number of lines.
 const DEFAULT_LIMIT: u32 = 200;
 /// Longest `namespace/name`, in characters.
 const MAX_PIPELINE: usize = 127;
@@ -24,7 +24,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new().routes(routes!(logs))
 }
 
-/// Which lines.
+/// A filter for log lines.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
@@ -41,13 +41,13 @@ struct LogQuery {
     /// Those later than this, microseconds since 1970.
     #[param(required = false, nullable = false, minimum = -9007199254740991i64, maximum = 9007199254740991i64)]
     after_us: Option<i64>,
-    /// At most so many, the newest; 200 by default.
+    /// Maximum number of lines, newest kept; 200 by default.
     #[param(required = false, nullable = false, minimum = 1, maximum = 1000)]
     limit: Option<u32>,
 }
 
 impl LogQuery {
-    /// What is wrong with it.
+    /// The validation error, if any.
     fn validation_error(&self) -> Option<String> {
         let names = [
             ("pipeline", &self.pipeline, MAX_PIPELINE),
@@ -74,8 +74,8 @@ struct LogLines {
     items: Vec<LogLine>,
 }
 
-/// Shows what processes have said lately: the last lines of the routers that answer and of the sidecars that they have heard.
-/// Nothing is kept beyond that; the whole is in the logs of the processes.
+/// Shows recent log lines of the reachable routers and of the sidecars that reported to them. Older lines are
+/// only in the processes' own logs.
 #[utoipa::path(get, path = "/v1/logs", tag = "cluster", operation_id = "listLogLines", params(LogQuery),
     security(("bearer" = [])), responses((status = 200, description = "Lines, oldest first", body = LogLines), ReadOneErrors))]
 async fn logs(

@@ -1,7 +1,7 @@
-//! The REST API: what can be seen and changed, with an OpenAPI document made from the same code.
+//! The REST API, with an OpenAPI document generated from the same code.
 //!
-//! Every request passes, in this order: the keeper of its body, the limit of time, the guard (401, 403), the route (404, 405), parameters and body
-//! (400, 413, 415), and then [`Control`].
+//! Every request passes through, in order: body draining, the timeout, authorization (401, 403), routing
+//! (404, 405), parameter and body extraction (400, 413, 415), and then [`Control`].
 
 mod access;
 mod actions;
@@ -51,7 +51,7 @@ pub use problem::{PROBLEM_JSON, Problem};
 )]
 struct Document;
 
-/// Names the way in which callers prove who they are.
+/// Adds the bearer authentication scheme to the OpenAPI document.
 struct Bearer;
 
 impl Modify for Bearer {
@@ -109,7 +109,7 @@ async fn method_not_allowed(method: Method, uri: Uri) -> Problem {
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", sentence)
 }
 
-/// Ends what takes too long, and marks every answer as nothing to guess about or keep.
+/// Applies the request timeout, and sets headers that disable content sniffing and caching.
 async fn timeout_and_headers(request: Request, next: Next) -> Response {
     let mut response = match tokio::time::timeout(REST_TIMEOUT, next.run(request)).await {
         Ok(response) => response,

@@ -1,4 +1,4 @@
-//! Lists in pages. A page's token is the key of its last item, so a list that changes meanwhile skips and repeats nothing.
+//! Pagination. A page token is the key of the last item, so concurrent changes cause no skips or repeats.
 
 use axum::Json;
 pub(super) use conveyor_api::views::Page;
@@ -8,21 +8,21 @@ use utoipa::IntoParams;
 use super::extract::digits;
 use super::problem::Problem;
 
-/// Items of a page unless the caller says otherwise.
+/// Default page size.
 const DEFAULT_SIZE: u32 = 100;
-/// Most items of a page.
+/// Maximum page size.
 const MAX_SIZE: u32 = 1000;
 
-/// Which part of a list.
+/// Pagination parameters.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PageQuery {
-    /// At most so many items, 100 if not given.
+    /// Maximum number of items; 100 by default.
     #[serde(default, deserialize_with = "digits")]
     #[param(minimum = 1, maximum = 1000, required = false, value_type = u32)]
     page_size: Option<u32>,
-    /// `nextPageToken` of the page before. Opaque.
+    /// The opaque `nextPageToken` of the previous page.
     #[param(pattern = "^([0-9a-f]{2}){1,512}$", max_length = 1024, required = false, nullable = false)]
     page_token: Option<String>,
 }

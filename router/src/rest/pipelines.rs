@@ -62,7 +62,7 @@ pub(super) async fn summary(control: &Control, id: &PipelineId) -> Result<Respon
     Ok(([(ETAG, etag(pipeline.version))], Json(pipeline)).into_response())
 }
 
-/// Applies a manifest: makes the pipeline, or changes it.
+/// Applies a manifest, creating or updating the pipeline.
 #[utoipa::path(put, path = "/v1/pipelines/{namespace}/{name}", tag = "pipelines", operation_id = "applyPipeline",
     params(PipelinePath, ChangeQuery,
         IfMatch),
@@ -99,7 +99,7 @@ async fn put(
         expect: expect.map(|version| (id.clone(), version)).into_iter().collect(),
         seen: body.plan_sha256.map(|sha256| (id.clone(), sha256)).into_iter().collect(),
         accept: Accept { state_loss: body.accept_state_loss, reset: body.reset },
-        // It may be deleted between the look above and the change.
+        // It may be deleted between the check above and the change.
         must_exist,
     };
     let done = control.apply(apply).await?.pop().ok_or_else(|| {
@@ -112,7 +112,7 @@ async fn put(
     Ok((status, [(ETAG, etag(version))], Json(applied(&done.planned, version))).into_response())
 }
 
-/// Drains and forgets a pipeline. What it has published stays.
+/// Drains and deletes a pipeline. Its published output stays.
 #[utoipa::path(delete, path = "/v1/pipelines/{namespace}/{name}", tag = "pipelines", operation_id = "deletePipeline",
     params(PipelinePath, DeleteQuery,
         IfMatch),
@@ -133,7 +133,7 @@ async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Shows how a pipeline does: tasks, rows, edges, epochs.
+/// Shows a pipeline's status: tasks, rows, edges and epochs.
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/status", tag = "pipelines",
     operation_id = "getPipelineStatus", params(PipelinePath), security(("bearer" = [])),
     responses((status = 200, description = "Its status", body = PipelineStatus), ReadOneErrors))]
@@ -169,7 +169,7 @@ async fn plan(
     Ok(([(ETAG, etag(version))], Json(document)).into_response())
 }
 
-/// Shows what the log remembers of a pipeline: its last changes, and the versions to which it can be rolled back.
+/// Shows a pipeline's history: its recent changes, and the versions to which it can be rolled back.
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/history", tag = "pipelines",
     operation_id = "getPipelineHistory", params(PipelinePath), security(("bearer" = [])),
     responses((status = 200, description = "Its history, oldest first", body = History), ReadOneErrors))]
@@ -181,7 +181,8 @@ async fn history(
     Ok(Json(control.history(&id).await?))
 }
 
-/// Counts the dead letters of a pipeline by node and code: since its tasks were started last, or in all committed epochs if none run.
+/// Counts a pipeline's dead letters by node and code: since its tasks last started or, if none are running,
+/// in all committed epochs.
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/dead-letters", tag = "pipelines",
     operation_id = "getPipelineDeadLetters", params(PipelinePath, PageQuery), security(("bearer" = [])),
     responses((status = 200, description = "Its dead letters", body = Page<DeadLetterCount>), ReadOneErrors))]
@@ -215,14 +216,15 @@ pub(super) async fn check_version(
     if current == expect { Ok(current) } else { Err(version_conflict(stale(expect, current), Some(expect))) }
 }
 
-/// A change of what has to be there, and is not.
+/// The failure for changing a pipeline that must exist but does not.
 fn missing(error: Error) -> Problem {
     let unknown = error.code() == "unknown-pipeline";
     let problem = Problem::from(error);
     if unknown { problem.with_status(StatusCode::PRECONDITION_FAILED) } else { problem }
 }
 
-/// A version that went stale between the look and the change: 412 where the caller named one, a conflict otherwise.
+/// A version that went stale between the check and the change: 412 if the caller named one, otherwise a
+/// conflict.
 pub(super) fn version_conflict(error: Error, expect: Option<u64>) -> Problem {
     let named = error.code() == "stale-plan" && expect.is_some();
     let problem = Problem::from(error);

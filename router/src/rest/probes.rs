@@ -1,4 +1,4 @@
-//! Whether the process lives, whether it can serve, and what it has counted.
+//! Liveness, readiness and metrics endpoints.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -13,22 +13,22 @@ use super::problem::{Problem, ReadErrors};
 use crate::control::Control;
 use crate::control::types::ClusterStatus;
 
-/// Entries that a router may be behind its own log and still be asked.
+/// Maximum unapplied log entries for a router to count as ready.
 const MAX_LAG: u64 = 1000;
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new().routes(routes!(healthz)).routes(routes!(readyz)).routes(routes!(metrics))
 }
 
-/// Says that the process lives.
+/// Reports that the process is alive.
 #[utoipa::path(get, path = "/healthz", tag = "probes", operation_id = "healthz", security(()),
     responses((status = 200, description = "It lives", body = String, content_type = "text/plain; charset=utf-8")))]
 async fn healthz() -> &'static str {
     "ok\n"
 }
 
-/// Says whether this router can serve: it knows a leader, its log is not far behind, and what it proposes as the leader gets agreed. Pipelines
-/// do not matter.
+/// Reports whether this router is ready: it knows a leader, is not far behind, and, as leader, is committing.
+/// The state of pipelines does not matter.
 #[utoipa::path(get, path = "/readyz", tag = "probes", operation_id = "readyz", security(()),
     responses((status = 200, description = "It can serve", body = String, content_type = "text/plain; charset=utf-8"),
         (status = 503, description = "Not now", body = Problem, content_type = "application/problem+json")))]
@@ -39,7 +39,7 @@ async fn readyz(State(control): State<Control>) -> Response {
     }
 }
 
-/// Everything that is counted, for Prometheus.
+/// Returns all metrics, for Prometheus.
 #[utoipa::path(get, path = "/metrics", tag = "probes", operation_id = "metrics", security(("bearer" = [])),
     responses((status = 200, description = "OpenMetrics text", body = String,
         content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8"), ReadErrors))]

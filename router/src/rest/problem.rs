@@ -1,4 +1,4 @@
-//! Every failure in one form: `application/problem+json` (RFC 9457) with a stable code.
+//! The error response format: `application/problem+json` (RFC 9457) with a stable code.
 
 use std::collections::BTreeMap;
 
@@ -19,19 +19,19 @@ use crate::manifests::Failure;
 /// The media type of a failure.
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
-/// What went wrong.
+/// An error response.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
     /// `urn:conveyor:` and the code.
     #[serde(rename = "type")]
     #[schema(value_type = String)]
     pub kind: Box<str>,
-    /// The status, in words.
+    /// The HTTP status text.
     #[schema(value_type = String)]
     pub title: Box<str>,
     /// The HTTP status.
     pub status: u16,
-    /// Stable and kebab-case: what programs decide by.
+    /// A stable kebab-case code for programs to match on.
     #[schema(value_type = String)]
     pub code: Box<str>,
     /// What failed, where and why.
@@ -89,7 +89,7 @@ impl From<Denied> for Problem {
     }
 }
 
-/// Codes of the façade that say more than their kind does.
+/// Error codes that map to a more specific status than their kind does.
 const BY_CODE: &[(&str, StatusCode)] = &[
     ("unknown-pipeline", StatusCode::NOT_FOUND),
     ("unknown-version", StatusCode::NOT_FOUND),

@@ -1,4 +1,4 @@
-//! Routers that come and go.
+//! Routes for listing, adding and removing routers.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use super::views::RouterBody;
 use crate::control::Control;
 use crate::control::types::{ClusterStatus, RouterStatus, VOTER};
 
-/// Looks at who answers the leader, and the pause between two: a new one does not know yet.
+/// How often to poll for the members' reachability, which a new leader does not know yet.
 const POLLS: usize = 30;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -28,7 +28,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new().routes(routes!(cluster)).routes(routes!(add)).routes(routes!(remove))
 }
 
-/// Shows the routers and who leads.
+/// Shows the routers and the leader.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", operation_id = "getCluster", security(("bearer" = [])),
     responses((status = 200, description = "The routers", body = ClusterStatus,
         headers(("etag" = String, description = "Names who takes part, for `If-Match`"))), ReadErrors))]
@@ -36,7 +36,7 @@ async fn cluster(State(control): State<Control>, _: QueryParams<NoQuery>) -> Res
     current_response(&control).await
 }
 
-/// Lets a router take part that was started with a new data directory and an id that was never used.
+/// Adds a router that was started with a new data directory and a never-used id.
 #[utoipa::path(post, path = "/v1/cluster/routers", tag = "cluster", operation_id = "addRouter",
     params(ChangeQuery, IfMatch), request_body(content = RouterBody, content_type = "application/json"),
     security(("bearer" = [])),
@@ -81,13 +81,13 @@ async fn remove(
         return current_response(&control).await;
     }
     control.remove_router(id, expect).await.map_err(membership_conflict)?;
-    // A router that was asked to remove itself finds no leader any more, and yet it is done.
+    // A router that removed itself can no longer find a leader, although the removal succeeded.
     let itself = control.own_status().node == id;
     let seen = if itself { None } else { control.cluster().await.ok() };
     response(seen.unwrap_or_else(|| without(status, id)))
 }
 
-/// Asks what the leader asks before it changes who votes. One of the first release does not ask.
+/// Runs the leader's quorum check before a change of voters, because a first-release leader does not.
 async fn check_membership_change(
     control: &Control,
     expect: Option<u64>,
@@ -96,7 +96,7 @@ async fn check_membership_change(
     Ok(check_change(&standings(&wait_for_reachability(control, expect).await?), change)?)
 }
 
-/// The cluster as [`checked_cluster`] gives it, once the leader knows who answers it.
+/// Like [`checked_cluster`], but waits until the leader knows which members are reachable.
 async fn wait_for_reachability(control: &Control, expect: Option<u64>) -> Result<ClusterStatus, Problem> {
     let unknown =
         |status: &ClusterStatus| status.routers.iter().any(|r| r.role == VOTER && r.answers.is_none());
@@ -128,7 +128,7 @@ async fn current_response(control: &Control) -> Result<Response, Problem> {
     response(seen.map_err(|error| explain_no_leader(&control.own_status(), error.into()))?)
 }
 
-/// Why no router leads, where this one knows it.
+/// Explains why there is no leader, if this router knows.
 fn explain_no_leader(own: &ClusterStatus, problem: Problem) -> Problem {
     let Some(since) = own.standstill_seconds else { return problem };
     let why = format!("router {} was elected, but has got nothing agreed for {since} seconds", own.node);
@@ -140,7 +140,7 @@ fn response(status: ClusterStatus) -> Result<Response, Problem> {
     Ok(([(ETAG, etag(status.tag()))], Json(status)).into_response())
 }
 
-/// The cluster, unless other routers take part than the caller has seen.
+/// The cluster's status, unless its members differ from those that the caller saw.
 pub(super) async fn checked_cluster(
     control: &Control,
     expect: Option<u64>,
@@ -152,7 +152,7 @@ pub(super) async fn checked_cluster(
     }
 }
 
-/// What went stale between the look and the change.
+/// The failure for a membership that changed between the check and the change.
 fn membership_conflict(error: Error) -> Problem {
     if error.code() == "stale-cluster" { stale() } else { error.into() }
 }
@@ -162,7 +162,7 @@ fn stale() -> Problem {
         .help("look at the cluster again before you change it")
 }
 
-/// That the new router is not reached is no failure of the one that was asked.
+/// An unreachable new router is not a failure of the router that received the request.
 fn join_failed(error: Error) -> Problem {
     if error.code() == "stale-cluster" {
         return membership_conflict(error);

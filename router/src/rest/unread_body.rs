@@ -1,8 +1,8 @@
-//! What is left of a request's body when it is answered without having been read, as after a 401.
+//! Drains a request body that was answered without being read, as after a 401.
 //!
-//! HTTP/1.1 cannot go on with a connection whose last body is unread. So a small rest is read and thrown away, and of a large
-//! one the caller is told that the connection ends. HTTP/2 resets the stream of such a body, and callers that are still sending
-//! then report the reset instead of the answer. So there more is read: as much as anybody sends on purpose.
+//! HTTP/1.1 cannot reuse a connection with an unread body, so a small remainder is discarded and a large one
+//! closes the connection. HTTP/2 resets the stream, and clients that are still sending then report the reset
+//! instead of the response, so more is drained there: as much as any legitimate client sends.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-/// Time for the rest.
+/// Timeout for draining.
 const READ_WITHIN: Duration = Duration::from_secs(5);
 
-/// Answers, and sees to the rest of the body.
+/// Handles the request, then drains the rest of its body.
 pub(super) async fn drain(request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     let streams = parts.version >= Version::HTTP_2;
@@ -38,7 +38,7 @@ pub(super) async fn drain(request: Request, next: Next) -> Response {
     response
 }
 
-/// Reads to the end, if that is not far; false if it is, or if the caller breaks off.
+/// Reads to the end; returns false if that exceeds the limit or the client aborts.
 async fn discard_rest(rest: &Mutex<BodyDataStream>, most: usize) -> bool {
     let mut left = most;
     while let Some(piece) = poll_fn(|cx| rest.lock().poll_next_unpin(cx)).await {

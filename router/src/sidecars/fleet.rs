@@ -1,4 +1,4 @@
-//! Who is alive and what they can do: a pure state machine over hellos, heartbeats and time.
+//! Sidecar liveness and capabilities: a pure state machine over hellos, heartbeats and time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,26 +15,26 @@ pub(crate) type IncarnationId = (PipelineId, Incarnation);
 /// A sidecar.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Sidecar {
-    /// What it said of itself when it attached.
+    /// The hello that it sent when it attached.
     pub(crate) hello: v1::SidecarHello,
     /// Its stream, while it has one.
     pub(crate) session: Option<SessionId>,
     /// When its lease ends, in microseconds of the monotonic clock.
     pub(crate) expires_us: u64,
-    /// It takes nothing new and wants to go.
+    /// Whether it is shutting down and takes no new tasks.
     pub(crate) draining: bool,
-    /// It has been told that it may go.
+    /// It has been told that it may exit.
     pub(crate) drained: bool,
-    /// What it runs, as far as was heard.
+    /// The members that it is known to run.
     pub(crate) running: BTreeSet<IncarnationId>,
     /// Resident memory of its process, in bytes.
     pub(crate) resident_bytes: u64,
-    /// Services that it has found beside it.
+    /// Services discovered on its host.
     pub(crate) services: Vec<v1::FoundService>,
 }
 
 impl Sidecar {
-    /// As placement sees it, with what other pipelines take of it.
+    /// The sidecar as a placement site, with the load of other pipelines.
     pub(crate) fn site(&self, tasks: u32, taken_bytes: u64) -> Site {
         let hello = &self.hello;
         Site {
@@ -54,7 +54,7 @@ impl Sidecar {
 /// Length of leases, in microseconds.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lease {
-    /// From one heartbeat on.
+    /// Counted from a heartbeat.
     pub(crate) whole_us: u64,
     /// Once the stream has broken.
     pub(crate) broken_us: u64,
@@ -78,15 +78,15 @@ impl Fleet {
         self.lease
     }
 
-    /// The process that has this name already, if it is another one and has not gone: two of one name would push each other out
-    /// for ever. One whose stream has broken is taken for gone, one that is silent when its lease is over.
+    /// Another live process with the same name, if any; the two would otherwise keep evicting each other. A
+    /// process counts as gone once its stream breaks or its lease expires.
     pub(crate) fn rival(&self, hello: &v1::SidecarHello) -> Option<&Sidecar> {
         let there = self.sidecars.get(&hello.sidecar)?;
         (there.session.is_some() && there.hello.boot != hello.boot).then_some(there)
     }
 
-    /// A sidecar has attached. Its earlier stream counts no more, and a process of the same name that started before it is
-    /// gone with all that it ran: the answer says whether there was one.
+    /// Attaches a sidecar, replacing its earlier stream. Returns whether this replaces an earlier process of
+    /// the same name, whose members are then lost.
     pub(crate) fn attach(&mut self, now_us: u64, session: SessionId, hello: v1::SidecarHello) -> bool {
         let id = hello.sidecar.clone();
         let before = self.sidecars.remove(&id);
@@ -127,7 +127,7 @@ impl Fleet {
         }
     }
 
-    /// The stream has broken: the sidecar has a short time to come back.
+    /// Records a broken stream, leaving the sidecar a short time to reconnect.
     pub(crate) fn detach(&mut self, now_us: u64, session: SessionId) {
         let until = now_us + self.lease.broken_us;
         if let Some(sidecar) = self.session_mut(session) {
@@ -137,14 +137,14 @@ impl Fleet {
         self.by_session.remove(&session);
     }
 
-    /// The sidecar wants to go.
+    /// Records that the sidecar wants to shut down.
     pub(crate) fn drain(&mut self, session: SessionId) {
         if let Some(sidecar) = self.session_mut(session) {
             sidecar.draining = true;
         }
     }
 
-    /// It has been told to run a member.
+    /// Records that a member was deployed to it.
     pub(crate) fn deployed(&mut self, id: &str, what: IncarnationId) {
         if let Some(sidecar) = self.sidecars.get_mut(id) {
             sidecar.running.insert(what);
@@ -158,14 +158,14 @@ impl Fleet {
         }
     }
 
-    /// Notes that a sidecar was told that it may go.
+    /// Records that a sidecar was told that it may exit.
     pub(crate) fn set_drained(&mut self, id: &str) {
         if let Some(sidecar) = self.sidecars.get_mut(id) {
             sidecar.drained = true;
         }
     }
 
-    /// Sidecars whose lease is over; they are gone.
+    /// Removes and returns the sidecars whose lease has expired.
     pub(crate) fn expire(&mut self, now_us: u64) -> Vec<Sidecar> {
         let over: Vec<String> =
             self.sidecars.iter().filter(|(_, s)| s.expires_us <= now_us).map(|(id, _)| id.clone()).collect();
@@ -176,7 +176,7 @@ impl Fleet {
         gone
     }
 
-    /// All leases begin anew.
+    /// Renews all leases.
     pub(crate) fn renew_all(&mut self, now_us: u64) {
         for sidecar in self.sidecars.values_mut() {
             sidecar.expires_us = now_us + self.lease.whole_us;

@@ -1,11 +1,11 @@
-//! Which version of stored forms all sidecars know, so that nobody writes a newer one before. Pure: whoever asks brings the time.
+//! Tracks the format version that all sidecars support, so no newer one is written. Pure: time is passed in.
 
 use conveyor_model::level::{FIRST, NEWEST};
 use conveyor_proto::v1;
 
 use super::Fleet;
 
-/// The newest version that a sidecar knows; those of the first release do not say.
+/// The newest version that a sidecar supports; those of the first release report none.
 pub(crate) fn level(hello: &v1::SidecarHello) -> u32 {
     hello.level.max(FIRST)
 }
@@ -13,21 +13,22 @@ pub(crate) fn level(hello: &v1::SidecarHello) -> u32 {
 /// What is known of sidecars of an earlier release.
 #[derive(Debug)]
 pub(crate) struct SidecarLevels {
-    /// How long one that has gone is waited for: a process that is started again comes back as it was.
+    /// How long to wait for a disconnected one, since a restarted process returns with the same version.
     away_us: u64,
-    /// Until then one that knows no more than this may come.
+    /// Until this time, a sidecar limited to this version may still connect.
     older: Option<(u64, u32)>,
 }
 
 impl SidecarLevels {
-    /// Of a leader that has just begun, and has heard no sidecar yet. They come within `first_us`; where there are pipelines, some may be
-    /// away for longer.
+    /// The state of a new leader that has heard from no sidecar. They connect within `first_us`, but if there
+    /// are pipelines, some may take longer.
     pub(crate) fn new(now_us: u64, away_us: u64, first_us: u64, used: bool) -> Self {
         let until = now_us + if used { away_us } else { first_us };
         Self { away_us, older: Some((until, FIRST)) }
     }
 
-    /// The newest version that all know. `used` says that there are pipelines: a new cluster needs to wait for nobody.
+    /// The newest version that all support. `used` means that there are pipelines; a new cluster need not
+    /// wait.
     pub(crate) fn level(&mut self, now_us: u64, fleet: &Fleet, used: bool) -> u32 {
         let oldest = fleet.iter().map(|(_, sidecar)| level(&sidecar.hello)).min();
         match (oldest, self.older) {
@@ -43,7 +44,7 @@ impl SidecarLevels {
     }
 }
 
-/// Why a sidecar is not taken that knows less than the cluster's version, if it does.
+/// The rejection reason for a sidecar that does not support the cluster's version, if so.
 pub(crate) fn too_old(hello: &v1::SidecarHello, version: u32) -> Option<String> {
     (level(hello) < version).then(|| {
         format!(

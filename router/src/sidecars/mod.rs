@@ -1,4 +1,4 @@
-//! Sidecars as the leader sees them: who is alive, what they can do, and the streams to them.
+//! The leader's view of sidecars: liveness, capabilities and streams.
 
 pub(crate) mod fleet;
 pub(crate) mod levels;

@@ -1,4 +1,4 @@
-//! What a sidecar is still to be told: the newest word on each pipeline, however slowly it reads.
+//! A sidecar's outgoing messages, coalesced to the newest per pipeline however slowly it reads.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::Status;
 
-/// The newest word on a pipeline.
+/// The newest message for a pipeline.
 #[derive(Debug, Clone)]
 enum Instruction {
     Deploy(Box<v1::Deploy>),
@@ -23,14 +23,14 @@ struct Pending {
     welcome: Option<v1::Welcome>,
     pong: Option<u64>,
     words: BTreeMap<PipelineId, Instruction>,
-    /// Pipelines of `words` in the order in which they are told.
+    /// The pipelines with pending messages, in sending order.
     order: VecDeque<PipelineId>,
     drained: bool,
     closed: bool,
     refused: Option<String>,
 }
 
-/// Messages on their way to one sidecar. It holds one a pipeline at most, because only the newest counts.
+/// Pending messages for one sidecar: at most one per pipeline, because only the newest matters.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     waiting: Mutex<Pending>,
@@ -50,12 +50,12 @@ impl Outbox {
         self.change(|w| w.drained = true);
     }
 
-    /// Run a member. It replaces what was to be said of the pipeline before.
+    /// Queues a deployment, replacing any pending message for the pipeline.
     pub(crate) fn deploy(&self, pipeline: &PipelineId, deploy: v1::Deploy) {
         self.put(pipeline, Instruction::Deploy(Box::new(deploy)));
     }
 
-    /// The newest progress of a member; one whose deployment has not been told yet takes it along.
+    /// Queues a progress update, merging it into a pending deployment.
     pub(crate) fn update(
         &self,
         pipeline: &PipelineId,
@@ -69,7 +69,7 @@ impl Outbox {
                     return;
                 }
                 Some(Instruction::Deploy(deploy)) if deploy.incarnation > incarnation.0 => return,
-                // A member that is to end needs no news, and older ones end with it.
+                // A member that is being stopped needs no updates, and older ones stop with it.
                 Some(Instruction::Stop(stop)) if *stop >= incarnation => return,
                 _ => {}
             }
@@ -82,7 +82,7 @@ impl Outbox {
         });
     }
 
-    /// End a member, and those of older incarnations.
+    /// Queues a stop for a member and those of older incarnations.
     pub(crate) fn stop(&self, pipeline: &PipelineId, incarnation: Incarnation) {
         self.change(|w| match w.words.get(pipeline) {
             Some(Instruction::Deploy(deploy)) if deploy.incarnation > incarnation.0 => {}
@@ -91,12 +91,12 @@ impl Outbox {
         });
     }
 
-    /// Nothing more will be said: the stream ends.
+    /// Ends the stream.
     pub(crate) fn close(&self) {
         self.change(|w| w.closed = true);
     }
 
-    /// The sidecar is not taken, and hears why.
+    /// Rejects the sidecar with a reason.
     pub(crate) fn refuse(&self, why: String) {
         self.change(|w| w.refused = Some(why));
     }
@@ -143,7 +143,7 @@ impl Pending {
         if let Some(welcome) = self.welcome.take() {
             return Some(Message::Welcome(welcome));
         }
-        // In front of the rest: it is what the sidecar knows of its lease.
+        // Sent first, because the sidecar's lease depends on it.
         if let Some(sequence) = self.pong.take() {
             return Some(Message::Pong(v1::Pong { sequence, routers: Vec::new() }));
         }

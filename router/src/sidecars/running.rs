@@ -1,4 +1,4 @@
-//! What runs where, for sidecars that are asked for an edge.
+//! Tells sidecars where pipelines run, so that they can locate edges for clients.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::assignment::Assignment;
 use crate::control::forward::{LeaderClient, Question};
 use crate::controller::view::PipelineView;
 
-/// Pipelines that run or are to run, with their plans, and their places where they have some.
+/// Pipelines that are running or about to, with their plans and any placements.
 ///
 /// # Errors
-/// If no leader answers, or the request cannot be read.
+/// If no leader responds or the request is invalid.
 pub(super) async fn running(
     leader_client: &LeaderClient,
     request: v1::RunningRequest,
@@ -29,7 +29,8 @@ pub(super) async fn running(
         let assignment = views.remove(&id).and_then(|view| view.assignment);
         let over = match state.phase {
             Phase::Finished => true,
-            // Whoever asks for it by name hears that it does not run, and not that there is none.
+            // A request by name must learn that the pipeline is not running, rather than that it does not
+            // exist.
             Phase::Paused | Phase::Failed => wanted.is_none(),
             _ => false,
         };

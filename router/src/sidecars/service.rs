@@ -21,13 +21,13 @@ use crate::control::forward::LeaderClient;
 use crate::hub::Leading;
 use crate::input::Input;
 
-/// Name of the metadata that says who leads.
+/// The metadata key that names the leader.
 pub const LEADER: &str = "conveyor-leader";
 
-/// A stream that says nothing for this long at its start is no sidecar's.
+/// Timeout for a new stream's hello.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
 
-/// Longest look at the store while a sidecar waits.
+/// Timeout for reading the store id while a sidecar waits.
 const STORE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Serves `Attach` and `Running`.
@@ -42,8 +42,8 @@ impl ControlService {
         Self { leader_client, guard, store }
     }
 
-    /// Refuses a sidecar that would look for plans and state in another place. Where either side cannot look now, it is let in: what it
-    /// runs may need no store for a while.
+    /// Rejects a sidecar that uses a different store. If either side cannot read its store now, the sidecar
+    /// is accepted, as its tasks may not need the store for a while.
     async fn check_store(&self, hello: &v1::SidecarHello) -> Result<(), Status> {
         let Some(theirs) = &hello.store else { return Ok(()) };
         let own = &self.leader_client.hub().log().identity().disk;
@@ -81,7 +81,7 @@ impl Control for ControlService {
         let leading = self.leader_client.hub().leading().ok_or_else(|| self.not_leader())?;
         let mut incoming = request.into_inner();
         let hello = hello(&mut incoming).await?;
-        // With TLS a sidecar is who its certificate says.
+        // With TLS, a sidecar's id must match its certificate.
         if peer.is_some_and(|name| name.id() != hello.sidecar) {
             return Err(Status::permission_denied("the certificate is another sidecar's"));
         }
@@ -132,7 +132,7 @@ async fn hello(incoming: &mut Streaming<v1::SidecarMessage>) -> Result<v1::Sidec
     }
 }
 
-/// Hands on what comes in, as fast as the control loop takes it, until the stream or the leadership ends.
+/// Forwards messages to the control loop, with backpressure, until the stream or the leadership ends.
 async fn read(leading: Arc<Leading>, session: u64, mut incoming: Streaming<v1::SidecarMessage>) {
     let all = async {
         while let Some(Ok(said)) = incoming.next().await {
@@ -141,7 +141,7 @@ async fn read(leading: Arc<Leading>, session: u64, mut incoming: Streaming<v1::S
                 return;
             }
         }
-        // The receiver is gone only when nobody leads here any more.
+        // The receiver is gone only if this router no longer leads.
         leading.inputs.send(Input::Detached { session }).await.ok();
     };
     leading.end.run_until_cancelled(all).await;

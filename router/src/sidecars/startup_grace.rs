@@ -1,31 +1,31 @@
-//! How long a leader waits for sidecars before it places anything. Pure: whoever asks brings the time.
+//! Decides how long a leader waits for sidecars before placing tasks. Pure: the caller supplies the time.
 //!
-//! To a leader that has just begun, and to one that has lost all sidecars, they come one after the other. The first one is not to get what all
-//! the others ran.
+//! After an election, or after all sidecars were lost, they reconnect one by one. The first must not be given
+//! the work of all the others.
 
 use std::collections::BTreeSet;
 
 use super::fleet::Lease;
 
-/// Sidecars that are on their way.
+/// Sidecars that are expected to connect.
 #[derive(Debug)]
 pub(crate) struct StartupGrace {
-    /// For how long those are waited for that nobody knows of.
+    /// How long to wait for unknown sidecars.
     strangers_us: u64,
-    /// For how long those are waited for that ran something.
+    /// How long to wait for sidecars that had tasks.
     known_us: u64,
-    /// When the first one came; until then, when the waiting began.
+    /// When the first one connected; until then, when the wait began.
     since_us: u64,
-    /// Nobody has come yet.
+    /// None has connected yet.
     alone: bool,
-    /// Nobody was known to have run anything.
+    /// No sidecar was known to have tasks.
     only_strangers: bool,
-    /// Those that ran something and have not come yet.
+    /// Sidecars that had tasks and have not connected yet.
     coming: BTreeSet<String>,
 }
 
 impl StartupGrace {
-    /// Begins to wait. `expected` are the sidecars that the log says run something.
+    /// Starts waiting. `expected` are the sidecars that have tasks according to the log.
     pub(crate) fn new(now_us: u64, strangers_us: u64, lease: Lease, expected: BTreeSet<String>) -> Self {
         Self {
             strangers_us,
@@ -37,7 +37,7 @@ impl StartupGrace {
         }
     }
 
-    /// A sidecar has come.
+    /// Records that a sidecar has connected.
     pub(crate) fn attached(&mut self, now_us: u64, sidecar: &str) {
         if std::mem::take(&mut self.alone) {
             self.since_us = now_us;
@@ -45,7 +45,7 @@ impl StartupGrace {
         self.coming.remove(sidecar);
     }
 
-    /// From when on something may be placed.
+    /// The time from which tasks may be placed.
     pub(crate) fn deadline_us(&self) -> u64 {
         match (self.only_strangers, self.coming.is_empty()) {
             (true, _) => self.since_us + self.strangers_us,
@@ -54,7 +54,7 @@ impl StartupGrace {
         }
     }
 
-    /// From when on a sidecar that has not come is taken for lost.
+    /// The time from which a missing sidecar counts as lost.
     pub(crate) fn given_up_us(&self) -> u64 {
         self.since_us + self.known_us
     }

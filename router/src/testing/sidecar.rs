@@ -39,7 +39,7 @@ pub struct FakeMember {
     ended: bool,
 }
 
-/// What tests look at and change.
+/// The state that tests inspect and modify.
 #[derive(Debug, Default)]
 pub struct State {
     /// Members that it runs.
@@ -48,11 +48,11 @@ pub struct State {
     pub deployed: Vec<(PipelineId, Incarnation)>,
     /// Every order to stop, as (pipeline, incarnation).
     pub stopped: Vec<(PipelineId, Incarnation)>,
-    /// Terms of those who were listened to.
+    /// Terms of the routers that it obeyed.
     pub terms: BTreeSet<u64>,
     /// Messages that were ignored because a router of a higher term had spoken.
     pub refused: usize,
-    /// It was given leave to go.
+    /// It has been told that it may exit.
     pub drained: bool,
     /// Attachments so far.
     pub attached: usize,
@@ -60,11 +60,11 @@ pub struct State {
     pub finish: BTreeSet<PipelineId>,
     /// Members of these pipelines fail as soon as they run.
     pub fail: BTreeMap<PipelineId, fn() -> Error>,
-    /// Members take their time to end, so that a newer one takes their place before that is told.
+    /// Members are slow to end, so that a newer one replaces them before their end is reported.
     pub slow: bool,
     /// No heartbeats.
     pub silent: bool,
-    /// It reaches no router.
+    /// It cannot reach any router.
     pub away: bool,
     /// Why a router has ended its stream last.
     pub refusal: Option<String>,
@@ -74,9 +74,9 @@ pub struct State {
     term: u64,
 }
 
-/// A process that pretends; dropping it is its end.
+/// A fake sidecar process, which ends when dropped.
 pub struct Fake {
-    /// What it has heard, and how it behaves.
+    /// What it has received, and how it behaves.
     pub state: Arc<Mutex<State>>,
     say: Arc<Mutex<Option<mpsc::UnboundedSender<v1::SidecarMessage>>>>,
     stop: CancellationToken,
@@ -94,7 +94,7 @@ impl Fake {
         Self::start_as(id, "1", endpoints)
     }
 
-    /// A process of this name, `boot` telling it from others.
+    /// A process with this name and boot id.
     pub fn start_as(id: &str, boot: &str, endpoints: Vec<String>) -> Self {
         Self::start_with(id, boot, endpoints, ("in", "out"))
     }
@@ -105,7 +105,7 @@ impl Fake {
         Self::begin(v1::SidecarHello { sources, sinks, ..says(id, boot) }, endpoints)
     }
 
-    /// A process of a release that knows stored forms up to this version.
+    /// A process that supports stored formats up to this version.
     pub fn start_of(level: u32, id: &str, endpoints: Vec<String>) -> Self {
         Self::begin(v1::SidecarHello { level, ..says(id, "1") }, endpoints)
     }
@@ -118,17 +118,17 @@ impl Fake {
         fake
     }
 
-    /// Says something on the stream that is open, if one is.
+    /// Sends a message on the open stream, if there is one.
     pub fn say(&self, message: Says) {
         if let Some(say) = &*self.say.lock() {
             say.send(v1::SidecarMessage { message: Some(message) }).ok();
         }
     }
 
-    /// Says a report of a pipeline's incarnation.
+    /// Sends a report for a pipeline's incarnation.
     ///
     /// # Panics
-    /// If the report has no form on the wire.
+    /// If the report cannot be encoded.
     pub fn report(&self, id: &PipelineId, incarnation: Incarnation, report: &Report) {
         self.say(Says::Report(v1::TaskReport::of(id, incarnation, report).expect("a report")));
     }
@@ -138,13 +138,13 @@ impl Fake {
         *self.say.lock() = None;
     }
 
-    /// Breaks the stream; until [`Fake::come_back`] it reaches no router, and what it runs goes on.
+    /// Breaks the stream. It reaches no router until [`Fake::come_back`], but its members keep running.
     pub fn go_away(&self) {
         self.state.lock().away = true;
         self.cut();
     }
 
-    /// It reaches routers again. Waits until one has taken it.
+    /// Lets it reach routers again, and waits until one has accepted it.
     pub async fn come_back(&self) {
         let before = {
             let mut state = self.state.lock();
@@ -154,12 +154,12 @@ impl Fake {
         until("another attachment", || (self.state.lock().attached > before).then_some(())).await;
     }
 
-    /// From now on it has heard of this term.
+    /// Raises the highest term that it has seen.
     pub fn lift_term(&self, term: u64) {
         self.state.lock().term = term;
     }
 
-    /// Waits until a router has taken it.
+    /// Waits until a router has accepted it.
     pub async fn attached(&self) {
         let times = self.state.lock().attached;
         if times == 0 {
@@ -178,7 +178,7 @@ impl Fake {
     }
 }
 
-/// What one says of itself that has the connectors `in` and `out`.
+/// The hello of a sidecar with the connectors `in` and `out`.
 fn says(id: &str, boot: &str) -> v1::SidecarHello {
     v1::SidecarHello {
         sidecar: id.into(),
@@ -275,7 +275,7 @@ fn hello(state: &Mutex<State>) -> v1::SidecarHello {
     v1::SidecarHello { running: running.collect(), term: state.term, ..state.hello.clone() }
 }
 
-/// What is said again after every hello.
+/// The reports that are resent after every hello.
 fn sticky(state: &Mutex<State>) -> Vec<v1::TaskReport> {
     let state = state.lock();
     let mut all = Vec::new();

@@ -1,4 +1,4 @@
-//! Edits of pipelines that run, have stopped or are paused: what is asked for, what is kept, what goes on.
+//! Edits of running, stopped and paused pipelines: required confirmations, kept state and resumption.
 
 use conveyor_model::log::{Command, Expected, Outcome, Phase, PipelineState};
 use conveyor_model::plan::Mode;
@@ -122,7 +122,7 @@ async fn a_version_runs_however_the_one_before_it_ended_meanwhile() {
     sidecar.state.lock().finish.insert(id.clone());
     world.put(&job, 0).await;
     world.state_when(&id, "the end", |s| s.is_settled()).await;
-    // Whoever applies this has seen the job at work, and is gone before its answer.
+    // The client applying this saw the job running, and disconnects before the response.
     job.checkpoint_interval_ms += 1;
     assert_eq!(world.put(&job, 1).await, Outcome::PlanVersion(2));
     let ended = |s: &PipelineState| s.phase == Phase::Finished && s.is_settled();

@@ -1,4 +1,4 @@
-//! What people and tools do with a cluster, through routers that lead and through such that do not.
+//! Cluster operations through both leaders and followers.
 
 use std::collections::BTreeMap;
 
@@ -241,7 +241,7 @@ async fn routers_are_added_and_removed_through_any_router() {
     new.remove_router(gone, None).await.expect("removed");
     let left = new.cluster().await.expect("asked");
     assert!(!roles(left).iter().any(|(id, _)| *id == gone));
-    // Nobody tells the one that has gone, so it asks.
+    // A removed router is not notified, so it asks.
     let removed = async {
         loop {
             match world.routers[&gone].control().list().await {

@@ -1,4 +1,4 @@
-//! The leader goes; what runs goes on.
+//! Pipelines keep running when the leader changes.
 
 use conveyor_model::log::Phase;
 use conveyor_model::plan::Mode;

@@ -1,4 +1,4 @@
-//! Pipelines as they should go: deployed, committing, drained, finished, moved.
+//! The normal pipeline lifecycle: deployed, committing, drained, finished, moved.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Whole routers with sidecars that only pretend, over real connections on loopback.
+//! Real routers with fake sidecars, over loopback connections.
 
 mod connectors;
 mod edits;

@@ -1,4 +1,4 @@
-//! Backups that come back into a new cluster: many of them, for longer than anybody waits, and through the loss of the router that was asked.
+//! Restores into a new cluster: large ones, ones that outlast the request, and ones whose router is lost.
 
 use std::time::Duration;
 

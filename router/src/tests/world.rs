@@ -71,13 +71,13 @@ impl World {
         Self::start_as(count, None, Settings { log: conveyor_raft::Settings::default(), ..settings() }).await
     }
 
-    /// One router of a release that knows stored forms up to this version.
+    /// One router that supports stored formats up to this version.
     pub(super) async fn start_told(level: u32) -> Self {
         let settings = Settings { log: conveyor_raft::Settings { level, ..settings().log }, ..settings() };
         Self::start_as(1, None, settings).await
     }
 
-    /// From their next start on routers know stored forms up to this version.
+    /// Sets the format version that routers support from their next start.
     pub(super) fn tell(&mut self, level: u32) {
         self.settings.log.level = level;
     }
@@ -146,7 +146,7 @@ impl World {
         self.routers.remove(&id).expect("it runs").shutdown().await.expect("ends");
     }
 
-    /// Loses all that routers have agreed, and begins a new cluster of them on the same store.
+    /// Discards all router state and starts a new cluster on the same store.
     pub(super) async fn begin_anew(&mut self) {
         let ids: Vec<u64> = self.routers.keys().copied().collect();
         for id in &ids {

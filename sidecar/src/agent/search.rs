@@ -1,30 +1,30 @@
-//! Which router is asked when, until one takes this sidecar. Pure: whoever searches brings the time and the answers.
+//! Schedules attempts to attach to a router. Pure: the caller supplies time and responses.
 //!
-//! All are asked, and none is waited for: a process that is frozen or cut off gives no answer at all, not even a refusal.
+//! Attempts run concurrently, because a frozen or partitioned router never responds, not even with a refusal.
 
 use std::time::Duration;
 
 use conveyor_model::retry::RetryPolicy;
 use tokio::time::Instant;
 
-/// Time between the first questions to two routers. Two names may stand for one router, which would take the same sidecar twice: mostly the
-/// first has answered before the second is asked.
+/// Stagger between the first attempts. Two names may refer to one router, which would accept the sidecar
+/// twice; usually the first responds before the second is tried.
 const APART: Duration = Duration::from_millis(100);
-/// Pause before a router is asked again.
+/// Initial retry delay.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Longest such pause.
+/// Maximum retry delay.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// A router that may be the one that leads.
+/// A candidate router.
 #[derive(Debug)]
 struct Turn {
     address: String,
-    /// When it is asked next, unless it is being asked.
+    /// The time of the next attempt, unless one is in progress.
     at: Instant,
     asked_at: Option<Instant>,
     answers: bool,
     retries: u32,
-    /// Why it did not take this sidecar.
+    /// Why the last attempt failed.
     why: Option<String>,
 }
 
@@ -34,7 +34,7 @@ impl Turn {
     }
 }
 
-/// The routers that are asked.
+/// The candidate routers.
 #[derive(Debug)]
 pub(super) struct Search {
     turns: Vec<Turn>,
@@ -42,7 +42,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Asks these routers in this order, but last the one that was `lost`.
+    /// Tries these routers in order, but the `lost` one last.
     pub(super) fn new(now: Instant, mut routers: Vec<String>, lost: Option<&str>, seed: Option<u64>) -> Self {
         routers.sort_by_key(|address| Some(address.as_str()) == lost);
         let turns = routers.into_iter().zip(0..).map(|(address, nth)| Turn::new(address, now + APART * nth));
@@ -52,7 +52,7 @@ impl Search {
         }
     }
 
-    /// Those whose turn it is; they count as being asked until they answer.
+    /// The routers that are due. Their attempts count as in progress until they respond.
     pub(super) fn due(&mut self, now: Instant) -> Vec<String> {
         let due = self.turns.iter_mut().filter(|turn| turn.answers && turn.at <= now);
         due.map(|turn| {
@@ -62,12 +62,12 @@ impl Search {
         .collect()
     }
 
-    /// When the next one is to be asked; never while all are being asked.
+    /// When the next attempt is due; `None` while all are in progress.
     pub(super) fn next(&self) -> Option<Instant> {
         self.turns.iter().filter(|turn| turn.answers).map(|turn| turn.at).min()
     }
 
-    /// A router does not take this sidecar, and may have named the one that leads.
+    /// Records a rejection, which may name the leader.
     pub(super) fn refused(&mut self, now: Instant, address: &str, why: String, leader: Option<String>) {
         if let Some(turn) = self.turns.iter_mut().find(|turn| turn.address == address) {
             (turn.answers, turn.at, turn.why) = (true, now + self.policy.delay(turn.retries), Some(why));
@@ -75,7 +75,7 @@ impl Search {
         }
         let Some(leader) = leader.filter(|leader| leader != address) else { return };
         match self.turns.iter_mut().find(|turn| turn.address == leader) {
-            // Two that name each other while they elect are not asked without a pause.
+            // Keep a delay, since two routers may redirect to each other during an election.
             Some(turn) => {
                 let soonest = turn.asked_at.map_or(now, |asked| now.max(asked + FIRST_PAUSE));
                 turn.at = turn.at.min(soonest);
@@ -84,7 +84,7 @@ impl Search {
         }
     }
 
-    /// Why none has taken this sidecar yet, router by router.
+    /// Each router's reason for not accepting this sidecar.
     pub(super) fn reasons(&self) -> String {
         let asked = self.turns.iter().filter(|turn| turn.asked_at.is_some());
         let reason = |turn: &Turn| {
@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(search.due(began + APART), ["c"], "b has not answered, and is not waited for");
         assert_eq!(search.due(began + APART * 2), ["a"]);
         assert_eq!(search.next(), None);
-        // The others elect one of them: they are asked again and again, whatever becomes of the lost one.
+        // The others will elect a leader, so they are retried regardless of the lost one.
         let mut now = began + APART * 2;
         for _ in 0..20 {
             search.refused(now, "b", "it does not lead".into(), None);

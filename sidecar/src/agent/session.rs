@@ -1,4 +1,4 @@
-//! One stream to the router that leads: hello, heartbeats, reports; deployments and their progress.
+//! A session with the leader: sends hello, heartbeats and reports, and receives deployments and progress.
 
 use std::time::Duration;
 
@@ -16,29 +16,29 @@ use tonic::{Request, Streaming};
 use super::{Agent, Refused, SessionEnd};
 use crate::heartbeat::resident_bytes;
 
-/// Messages that wait for the network; more, and the sidecar waits too.
+/// Capacity of the outgoing queue; the sidecar waits when it is full.
 const OUTGOING: usize = 1024;
-/// Lines of the log in one heartbeat; more go with the next one.
+/// Maximum log lines per heartbeat; the rest go with the next one.
 const LINES: usize = 200;
 /// Time for a router to answer a hello.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// A stream to a router that has said welcome.
+/// A stream to a router that has accepted this sidecar.
 pub(crate) struct Session {
     /// Its address.
     pub(super) router: String,
-    /// What it was told of what runs here.
+    /// The running members reported in the hello.
     pub(super) said: Vec<v1::RunningMember>,
     out: mpsc::Sender<v1::SidecarMessage>,
     answers: Streaming<v1::RouterMessage>,
     heartbeat: Duration,
-    /// Silence after which the router is taken for gone.
+    /// Silence after which the router is considered lost.
     lease: Duration,
     term: u64,
 }
 
 impl Session {
-    /// Says hello and waits for the welcome.
+    /// Sends hello and waits for the welcome.
     pub(crate) async fn open(
         mut client: ControlClient<Channel>,
         address: &str,
@@ -95,7 +95,8 @@ fn lost(why: &str) -> Error {
 }
 
 impl Agent {
-    /// Says to a router that has just taken this sidecar what still holds, and what has ended since the hello was written.
+    /// Resends the reports that are still valid to a new router, and reports members that ended since the
+    /// hello.
     pub(super) async fn catch_up(&self, session: &Session) -> Result<(), Error> {
         let runs = self.members.running();
         let ended = session.said.iter().filter(|said| !runs.contains(said)).map(|ended| {
@@ -108,17 +109,17 @@ impl Agent {
             }
             Ok(())
         };
-        // It may stand still again.
+        // The router may hang again.
         timeout(session.lease, all).await.unwrap_or_else(|_| Err(lost("the router takes nothing any more")))
     }
 
-    /// Holds a session until it is over.
+    /// Runs a session until it ends.
     pub(crate) async fn hold(&mut self, mut session: Session, drain: &CancellationToken) -> SessionEnd {
         self.term = session.term;
         let mut beats = interval(session.heartbeat);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut sequence = 0;
-        // A router that leads since a moment knows nothing of what was said before.
+        // A new leader has none of the earlier log lines.
         let mut told = 0;
         let mut heard = Instant::now();
         let (mut draining, mut busy) = (false, heard);
@@ -159,7 +160,7 @@ impl Agent {
                     draining = true;
                     Some(ToRouter::Draining(v1::Done {}))
                 }
-                // Routers of the first release may never say that nothing runs here.
+                // Routers of the first release may never confirm that nothing runs here.
                 () = sleep_until(busy + session.lease), if idle => return SessionEnd::Drained,
                 () = sleep_until(silent) => return SessionEnd::Lost(lost("the router is silent")),
             };
@@ -173,7 +174,7 @@ impl Agent {
         }
     }
 
-    /// What the process has said after this line.
+    /// The log lines after this number.
     fn lines_after(&self, told: u64) -> Vec<v1::LogLine> {
         let lines = self.host.components.journal.after(told, LINES, |_| true);
         let wire = |line: conveyor_net::journal::Line| v1::LogLine {
@@ -187,7 +188,7 @@ impl Agent {
         lines.into_iter().map(wire).collect()
     }
 
-    /// Does what the router says; what to answer.
+    /// Executes a router's command and returns the reply, if any.
     fn execute(&mut self, message: v1::RouterMessage) -> Result<Option<ToRouter>, SessionEnd> {
         if message.term < self.term {
             return Err(SessionEnd::Lost(lost("a router of an older term goes on talking")));
@@ -222,7 +223,7 @@ impl Agent {
                 Ok(None)
             }
             Some(FromRouter::Drained(_)) => Err(SessionEnd::Drained),
-            // A message that this version does not know is none that it has to act on.
+            // Unknown messages are safe to ignore.
             Some(FromRouter::Welcome(_)) | None => Ok(None),
         }
     }

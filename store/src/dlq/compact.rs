@@ -1,8 +1,9 @@
-//! Joining files: with a file an epoch, years of epochs would leave years of files behind.
+//! Compacts dead-letter files, which would otherwise accumulate at one per epoch.
 //!
-//! Some small files of one step and day become one. What is to happen is written down first ([`Intent`]), and from then on whoever lists
-//! dead letters completes it before it looks: so each letter is there once, wherever a process has died. The new file says which files it
-//! holds and where their rows are in it, for those who still know the old names: readers in the midst of them, and a repeated publish.
+//! Small files of one step and day are merged. The compaction is first recorded as an [`Intent`], which any
+//! listing completes before it proceeds, so every dead letter exists exactly once whenever a process crashes.
+//! The new file lists the original files and their row ranges, for ongoing readers and repeated publishes
+//! that use the old names.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Mutex, PoisonError};
@@ -19,20 +20,21 @@ use super::writer::{MAX_BYTES, MAX_ROWS};
 use crate::objects::{self, Created, Objects};
 use crate::paths;
 
-/// Files that become one.
+/// Number of files compacted at once.
 pub(crate) const AT_ONCE: usize = 32;
-/// A file that was made of so many is joined no more.
+/// A file made from this many original files is not compacted further.
 const MAX_PARTS: usize = 1024;
 
-/// Stands for the task in the name of a staged file.
+/// Placeholder for the task in a staged file's name.
 const TASK: TaskId = TaskId { node: NodeId(0), subtask: 0 };
 
-/// Counts the files that were published in each folder since they were last joined. Those of a run that has ended are found by the next one.
+/// Counts files published per folder since its last compaction. The next run picks up those of an ended run.
 #[derive(Default)]
 pub(crate) struct Published(Mutex<BTreeMap<String, usize>>);
 
 impl Published {
-    /// Adds some files. Returns the folders in which there may be something to join: at first that of the whole pipeline.
+    /// Counts new files and returns the folders that may need compaction; on the first call, the whole
+    /// pipeline's.
     pub(crate) fn add<'a>(&self, pipeline: &PipelineId, files: impl Iterator<Item = &'a str>) -> Vec<String> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut first = known.is_empty();
@@ -60,10 +62,10 @@ fn day_of(folder: &str) -> &str {
     folder.rsplit('/').next().unwrap_or(folder)
 }
 
-/// What a join will do.
+/// The write-ahead record of a compaction.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Intent {
-    /// The published files that go.
+    /// The published files to delete.
     remove: Vec<String>,
     /// Where the new one was staged.
     staged: String,
@@ -71,7 +73,7 @@ struct Intent {
     publish: String,
 }
 
-/// A file that was joined with others.
+/// An original file within a compacted one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OriginalFile(
     /// Its name in the same folder.
@@ -82,7 +84,7 @@ pub(crate) struct OriginalFile(
     pub(crate) Option<u64>,
 );
 
-/// Rows that become one file: all have one schema, as those of every file do.
+/// The rows of a new compacted file. Like those of any file, they share one schema.
 #[derive(Default)]
 struct Compaction {
     batches: Vec<RecordBatch>,
@@ -108,11 +110,11 @@ impl Compaction {
 }
 
 impl DeadLetterReader {
-    /// Joins small files below a folder where there are many. Those of epochs from `newest` on are left alone: they may be published yet.
-    /// `since` is the last epoch before the pipeline was reset; what lies before and behind it stays apart.
+    /// Compacts small files under a folder if there are many. Skips epochs from `newest` on, which may still
+    /// be published. Files from before and after `since`, the last epoch before a reset, are kept apart.
     ///
     /// # Errors
-    /// If the store does not answer; nothing is lost, and the next call goes on.
+    /// If the store is unavailable; nothing is lost, and the next call resumes.
     pub(crate) async fn compact(&self, below: &str, since: Epoch, newest: Epoch) -> Result<()> {
         let files = self.files_below(below).await?;
         let today = files.iter().map(|f| f.date.clone()).max();
@@ -120,8 +122,8 @@ impl DeadLetterReader {
         for file in files {
             let parts = paths::parts_of(&file.key).unwrap_or(1);
             if file.epoch < newest && parts < MAX_PARTS && file.bytes < MAX_BYTES as u64 / 4 {
-                // Files of a size are joined with each other, so that no letter is written more than a few times. What is left of a day
-                // is joined when the day is over.
+                // Compact files of similar size, so that each row is rewritten only a few times. A day's
+                // remaining files are compacted once the day is over.
                 let size = Some(file.date.as_str()) == today.as_deref() && parts >= AT_ONCE;
                 let key = (folder_of(&file.key).to_owned(), file.life.clone(), file.epoch > since, size);
                 groups.entry(key).or_default().push(file);
@@ -141,7 +143,7 @@ impl DeadLetterReader {
         for file in files {
             let Some(bytes) = self.objects.get(&file.key).await? else { return Ok(()) };
             let place = format!("{}/{}", self.objects.location(), file.key);
-            // A damaged file stays as it is, for whoever reads it to hear of it.
+            // Leave a damaged file in place, so that readers report it.
             let Ok(letters) = file::decode_whole(&place, bytes, file) else { continue };
             let schema = letters.batches.iter().find(|b| b.num_rows() > 0).and_then(|batch| {
                 let text = batch[ROW_SCHEMA].as_string_view();
@@ -164,7 +166,7 @@ impl DeadLetterReader {
         Ok(())
     }
 
-    /// Puts one file in the place of several.
+    /// Replaces several files with one.
     async fn replace(&self, compacted: Compaction) -> Result<()> {
         let Some(newest) = compacted.files.iter().max_by_key(|f| (f.epoch, f.incarnation)) else {
             return Ok(());
@@ -183,7 +185,8 @@ impl DeadLetterReader {
         fail::fail_point!("store-before-dlq-join");
         let key = paths::compaction_intent(folder_of(&newest.key));
         let json = conveyor_model::nested::to_json("join of dead letters", &intent)?;
-        // One at a time in a folder: what another process has begun is completed, and this one has looked too early.
+        // One compaction per folder at a time. If another process has begun one, complete it: our listing is
+        // stale.
         if objects.create(&key, json.into()).await? == Created::Exists {
             objects.delete(&intent.staged).await?;
             return self.finish_compactions().await;
@@ -192,7 +195,7 @@ impl DeadLetterReader {
         self.apply_compaction(&key, &intent).await
     }
 
-    /// Completes joins that have begun. Returns whether there were any.
+    /// Completes pending compactions.
     pub(crate) async fn finish_compactions(&self) -> Result<()> {
         for (key, _) in self.objects.list(&paths::compacting()).await? {
             if !key.ends_with(".json") {
@@ -216,12 +219,12 @@ impl DeadLetterReader {
         Ok(())
     }
 
-    /// Every step may be repeated, and by several processes at once.
+    /// Every step is idempotent and safe to run in several processes at once.
     async fn apply_compaction(&self, key: &str, intent: &Intent) -> Result<()> {
         let objects = self.objects.as_ref();
         if objects.size(&intent.publish).await?.is_none() {
             if !self.can_compact(intent).await? && objects.size(&intent.publish).await?.is_none() {
-                // What it was made of has changed meanwhile, and nothing was done yet.
+                // The inputs have changed, and nothing has been done yet.
                 objects.delete(&intent.staged).await?;
                 return self.delete_intent(key, intent).await;
             }
@@ -239,15 +242,17 @@ impl DeadLetterReader {
         self.delete_intent(key, intent).await
     }
 
-    /// Deletes the record of a join. Another process may have ended it before, and the next one of the folder begun under the same name.
+    /// Deletes a compaction's intent. Another process may already have done so and reused the name for the
+    /// next one.
     async fn delete_intent(&self, key: &str, intent: &Intent) -> Result<()> {
         let there = self.objects.get(key).await?;
         let there = there.and_then(|bytes| serde_json::from_slice::<Intent>(&bytes).ok());
         if there.as_ref() == Some(intent) { self.objects.delete(key).await } else { Ok(()) }
     }
 
-    /// Leaves out, and deletes, files whose letters are in another one of their folder. A process that was late may have ended the record of the
-    /// next join in the place of its own, or published once more what was joined again since; whatever it has left is found here.
+    /// Omits and deletes files whose rows are also in a compacted file of their folder. A delayed process can
+    /// leave these by deleting the next compaction's intent, or by republishing a file that was since
+    /// compacted again.
     pub(super) async fn without_compacted(
         &self,
         mut files: Vec<DeadLetterFile>,
@@ -256,7 +261,7 @@ impl DeadLetterReader {
         files.iter().for_each(|file| folders.entry(folder_of(&file.key)).or_default().push(file));
         let mut there_twice = HashSet::new();
         for compacted in files.iter().filter(|file| paths::parts_of(&file.key).is_some()) {
-            // Behind a join there are mostly files of later epochs alone, and nothing has to be read.
+            // After a compaction there are usually only files of later epochs, so nothing needs to be read.
             let may_be_in = |file: &&&DeadLetterFile| {
                 file.life == compacted.life
                     && file.epoch <= compacted.epoch
@@ -279,7 +284,7 @@ impl DeadLetterReader {
         Ok(files)
     }
 
-    /// Whether all files are still there that a join was made of, and the one that it makes.
+    /// Whether all of a compaction's inputs and its output still exist.
     async fn can_compact(&self, intent: &Intent) -> Result<bool> {
         let purged = self.being_purged().await?;
         for key in intent.remove.iter().chain([&intent.staged]) {
@@ -290,7 +295,7 @@ impl DeadLetterReader {
         Ok(true)
     }
 
-    /// Leaves a new mark of a change among the files: who has listed them meanwhile lists them again.
+    /// Writes a new change marker, which makes concurrent listings start over.
     pub(crate) async fn mark_change(&self) -> Result<()> {
         let before = self.objects.list(&paths::compacting()).await?;
         let mark = format!("{}{}.changed", paths::compacting(), uuid::Uuid::new_v4().simple());
@@ -301,13 +306,13 @@ impl DeadLetterReader {
         Ok(())
     }
 
-    /// Joins under way, and the mark of the last change.
+    /// Pending compactions, and the marker of the last change.
     pub(crate) async fn changes(&self) -> Result<Vec<String>> {
         let all = self.objects.list(&paths::compacting()).await?.into_iter().map(|(key, _)| key);
         Ok(all.collect())
     }
 
-    /// The letters of a file that was joined with others after it was listed.
+    /// Reads the dead letters of a file that was compacted after it was listed.
     pub(crate) async fn read_compacted(&self, of: &DeadLetterFile) -> Result<Option<Vec<RecordBatch>>> {
         for (key, bytes) in self.objects.list(&format!("{}/", folder_of(&of.key))).await? {
             if paths::parts_of(&key).is_none() {
@@ -326,7 +331,7 @@ impl DeadLetterReader {
     }
 }
 
-/// Whether a published file of this name was joined with others, or purged with them.
+/// Whether a published file of this name was compacted, even if the result has since been purged.
 pub(crate) async fn is_compacted(objects: &dyn Objects, published: &str) -> Result<bool> {
     for (key, _) in objects.list(&format!("{}/", folder_of(published))).await? {
         if paths::parts_of(&key).is_some()
@@ -336,7 +341,7 @@ pub(crate) async fn is_compacted(objects: &dyn Objects, published: &str) -> Resu
             return Ok(true);
         }
     }
-    // The mark of a purged file names what was in it, one a line.
+    // A purged file's marker lists its original files, one per line.
     for (key, bytes) in objects.list(&paths::purged_files()).await? {
         if bytes > 0
             && let Some(text) = objects.get(&key).await?

@@ -1,4 +1,4 @@
-//! Which dead letters of a pipeline belong together.
+//! Groups a pipeline's dead letters into eras.
 
 use std::collections::BTreeMap;
 
@@ -7,25 +7,25 @@ use conveyor_model::{Epoch, Incarnation, Life, PipelineId, Result};
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use crate::paths;
 
-/// Dead letters of one life of a pipeline, since it last began anew in it. What has been replayed is known for each era by itself: the
-/// same row of the source may have failed in several.
+/// The dead letters of one life of a pipeline since a reset. Replays are tracked per era, because the same
+/// source row may have failed in several.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Era {
-    /// The life that the letters name; empty for those that name none.
+    /// The dead letters' life id; empty for those without one.
     pub life: String,
-    /// The last epoch before the pipeline began anew, 0 if it never did.
+    /// The last epoch before the reset, or 0 if there was none.
     pub since: Epoch,
-    /// Only what earlier incarnations have written.
+    /// Restricts the era to incarnations before this one.
     pub before: Incarnation,
 }
 
 impl Era {
-    /// All letters of a life, or all that name none, since an epoch.
+    /// All dead letters with this life id (which may be empty) since an epoch.
     pub fn new(life: &str, since: Epoch) -> Self {
         Self { life: life.to_owned(), since, before: Incarnation(u64::MAX) }
     }
 
-    /// The eras that are a pipeline's own: that of its life, and that of the time before, when nothing named a life.
+    /// A pipeline's own eras: that of its life, and that from before life ids existed.
     pub fn own(life: &Life, since: Epoch) -> Vec<Self> {
         let mut own = vec![Self::new(&life.id, since)];
         if !life.id.is_empty() && life.began > Incarnation(1) {
@@ -34,18 +34,18 @@ impl Era {
         own
     }
 
-    /// Whether a file of the pipeline itself holds letters of this era.
+    /// Whether one of the pipeline's own files belongs to this era.
     pub fn holds(&self, file: &DeadLetterFile) -> bool {
         file.life == self.life && file.epoch > self.since && file.incarnation < self.before
     }
 }
 
 impl DeadLetterReader {
-    /// All eras that the letters of a pipeline here are of. When a life last began anew is known from its replays alone, so letters of
-    /// before that may be in it where it had none since.
+    /// All eras of a pipeline's dead letters. Resets are known only from replay records, so an era may
+    /// include dead letters from before a reset that no replay followed.
     ///
     /// # Errors
-    /// If the store does not answer.
+    /// If the store is unavailable.
     pub async fn eras(&self, pipeline: &PipelineId) -> Result<Vec<Era>> {
         let files = self.files(Some(pipeline)).await?;
         let mut eras: BTreeMap<String, Epoch> = files.into_iter().map(|f| (f.life, Epoch(0))).collect();

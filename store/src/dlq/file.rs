@@ -1,4 +1,4 @@
-//! Parquet bytes of dead letters.
+//! Encodes and decodes dead-letter Parquet files.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use super::schema::{
     EPOCH, EVENT_TIME, FORMAT, FORMAT_KEY, LIFE_KEY, MESSAGE, PARTS_KEY, POSITION, RAW, ROW_JSON, schema,
 };
 
-/// One Parquet file with these rows, which are of this life of their pipeline (empty for none).
+/// Encodes rows as one Parquet file, tagged with the pipeline's life id (empty for none).
 pub(crate) fn encode(batches: &[RecordBatch], schema: SchemaRef, life: &str) -> Result<Bytes> {
     let mut encoder = Encoder::new(schema, life)?;
     batches.iter().try_for_each(|batch| encoder.write(batch))?;
@@ -37,7 +37,7 @@ impl Encoder {
         Self::with_parts(schema, life, &[])
     }
 
-    /// A file that holds what others did.
+    /// An encoder for a compacted file.
     pub(crate) fn with_parts(schema: SchemaRef, life: &str, parts: &[OriginalFile]) -> Result<Self> {
         let mut pairs = Vec::new();
         if !parts.is_empty() {
@@ -77,10 +77,10 @@ fn options(life: &str, mut pairs: Vec<KeyValue>) -> ArrowWriterOptions {
     ArrowWriterOptions::new().with_properties(properties.build()).with_skip_arrow_metadata(true)
 }
 
-/// What a file of dead letters holds.
+/// The contents of a dead-letter file.
 pub(crate) struct Letters {
     pub(crate) batches: Vec<RecordBatch>,
-    /// The files that it was made of, if it was.
+    /// The original files, if this one is compacted.
     pub(crate) parts: Vec<OriginalFile>,
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn decode_whole(place: &str, bytes: Bytes, file: &DeadLetterFile) -> 
     Ok(Letters { batches: decode_letters(place, bytes, file.numbered(), None)?, parts })
 }
 
-/// The files that a file was made of, if it was.
+/// The original files of a compacted file; empty for others.
 pub(crate) fn parts(place: &str, bytes: &Bytes) -> Result<Vec<OriginalFile>> {
     let unreadable = |e: ParquetError| damaged(place, "cannot be read").because(e);
     let known = ArrowReaderMetadata::load(bytes, ArrowReaderOptions::new()).map_err(unreadable)?;
@@ -104,8 +104,8 @@ pub(crate) fn parts(place: &str, bytes: &Bytes) -> Result<Vec<OriginalFile>> {
     }
 }
 
-/// The rows of a dead-letter file, in the columns `only` (all without it), with the epoch that the file's name says. One that was made of others has
-/// the epochs in it.
+/// Decodes the columns `only` (or all) of a dead-letter file. The epoch comes from the file's name, except in
+/// compacted files, which store it per row.
 pub(crate) fn decode_letters(
     place: &str,
     bytes: Bytes,
@@ -125,7 +125,7 @@ pub(crate) fn decode_letters(
     batches.map(|batch| fill(batch?)).collect()
 }
 
-/// The columns `only` of letters that were read whole, in the order of the file; all without it.
+/// Projects fully read dead letters to the columns `only` (or all), in file order.
 pub(crate) fn project(batch: &RecordBatch, only: Option<&[&str]>) -> Result<RecordBatch> {
     let Some(only) = only else { return Ok(batch.clone()) };
     let wanted = |(at, field): (usize, &FieldRef)| only.contains(&field.name().as_str()).then_some(at);

@@ -1,4 +1,4 @@
-//! Dead letters of one step, day and row schema on their way to one file.
+//! Buffers the dead letters of one step, day and row schema for one file.
 
 use std::sync::Arc;
 
@@ -16,7 +16,6 @@ use super::json;
 use super::schema::{schema, timestamp};
 use super::store::Attempts;
 
-/// Which file a dead letter belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
     /// Stable id of the step.
@@ -187,7 +186,7 @@ impl Group {
     }
 }
 
-/// Calls `each` with the place of every row, in order.
+/// Calls `each` with the origin of every row, in order.
 fn for_each_row(origin: &Origin, mut each: impl FnMut(&RowRef)) {
     for segment in origin.segments() {
         let mut row =

@@ -1,4 +1,4 @@
-//! What tells one dead letter from another.
+//! The identity of a dead letter.
 
 use std::sync::Arc;
 
@@ -25,11 +25,11 @@ pub struct LetterId {
     pub row_index: i64,
 }
 
-/// The same in 16 bytes.
+/// A 16-byte hash of a dead letter's identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LetterKey(pub(super) u128);
 
-/// The columns of a batch that tell its letters apart.
+/// The identity columns of a batch of dead letters.
 struct Columns<'a> {
     texts: [&'a StringViewArray; 3],
     numbers: [&'a Int64Array; 2],
@@ -77,16 +77,16 @@ impl LetterId {
         Ok((0..letters.num_rows()).map(id).collect())
     }
 
-    /// The short form.
+    /// The 16-byte key.
     pub fn key(&self) -> LetterKey {
         let texts = [self.operator_id.as_str(), self.source.as_str(), self.split.as_str()];
         LetterKey::new(texts, [self.position, self.row_index])
     }
 
-    /// Some letters as the rows that a record of a replay holds.
+    /// Encodes identities as the rows of a replay record.
     ///
     /// # Errors
-    /// Never for letters that have been read.
+    /// Never for identities that were read from a file.
     pub fn rows(letters: &[Self]) -> Result<RecordBatch> {
         let text = |of: fn(&Self) -> &str| -> ArrayRef {
             Arc::new(StringViewArray::from_iter_values(letters.iter().map(of)))
@@ -106,7 +106,7 @@ impl LetterId {
 }
 
 impl LetterKey {
-    /// Those of the rows of a batch, as [`LetterId::of`].
+    /// The keys of a batch's rows; see [`LetterId::of`].
     ///
     /// # Errors
     /// `BadInput` if a column is missing or of another type.
@@ -128,14 +128,14 @@ impl LetterKey {
     }
 }
 
-/// The columns of a record of a replay.
+/// The schema of a replay record.
 pub(super) fn schema() -> SchemaRef {
     let text = |name| Field::new(name, DataType::Utf8View, false);
     let int = |name| Field::new(name, DataType::Int64, false);
     Arc::new(Schema::new(vec![text(OPERATOR_ID), text(SOURCE), text(SPLIT), int(POSITION), int(ROW_INDEX)]))
 }
 
-/// The columns of letters that a record of a replay holds.
+/// Projects dead letters to the columns of a replay record.
 pub(super) fn identity_columns(letters: &RecordBatch) -> Result<RecordBatch> {
     Columns::of(letters)?;
     let schema = schema();

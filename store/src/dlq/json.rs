@@ -1,4 +1,4 @@
-//! Typed rows as JSON text, and back.
+//! Converts typed rows to JSON text and back.
 
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
@@ -38,8 +38,8 @@ pub(crate) fn append_rows(rows: &RecordBatch, out: &mut StringBuilder) -> Result
     Ok(total)
 }
 
-/// Writes what JSON or its library has no form for in one that the reader takes for the same value again: NaN and the infinities as text, days
-/// and times beyond the calendar, and durations, as the numbers that they are.
+/// Encodes values that JSON or the library cannot represent so that they round-trip: NaN and infinities as
+/// strings; durations and out-of-range dates and times as raw numbers.
 #[derive(Debug)]
 struct Exact;
 
@@ -70,7 +70,7 @@ impl EncoderFactory for Exact {
     }
 }
 
-/// The values of a type in time that are written as text: those between the years 1 and 9999, and within a day.
+/// The range of a temporal type that is written as text: years 1 to 9999, or within one day.
 fn usual(kind: &DataType) -> Option<Range<i64>> {
     const DAYS: Range<i64> = -719_162..2_932_897;
     let per_second = |unit: &TimeUnit| match unit {
@@ -130,8 +130,8 @@ fn push_float(finite: bool, text: std::fmt::Arguments<'_>, out: &mut Vec<u8>) {
     done.expect("writing to a Vec cannot fail");
 }
 
-/// The typed rows of dead letters that all have the same row schema (all those of one file do), or `None` if they
-/// never were typed. Row `i` of the result is letter `i`.
+/// Rebuilds the typed rows of dead letters that share a row schema, as those of one file do; `None` if they
+/// were never parsed. Row `i` of the result is dead letter `i`.
 ///
 /// # Errors
 /// `Corrupt` if a row or its schema cannot be read back.
@@ -280,7 +280,7 @@ mod tests {
         for (name, column) in columns {
             let rows = RecordBatch::try_from_iter_with_nullable([(name, column, true)]).expect("a column");
             let (text, back) = there_and_back(&rows);
-            // Unions also hold values of which nobody sees anything.
+            // Unions also hold unselected values, which are not observable.
             let seen = |rows: &RecordBatch| json_types::written(rows.column(0)).expect("a form");
             assert_eq!(&seen(&back), &seen(&rows), "{text}");
             assert_eq!(back.schema(), rows.schema());

@@ -1,5 +1,4 @@
-//! The types in which typed rows stand in JSON: another one where JSON, or its library, has no form for a type. What is brought into such a
-//! type comes back as it was.
+//! Lossless conversion of typed rows to and from types that JSON and Arrow's JSON library can represent.
 
 use std::sync::Arc;
 
@@ -22,7 +21,7 @@ const BRANCH: &str = "branch";
 /// The type in which values of a type are written; the same for most.
 pub(super) fn plain(kind: &DataType) -> DataType {
     match kind {
-        // The library gives intervals no form that it reads.
+        // The library cannot read back the intervals that it writes.
         DataType::Interval(_) => DataType::Struct(interval()),
         DataType::Float16 => DataType::Float32,
         DataType::Dictionary(_, value) => plain(value),
@@ -232,7 +231,7 @@ pub(super) fn read(column: &ArrayRef, kind: &DataType) -> Result<ArrayRef> {
 fn union(rows: &StructArray, members: &UnionFields, mode: UnionMode) -> Result<ArrayRef> {
     let ids = rows.column(0).as_primitive::<Int8Type>();
     let known = |id: i8| members.iter().any(|(known, _)| known == id);
-    // A person may have changed it.
+    // The JSON may have been edited by hand.
     if (0..ids.len())
         .any(|row| ids.is_null(row) && rows.is_valid(row) || ids.is_valid(row) && !known(ids.value(row)))
     {

@@ -1,4 +1,4 @@
-//! A number for each of any number of letters: in memory while they are few, and then in a hash table in a temporary file.
+//! A map from dead letters to numbers that spills from memory to a hash table in a temporary file.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -9,14 +9,14 @@ use conveyor_model::{Error, Result};
 
 use super::id::LetterKey;
 
-/// Letters that are kept in memory, in about 17 MiB.
+/// Entries kept in memory, about 17 MiB.
 const IN_MEMORY: usize = 450_000;
-/// Bytes of a key with its number. The number 0 marks a free place.
+/// Bytes of a key and its number. The number 0 marks a free slot.
 const ENTRY: usize = 20;
 /// Bytes of a bucket, which is read at once.
 const BUCKET: usize = 64 * ENTRY;
 
-/// Numbers by letter; 0 for all that were not given one.
+/// A number per dead letter; 0 by default.
 #[derive(Debug, Default)]
 pub struct LetterNumbers {
     memory: HashMap<LetterKey, u32>,
@@ -24,7 +24,7 @@ pub struct LetterNumbers {
 }
 
 impl LetterNumbers {
-    /// The number of a letter.
+    /// The number of a dead letter.
     ///
     /// # Errors
     /// If the temporary file cannot be read.
@@ -36,7 +36,7 @@ impl LetterNumbers {
         }
     }
 
-    /// Gives a letter the number that `new` makes of the one that it has, unless that is less.
+    /// Sets a dead letter's number to `new` of its current one, unless that is lower.
     ///
     /// # Errors
     /// If the temporary file cannot be written.
@@ -53,7 +53,7 @@ impl LetterNumbers {
         table.raise(letter.0, new).map_err(failed)
     }
 
-    /// Whether no letter was given a number.
+    /// Whether the map is empty.
     pub fn is_empty(&self) -> bool {
         self.memory.is_empty()
     }
@@ -91,7 +91,7 @@ impl Table {
         self.file.read_exact_at(&mut bytes, number * BUCKET as u64).map(|()| bytes)
     }
 
-    /// Where a key stands or would stand, and its number. `None` if its bucket is full of others.
+    /// A key's slot, existing or free, and its number. `None` if its bucket is full.
     fn find(&self, key: u128) -> io::Result<Option<(u64, u32)>> {
         let bucket = key as u64 % self.buckets;
         let bytes = self.bucket(bucket)?;

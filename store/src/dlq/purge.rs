@@ -1,4 +1,4 @@
-//! Purging: whole files, or some rows of a file, so that a crash leaves either all of it done or none.
+//! Purges whole files or some of their rows, atomically with respect to crashes.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,10 @@ use super::schema::schema;
 use crate::objects::{self, Created};
 use crate::paths;
 
-/// What a purge of some rows will do; written down before the first step that cannot be undone.
+/// The write-ahead record of a partial purge, stored before the first irreversible step.
 #[derive(Debug, Serialize, Deserialize)]
 struct Intent {
-    /// The published file that goes.
+    /// The published file to delete.
     remove: String,
     /// Where the rows that stay were staged.
     staged: String,
@@ -25,19 +25,19 @@ struct Intent {
 }
 
 impl DeadLetterReader {
-    /// Deletes a file. Its name stays taken, so that a repeated publish of its epoch does not miss it.
+    /// Deletes a file, leaving a marker so that a repeated publish of its epoch does not report it missing.
     ///
     /// # Errors
-    /// If the store does not answer; the next call tries again.
+    /// If the store is unavailable; the next call retries.
     pub async fn purge(&self, file: &DeadLetterFile) -> Result<()> {
         self.replace_with(file, None).await
     }
 
-    /// Replaces a file by one with only `keep`, which are rows that [`DeadLetterReader::read`] gave of it.
+    /// Replaces a file with one that holds only `keep`, a subset of its rows from [`DeadLetterReader::read`].
     ///
     /// # Errors
-    /// If the store does not answer. The purge is then completed by the next listing, or has not begun. `dead-letters-gone` if the file was
-    /// joined with others meanwhile.
+    /// If the store is unavailable; the purge has then either not begun or is completed by the next listing.
+    /// `dead-letters-gone` if the file was compacted meanwhile.
     pub async fn purge_except(&self, file: &DeadLetterFile, keep: &[RecordBatch]) -> Result<()> {
         let keep = if keep.iter().all(|b| b.num_rows() == 0) { None } else { Some(keep) };
         self.replace_with(file, keep).await
@@ -52,7 +52,7 @@ impl DeadLetterReader {
             publish: paths::dlq_kept(&file.key, &random),
         };
         if let Some(keep) = keep {
-            // Where the rows of each file are is known no more, but which files they were in.
+            // The original files' row ranges are lost, but their names are kept.
             let parts = self
                 .parts_of(&file.key)
                 .await?
@@ -66,7 +66,7 @@ impl DeadLetterReader {
             .map_err(|e| Error::runtime("not-json", "a purge cannot be written down").because(e))?;
         let key = paths::purge_intent(&random);
         objects::create_same(objects, &key, json.into()).await?;
-        // A join that has begun sees the purge and is given up, or has taken the file already.
+        // A pending compaction either sees the purge and aborts, or has already taken the file.
         self.finish_compactions().await?;
         let gone = objects.size(&file.key).await?.is_none();
         if gone && (keep.is_some() || compact::is_compacted(objects, &file.key).await?) {
@@ -77,7 +77,7 @@ impl DeadLetterReader {
         self.apply_purge(&key, &intent).await
     }
 
-    /// Files that purges under way take away.
+    /// Files that pending purges will delete.
     pub(crate) async fn being_purged(&self) -> Result<BTreeSet<String>> {
         let mut found = BTreeSet::new();
         for (key, _) in self.objects.list(&paths::purging()).await? {
@@ -87,7 +87,7 @@ impl DeadLetterReader {
         Ok(found)
     }
 
-    /// Completes purges that a crash has cut short.
+    /// Completes purges interrupted by a crash.
     pub(crate) async fn finish_purges(&self) -> Result<()> {
         for (key, _) in self.objects.list(&paths::purging()).await? {
             // Another process may complete it at the same moment.
@@ -105,7 +105,7 @@ impl DeadLetterReader {
         Ok(())
     }
 
-    /// Every step may be repeated.
+    /// Every step is idempotent.
     async fn apply_purge(&self, key: &str, intent: &Intent) -> Result<()> {
         let objects = self.objects.as_ref();
         if objects.size(&intent.staged).await?.is_some()
@@ -126,7 +126,7 @@ impl DeadLetterReader {
         self.objects.delete(key).await
     }
 
-    /// The files that a published one was made of.
+    /// The original files of a compacted file.
     async fn parts_of(&self, key: &str) -> Result<Vec<OriginalFile>> {
         match self.objects.get(key).await.map(|bytes| bytes.filter(|_| paths::parts_of(key).is_some()))? {
             // A damaged file may be purged as well.

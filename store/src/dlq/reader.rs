@@ -32,20 +32,20 @@ pub struct DeadLetterFile {
     pub epoch: Epoch,
     /// Incarnation that wrote it.
     pub incarnation: Incarnation,
-    /// Id of the pipeline's life, empty where it had none.
+    /// The pipeline's life id; empty if it had none.
     pub life: String,
     /// Size in bytes.
     pub bytes: u64,
 }
 
 impl DeadLetterFile {
-    /// What the key of a published file says; `None` for other objects.
+    /// Parses the key of a published file; `None` for other objects.
     pub(super) fn of(key: String, bytes: u64) -> Option<Self> {
         let DlqKey { pipeline, operator, date, epoch, incarnation, life } = paths::parse_dlq(&key)?;
         Some(Self { key, pipeline, operator, date, epoch, incarnation, life, bytes })
     }
 
-    /// The epoch of all its rows; none where it was made of files of several.
+    /// The epoch of all its rows; `None` for a compacted file that spans several.
     pub(super) fn numbered(&self) -> Option<Epoch> {
         Some(self.epoch).filter(|_| paths::parts_of(&self.key).is_none())
     }
@@ -62,7 +62,7 @@ pub struct Summary {
     pub operator_name: String,
     /// Error code.
     pub code: String,
-    /// Id of the pipeline's life, empty where it had none.
+    /// The pipeline's life id; empty if it had none.
     pub life: String,
     /// Rows.
     pub rows: u64,
@@ -72,16 +72,16 @@ pub struct Summary {
     pub last_us: i64,
 }
 
-/// What dead letters are counted by: pipeline (the replays of one count for themselves), step id, code, life.
+/// The grouping key of summaries: pipeline (replays count separately), step id, code and life.
 pub type Counted = (PipelineId, String, String, String);
 
 impl Summary {
-    /// What these letters have in common.
+    /// This summary's grouping key.
     pub fn counted(&self) -> Counted {
         (self.pipeline.clone(), self.operator_id.clone(), self.code.clone(), self.life.clone())
     }
 
-    /// Counts those of another summary, too.
+    /// Merges in another summary.
     pub fn add(&mut self, other: &Self) {
         self.rows += other.rows;
         self.first_us = self.first_us.min(other.first_us);
@@ -89,7 +89,7 @@ impl Summary {
     }
 }
 
-/// Is told what cannot be read.
+/// A callback for unreadable files.
 pub type Unread = Arc<dyn Fn(&Error) + Send + Sync>;
 
 /// Reads what was published. Cheap to clone.
@@ -120,14 +120,14 @@ impl DeadLetterReader {
         Self { objects, unread: None }
     }
 
-    /// Passes over files that are damaged, so that they hide none of the others, and says which.
+    /// Skips damaged files, so that they do not hide the others, and reports them to `unread`.
     #[must_use]
     pub fn passing_over(mut self, unread: Unread) -> Self {
         self.unread = Some(unread);
         self
     }
 
-    /// What stands in place of something that is damaged, if that may be passed over.
+    /// Returns `instead` for damaged data, if skipping is enabled.
     pub(super) fn or_else<T>(&self, read: Result<T>, instead: T) -> Result<T> {
         match (read, &self.unread) {
             (Err(error), Some(unread)) if error.kind() == Kind::Corrupt => {
@@ -138,11 +138,11 @@ impl DeadLetterReader {
         }
     }
 
-    /// Published files, of one pipeline or of all, in the order of their keys. Purges and joins that a crash has cut short are
-    /// completed first.
+    /// Lists the published files of one pipeline or all, sorted by key. First completes any purges and
+    /// compactions interrupted by a crash.
     ///
     /// # Errors
-    /// If the store does not answer.
+    /// If the store is unavailable.
     pub async fn files(&self, pipeline: Option<&PipelineId>) -> Result<Vec<DeadLetterFile>> {
         self.files_below(&pipeline.map(paths::dlq_pipeline).unwrap_or_default()).await
     }
@@ -156,7 +156,7 @@ impl DeadLetterReader {
             let before = self.changes().await?;
             let listed = self.objects.list(prefix).await?.into_iter();
             tries += 1;
-            // A list that was made while files took the place of others may have both, or neither.
+            // A listing made while files were being replaced may contain both old and new, or neither.
             let whole = before.iter().all(|key| !key.ends_with(".json")) && self.changes().await? == before;
             if whole || tries == TRIES {
                 let files = listed.filter_map(|(key, bytes)| DeadLetterFile::of(key, bytes));
@@ -219,7 +219,7 @@ impl DeadLetterReader {
         self.summary_of(files).await
     }
 
-    /// The same of some files.
+    /// Like `summary`, for the given files.
     ///
     /// # Errors
     /// As [`DeadLetterReader::read`].

@@ -1,4 +1,4 @@
-//! Which dead letters were replayed, how often, and which ones a replay is at.
+//! Tracks which dead letters were replayed and how often, and which are claimed by a running replay.
 
 use std::collections::BTreeSet;
 
@@ -12,17 +12,17 @@ use super::numbers::LetterNumbers;
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use crate::paths;
 
-/// What has been replayed of a pipeline's dead letters of one era.
+/// The replay history of a pipeline's dead letters in one era.
 #[derive(Debug, Default)]
 pub struct Replayed {
-    /// How often each letter was replayed.
+    /// How often each dead letter was replayed.
     pub times: LetterNumbers,
-    /// Names of the replays. What has failed in them may be replayed again.
+    /// Names of the replays. Rows that failed in them may be replayed again.
     pub replays: BTreeSet<String>,
 }
 
 impl Replayed {
-    /// Whether a letter that was tried so often has failed since its last replay, so that it may be replayed.
+    /// Whether a dead letter with `tried` attempts has failed since its last replay, and so may be replayed.
     ///
     /// # Errors
     /// As [`LetterNumbers::get`].
@@ -30,22 +30,22 @@ impl Replayed {
         Ok(tried > i64::from(self.times.get(id)?))
     }
 
-    /// Whether this is about letters of a file: those of the pipeline in this era, and those of its replays.
+    /// Whether this history covers a file: one of the pipeline's in this era, or of one of its replays.
     pub fn is_about(&self, file: &DeadLetterFile, pipeline: &PipelineId, era: &Era) -> bool {
         if file.pipeline == *pipeline { era.holds(file) } else { self.replays.contains(&file.pipeline.name) }
     }
 }
 
-/// Letters that replays have taken, and by which one.
+/// Dead letters claimed by replays.
 #[derive(Debug, Default)]
 pub struct Claimed {
-    /// Places in `replays`, from 1.
+    /// One-based indices into `replays`.
     letters: LetterNumbers,
     replays: Vec<String>,
 }
 
 impl Claimed {
-    /// The replay that has taken a letter.
+    /// The replay that has claimed a dead letter.
     ///
     /// # Errors
     /// As [`LetterNumbers::get`].
@@ -53,19 +53,19 @@ impl Claimed {
         Ok(self.letters.get(id)?.checked_sub(1).map(|at| self.replays[at as usize].as_str()))
     }
 
-    /// Whether no letter is taken.
+    /// Whether nothing is claimed.
     pub fn is_empty(&self) -> bool {
         self.letters.is_empty()
     }
 }
 
-/// Two replays never take the same letter, wherever they run: each first says which ones it takes, and then looks whether another one has
-/// said so before. What the pipeline has read again in another era are other letters.
+/// Two replays never take the same dead letter, wherever they run: each writes its claim and then checks for
+/// an earlier one. Rows that the pipeline reread in another era are different dead letters.
 impl DeadLetterReader {
-    /// Says that the replay `replay` takes these dead letters of `pipeline`. Saying it twice changes nothing.
+    /// Claims these dead letters of `pipeline` for `replay`. Idempotent.
     ///
     /// # Errors
-    /// If the store does not take it.
+    /// If the write fails.
     pub async fn claim(
         &self,
         pipeline: &PipelineId,
@@ -76,7 +76,7 @@ impl DeadLetterReader {
         self.record(&paths::replaying(pipeline, &era.life), replay, era, letters).await
     }
 
-    /// Letters that other replays than `except` have taken and not ended with, and the names of these replays.
+    /// The dead letters claimed by unfinished replays other than `except`, with those replays' names.
     ///
     /// # Errors
     /// `Corrupt` if a record is damaged.
@@ -92,10 +92,10 @@ impl DeadLetterReader {
         Ok(claimed)
     }
 
-    /// A replay takes nothing any more.
+    /// Releases a replay's claim.
     ///
     /// # Errors
-    /// If the store does not take it.
+    /// If the store is unavailable.
     pub async fn withdraw(&self, pipeline: &PipelineId, replay: &str) -> Result<()> {
         for (key, _) in self.objects.list(&paths::replaying(pipeline, "")).await? {
             if paths::parse_replay_record(&key).is_some_and(|(of, _)| of == replay) {
@@ -105,10 +105,10 @@ impl DeadLetterReader {
         Ok(())
     }
 
-    /// Records that the replay `replay` has ended with these dead letters of `pipeline`. A second record changes nothing.
+    /// Records that `replay` has finished with these dead letters of `pipeline`. Idempotent.
     ///
     /// # Errors
-    /// If the store does not take it.
+    /// If the write fails.
     pub async fn record_replayed(
         &self,
         pipeline: &PipelineId,
@@ -117,11 +117,11 @@ impl DeadLetterReader {
         letters: impl IntoIterator<Item = Result<RecordBatch>>,
     ) -> Result<()> {
         self.record(&paths::replayed(pipeline, &era.life), replay, era, letters).await?;
-        // In this order: a letter is always in one of the two.
+        // In this order, so that a dead letter is always either claimed or recorded.
         self.withdraw(pipeline, replay).await
     }
 
-    /// What has been replayed. Whoever looks at [`Self::claimed`] too does that first.
+    /// The replay history. A caller that also needs [`Self::claimed`] must call that first.
     ///
     /// # Errors
     /// `Corrupt` if a record is damaged.
@@ -134,7 +134,7 @@ impl DeadLetterReader {
         Ok(found)
     }
 
-    /// Writes a record of letters, which are handed over in any number of batches, unless it is there.
+    /// Writes a record from any number of batches of dead letters, unless it exists.
     async fn record(
         &self,
         folder: &str,
@@ -152,13 +152,13 @@ impl DeadLetterReader {
     async fn records(&self, folder: &str, era: &Era) -> Result<Vec<(String, String)>> {
         let keys = self.objects.list(folder).await?.into_iter().filter_map(|(key, _)| {
             let (replay, of) = paths::parse_replay_record(&key)?;
-            // Folders below are those of lives, where this one is of letters that name none.
+            // The folder for dead letters without a life id has a subfolder for each life; skip those.
             (of == era.since && !key[folder.len()..].contains('/')).then_some((key, replay))
         });
         Ok(keys.collect())
     }
 
-    /// Hands over the letters of a record, one batch in memory at a time.
+    /// Visits the dead letters of a record, one batch in memory at a time.
     async fn each(&self, key: &str, mut take: impl FnMut(LetterKey) -> Result<()>) -> Result<()> {
         // One that is gone since it was listed has been withdrawn.
         let Some(bytes) = self.objects.get(key).await? else { return Ok(()) };

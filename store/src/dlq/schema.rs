@@ -25,14 +25,14 @@ use std::sync::{Arc, LazyLock};
 
 use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 
-/// Version of the files' form, in their key-value metadata under [`FORMAT_KEY`].
+/// The file format version, stored in the key-value metadata under [`FORMAT_KEY`].
 pub const FORMAT: &str = "1";
-/// Key of the version.
+/// Metadata key of the format version.
 pub const FORMAT_KEY: &str = "conveyor.dead-letters.format";
-/// Key of the pipeline's life, in the same place; the file's name has it, too. Files of a pipeline that had none are without.
+/// Metadata key of the pipeline's life id, which is also in the file name. Absent if the pipeline had none.
 pub const LIFE_KEY: &str = "conveyor.pipeline.life";
 
-/// Key of the files that a file was made of, as JSON: name, first row, number of rows of each. Others are without.
+/// Metadata key of a compacted file's original files, as JSON: the name, first row and row count of each.
 pub const PARTS_KEY: &str = "conveyor.dead-letters.parts";
 
 /// `namespace/name`.
@@ -59,7 +59,7 @@ pub const ROW_INDEX: &str = "row_index";
 pub const CODE: &str = "code";
 /// Message.
 pub const MESSAGE: &str = "message";
-/// Column to blame.
+/// The offending column.
 pub const COLUMN_NAME: &str = "column_name";
 /// Original bytes.
 pub const RAW: &str = "raw";
@@ -71,10 +71,9 @@ pub const ROW_SCHEMA: &str = "row_schema";
 pub const EVENT_TIME: &str = "event_time";
 /// Time of failure.
 pub const FAILED_AT: &str = "failed_at";
-/// Tries.
+/// Number of attempts.
 pub const ATTEMPTS: &str = "attempts";
 
-/// Type of the two times.
 pub(crate) fn timestamp() -> DataType {
     DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
 }

@@ -1,4 +1,4 @@
-//! The queue: opens writers, publishes what they staged.
+//! The dead-letter queue: opens writers and publishes what they staged.
 
 use std::sync::Arc;
 
@@ -16,23 +16,23 @@ use super::writer::Writer;
 use crate::objects::{self, Created, Objects};
 use crate::paths;
 
-/// Says how often a row has been tried with this attempt, given the step's id and the row; 1 where it is not asked.
+/// Returns a row's attempt count, including this attempt, from the step id and the row. The default is 1.
 pub type Attempts = Arc<dyn Fn(&str, &RowRef) -> Result<u32> + Send + Sync>;
 
-/// Where a plan's dead letters lie, given the location of the store: the plan's own place, or `dlq` in the store.
+/// A plan's dead-letter location: its own path, or `dlq` under the store's location.
 pub fn location(store: &str, plan: &Plan) -> String {
     plan.dlq.path.clone().unwrap_or_else(|| usual_location(store))
 }
 
-/// Where dead letters lie unless a plan says otherwise, given the location of the store.
+/// The default dead-letter location under the store's location.
 pub fn usual_location(store: &str) -> String {
     format!("{}/dlq", store.trim_end_matches('/'))
 }
 
-/// As [`location`], with the settings by which it is reached: the plan's own, or those of the store.
+/// Like [`location`], with connection settings: the plan's own, or the store's.
 ///
 /// # Errors
-/// `settings-invalid` if the plan's are none.
+/// `settings-invalid` if the plan's are invalid.
 pub fn place(store: &Place, plan: &Plan) -> Result<Place> {
     let options = match (&plan.dlq.path, &plan.dlq.store) {
         (None, _) => store.options.clone(),
@@ -48,7 +48,7 @@ pub struct DeadLetterStore {
     pub(crate) objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
     attempts: Option<Attempts>,
-    /// Named in place of the life of the pipeline that writes.
+    /// Overrides the life id of the writing pipeline.
     life: Option<String>,
     published: Arc<Published>,
 }
@@ -73,14 +73,14 @@ impl DeadLetterStore {
         Self { objects, clock, attempts: None, life: None, published: Arc::default() }
     }
 
-    /// Lets a replay say how often its rows were tried.
+    /// Sets how a replay counts its rows' attempts.
     #[must_use]
     pub fn with_attempts(mut self, attempts: Attempts) -> Self {
         self.attempts = Some(attempts);
         self
     }
 
-    /// Lets what a replay writes name the life of the letters that it replays: what fails in it again belongs to them.
+    /// Tags a replay's output with the life id of those it replays, to keep repeated failures with them.
     #[must_use]
     pub fn of_life(mut self, life: &str) -> Self {
         self.life = Some(life.to_owned());
@@ -112,11 +112,11 @@ impl DeadLetterQueue for DeadLetterStore {
     async fn sweep(&self, pipeline: &PipelineId, life: &Life, current: Incarnation) -> Result<()> {
         let given = self.life.as_ref().map(|id| Life { id: id.clone(), ..Life::default() });
         let life = given.as_ref().unwrap_or(life);
-        // What was staged for a join is needed until that has ended.
+        // A pending compaction still needs its staged file.
         self.reader().finish_compactions().await?;
         fail::fail_point!("store-before-dlq-sweep");
         for (key, _) in self.objects.list(&paths::dlq_staging(pipeline)).await? {
-            // What another log has staged under the name is on its way to that one's targets.
+            // Files staged by another log under this name may still be published by it.
             if paths::parse_staged(&key).is_some_and(|(i, of)| i < current && life.has_written(of, i)) {
                 self.objects.delete(&key).await?;
             }
@@ -137,7 +137,7 @@ impl DeadLetterQueue for DeadLetterStore {
 async fn publish(objects: &dyn Objects, epoch: Epoch, file: &StagedRef) -> Result<()> {
     if objects.size(&file.staged).await?.is_none() {
         let published = objects.size(&file.publish).await?.is_some();
-        // Purged after an earlier publish: a person wanted it gone.
+        // A user purged it after an earlier publish.
         if published
             || objects.size(&paths::purged(&file.publish)).await?.is_some()
             || compact::is_compacted(objects, &file.publish).await?

@@ -1,4 +1,4 @@
-//! How the dead letters of a pipeline stand: each row counts once, by the letter that it left last.
+//! The replay status of a pipeline's dead letters. Each row counts once, by its most recent dead letter.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +19,9 @@ use super::schema::{
 /// Rows of one pipeline, step, code and life.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tally {
-    /// Which, how many and when.
+    /// The grouping key, count and time range.
     pub summary: Summary,
-    /// Those that wait for a replay.
+    /// Rows awaiting replay.
     pub open: u64,
     /// Those that were replayed and have not failed again.
     pub replayed: u64,
@@ -30,23 +30,23 @@ pub struct Tally {
 const ONLY: &[&str] =
     &[OPERATOR_ID, OPERATOR_NAME, SOURCE, SPLIT, POSITION, ROW_INDEX, CODE, FAILED_AT, ATTEMPTS];
 
-/// Which letters of a pipeline and of its replays wait for a replay: each row by the letter that it left last.
+/// Decides which dead letters of a pipeline and its replays await replay, by each row's most recent one.
 #[derive(Debug)]
 pub struct Standing {
     pipeline: PipelineId,
     replayed: Vec<(Era, Replayed)>,
-    /// What has failed again in a replay, and how often it was tried by then.
+    /// The attempt counts of rows that failed again in a replay.
     again: LetterNumbers,
 }
 
-/// How one letter stands.
+/// The status of one dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Status {
     Open,
     Replayed,
-    /// The same row has left another letter since.
+    /// The same row has a newer dead letter.
     Older,
-    /// It was left before the pipeline began anew.
+    /// It predates a reset.
     Past,
 }
 
@@ -55,7 +55,7 @@ impl Standing {
         let era = self.replayed.iter().find(|(era, replayed)| replayed.is_about(file, &self.pipeline, era));
         move |id, tried| {
             Ok(match era {
-                // Letters of before a reset are of other rows.
+                // Dead letters from before a reset count as different rows.
                 None => Status::Past,
                 Some(_) if i64::from(self.again.get(id)?) > tried => Status::Older,
                 Some((_, replayed)) if replayed.is_open(id, tried)? => Status::Open,
@@ -64,10 +64,10 @@ impl Standing {
         }
     }
 
-    /// For each letter of a file whether it waits for a replay.
+    /// For each dead letter of a file, whether it awaits replay.
     ///
     /// # Errors
-    /// If the letters lack a column that tells them apart.
+    /// If an identity column is missing.
     pub fn open(&self, file: &DeadLetterFile, letters: &RecordBatch) -> Result<BooleanArray> {
         let (stand, tried) = (self.of(file), letters[ATTEMPTS].as_primitive::<Int64Type>());
         let ids = LetterKey::of(letters)?;
@@ -79,7 +79,7 @@ impl Standing {
 }
 
 impl DeadLetterReader {
-    /// How the letters of some files of a pipeline and of its replays stand, which count as its own.
+    /// The status of the dead letters in some files of a pipeline and of its replays, which count as its own.
     ///
     /// # Errors
     /// `Corrupt` if a record or a file is damaged.
@@ -105,8 +105,8 @@ impl DeadLetterReader {
         Ok(Standing { pipeline: pipeline.clone(), replayed: known, again })
     }
 
-    /// Counts the letters of some files of a pipeline and of its replays. What a pipeline had left before it began anew
-    /// is neither open nor replayed.
+    /// Counts the dead letters in some files of a pipeline and of its replays. Those from before a reset are
+    /// neither open nor replayed.
     ///
     /// # Errors
     /// As [`DeadLetterReader::standing`].

@@ -19,24 +19,24 @@ use super::store::Attempts;
 use crate::objects::{self, Objects};
 use crate::{blocking, paths};
 
-/// Rows in memory at which they are staged.
+/// Buffered rows that trigger staging.
 pub(crate) const MAX_ROWS: usize = 50_000;
-/// Bytes in memory at which they are staged.
+/// Buffered bytes that trigger staging.
 pub(crate) const MAX_BYTES: usize = 4 << 20;
 
 /// Numbers the files of this process; a task of one incarnation lives in one process.
 static FILES: AtomicU64 = AtomicU64::new(1);
 
-/// A file on its way to the store, or there.
+/// A file that is staged or awaiting upload.
 struct Staged {
     key: String,
     group: GroupKey,
     sequence: u64,
     rows: u64,
     bytes: u64,
-    /// The epoch that its rows name; none while it was full before the number was known.
+    /// The epoch written in its rows; `None` if it filled up before the epoch was known.
     epoch: Option<Epoch>,
-    /// What is not in the store yet.
+    /// Its bytes, until they are uploaded.
     unsent: Option<Bytes>,
 }
 
@@ -48,8 +48,8 @@ pub(crate) struct Writer {
     groups: BTreeMap<GroupKey, Group>,
     staged: Vec<Staged>,
     schemas: Vec<(SchemaRef, Arc<str>)>,
-    /// Set while rows are in no place from which they could be staged. Still set at the next call, they are lost, and an
-    /// epoch that went on without them would be wrong.
+    /// Set while rows are neither buffered nor in a file. If it is still set at the next call they were lost,
+    /// and the epoch must not commit without them.
     in_doubt: bool,
 }
 
@@ -95,7 +95,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A name for a staged file that no other has, and the number in it.
+    /// A unique name for a staged file, and its sequence number.
     fn fresh_name(&self) -> (String, u64) {
         let sequence = FILES.fetch_add(1, Ordering::Relaxed);
         let random = uuid::Uuid::new_v4().simple().to_string();
@@ -103,7 +103,7 @@ impl Writer {
         (paths::dlq_staged(pipeline, *incarnation, *task, (sequence, &random), life), sequence)
     }
 
-    /// Writes files anew that name no epoch, or one that was given up: readers of the plain Parquet files look there.
+    /// Rewrites files whose epoch column is null or names an aborted epoch, as external readers use it.
     async fn number(&mut self, epoch: Epoch) -> Result<()> {
         for at in 0..self.staged.len() {
             if self.staged[at].epoch == Some(epoch) {
@@ -129,7 +129,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Turns all rows in memory into files and sends them. What could not be sent stays and is sent by the next call.
+    /// Encodes all buffered rows and uploads the files. The next call retries failed uploads.
     async fn flush(&mut self, epoch: Option<Epoch>) -> Result<()> {
         while let Some((key, group)) = self.groups.pop_first() {
             self.in_doubt = true;

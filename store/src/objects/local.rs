@@ -16,7 +16,7 @@ use super::{Created, Objects};
 pub(crate) struct Local {
     root: PathBuf,
     location: String,
-    /// Device and inode of a root that must stay.
+    /// Device and inode of the root, if it must not be replaced.
     held: Option<(u64, u64)>,
 }
 
@@ -28,13 +28,13 @@ impl Local {
         Ok(Self { root, location: location.trim_end_matches('/').to_owned(), held: None })
     }
 
-    /// A directory that is not created: what is not there has no objects.
+    /// Opens a directory without creating it; a missing one has no objects.
     pub(crate) fn existing(root: &Path, location: &str) -> Self {
         let real = fs::canonicalize(root).unwrap_or_else(|_| root.to_owned());
         Self { root: real, location: location.trim_end_matches('/').to_owned(), held: None }
     }
 
-    /// From now on only this very directory is used.
+    /// Pins the root directory, so that a replacement is detected.
     pub(crate) fn held(mut self) -> Result<Self> {
         let found = place(&self.root).map_err(|e| failure("open the store's directory", &self.root, e))?;
         self.held = Some(found);
@@ -131,7 +131,7 @@ impl Objects for Local {
     }
 }
 
-/// What tells a directory from another one of its name.
+/// A directory's device and inode.
 fn place(root: &Path) -> io::Result<(u64, u64)> {
     use std::os::unix::fs::MetadataExt as _;
     let found = fs::metadata(root)?;
@@ -144,7 +144,7 @@ fn gone(root: &Path) -> Error {
         .help("mount or move it back; nothing is committed until then. If it was moved on purpose, restart the process")
 }
 
-/// Folders that became empty go with their last object. What cannot be removed is in use again.
+/// Removes folders left empty. One that cannot be removed is in use again.
 fn remove_empty_folders(root: &Path, path: &Path) {
     let folders = path.ancestors().skip(1).take_while(|folder| *folder != root);
     for folder in folders {
@@ -154,8 +154,8 @@ fn remove_empty_folders(root: &Path, path: &Path) {
     }
 }
 
-/// Another thread or process may remove a folder as empty just before the first object is put into it. Under busy writers that happens
-/// many times in a row, because a new folder is empty while it is made durable. The limit only ends what is missing for another reason.
+/// Retries if another thread or process removed the folder as empty just before its first write. With busy
+/// writers this recurs, because a new folder is empty during its fsync. The limit is for other causes.
 fn retry_if_folder_removed<T>(work: impl Fn() -> io::Result<T>) -> io::Result<T> {
     const TRIES: usize = 1_000;
     let mut done = work();

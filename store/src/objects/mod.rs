@@ -1,4 +1,4 @@
-//! Objects under keys, as a seam: a local directory written durably, or any object store.
+//! An object storage abstraction over a durably written local directory or any object store.
 
 mod local;
 mod remote;
@@ -24,13 +24,13 @@ pub(crate) trait Objects: Send + Sync {
     async fn get(&self, key: &str) -> Result<Option<Bytes>>;
     /// Size of the object, if there is one.
     async fn size(&self, key: &str) -> Result<Option<u64>>;
-    /// Gives an object another name unless that is taken; the old name is gone then.
+    /// Renames an object, unless the new name is taken.
     async fn rename(&self, from: &str, to: &str) -> Result<Created>;
     /// Deletes an object; one that is not there is fine.
     async fn delete(&self, key: &str) -> Result<()>;
     /// Keys under `prefix` (which ends with `/`), at all depths, in order, and their sizes.
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>>;
-    /// The location as a person writes it.
+    /// The location, for display.
     fn location(&self) -> &str;
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn open(place: &Place) -> Result<Arc<dyn Objects>> {
     }
 }
 
-/// The same, of a directory that must stay where it is: one that was moved, or whose disk is not mounted any more, is not created again.
+/// Like `open`, but pins a directory: if it is moved or its disk is unmounted, it is not recreated.
 pub(crate) fn open_held(place: &Place) -> Result<Arc<dyn Objects>> {
     match local_path(&place.location) {
         Some(path) => Ok(Arc::new(Local::open(path, &place.location)?.held()?)),
@@ -65,11 +65,11 @@ fn local_path(location: &str) -> Option<&Path> {
     }
 }
 
-/// Writes an object of this name and content, create-if-absent. The same content again is fine: an answer that was lost
-/// is found out by reading back.
+/// Writes an object, create-if-absent. Identical existing content counts as success, so a lost response is
+/// harmless.
 ///
 /// # Errors
-/// `Fenced` if there is an object of this name with other content.
+/// `Fenced` if an object of this name has different content.
 pub(crate) async fn create_same(objects: &dyn Objects, key: &str, bytes: Bytes) -> Result<()> {
     match objects.create(key, bytes.clone()).await? {
         Created::New => Ok(()),

@@ -16,13 +16,13 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Opens a URL. What its settings do not say comes from the environment, in the names that each cloud's own tools use.
+    /// Opens a URL. Unset settings come from each cloud's standard environment variables.
     pub(crate) fn open(place: &Place) -> Result<Self> {
         let (store, prefix) = locate_store(&place.location, &place.options, &EnvSecrets)?;
         Ok(Self { store, prefix, location: place.location.trim_end_matches('/').to_owned() })
     }
 
-    /// Objects of a store that is there already.
+    /// Wraps an existing client.
     #[cfg(test)]
     pub(crate) fn new(store: std::sync::Arc<dyn object_store::ObjectStore>) -> Self {
         let location = "memory://".to_owned();
@@ -56,7 +56,8 @@ impl Objects for Remote {
 
     async fn rename(&self, from: &str, to: &str) -> Result<Created> {
         fail::fail_point!("store-before-move");
-        // Not every store copies create-if-absent; every one puts so. What is moved here is a few MiB.
+        // Not every store has a conditional copy, but all have a conditional put. These objects are only a
+        // few MiB.
         let Some(bytes) = self.get(from).await? else {
             return Err(not_found(&self.store.url(&self.path(from))));
         };

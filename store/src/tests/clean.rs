@@ -1,4 +1,4 @@
-//! Clean-up keeps what can still be needed and nothing else.
+//! Clean-up keeps exactly what may still be needed.
 
 use conveyor_model::state::StateStore;
 

@@ -1,4 +1,4 @@
-//! Files of many epochs become few: no letter is lost or there twice, wherever a process dies and whoever reads meanwhile.
+//! Compaction never loses or duplicates a dead letter, despite crashes and concurrent readers.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,7 @@ async fn publish(store: &DeadLetterStore, epochs: std::ops::RangeInclusive<u64>)
     all
 }
 
-/// Position and epoch of each letter, in order.
+/// Position and epoch of each dead letter, in order.
 fn numbers(batches: &[RecordBatch]) -> Vec<(i64, i64)> {
     let column = |batch: &RecordBatch, name: &str| batch[name].as_primitive::<Int64Type>().values().to_vec();
     let pairs =
@@ -106,7 +106,8 @@ async fn whoever_has_the_old_names_still_finds_the_letters() {
     assert_eq!(letters(&reader).await, expected(1..=70));
 }
 
-/// Who ends the record of a join late may end that of the next one; who publishes late may do so behind it. Both leave what was joined.
+/// A delayed process may delete the next compaction's intent or republish after it. Both leave compacted
+/// inputs.
 #[tokio::test]
 async fn what_a_late_process_leaves_of_a_join_is_no_letter() {
     let objects = memory();
@@ -155,7 +156,7 @@ async fn a_join_that_dies_anywhere_loses_and_doubles_nothing() {
             let done = dying.join(&pipeline(), Epoch(0), Epoch(34), &staged[33]).await;
             let store = DeadLetterStore::with_objects(objects.clone(), clock());
             assert_eq!(letters(&store.reader()).await, expected(1..=34), "died at {at}, {after}");
-            // The next start clears away what was left, and joins.
+            // The next start removes the leftovers and compacts.
             let life = Life { id: ONE.into(), began: Incarnation(1) };
             store.sweep(&pipeline(), &life, Incarnation(2)).await.expect("swept");
             assert_eq!(objects.list("_conveyor/staging/").await.expect("listed"), []);

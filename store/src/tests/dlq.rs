@@ -200,7 +200,7 @@ async fn rows_that_could_not_be_staged_are_staged_later() {
     assert_eq!(letters(&store.reader()).await.len(), 5);
 }
 
-/// Publishing dies at every operation, before or after its effect; a second try completes it.
+/// Crashes publishing at every operation, before or after its effect; a retry must complete it.
 #[tokio::test]
 async fn publishing_survives_a_death_at_any_operation() {
     for (at, after) in (0..12).flat_map(|at| [(at, false), (at, true)]) {
@@ -218,7 +218,7 @@ async fn publishing_survives_a_death_at_any_operation() {
     }
 }
 
-/// A purge of some rows dies at every operation: afterwards all of it is done or none, and no row is there twice.
+/// Crashes a partial purge at every operation: it must be all or nothing, with no duplicate rows.
 #[tokio::test]
 async fn purging_survives_a_death_at_any_operation() {
     let (mut all, mut none) = (0, 0);

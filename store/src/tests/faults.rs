@@ -1,4 +1,4 @@
-//! Stores that fail in the middle, lose answers, or die at an operation.
+//! Stores that fail midway, lose responses, or crash at an operation.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -73,7 +73,7 @@ impl Objects for Crashing {
     }
 }
 
-/// Takes every write and then answers with a time-out.
+/// Performs every write and then reports a timeout.
 #[derive(Debug)]
 struct LostResponses(InMemory);
 

@@ -1,4 +1,4 @@
-//! Damaged, foreign and unknown objects are found; nothing falls back in silence.
+//! Damaged, foreign and unknown objects are detected, with no silent fallback.
 
 use bytes::Bytes;
 use conveyor_model::Kind;

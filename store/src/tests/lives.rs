@@ -1,4 +1,4 @@
-//! Pipelines of one name in several logs: who holds the objects, and whose the dead letters are.
+//! Pipelines with the same name in several logs: ownership of their objects and dead letters.
 
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadRows, Rejected, RowError};
 use conveyor_model::life::Holder;
@@ -57,7 +57,7 @@ async fn taking_the_objects_survives_a_death_at_any_operation() {
         let dying = Store::new(Crashing::new(inner.clone(), at, after)).hold(&pipeline(), &first).await;
         assert!(dying.is_ok() || at < 8);
         let store = Store::new(inner);
-        // Another life comes second if ours got as far as to say whose they are.
+        // Another life loses if ours got as far as writing the owner record.
         let taken = store.holder(&pipeline()).await.expect("read").is_some();
         let other = store.hold(&pipeline(), &start(THEIRS, 1, "x")).await.expect("answered");
         assert_eq!(other.life == OURS, taken, "{at} {after}");

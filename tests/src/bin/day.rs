@@ -1,4 +1,4 @@
-//! Days of a person with one pipeline: `day --seeds 1000 --from 0 --jobs 2`, and `day --seed 7` for one that is made shorter if it fails.
+//! Runs simulated user days: `day --seeds 1000 --from 0 --jobs 2`, or `day --seed 7` to shrink a failure.
 
 use std::io::Write as _;
 use std::process::ExitCode;

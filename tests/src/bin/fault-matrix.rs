@@ -1,8 +1,8 @@
-//! Tries cells of the fault matrix, keeps a record of them, and writes the table of `tests/results/fault-matrix.md`.
+//! Runs cells of the fault matrix, records the results, and writes `tests/results/fault-matrix.md`.
 //!
-//! `fault-matrix [--seeds N] [--first-seed N] [--role NAME] [--phase NAME] [--kills-only] [--jobs N] [--record FILE [--again]]` tries what the record
-//! does not have yet (with `--again`, also what failed, was late, or whose moment did not come), with N clusters at a time;
-//! `fault-matrix --table --record FILE` only writes the table.
+//! `fault-matrix [--seeds N] [--first-seed N] [--role NAME] [--phase NAME] [--kills-only] [--jobs N]` runs N
+//! clusters at a time. `--record FILE` skips recorded cells; `--again` also reruns those that failed, were
+//! late or missed their moment. `fault-matrix --table --record FILE` only writes the table.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result, bail};
 use conveyor_tests::matrix::{Cell, Fault, Matrix, PHASES, ROLES, Record, Seen};
 
-/// What is asked for.
+/// The command line arguments.
 struct Asked {
     seeds: std::ops::Range<u64>,
     role: Option<String>,
@@ -57,7 +57,7 @@ fn asked() -> Result<Asked> {
 }
 
 impl Asked {
-    /// All cells that are asked for, seed by seed.
+    /// All requested cells, seed by seed.
     fn cells(&self) -> Vec<Cell> {
         let mut all = Vec::new();
         for seed in self.seeds.clone() {
@@ -87,7 +87,7 @@ fn main() -> Result<()> {
     }
 }
 
-/// Tries what is left, with as many clusters at a time as were asked for.
+/// Runs the remaining cells, with the requested number of clusters at a time.
 fn try_cells(asked: &Asked, record: &mut Record) -> Result<()> {
     let left: VecDeque<Cell> = asked.cells().into_iter().filter(|c| !record.has(c, !asked.again)).collect();
     let shared = Shared { asked, left: Mutex::new(left), record: Mutex::new(record) };
@@ -105,7 +105,7 @@ struct Shared<'a> {
 }
 
 impl Shared<'_> {
-    /// Tries cell after cell with a cluster of its own.
+    /// Runs cells one after another on its own cluster.
     fn work(&self) -> Result<()> {
         let mut current: Option<(u64, Matrix)> = None;
         loop {
@@ -123,7 +123,7 @@ impl Shared<'_> {
         }
     }
 
-    /// Says what came of a cell, and keeps the logs of one that failed.
+    /// Reports a cell's result, and keeps the logs if it failed.
     fn tell(&self, cell: &Cell, came: &Result<Seen, String>, matrix: &Matrix) -> Result<()> {
         match came {
             Ok(seen) if seen.happened => eprintln!("{cell}: {:.1} s", seen.recovered.as_secs_f64()),

@@ -12,7 +12,7 @@ struct Settings {
     kills: usize,
     seed: u64,
     rows: usize,
-    /// Only crash points whose names begin so; `None` for none of them.
+    /// Only crash points with this prefix; `None` for no crash points.
     points: Option<String>,
 }
 
@@ -45,7 +45,7 @@ fn main() -> Result<()> {
         references.push((mode, reference));
     }
     for (mode, reference) in &references {
-        // The streaming run is the heart of the matter; the job adds single-file sinks and the last epoch.
+        // The streaming run is the main test; the job adds single-file sinks and the last epoch.
         let kills = if *mode == Mode::Streaming { settings.kills } else { settings.kills.div_ceil(4) };
         let began = kill::now();
         let done = kill::random_kills(reference, kills, settings.seed)?;
@@ -79,7 +79,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Every crash point in both modes, at its first and at a later passing.
+/// Every crash point in both modes, on its first pass and on a later one.
 fn crash_points(references: &[(Mode, Reference)], prefix: &str) -> Result<String> {
     let mut rows = Vec::new();
     for point in kill::crash_points()?.into_iter().filter(|p| p.starts_with(prefix)) {

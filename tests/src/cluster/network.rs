@@ -1,8 +1,8 @@
-//! A network that can be cut: every process of a cluster is reached through a port of this one, which knows who dials.
+//! A network that can be partitioned: every cluster process is reached through a proxy port in this process.
 //!
-//! Who dials is found by the socket's owner in `/proc`, so each ordered pair of processes is a link of its own although all dial
-//! the same address. What is held stays on its way and arrives when the link is mended, as it does after a real partition;
-//! nobody is told.
+//! The caller is identified by the socket's owner in `/proc`, so each ordered pair of processes is a separate
+//! link although all dial the same address. Held bytes arrive when the link is restored, as after a real
+//! partition; neither side is notified.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,10 +16,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-/// The variable by which processes of one network are known.
+/// The environment variable that identifies the processes of one network.
 const MARK: &str = "TEST_NETWORK";
 
-/// What is wrong with the network now. Links that are not named work.
+/// The current network faults. Links that are not listed work.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Faults {
     held: BTreeSet<(String, String)>,
@@ -27,18 +27,18 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Bytes from one process to another stay on their way, whichever of the two made the connection.
+    /// Holds bytes from one process to another, whichever of the two opened the connection.
     pub fn hold(mut self, from: &str, to: &str) -> Self {
         self.held.insert((from.to_owned(), to.to_owned()));
         self
     }
 
-    /// Bytes between these two stay on their way in both directions.
+    /// Holds bytes between these two in both directions.
     pub fn cut(self, one: &str, other: &str) -> Self {
         self.hold(one, other).hold(other, one)
     }
 
-    /// Connections between these two break, and new ones are refused.
+    /// Breaks connections between these two, and refuses new ones.
     pub fn refuse(mut self, one: &str, other: &str) -> Self {
         self.refused.insert((one.to_owned(), other.to_owned()));
         self.refused.insert((other.to_owned(), one.to_owned()));
@@ -62,22 +62,22 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network without faults. `id` differs from that of every other network of this machine.
+    /// A network without faults. `id` must be unique on this machine.
     ///
     /// # Errors
-    /// When there is no thread for it.
+    /// When its thread cannot be started.
     pub fn new(id: &str) -> Result<Self> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.context("no runtime for a network")?;
         Ok(Self { runtime, faults: Arc::new(watch::Sender::default()), id: id.to_owned() })
     }
 
-    /// The variable that a process has to be started with to be known by this name.
+    /// The environment variable that identifies a process by this name.
     pub fn mark(&self, name: &str) -> (String, String) {
         (MARK.to_owned(), format!("{}:{name}", self.id))
     }
 
-    /// A port at which others reach the process `name`, which listens at `target`.
+    /// A proxy port for the process `name`, which listens on `target`.
     ///
     /// # Errors
     /// When there is no free port.
@@ -95,12 +95,12 @@ impl Network {
         Ok(port)
     }
 
-    /// From now on these faults, and no others.
+    /// Replaces the current faults.
     pub fn set(&self, faults: Faults) {
         self.faults.send_replace(faults);
     }
 
-    /// From now on no faults: what was held arrives.
+    /// Clears all faults; held bytes are delivered.
     pub fn mend(&self) {
         self.set(Faults::default());
     }
@@ -117,7 +117,7 @@ impl Link {
     async fn serve(self, near: TcpStream, port: u16, target: u16) {
         let Self { faults, to, mark } = self;
         let dialer = tokio::task::spawn_blocking(move || owner(port, &mark)).await;
-        // A process that is gone already has no name, and nothing to say.
+        // A process that has already exited cannot be identified, and sends nothing.
         let Ok(Some(from)) = dialer else { return };
         let mut broken = faults.clone();
         let broken = async {
@@ -126,7 +126,7 @@ impl Link {
         };
         let pass = async {
             let Ok(far) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)).await else { return };
-            // Small messages must not wait for one another, as they do not between the processes themselves.
+            // Do not batch small messages, as the processes themselves do not.
             if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_err() {
                 return;
             }

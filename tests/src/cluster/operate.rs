@@ -1,4 +1,4 @@
-//! What an operator does to a cluster: new routers, lost disks, a new cluster in place of one that is lost.
+//! Operator actions on a cluster: adding routers, losing disks, and replacing a lost cluster.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -11,8 +11,7 @@ use crate::binary;
 use crate::failure::succeed;
 
 impl Cluster {
-    /// A router that belongs to no cluster yet, not started, with a number of its own and an empty directory; and the address of
-    /// its gRPC service.
+    /// An unstarted router outside any cluster, with its own id and an empty directory, and its gRPC address.
     ///
     /// # Errors
     /// When there is no certificate for it.
@@ -52,7 +51,7 @@ impl Cluster {
         std::fs::remove_dir_all(self.folder().join(router.name())).context("the directory stays")
     }
 
-    /// Kills everything, deletes the directories of all routers, and starts everything with these settings more.
+    /// Kills all processes, deletes the routers' directories, and restarts with these extra settings.
     ///
     /// # Errors
     /// When the new cluster is not ready in time.
@@ -69,7 +68,7 @@ impl Cluster {
         self.ready()
     }
 
-    /// Runs `conveyorctl` and expects that it is refused: its exit code and what it said.
+    /// Runs `conveyorctl` and expects failure. Returns its exit code and message.
     ///
     /// # Errors
     /// When it succeeds, or cannot be started.
@@ -82,7 +81,7 @@ impl Cluster {
     /// Runs `conveyorctl … -o json`.
     ///
     /// # Errors
-    /// When it fails, or what it prints is no JSON.
+    /// When it fails, or its output is not JSON.
     pub fn json(&self, arguments: &[&str]) -> Result<Value> {
         let output = self.run(&[arguments, &["-o", "json"]].concat())?;
         serde_json::from_slice(&output.stdout).with_context(|| format!("{arguments:?} prints no JSON"))

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::binary;
 
-/// Lines of a log that are shown when something goes wrong.
+/// Log lines shown on failure.
 const TAIL: usize = 25;
 
 /// A router or a sidecar.
@@ -18,7 +18,7 @@ pub struct Process {
     settings: Vec<(String, String)>,
     log: PathBuf,
     work_dir: PathBuf,
-    /// Another program than the one that is tested.
+    /// A binary other than the one under test.
     program: Option<PathBuf>,
     child: Option<Child>,
 }
@@ -35,7 +35,7 @@ impl Process {
         Self { name, verb, settings, log, work_dir, program: None, child: None }
     }
 
-    /// From its next start on it is another program, or the tested one again.
+    /// Sets the binary for the next start; `None` is the one under test.
     pub fn use_program(&mut self, program: Option<&Path>) {
         self.program = program.map(Path::to_owned);
     }
@@ -45,12 +45,12 @@ impl Process {
         &self.name
     }
 
-    /// Its settings, as variables of the environment.
+    /// Its settings, as environment variables.
     pub fn settings(&self) -> &[(String, String)] {
         &self.settings
     }
 
-    /// Starts it, as it was started before if it was.
+    /// Starts or restarts it.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -58,7 +58,7 @@ impl Process {
         self.start_with(&[])
     }
 
-    /// Starts it with more settings than usual: a crash point, say.
+    /// Starts it with extra settings, such as a crash point.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -102,10 +102,10 @@ impl Process {
         Ok(())
     }
 
-    /// Whether it has ended by itself; then it can be started again.
+    /// Whether it has exited by itself, in which case it can be started again.
     ///
     /// # Errors
-    /// When the system does not say.
+    /// When its status cannot be read.
     pub fn has_ended(&mut self) -> Result<bool> {
         let Some(child) = &mut self.child else { return Ok(true) };
         let ended = child.try_wait()?.is_some();
@@ -120,7 +120,7 @@ impl Process {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Memory that no file backs, in bytes: what it has made, without its code.
+    /// Its anonymous memory in bytes, which excludes its code.
     ///
     /// # Errors
     /// When it does not run.
@@ -138,7 +138,7 @@ impl Process {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// The end of its log, under its name.
+    /// The tail of its log, headed by its name.
     pub fn tail(&self) -> String {
         let text = self.log();
         let lines: Vec<&str> = text.lines().collect();

@@ -1,4 +1,4 @@
-//! The REST API of a cluster as a test asks it: by a client that stays, since a process for every look takes a processor's time.
+//! A persistent REST client for tests, since spawning a process for every poll would cost too much CPU.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,10 +12,10 @@ use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-/// Time for a router to answer, after which the next one is asked: one that stands still or is cut off gives no answer.
+/// Timeout after which the next router is tried: a stalled or partitioned one never responds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// A client with the rights of an admin.
+/// A client with admin permissions.
 pub struct Rest {
     runtime: Runtime,
     /// One for each router.
@@ -46,15 +46,15 @@ impl Rest {
     /// A document, from the first router that answers.
     ///
     /// # Errors
-    /// When none answers in time, or the answer is a problem.
+    /// When none responds in time, or the response is an error.
     pub fn get(&self, path: &str) -> Result<Value> {
         self.ask(Method::GET, path, None)
     }
 
-    /// Lets a router take part.
+    /// Adds a router to the cluster.
     ///
     /// # Errors
-    /// As [`Rest::get`]; it may have been done all the same.
+    /// As [`Rest::get`]; the change may still have been applied.
     pub fn add_router(&self, id: u64, address: &str) -> Result<Value> {
         let body = serde_json::json!({"id": id, "address": address});
         self.ask(Method::POST, "/v1/cluster/routers", Some(&body))
@@ -63,7 +63,7 @@ impl Rest {
     /// Removes a router.
     ///
     /// # Errors
-    /// As [`Rest::get`]; it may have been done all the same.
+    /// As [`Rest::get`]; the change may still have been applied.
     pub fn remove_router(&self, id: u64) -> Result<Value> {
         self.ask(Method::DELETE, &format!("/v1/cluster/routers/{id}"), None)
     }

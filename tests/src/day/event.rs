@@ -1,54 +1,54 @@
-//! What can happen on a day, and how a seed chooses it.
+//! The events of a simulated day, and how a seed chooses them.
 
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
 use super::manifest::{Format, Kind, Manifest};
 
-/// Something that happens.
+/// One event of a day.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Event {
-    /// So many rows come in: in a new file, or behind those of the followed one.
+    /// This many rows arrive, in a new file or appended to the followed one.
     Write(u32),
-    /// The followed file gets another name, and a new one has its place.
+    /// The followed file is renamed, and a new one takes its place.
     Rotate,
-    /// An input file, counted round, gets another name, read or not.
+    /// An input file, chosen by index modulo their count, is renamed, whether read or not.
     RenameInput(usize),
-    /// It is deleted once it is read.
+    /// An input file is deleted once it has been read.
     DeleteInput(usize),
     /// The pipeline runs.
     Run(Run),
     /// The manifest is changed.
     Edit(Edit),
-    /// What the sink has written is moved away, with its ledger or without.
+    /// The sink's output is moved away, with or without its ledger.
     TakeOutput {
         /// All of the sink's folder, not only what readers see.
         ledger: bool,
     },
     /// The data directory is deleted.
     LoseData,
-    /// The data directory gets another name.
+    /// The data directory is renamed.
     MoveData,
     /// The data directory is copied.
     Backup,
     /// The copy takes the data directory's place.
     Restore,
-    /// The store is away while the pipeline is started, and comes back.
+    /// The store is unavailable when the pipeline starts, and then returns.
     StoreAway,
-    /// Rows that have failed are sent through the pipeline again, under a rule that all of them keep.
+    /// Failed rows are replayed, under a rule that all of them satisfy.
     Replay(End),
     /// The same with a manifest under which they cannot be read.
     WrongReplay,
-    /// Another pipeline of this name, with a data directory and a target of its own, runs on the same store.
+    /// Another pipeline of the same name, with its own data directory and target, runs on the same store.
     Twin,
 }
 
-/// How a run goes.
+/// The script of one run.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Run {
     /// How it ends.
     pub end: End,
-    /// What happens while it stands still for a moment.
+    /// What happens while it is briefly suspended.
     pub meanwhile: Option<(Moment, Box<Event>)>,
 }
 
@@ -59,16 +59,16 @@ pub(super) enum End {
     Whole,
     /// As by `kill -9`.
     Killed(Moment),
-    /// It is asked to end, and finishes what it has begun.
+    /// It is drained.
     Drained(Moment),
 }
 
-/// A moment of a process: the so-many-th passing of a crash point. Those that do not come leave it to its own end.
+/// A moment in a process: the nth pass of a crash point. If it never occurs, the process ends normally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Moment {
-    /// Which point, of all that there are.
+    /// Index of the crash point.
     pub point: usize,
-    /// Which passing.
+    /// Which pass.
     pub passing: u32,
 }
 
@@ -89,13 +89,13 @@ pub(super) enum Edit {
     Place,
     /// The sink makes one file, or many.
     Single(bool),
-    /// The sink has another name.
+    /// The sink is renamed.
     Sink,
-    /// A step has another name.
+    /// A step is renamed.
     Step,
-    /// The source has another name.
+    /// The source is renamed.
     Source,
-    /// Every so-many-th row breaks the rule.
+    /// Every nth row breaks the rule.
     Rule(u64),
 }
 
@@ -139,7 +139,7 @@ impl End {
 }
 
 impl Event {
-    /// Something that may happen to this pipeline.
+    /// A random event that is possible for this pipeline.
     pub(super) fn any(random: &mut ChaCha8Rng, start: &Manifest) -> Self {
         let follows = start.kind == Kind::Follow;
         match random.random_range(0..100) {

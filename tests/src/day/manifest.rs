@@ -1,4 +1,4 @@
-//! The pipeline of a day, and how a person may have written it.
+//! The pipeline of a simulated day, and the variants of its manifest.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use super::event::Edit;
 pub(super) enum Kind {
     /// Files are read once; the run ends with them.
     Job,
-    /// New files are looked for.
+    /// The folder is watched for new files.
     Watch,
     /// Files grow, and are renamed.
     Follow,
@@ -30,7 +30,7 @@ pub(super) enum Format {
 }
 
 impl Format {
-    /// As a file name ends.
+    /// The file extension.
     pub(super) fn extension(self) -> &'static str {
         match self {
             Self::Ndjson => "ndjson",
@@ -45,9 +45,9 @@ impl Format {
 pub(super) struct Manifest {
     /// Kind of input.
     pub kind: Kind,
-    /// A step remembers keys.
+    /// Whether a step keeps state by key.
     pub remembers: bool,
-    /// The dead letters have a place of their own.
+    /// Whether dead letters have their own location.
     pub letters: bool,
     /// See [`Edit`].
     pub parallelism: u32,
@@ -61,12 +61,12 @@ pub(super) struct Manifest {
     pub sink: u32,
     pub step: u32,
     pub source: u32,
-    /// Every so-many-th row breaks the rule; 0 for none.
+    /// Every nth row breaks the rule; 0 for none.
     pub rule: u64,
 }
 
 impl Manifest {
-    /// The first one.
+    /// A random initial manifest.
     pub(super) fn any(random: &mut ChaCha8Rng) -> Self {
         let kind = [Kind::Job, Kind::Job, Kind::Watch, Kind::Follow][random.random_range(0..4)];
         Self {
@@ -87,7 +87,7 @@ impl Manifest {
         }
     }
 
-    /// The same with a change.
+    /// A copy with an edit applied.
     #[must_use]
     pub(super) fn edited(&self, edit: Edit) -> Self {
         let mut new = self.clone();
@@ -113,7 +113,7 @@ impl Manifest {
             != (other.columns, other.format, other.place, other.single, other.sink)
     }
 
-    /// The YAML of it, with all paths below `root`; `pad` is the type of a text column, and `out` the folder of the sink.
+    /// Its YAML, with all paths below `root`; `pad` is a text column's type, and `out` the sink's folder.
     pub(super) fn text(&self, root: &Path, input: &str, out: &Path, pad: &str) -> String {
         let Self { parallelism, interval, pieces, source, step, sink, .. } = self;
         let (root, extension) = (root.display(), self.format.extension());

@@ -1,8 +1,8 @@
-//! A person's day with one pipeline, as a property test on real files: it runs, is killed and drained, is edited, its folders are
-//! moved and lost and come back, while rows come in. In the end every row is in the output once. What is refused meanwhile says why
-//! and has changed nothing.
+//! A property test on real files that simulates a user's day with one pipeline: it is run, killed, drained
+//! and edited, and its folders are moved, lost and restored, while rows arrive. In the end every row must be
+//! in the output once. Any refused operation must give a reason and change nothing.
 //!
-//! A seed decides the day. A day that fails is made shorter until nothing can be left out.
+//! A seed determines the day. A failing day is shrunk until no event can be removed.
 
 mod event;
 mod manifest;
@@ -29,7 +29,7 @@ use person::Person;
 pub struct Day {
     seed: u64,
     start: Manifest,
-    /// The store lies outside of the data directory.
+    /// Whether the store is outside the data directory.
     store: bool,
     events: Vec<Event>,
 }
@@ -45,10 +45,10 @@ impl Day {
         Self { seed, start, store, events }
     }
 
-    /// Lives through it.
+    /// Runs the day.
     ///
     /// # Errors
-    /// What must not happen, and after which event it did.
+    /// The violation, and the event after which it occurred.
     pub fn live(&self) -> Result<()> {
         let folder = folder().context("cannot create a folder")?;
         let mut person = Person::new(folder.path(), self.start.clone(), self.store)?;
@@ -58,7 +58,7 @@ impl Day {
         person.conclude().context("in the end")
     }
 
-    /// The same day without what its failure does not need; with the failure.
+    /// Shrinks the day to the events that its failure needs, and returns it with the failure.
     pub fn shortened(mut self, mut failure: anyhow::Error) -> (Self, anyhow::Error) {
         // Without the first rows there is nothing to see.
         for at in (1..self.events.len()).rev() {
@@ -74,7 +74,7 @@ impl Day {
     }
 }
 
-/// What tells a failure from others: the code of the error that was given, or else the sentence without its numbers.
+/// Classifies a failure: by its error code, or else by its message without numbers.
 pub fn kind(failure: &anyhow::Error) -> String {
     let text = failure.root_cause().to_string();
     let error = text.lines().find(|line| line.starts_with("error")).and_then(|line| line.split_once('['));
@@ -84,7 +84,7 @@ pub fn kind(failure: &anyhow::Error) -> String {
     }
 }
 
-/// A new folder, in memory where the system has such a place: a process that is killed loses nothing of what it wrote there either.
+/// A new folder, in memory if possible: a killed process loses no writes there either.
 fn folder() -> std::io::Result<tempfile::TempDir> {
     let (memory, prefix) = (Path::new("/dev/shm"), "conveyor-day-");
     let mut folder = tempfile::Builder::new();
@@ -99,7 +99,7 @@ impl fmt::Display for Day {
     }
 }
 
-/// Lives through the days of these seeds, some at once. Returns those that failed, in order.
+/// Runs the days of these seeds in parallel. Returns the failures, in order.
 pub fn all(seeds: Range<u64>, jobs: u64) -> Vec<(u64, anyhow::Error)> {
     let (next, failed) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
     let work = || loop {

@@ -1,4 +1,4 @@
-//! What lies in the folders of a day: rows as any reader finds them, and everything as it is, to see whether it was changed.
+//! Inspects a day's folders: the rows that a reader would see, and full snapshots for detecting changes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -9,10 +9,10 @@ use arrow::array::AsArray;
 use arrow::datatypes::Int64Type;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
-/// What the second column has more than the first.
+/// The difference between the second column and the first.
 pub(super) const MORE: u64 = 1_000_000;
 
-/// All files below a folder, in order; hidden ones and those that a sink keeps for itself only with `all`.
+/// All files below a folder, in order. Hidden files and a sink's metadata are included only with `all`.
 ///
 /// # Errors
 /// When a folder cannot be listed.
@@ -52,10 +52,10 @@ pub(super) fn tree(folders: &[PathBuf]) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     Ok(all)
 }
 
-/// How often each row stands in the files of a folder that readers see.
+/// How often each row occurs in a folder's visible files.
 ///
 /// # Errors
-/// When a file is not what its name says, or a row has the values of another one.
+/// When a file is not in the format of its name, or a row has another row's values.
 pub(super) fn rows(folder: &Path) -> Result<BTreeMap<u64, u32>> {
     let mut found = BTreeMap::new();
     for path in files(folder, false)? {

@@ -1,4 +1,4 @@
-//! Somebody who lives through a day: does what happens, and what errors advise to do.
+//! The simulated user: performs the day's events, and follows the advice in error messages.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,16 +13,16 @@ use super::manifest::{Kind, Manifest};
 use super::outputs::{self, MORE};
 use super::process::{self, Ended};
 
-/// Starts after which a pipeline has to run, whatever was refused before.
+/// The pipeline must run within this many starts, whatever was refused before.
 const TRIES: usize = 6;
 
-/// Why a start may be refused, and what is done about it then.
+/// A legitimate reason for a start to be refused, which determines the fix.
 enum Excuse {
     /// The data directory is new, and the target is not.
     NewLife,
-    /// The data directory is an older copy; the newer one lies there.
+    /// The data directory is an older copy; the newer one is at this path.
     Older(PathBuf),
-    /// The manifest was changed in a way that may not go on; it was this.
+    /// The manifest had an edit that may be refused; this is the previous one.
     Edited(Box<Manifest>),
 }
 
@@ -36,32 +36,32 @@ impl Excuse {
     }
 }
 
-/// The person, and what he knows.
+/// The user and their knowledge.
 pub(super) struct Person {
     root: PathBuf,
     manifest: Manifest,
-    /// The store lies outside of the data directory.
+    /// Whether the store is outside the data directory.
     store: bool,
     data: PathBuf,
     /// Rows that have come in.
     rows: BTreeSet<u64>,
     /// Of these, rows that were moved away with an output.
     taken: BTreeSet<u64>,
-    /// Files and folders that have got a name so far.
+    /// Number of files and folders named so far.
     names: u32,
-    /// The last run has ended well, with nothing left to do.
+    /// The last run succeeded, with nothing left to do.
     settled: bool,
     began: bool,
-    /// A replay was broken off.
+    /// A replay was interrupted.
     replaying: bool,
     excuses: Vec<Excuse>,
-    /// A change is wanted although something of the state is not kept.
+    /// The user accepts a loss of state.
     agrees: bool,
     backup: Option<(PathBuf, Manifest)>,
 }
 
 impl Person {
-    /// Somebody with an empty folder.
+    /// A user with an empty folder.
     ///
     /// # Errors
     /// When folders cannot be made.
@@ -85,10 +85,10 @@ impl Person {
         })
     }
 
-    /// Lives through one event.
+    /// Performs one event.
     ///
     /// # Errors
-    /// What must not happen.
+    /// On a violation.
     pub(super) fn live(&mut self, event: &Event) -> Result<()> {
         match event {
             Event::Write(n) => self.write(*n),
@@ -121,10 +121,10 @@ impl Person {
         }
     }
 
-    /// The end of the day: all that is left is read, what has failed is mended, and every row must be there once.
+    /// Ends the day: reads the remaining input, replays failed rows, and checks that every row is there once.
     ///
     /// # Errors
-    /// What is not so.
+    /// On a violation.
     pub(super) fn conclude(&mut self) -> Result<()> {
         self.settle()?;
         if let Some(Ended::Refused { said, .. }) = self.replay(End::Whole, "string")? {
@@ -188,7 +188,7 @@ impl Person {
             let mut file = fs::OpenOptions::new().create(true).append(true).open(path)?;
             return file.write_all(text.as_bytes()).context("rows cannot be written");
         }
-        // Whole files appear under their names.
+        // Files appear atomically.
         let (aside, name) = (self.root.join("aside"), self.name("in/rows"));
         fs::write(&aside, text)?;
         fs::rename(aside, name.with_extension("ndjson")).context("a file cannot be renamed")
@@ -215,8 +215,8 @@ impl Person {
 
     fn edit(&mut self, edit: Edit) -> Result<()> {
         let (new, before) = (self.manifest.edited(edit), self.manifest.clone());
-        // One file that is not finished has to go on as it was begun, and a source has to be found again. Else nothing can be lost, and
-        // what the pipeline asks for is agreed to.
+        // An unfinished single file must continue as it began, and a source must remain identifiable.
+        // Otherwise nothing can be lost, so the user consents to whatever the pipeline asks.
         let single = new.single || before.single;
         let may_go_on = match edit {
             Edit::Source => false,
@@ -231,7 +231,7 @@ impl Person {
         }
         let moves = (new.place, new.sink) != (self.manifest.place, self.manifest.sink);
         if moves && self.excuses.iter().any(|excuse| matches!(excuse, Excuse::NewLife)) {
-            // Nobody would tell him any more that there are rows of the life before.
+            // Nothing would warn the user any more about rows from the previous life.
             self.retire(&self.out())?;
         }
         self.manifest = new;
@@ -270,7 +270,7 @@ impl Person {
         }
     }
 
-    /// Finishes a replay that was broken off, which others wait for who write the same file.
+    /// Finishes an interrupted replay, which blocks other writers of the same file.
     fn finish_replay(&mut self) -> Result<()> {
         if self.replaying && self.manifest.single {
             self.replay(End::Whole, "string")?;
@@ -278,7 +278,7 @@ impl Person {
         Ok(())
     }
 
-    /// Runs the pipeline. Where it refuses, and may, what it advises is done, and it is started again.
+    /// Runs the pipeline. After a legitimate refusal, follows its advice and starts it again.
     fn run(&mut self, run: &Run) -> Result<()> {
         self.finish_replay()?;
         for _ in 0..TRIES {
@@ -293,7 +293,7 @@ impl Person {
                 return self.found().map(drop);
             };
             if code == "output-gone" && !self.taken.is_empty() {
-                // It has run, and says that all of the output was taken away.
+                // It ran, and reports that all of the output was removed.
                 self.settled = false;
                 return self.found().map(drop);
             }
@@ -326,7 +326,7 @@ impl Person {
         (0..times).try_for_each(|_| self.run(&whole))
     }
 
-    /// All that lies outside of the data directory.
+    /// Everything outside the data directory.
     fn outside(&self) -> Result<std::collections::BTreeMap<PathBuf, Vec<u8>>> {
         let mut folders = self.places()?;
         folders.extend([self.root.join("in"), self.root.join("letters")]);
@@ -369,7 +369,7 @@ impl Person {
             self.retire(&place)?;
         }
         if !self.taken.is_empty() {
-            // What was moved away of the target comes again.
+            // Rows that were moved out of the target are written again.
             self.retire(&self.out())?;
             self.taken.clear();
         }
@@ -419,7 +419,7 @@ impl Person {
         fs::rename(away, store).context("the store cannot come back")
     }
 
-    /// Sends dead letters through the pipeline again; `None` where there is nothing to replay yet.
+    /// Replays dead letters; `None` if there is nothing to replay yet.
     fn replay(&mut self, end: End, pad: &str) -> Result<Option<Ended>> {
         if !self.began || !self.excuses.is_empty() {
             return Ok(None);
@@ -437,9 +437,9 @@ impl Person {
         Ok(Some(ended))
     }
 
-    /// Somebody else runs a pipeline of the same name on the same store, some times.
+    /// Another user runs a pipeline of the same name on the same store, several times.
     fn twin(&mut self) -> Result<()> {
-        // The store is that of whoever comes first.
+        // The store belongs to the first pipeline that uses it.
         if !self.store || !self.began || !self.excuses.is_empty() {
             return Ok(());
         }

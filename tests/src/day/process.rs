@@ -1,4 +1,4 @@
-//! One start of `conveyorctl`, to its end: with moments at which it stands still, is killed, or is asked to end.
+//! One run of `conveyorctl`, with moments at which it is suspended, killed or drained.
 
 use std::fs::File;
 use std::path::Path;
@@ -23,20 +23,20 @@ pub(super) enum Ended {
     Killed,
     /// With another exit code.
     Refused {
-        /// The code of its first error, empty where it gave none.
+        /// The code of its first error; empty if it gave none.
         code: String,
-        /// All that it said.
+        /// Its complete output.
         said: String,
     },
 }
 
-/// The name and passing of a moment, as the process is told it.
+/// A moment's crash point and pass, in the form that the process reads.
 fn named(moment: Moment) -> Result<String> {
     static POINTS: std::sync::OnceLock<Vec<String>> = std::sync::OnceLock::new();
     let points = match POINTS.get() {
         Some(points) => points,
         None => {
-            // Those of a replicated log do not come in a run.
+            // The crash points of a replicated log do not occur in `run`.
             let all = crash_points()?.into_iter().filter(|name| !name.starts_with("raft-")).collect();
             POINTS.get_or_init(|| all)
         }
@@ -44,10 +44,10 @@ fn named(moment: Moment) -> Result<String> {
     Ok(format!("{}:{}", points[moment.point % points.len()], moment.passing))
 }
 
-/// Runs `conveyorctl` with these arguments. `meanwhile` is called while it stands still at its moment, if that comes.
+/// Runs `conveyorctl` with these arguments, calling `meanwhile` if and while it is suspended.
 ///
 /// # Errors
-/// When it cannot be started, hangs, or dies of something else than it was told to.
+/// When it cannot be started, hangs, or dies unexpectedly.
 pub(super) fn run(
     folder: &Path,
     arguments: &[String],
@@ -56,7 +56,7 @@ pub(super) fn run(
 ) -> Result<Ended> {
     let (log, stop) = (folder.join("said"), folder.join("stop"));
     let mut command = binary::command()?;
-    // Often enough that a short run comes by all that a snapshot does.
+    // Often enough that a short run reaches every step of a snapshot.
     command.args(arguments).env("CONVEYOR_SNAPSHOT_EVERY", "4").env("TMPDIR", folder);
     if let End::Killed(moment) = end {
         command.env("CONVEYOR_CRASH_AT", named(moment)?);
@@ -100,7 +100,7 @@ pub(super) fn run(
     if status.success() {
         return Ok(Ended::Well);
     }
-    // Only runs know how to end when they are asked to, and one that is about to end takes it for the second time.
+    // Only `run` can drain, and one that is about to end treats the signal as a second one.
     let asked = matches!(end, End::Drained(_)) && (arguments[0] != "run" || said.contains(" [stopped]"));
     if asked || status.code().is_none() {
         ensure!(asked || end != End::Whole, "conveyorctl {} ended with {status}:\n{said}", arguments[0]);
@@ -112,7 +112,7 @@ pub(super) fn run(
     Ok(Ended::Refused { code: code.to_owned(), said })
 }
 
-/// Says where the process is to stand still next.
+/// Sets where the process suspends itself next.
 fn tell(file: &Path, moment: Option<Moment>) -> Result<()> {
     let Some(moment) = moment else { return Ok(()) };
     // It reads the file at any time, and must not see half of a line.

@@ -1,4 +1,4 @@
-//! Real servers for one page of the documentation, in place of those that its examples name.
+//! Real servers for one documentation page, replacing those that its examples refer to.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ use crate::servers::service::{Kind, PASSWORD, Service};
 /// The bucket of the examples.
 const BUCKET: &str = "my-lake";
 
-/// Empty servers on free ports. They end with this.
+/// Empty servers on free ports, stopped on drop.
 #[derive(Default)]
 pub(super) struct Servers {
     services: Vec<(&'static str, Service)>,
@@ -20,7 +20,7 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// Starts those that the blocks name, unless none of the blocks is a command. Their client programs are linked into `bin`.
+    /// Starts the servers that the blocks mention, if any block is a command. Links their clients into `bin`.
     pub(super) fn start(blocks: &[Block], bin: &Path) -> Result<Self> {
         let runs = blocks.iter().any(|block| matches!(block.language.as_str(), "sh" | "python"));
         let needs = |name: &str| runs && blocks.iter().any(|block| block.text.contains(name));
@@ -28,7 +28,7 @@ impl Servers {
         for (kind, usual) in Kind::USUAL.into_iter().filter(|(_, usual)| needs(usual)) {
             let service = Service::start(kind)?;
             if kind == Kind::Postgres {
-                // The server notes its own command line there, with the arguments in quotes.
+                // The server records its command line there, with quoted arguments.
                 let line = std::fs::read_to_string(service.path("data/postmaster.opts"))?;
                 let (program, _) = line.split_once(" \"").context("PostgreSQL names its program")?;
                 std::os::unix::fs::symlink(Path::new(program).with_file_name("psql"), bin.join("psql"))?;
@@ -41,9 +41,9 @@ impl Servers {
         Ok(servers)
     }
 
-    /// A text with their addresses in place of the usual ones.
+    /// Replaces the usual addresses in a text with these servers' addresses.
     pub(super) fn moved(&self, text: &str) -> String {
-        // By way of marks: a free port such as 54321 begins like a usual one.
+        // Use placeholders, because a free port such as 54321 starts like a usual one.
         let mark = |service: &Service| format!("\0{}", service.address.port());
         let marked = self
             .services

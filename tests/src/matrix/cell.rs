@@ -1,8 +1,8 @@
-//! Cells of the fault matrix: who, when, what.
+//! Cells of the fault matrix: role, phase and fault.
 
 use std::fmt;
 
-/// What a process is to a pipeline, or to the log.
+/// A process's role in a pipeline or in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// The sidecar that reads a source.
@@ -15,7 +15,7 @@ pub enum Role {
     DeadLetters,
     /// The router that leads.
     Leader,
-    /// A router that does not; where a snapshot is installed, the one that installs it.
+    /// A router that does not lead; when a snapshot is installed, the one that installs it.
     Follower,
 }
 
@@ -37,23 +37,23 @@ impl Role {
     }
 }
 
-/// What has to be arranged so that a moment comes.
+/// The setup needed to reach a phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scene {
     /// A pipeline that runs.
     Plain,
-    /// A follower that was away for so long that it needs a snapshot.
+    /// A follower that was down so long that it needs a snapshot.
     Behind,
-    /// A router that comes or goes.
+    /// A router that joins or leaves.
     Members,
 }
 
-/// A moment in the life of an epoch, or of the cluster while epochs go on.
+/// A moment in an epoch, or in the cluster while epochs continue.
 #[derive(Debug)]
 pub struct Phase {
     /// Its name in tables.
     pub name: &'static str,
-    /// The crash point at which it is; none for a moment while rows flow.
+    /// Its crash point; `None` for a moment while rows flow.
     pub(super) point: Option<&'static str>,
     /// At how many different passes of the point it is tried, depending on the seed.
     pub(super) passes: u64,
@@ -79,7 +79,7 @@ pub const PHASES: &[Phase] = &[
     phase("applied but not reported", "engine-published", 2),
     phase("clean-up", "epoch-clean-up-after", 1),
     Phase { name: "snapshot install", point: Some("raft-before-install"), passes: 1, scene: Scene::Behind },
-    // A router that comes is a learner first, then one of the voters of a joint membership, then a voter.
+    // A joining router is first a learner, then a voter in a joint membership, then a full voter.
     Phase {
         name: "membership change",
         point: Some("raft-members-appended"),
@@ -101,9 +101,9 @@ pub fn role_named(name: &str) -> Option<Role> {
 /// What happens to the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// `kill -9`, then a new start.
+    /// `kill -9`, then a restart.
     Kill,
-    /// Stopped for longer than its lease, then it goes on: a zombie.
+    /// Suspended for longer than its lease, then resumed as a zombie.
     Zombie,
 }
 
@@ -122,7 +122,7 @@ impl Fault {
 pub struct Cell {
     /// Who.
     pub role: Role,
-    /// When.
+    /// When the fault happens.
     pub phase: &'static Phase,
     /// What.
     pub fault: Fault,

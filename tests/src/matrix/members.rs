@@ -1,4 +1,4 @@
-//! Routers that come and go while a fault strikes.
+//! Routers that join and leave during a fault.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, PATIENCE, Rest, now};
 
-/// Pause before a change that did not get through is asked for again.
+/// Delay before retrying a membership change.
 const TRY_AGAIN: Duration = Duration::from_millis(300);
 
 /// A router that is being added.
@@ -19,13 +19,13 @@ pub(super) struct Coming {
 }
 
 impl Coming {
-    /// Starts a router and asks, from another thread, that it takes part. Whether that gets through is seen later.
+    /// Starts a router and requests, from another thread, that it joins. The outcome is checked later.
     pub(super) fn begin(cluster: &mut Cluster) -> Result<Self> {
         let (id, address) = cluster.start_router()?;
         let rest = cluster.client()?;
         let to = address.clone();
         let asking = std::thread::spawn(move || {
-            // The router needs a moment to listen. What a fault does to the answer is no affair of this thread.
+            // The router needs a moment to listen. This thread ignores responses lost to a fault.
             for _ in 0..20 {
                 match rest.add_router(id, &to) {
                     Err(error) if error.to_string().contains("does not answer") => {
@@ -38,7 +38,7 @@ impl Coming {
         Ok(Self { id, address, asking: Some(asking) })
     }
 
-    /// Waits until it votes, asking again where the fault swallowed the change; then removes it and waits until it is gone.
+    /// Waits until it votes, retrying if the fault lost the change; then removes it and waits for that.
     pub(super) fn finish(mut self, cluster: &mut Cluster) -> Result<()> {
         if let Some(asking) = self.asking.take() {
             // A panic of the thread has been reported where it happened.
@@ -58,7 +58,7 @@ impl Coming {
     }
 }
 
-/// Asks for a change until the membership is as wanted and whole, which means without a second set of voters.
+/// Retries a change until the membership is as wanted and no longer joint.
 fn until(
     what: &str,
     rest: &Rest,
@@ -84,7 +84,7 @@ fn until(
     }
 }
 
-/// What a router is to the cluster.
+/// A router's role in the cluster.
 fn role(cluster: &Value, id: u64) -> Option<&str> {
     cluster["routers"].as_array()?.iter().find(|r| r["id"] == id)?["role"].as_str()
 }

@@ -1,4 +1,4 @@
-//! What came of the cells, line by line in a file, so that a long run goes on after an interruption; and the table of it.
+//! Records cell results in a file, so that an interrupted run can resume, and renders their table.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cell, Fault, PHASES, ROLES, Seen};
 
-/// What came of one cell.
+/// The result of one cell.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Line {
     phase: String,
@@ -20,9 +20,9 @@ struct Line {
     seed: u64,
     /// Seconds from the end of the fault to the end of the job, where the output was right.
     recovered: Option<f64>,
-    /// The moment came.
+    /// Whether the phase was reached.
     happened: bool,
-    /// Why it was not right, or that it was late.
+    /// Why the output was wrong, or that it was late.
     failure: Option<String>,
 }
 
@@ -51,7 +51,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// The record in a file, which need not exist; one that is not kept without a file.
+    /// Opens the record in a file, which need not exist. Without a path, nothing is saved.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -66,13 +66,13 @@ impl Record {
         Ok(Self { path: path.map(Path::to_owned), lines: lines.context("this is no record")? })
     }
 
-    /// Whether a cell was tried and need not be tried again: its moment came, its output was right and in time. Or whatever came
-    /// of it.
+    /// Whether a cell need not run again: its phase was reached, and its output was correct and on time. With
+    /// `whatever`, any result counts.
     pub fn has(&self, cell: &Cell, whatever: bool) -> bool {
         self.newest().any(|l| l.is(cell) && (whatever || (l.failure.is_none() && l.happened)))
     }
 
-    /// The newest line of each cell: it takes the place of earlier ones.
+    /// The newest line of each cell, which supersedes earlier ones.
     fn newest(&self) -> impl Iterator<Item = &Line> {
         let key = |l: &&Line| (l.phase.clone(), l.role.clone(), l.fault.clone(), l.seed);
         self.lines.iter().map(|l| (key(&l), l)).collect::<BTreeMap<_, _>>().into_values()
@@ -83,7 +83,7 @@ impl Record {
         self.newest().filter(|l| l.failure.is_some()).count()
     }
 
-    /// Notes what came of a cell; what was noted of it before counts no more.
+    /// Records a cell's result, superseding any earlier one.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -95,7 +95,7 @@ impl Record {
             seed: cell.seed,
             recovered: seen.as_ref().ok().map(|s| s.recovered.as_secs_f64()),
             happened: seen.as_ref().is_ok_and(|s| s.happened),
-            // What follows the first line are the ends of logs.
+            // The lines after the first are log tails.
             failure: match seen {
                 Ok(seen) => seen.is_late().then(|| "late".to_owned()),
                 Err(why) => Some(why.lines().next().unwrap_or_default().to_owned()),

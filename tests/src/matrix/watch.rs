@@ -1,4 +1,4 @@
-//! Looks at a pipeline from a thread of its own: an answer may take long while a process stands still.
+//! Polls a pipeline from a separate thread, since a response may be slow while a process is suspended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,10 +10,10 @@ use tokio::sync::watch;
 
 use crate::cluster::Rest;
 
-/// Pause between two looks.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The newest status of a pipeline that was answered.
+/// The newest status received for a pipeline.
 pub(super) struct Watch {
     latest: watch::Receiver<Option<Value>>,
     over: Arc<AtomicBool>,
@@ -21,7 +21,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Looks at this pipeline until dropped.
+    /// Polls this pipeline until dropped.
     pub(super) fn start(rest: Rest, pipeline: &str) -> Self {
         let (seen, latest) = watch::channel(None);
         let over = Arc::new(AtomicBool::new(false));
@@ -43,7 +43,7 @@ impl Watch {
         self.latest.borrow().clone()
     }
 
-    /// Asks no more; an answer that is waited for is not waited for here.
+    /// Stops polling, without waiting for a request in flight.
     pub(super) fn stop(&self) {
         self.over.store(true, Ordering::SeqCst);
     }

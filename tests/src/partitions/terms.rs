@@ -1,4 +1,4 @@
-//! Who led which term, from the metrics of all routers, looked at all the time, and from what they said in their logs.
+//! Tracks the leader of each term, from continuous polling of all routers' metrics and from their logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use tokio::sync::watch;
 
 use crate::cluster::{Cluster, Rest};
 
-/// Pause between two looks.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The routers that led, by term.
 type Leaders = BTreeMap<u64, BTreeSet<String>>;
 
-/// Looks at all routers until dropped.
+/// Polls all routers until dropped.
 pub(super) struct Terms {
     seen: watch::Receiver<Leaders>,
     over: Arc<AtomicBool>,
@@ -25,7 +25,7 @@ pub(super) struct Terms {
 }
 
 impl Terms {
-    /// Asks each router by itself.
+    /// Polls each router separately.
     pub(super) fn watch(cluster: &Cluster) -> Result<Self> {
         let (sender, seen) = watch::channel(Leaders::new());
         let (sender, over) = (Arc::new(sender), Arc::new(AtomicBool::new(false)));
@@ -50,7 +50,7 @@ impl Terms {
         self.seen.borrow().last_key_value().map_or(0, |(term, _)| *term)
     }
 
-    /// No term has had two leaders.
+    /// Checks that no term has had two leaders.
     ///
     /// # Errors
     /// When one had.
@@ -88,7 +88,7 @@ fn leads(rest: &Rest) -> Option<u64> {
     (value("conveyor_raft_leader")? > 0.0).then(|| value("conveyor_raft_term").map(|t| t as u64))?
 }
 
-/// The term that a line of a log says this router leads.
+/// The term that this router leads, according to a log line.
 fn led(line: &str) -> Option<u64> {
     if !line.contains("the leadership has changed") || !line.contains("leads=true") {
         return None;

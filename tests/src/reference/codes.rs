@@ -1,6 +1,6 @@
-//! All error codes with what is said and advised, read from the source: who adds an error adds it to the manual.
+//! Extracts all error codes, messages and hints from the source, so that the reference stays complete.
 //!
-//! Functions that take a `code` are known by their signatures; a call of one with a word in that place is an error.
+//! Functions that take a `code` are found by their signatures; a call with a literal there defines an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,7 +13,7 @@ use crate::workspace::{files, root, short};
 /// Folders with code that never runs for users.
 const APART: [&str; 4] = ["tests", "benches", "examples", "connectors/sdk/src/conformance"];
 
-/// Which argument is the code, the sentence and the advice, and what kind the function makes.
+/// Which arguments are the code, the message and the hint, and the kind that the function creates.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Places {
     kind: Kind,
@@ -22,27 +22,27 @@ struct Places {
     help: Option<usize>,
 }
 
-/// What kind of failure it is: `BadInput` and its like, `Row` for a row's, `Request` for an answer of the REST API.
+/// The kind of failure: `BadInput` and so on, `Row` for a row error, `Request` for a REST API response.
 pub type Kind = String;
 
-/// What is said under one code: sentences with their kind and advice.
+/// The messages under each code, with their kind and hint.
 pub type Codes = BTreeMap<String, BTreeSet<Said>>;
 
 /// One use of a code.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Said {
-    /// The sentence, with `…` where a value is filled in. Empty where it comes from elsewhere.
+    /// The message, with `…` for interpolated values. Empty if it comes from elsewhere.
     pub message: String,
-    /// What to do, where that is known.
+    /// The suggested fix, if known.
     pub help: String,
     /// What kind of failure it is.
     pub kind: Kind,
 }
 
 struct Source {
-    /// Without comments, tests and the insides of literals.
+    /// The source without comments, tests and the content of literals.
     code: String,
-    /// Literals alone, in the same places.
+    /// Only the literals, at the same offsets.
     strings: String,
 }
 
@@ -77,7 +77,7 @@ impl Source {
         (Vec::new(), self.code.len())
     }
 
-    /// The word in quotes that an argument consists of.
+    /// The argument's text, if it is a single quoted word.
     fn word(&self, argument: &Range<usize>) -> Option<&str> {
         let bare = self.code[argument.clone()].trim().is_empty();
         let text = self.strings[argument.clone()].trim().strip_prefix('"')?.strip_suffix('"')?;
@@ -85,7 +85,7 @@ impl Source {
         (bare && is_code && !text.is_empty()).then_some(text)
     }
 
-    /// The first sentence in a range, or what a variable that stands there alone was given last.
+    /// The first message in a range or, for a lone variable, its last assigned value.
     fn sentence(&self, range: Range<usize>) -> String {
         let name =
             self.code[range.clone()].trim().trim_end_matches(".to_owned()").trim_end_matches(".into()");
@@ -105,7 +105,7 @@ impl Source {
         all.into_iter().find(|text| text.contains(' ')).unwrap_or_default()
     }
 
-    /// The texts of string literals, as they come out: `…` where a value is filled in.
+    /// The texts of string literals as printed, with `…` for interpolated values.
     fn literals(&self, range: Range<usize>) -> Vec<String> {
         let (mut all, mut at) = (Vec::new(), range.start);
         while let Some(start) = self.strings[at..range.end].find('"').map(|quote| at + quote) {
@@ -119,7 +119,7 @@ impl Source {
         all
     }
 
-    /// What `.help(…)` says behind a call that ends at `at`.
+    /// The text of `.help(…)` after a call that ends at `at`.
     fn help(&self, mut at: usize) -> String {
         loop {
             let rest = &self.code[at + 1..];
@@ -139,7 +139,7 @@ impl Source {
     }
 }
 
-/// A literal without its first quote as it comes out, and where it ends.
+/// Decodes a literal after its opening quote, and returns where it ends.
 fn literal(rest: &str, raw: bool, filled: bool) -> (String, usize) {
     let mut text = String::new();
     let mut chars = rest.char_indices().peekable();
@@ -184,7 +184,7 @@ fn callee(code: &str, open: usize) -> &str {
     &code[start..open]
 }
 
-/// Functions that take a code, and where it stands among their arguments.
+/// Functions that take a code, and its index among their arguments.
 fn signatures(sources: &[Source]) -> BTreeMap<String, BTreeSet<Places>> {
     let mut all: BTreeMap<String, BTreeSet<Places>> = BTreeMap::new();
     for source in sources {
@@ -248,7 +248,7 @@ pub fn codes() -> Result<Codes> {
         }
     }
     for said in all.values_mut() {
-        // Where the same is said with and without advice, the advice counts.
+        // If a message occurs with and without a hint, keep the one with the hint.
         let advised: BTreeSet<String> =
             said.iter().filter(|s| !s.help.is_empty()).map(|s| s.message.clone()).collect();
         said.retain(|s| !s.help.is_empty() || !advised.contains(&s.message));

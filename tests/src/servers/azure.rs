@@ -14,7 +14,7 @@ use super::{Server, install};
 
 /// The version that is installed.
 pub const VERSION: &str = "3.37.0";
-/// The account that Azurite has by itself.
+/// Azurite's built-in account.
 pub const ACCOUNT: &str = "devstoreaccount1";
 /// Its key, which Azurite's documentation names.
 pub const KEY: &str =
@@ -49,10 +49,10 @@ impl Azure {
         format!("http://{}/{ACCOUNT}", self.server.address)
     }
 
-    /// Makes a container.
+    /// Creates a container.
     ///
     /// # Errors
-    /// When the server does not want to.
+    /// When the server refuses.
     pub fn container(&self, name: &str) -> Result<()> {
         let (date, version) = ("Thu, 01 Jan 2026 00:00:00 GMT", "2021-08-06");
         let signed = format!(
@@ -76,7 +76,7 @@ impl Azure {
         Ok(())
     }
 
-    /// Points a command at this server by the environment.
+    /// Points a command at this server through its environment.
     pub fn reach<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         command.env("AZURE_STORAGE_ENDPOINT", self.endpoint());
         command.env("AZURE_STORAGE_ACCOUNT_NAME", ACCOUNT).env("AZURE_STORAGE_ACCOUNT_KEY", KEY)

@@ -1,4 +1,4 @@
-//! Something between a client and a server that does to single requests what networks and busy servers do.
+//! A proxy that injects network and server faults into single requests.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -15,9 +15,9 @@ use super::unreliable::{body, forward_head, head};
 pub enum Fault {
     /// It does not reach the server, and is answered with this status line and these headers.
     Refused(&'static str),
-    /// The server does what it is told, and its answer is lost.
+    /// The server executes the request, but its response is lost.
     AnswerLost,
-    /// The connection ends after so many bytes of the answer.
+    /// The connection closes after this many bytes of the response.
     Cut(usize),
     /// The answer comes in small pieces with pauses between them.
     Slow,
@@ -25,7 +25,7 @@ pub enum Fault {
 
 type Pick = dyn Fn(&str) -> Option<Fault> + Send + Sync;
 
-/// Forwards requests to a server, apart from those that a closure picks by their heads.
+/// Forwards requests to a server, injecting faults into those that a closure selects by their headers.
 pub struct Between {
     /// Where it listens.
     pub address: SocketAddr,
@@ -43,7 +43,7 @@ impl Between {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port on loopback")?;
         let address = listener.local_addr().context("a listener has no address")?;
         let pick: Arc<Pick> = Arc::new(pick);
-        // Ends with the process: it waits for connections as long as there are tests.
+        // This thread accepts connections until the process ends.
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let pick = pick.clone();
@@ -54,11 +54,11 @@ impl Between {
     }
 }
 
-/// One request on a connection of its own. What fails here is the client's affair.
+/// Serves one request per connection. Failures here are left to the client.
 fn serve(mut client: TcpStream, server: SocketAddr, pick: &Pick) {
     let Some((head, read)) = head(&mut client) else { return };
     let Some(fault) = pick(&head) else { return forward_head(client, server, &head, &read) };
-    // Some clients send their body only when they are told to.
+    // Some clients send their body only after `100 Continue`.
     if head.to_ascii_lowercase().contains("expect: 100-continue") {
         drop(client.write_all(b"HTTP/1.1 100 Continue\r\n\r\n"));
     }

@@ -1,7 +1,7 @@
 //! fake-gcs-server: Google Cloud Storage over a folder.
 //!
-//! It knows puts (conditional or not) and copies in the JSON API only, and the client speaks the XML API: a translator
-//! stands before it that turns these requests, and no others, into their JSON forms.
+//! It supports puts (conditional or not) and copies only in the JSON API, while the client uses the XML API,
+//! so a proxy translates just those requests.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -42,7 +42,7 @@ impl Gcs {
             Ok(command)
         })?;
         let upstream = server.address;
-        // Ends with the process: it waits for connections as long as there are tests.
+        // This thread accepts connections until the process ends.
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 thread::spawn(move || translate(client, upstream));
@@ -51,7 +51,7 @@ impl Gcs {
         Ok(Self { server, translator })
     }
 
-    /// Makes a bucket; its objects lie in the folder that is returned.
+    /// Creates a bucket, and returns the folder that holds its objects.
     ///
     /// # Errors
     /// When the folder cannot be created.
@@ -66,13 +66,13 @@ impl Gcs {
         format!("http://{}", self.translator)
     }
 
-    /// Points a command at this server by the environment.
+    /// Points a command at this server through its environment.
     pub fn reach<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         command.env("GOOGLE_BASE_URL", self.endpoint()).env("GOOGLE_SKIP_SIGNATURE", "true")
     }
 }
 
-/// One request. What fails is the client's affair: it sees a connection that ends.
+/// Translates one request. On failure the client just sees a closed connection.
 fn translate(mut client: TcpStream, server: SocketAddr) {
     let Some((head, read)) = head(&mut client) else { return };
     match json_form(&head) {
@@ -108,7 +108,7 @@ fn json_form(head: &str) -> Option<(String, bool)> {
     Some((format!("/upload/storage/v1/b/{bucket}/o?{query}"), true))
 }
 
-/// Sends the JSON form, and answers as the XML API does: the status and a tag.
+/// Sends the JSON form, and responds as the XML API does, with the status and an ETag.
 fn ask(client: &mut TcpStream, server: SocketAddr, path: &str, content: &[u8]) -> std::io::Result<()> {
     let mut upstream = TcpStream::connect(server)?;
     write!(

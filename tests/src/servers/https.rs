@@ -1,4 +1,4 @@
-//! A folder over HTTPS, with a certificate that nobody else trusts.
+//! Serves a folder over HTTPS, with a certificate that is not trusted by default.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

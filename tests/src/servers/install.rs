@@ -49,7 +49,7 @@ pub fn npm(package: &str, version: &str) -> Result<PathBuf> {
     Ok(package)
 }
 
-/// Fills a folder once; a test that comes meanwhile waits for it.
+/// Fills a folder once; concurrent tests wait for it.
 fn once(name: &str, fill: impl FnOnce(&std::path::Path) -> Result<()>) -> Result<PathBuf> {
     let cache = cache_dir()?;
     let lock = File::create(cache.join(format!("{name}.lock"))).context("cannot create an install lock")?;

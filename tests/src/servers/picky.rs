@@ -1,4 +1,4 @@
-//! Something between a client and a server that answers some requests itself: those that a closure picks.
+//! A proxy that responds itself to the requests that a closure selects.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use super::unreliable::{body, forward_head, head};
 
-/// What to answer to a request with this head; `None` lets it through.
+/// The response for a request with these headers; `None` forwards it.
 type Pick = dyn Fn(&str) -> Option<String> + Send + Sync;
 
 /// Forwards requests to a server, apart from those that it answers itself.
@@ -19,8 +19,8 @@ pub struct Picky {
 }
 
 impl Picky {
-    /// Starts it. `pick` gets the head of each request, and gives the status line's end and the body of an answer:
-    /// `400 Bad Request`, a line feed, the body.
+    /// Starts the proxy. `pick` gets each request's head, and returns a response's status and body: `400 Bad
+    /// Request`, a line feed, the body.
     ///
     /// # Errors
     /// When there is no free port.
@@ -31,7 +31,7 @@ impl Picky {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port on loopback")?;
         let address = listener.local_addr().context("a listener has no address")?;
         let pick: Arc<Pick> = Arc::new(pick);
-        // Ends with the process: it waits for connections as long as there are tests.
+        // This thread accepts connections until the process ends.
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let pick = pick.clone();
@@ -42,7 +42,7 @@ impl Picky {
     }
 }
 
-/// One request on a connection of its own. What fails here is the client's affair.
+/// Serves one request per connection. Failures here are left to the client.
 fn serve(mut client: TcpStream, server: SocketAddr, pick: &Pick) {
     let Some((head, read)) = head(&mut client) else { return };
     let Some(answer) = pick(&head) else { return forward_head(client, server, &head, &read) };

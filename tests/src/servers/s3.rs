@@ -39,7 +39,7 @@ impl S3 {
         Ok(Self { server })
     }
 
-    /// Makes a bucket; its objects lie in the folder that is returned.
+    /// Creates a bucket, and returns the folder that holds its objects.
     ///
     /// # Errors
     /// When the folder cannot be created.
@@ -49,7 +49,7 @@ impl S3 {
         Ok(folder)
     }
 
-    /// Where a bucket's objects lie.
+    /// The folder that holds a bucket's objects.
     pub fn folder(&self, bucket: &str) -> PathBuf {
         self.server.path("buckets").join(bucket)
     }
@@ -64,12 +64,12 @@ impl S3 {
         self.server.address
     }
 
-    /// Points a command at this server by the environment.
+    /// Points a command at this server through its environment.
     pub fn reach<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         self.reach_at(command, &self.endpoint())
     }
 
-    /// As [`S3::reach`], by way of something in between.
+    /// Like [`S3::reach`], through a proxy.
     pub fn reach_at<'a>(&self, command: &'a mut Command, endpoint: &str) -> &'a mut Command {
         command.env("AWS_ENDPOINT_URL", endpoint).env("AWS_REGION", "us-east-1");
         command.env("AWS_ACCESS_KEY_ID", KEY).env("AWS_SECRET_ACCESS_KEY", SECRET)

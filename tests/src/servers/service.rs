@@ -17,7 +17,7 @@ use crate::workspace::{cache_dir, root};
 
 /// Password of PostgreSQL's user `postgres`. No output may show it.
 pub const PASSWORD: &str = "conveyor";
-/// Longest time that a server may take to end when it is asked to.
+/// Timeout for a graceful stop.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What can be started.
@@ -48,7 +48,7 @@ impl Kind {
     }
 }
 
-/// A server with a folder and a port of its own. It keeps both, and what it stored, while it is stopped and started again.
+/// A server with its own folder and port. It keeps both, and its data, across restarts.
 pub struct Service {
     kind: Kind,
     settings: Vec<String>,
@@ -62,13 +62,13 @@ impl Service {
     /// Starts a server and waits until it answers.
     ///
     /// # Errors
-    /// When it cannot be installed or does not answer; what it said is in the message.
+    /// When it cannot be installed or does not respond; its output is in the message.
     pub fn start(kind: Kind) -> Result<Self> {
         Self::with(kind, |_, _| Vec::new())
     }
 
-    /// As [`Service::start`], with settings of the server (`NAME=VALUE`) made of its address and folder: lines of Kafka's
-    /// `server.properties`, parameters of PostgreSQL, system properties of the registry. They count before the usual ones.
+    /// Like [`Service::start`], with `NAME=VALUE` settings built from its address and folder, which override
+    /// the defaults: Kafka's `server.properties`, PostgreSQL parameters, or the registry's system properties.
     ///
     /// # Errors
     /// As for [`Service::start`].
@@ -79,7 +79,7 @@ impl Service {
         let folder = tempfile::tempdir().context("cannot create a folder for a server")?;
         let address = free_address()?;
         let settings = settings(address, folder.path());
-        // Others install at their leisure; the time of a start is for the start.
+        // Install first, so that installation does not count towards the start timeout.
         succeed(services()?.args(["install", kind.name()]))?;
         let mut service = Self { kind, settings, folder, process: None, address };
         service.resume()?;
@@ -115,13 +115,13 @@ impl Service {
         bail!("{} does not answer on {} ({ended:?}):\n{}", self.kind.name(), self.address, self.said())
     }
 
-    /// Ends it in good order, as an operator does.
+    /// Stops it gracefully, as an operator would.
     ///
     /// # Errors
     /// When it does not end.
     pub fn stop(&mut self) -> Result<()> {
         let Some(mut process) = self.process.take() else { return Ok(()) };
-        // PostgreSQL waits for its clients after SIGTERM, and tells them to go after SIGINT.
+        // PostgreSQL waits for its clients on SIGTERM, but disconnects them on SIGINT.
         let signal = if self.kind == Kind::Postgres { "-INT" } else { "-TERM" };
         succeed(Command::new("kill").args([signal, &process.id().to_string()]))?;
         if wait_until(&mut process, now() + PATIENCE, || false)?.is_none() {
@@ -142,7 +142,7 @@ impl Service {
         process.wait().context("cannot wait for a killed server").map(drop)
     }
 
-    /// Its process, as long as it runs.
+    /// Its process id while it runs.
     pub fn process(&self) -> Option<u32> {
         self.process.as_ref().map(Child::id)
     }
@@ -161,7 +161,7 @@ impl Service {
         self.folder.path().join(name)
     }
 
-    /// What it wrote into its log.
+    /// The content of its log.
     pub fn said(&self) -> String {
         std::fs::read_to_string(self.path("log")).unwrap_or_default()
     }
@@ -169,15 +169,15 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        // Nothing can be done about a server that does not die, and it holds nothing that anyone needs.
+        // Nothing can be done if the server does not die, and it holds nothing important.
         drop(self.kill());
     }
 }
 
-/// The script, which keeps its programs beside the other tools of the tests.
+/// The services script, which installs its programs next to the other test tools.
 fn services() -> Result<Command> {
     let mut command = Command::new(root().join("tests").join("services"));
-    // Servers of tests live too shortly to gain from Java's second compiler.
+    // Test servers are too short-lived to benefit from Java's optimizing compiler.
     command.env("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1");
     if std::env::var_os("CONVEYOR_SERVICES").is_none() {
         let target = cache_dir()?;

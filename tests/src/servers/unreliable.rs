@@ -1,4 +1,4 @@
-//! Something between a client and a server that is ill for a while: it answers 503, or nobody listens.
+//! A proxy for a temporarily failing server: it responds with 503, or does not listen.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -16,8 +16,8 @@ pub struct Unreliable {
 }
 
 impl Unreliable {
-    /// Lets `well` connections through, answers the next `ill` with 503, and lets all later ones through. A connection that
-    /// is let through carries one request, so that connections are requests.
+    /// Forwards `well` connections, responds to the next `ill` with 503, and forwards all later ones. Each
+    /// forwarded connection carries one request, so connections count requests.
     ///
     /// # Errors
     /// When there is no free port.
@@ -26,7 +26,7 @@ impl Unreliable {
         let address = listener.local_addr().context("a listener has no address")?;
         let refused = Arc::new(AtomicUsize::new(0));
         let counted = refused.clone();
-        // Ends with the process: it waits for connections as long as there are tests.
+        // This thread accepts connections until the process ends.
         thread::spawn(move || {
             for (number, client) in listener.incoming().flatten().enumerate() {
                 if (well..well.saturating_add(ill)).contains(&number) {
@@ -46,7 +46,7 @@ impl Unreliable {
     }
 }
 
-/// Takes a request and says that the server is busy. What fails here is the client's affair.
+/// Reads a request and responds that the server is busy. Failures here are left to the client.
 fn refuse(mut client: TcpStream) {
     let Some((head, read)) = head(&mut client) else { return };
     if body(&mut client, &head, read).is_some() {
@@ -62,8 +62,8 @@ fn forward(mut client: TcpStream, server: SocketAddr) {
     }
 }
 
-/// Passes on one request of which `head` and a part of the body were read, and tells the server to close the connection
-/// behind its answer.
+/// Forwards one request, whose `head` and part of whose body were read, and asks the server to close the
+/// connection after responding.
 pub(super) fn forward_head(mut client: TcpStream, server: SocketAddr, head: &str, body: &[u8]) {
     let Ok(mut upstream) = TcpStream::connect(server) else { return };
     let request = format!("{}\r\nconnection: close\r\n\r\n", head.trim_end());

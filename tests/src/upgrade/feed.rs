@@ -1,4 +1,4 @@
-//! Files that come while the pipelines run.
+//! Feeds files to the running pipelines.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ const LINES: usize = 150;
 /// Pause between two files.
 const PAUSE: Duration = Duration::from_millis(600);
 
-/// Cuts the input into many small files, apart from the first one: that is read in several pieces, for a long time.
+/// Splits the input into many small files, except the first, which is read slowly in several pieces.
 pub(super) fn cut(folder: &Path) -> Result<()> {
     for file in files(&folder.join("in"))?.into_iter().skip(1) {
         let text = fs::read_to_string(&file)?;
@@ -50,7 +50,7 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// Begins with the files of `folder/in`, which come into `folder/live/in`.
+    /// Starts feeding the files of `folder/in` into `folder/live/in`.
     pub(super) fn start(folder: &Path) -> Result<Self> {
         let (from, live) = (files(&folder.join("in"))?, folder.join("live"));
         fs::create_dir_all(live.join("in"))?;
@@ -60,7 +60,7 @@ impl Feed {
             let mut waits = true;
             for file in from {
                 let name = file.file_name().context("a file has a name")?;
-                // It appears whole.
+                // The file appears atomically.
                 let aside = live.join(name);
                 fs::copy(&file, &aside)?;
                 fs::rename(&aside, live.join("in").join(name))?;
@@ -71,9 +71,9 @@ impl Feed {
         Ok(Self { hurry, thread: std::thread::spawn(give) })
     }
 
-    /// Gives them all that is left at once.
+    /// Feeds all remaining files at once.
     pub(super) fn finish(self) -> Result<()> {
-        // It may have given everything by now.
+        // It may already have fed everything.
         self.hurry.send(()).unwrap_or_default();
         self.thread.join().map_err(|_| anyhow!("the files did not come"))?
     }

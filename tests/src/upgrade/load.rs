@@ -1,4 +1,4 @@
-//! The pipelines, and whether they go on.
+//! The pipelines that provide load, and checks that they keep running.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,11 +15,11 @@ use super::LOOK_EVERY;
 use crate::cluster::{Cluster, PATIENCE, Rest, now};
 use crate::traffic::{self, Mode, Shape};
 
-/// Pipelines whose output is compared: one with its neighbours together, one spread over the sidecars.
+/// Pipelines whose output is compared: one with colocated tasks, one spread over the sidecars.
 pub const PIPELINES: &[&str] = &["together", "spread"];
 /// One that always has rows, so that it commits all the time.
 const STEADY: &str = "steady";
-/// Rows a second that a subtask lets through.
+/// Rate limit per subtask, in rows per second.
 const PACE: usize = 400;
 /// Commits of each pipeline after a step before the next one.
 const COMMITS: u64 = 3;
@@ -31,7 +31,7 @@ pub(super) fn apply(cluster: &Cluster, folder: &Path) -> Result<()> {
         let shape = Shape { parallelism: 2, interval: "200ms" };
         let text = traffic::manifest(Mode::Streaming, shape, &folder.join("live"), &output)
             .replacen("metadata: {name: killed}", &format!("metadata: {{name: {name}}}"), 1)
-            // So that there is always something half read.
+            // So that some file is always partly read.
             .replacen(
                 "    - validate:",
                 &format!("    - rate_limit: {{rowsPerSecond: {PACE}, burst: 100}}\n    - validate:"),
@@ -60,7 +60,7 @@ fn write_and_apply(cluster: &Cluster, folder: &Path, name: &str, text: &str) -> 
     cluster.apply(&manifest)
 }
 
-/// Looks at all pipelines from a thread of its own.
+/// Polls all pipelines from a separate thread.
 pub(super) struct Watch {
     over: Arc<AtomicBool>,
     thread: JoinHandle<Result<Duration>>,
@@ -73,7 +73,7 @@ impl Watch {
         Ok(Self { over, thread: std::thread::spawn(move || watch(&rest, &ended)) })
     }
 
-    /// Waits until every pipeline has committed some epochs more; the longest pause of the one that always has rows.
+    /// Waits for more commits from every pipeline. Returns the steady pipeline's longest pause.
     pub(super) fn end(self, cluster: &Cluster) -> Result<Duration> {
         let epoch = |c: &Cluster, name: &str| c.status(name).ok()?["epoch"].as_u64();
         let before = cluster.wait("an epoch", |c| epoch(c, STEADY))?;

@@ -1,4 +1,4 @@
-//! Small files that would become large: in gzip, in zstd, and inside the blocks of columnar formats.
+//! Decompression bombs: in gzip, in zstd, and inside the blocks of columnar formats.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ fn usual_mib() -> u64 {
     outcome.peak_mib
 }
 
-/// The run stopped because of the limit, named the file and what to do, and took little memory.
+/// Asserts that the run stopped at the limit, named the file and the fix, and used little memory.
 #[track_caller]
 fn defused(outcome: &Outcome, name: &str, advice: &str, usual: u64) {
     refused(outcome, 2, "decompression-limit");
     for word in [name, advice] {
         assert!(outcome.stderr.contains(word), "no `{word}` in: {}", outcome.stderr);
     }
-    // A block may become 64 MiB before it is too much, in a buffer that has grown to that by doubling.
+    // A block may reach 64 MiB before it is rejected, in a buffer that grew by doubling.
     assert!(outcome.peak_mib < usual + 3 * MARGIN_MIB, "{} MiB, usually {usual}", outcome.peak_mib);
 }
 
@@ -126,7 +126,7 @@ fn an_avro_block_that_becomes_too_large_stops() {
     }
 }
 
-/// Avro's form of a length.
+/// Appends a length in Avro's varint encoding.
 fn length(out: &mut Vec<u8>, value: usize) {
     let mut rest = (value as u64) << 1;
     while rest >= 0x80 {

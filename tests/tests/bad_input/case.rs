@@ -1,4 +1,4 @@
-//! A folder with an input and a pipeline over it, and what may come of it.
+//! A folder with an input and a pipeline over it, and assertions on the outcome.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl Case {
     }
 }
 
-/// A run that ended with an error for a person: this exit code, this error code, no panic.
+/// Asserts a clean failure: this exit code, this error code, and no panic.
 #[track_caller]
 pub(crate) fn refused(outcome: &Outcome, exit: i32, code: &str) {
     assert_eq!(outcome.code, Some(exit), "{outcome:?}");
@@ -66,7 +66,7 @@ pub(crate) fn refused(outcome: &Outcome, exit: i32, code: &str) {
     assert!(!outcome.stderr.contains("panicked"), "{}", outcome.stderr);
 }
 
-/// A run that went through, with so many dead letters of this code.
+/// Asserts success, with `count` dead letters of this code.
 #[track_caller]
 pub(crate) fn kept(outcome: &Outcome, code: &str, count: u64) {
     assert_eq!(outcome.code, Some(0), "{outcome:?}");

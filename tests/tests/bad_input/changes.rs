@@ -1,4 +1,4 @@
-//! Inputs that change or go away under a run that reads them.
+//! Inputs that change or disappear while a run reads them.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -8,7 +8,7 @@ use conveyor_tests::kill::{now, wait_until};
 
 use crate::bad_input::case::{Case, PATIENCE};
 
-/// Reads a large file into a slow sink, does something to it once the first rows are out, and gives what the run said.
+/// Reads a large file into a slow sink, disturbs it after the first rows, and returns the run's output.
 fn disturbed(disturb: impl Fn(&Path)) -> (Option<i32>, String) {
     let case = Case::new();
     // Far more than all queues hold together, so that most of it is still unread.
@@ -50,7 +50,7 @@ fn told(outcome: &(Option<i32>, String), code: &str) {
     let (exit, said) = outcome;
     assert_eq!(*exit, Some(2), "{said}");
     for word in [code, "x.ndjson", "]; "] {
-        // The last is where the next step begins.
+        // The last one marks the start of the suggested fix.
         assert!(said.contains(word), "no `{word}` in: {said}");
     }
     assert!(!said.contains("panicked"), "{said}");

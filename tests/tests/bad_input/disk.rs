@@ -8,15 +8,15 @@ use conveyor_tests::bounded;
 
 use crate::bad_input::case::{Case, PATIENCE, refused};
 
-/// Two runs of a pipeline with `mount` on a disk of its own of so many KiB, the first with a file in the way that leaves `free`
+/// Two runs of a pipeline with `mount` on its own small disk: the first with a filler file that leaves `free`
 /// KiB, the second without it.
 ///
-/// The disk is real: a file system in memory, in a mount namespace that ends with the script.
+/// The disk is real: an in-memory file system, in a mount namespace that ends with the script.
 #[cfg(target_os = "linux")]
 struct SmallDisk {
-    /// Exit codes and words of both runs.
+    /// Exit codes and output of both runs.
     runs: [(i32, String); 2],
-    /// What lay on the disk after the first run.
+    /// What was on the disk after the first run.
     left: String,
 }
 
@@ -57,7 +57,7 @@ impl SmallDisk {
         Self { runs: [run(1), run(2)], left: said("left") }
     }
 
-    /// The first run stopped and named the cause and the place; the second one went through.
+    /// Asserts that the first run stopped, naming the cause and location, and that the second succeeded.
     #[track_caller]
     fn stopped_at(&self, place: &str) {
         let (code, said) = &self.runs[0];

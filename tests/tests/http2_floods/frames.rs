@@ -1,4 +1,4 @@
-//! A client of HTTP/2 that writes whatever frames it is given, and reads nothing unless it is told to.
+//! A raw HTTP/2 client that writes any frames it is given, and reads only on request.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -22,7 +22,7 @@ pub(crate) const CONTINUATION: u8 = 9;
 pub(crate) const END_STREAM: u8 = 1;
 pub(crate) const END_HEADERS: u8 = 4;
 
-/// A server that takes nothing for so long holds the caller back.
+/// A server that accepts nothing for this long is applying backpressure.
 const WRITE_WITHIN: Duration = Duration::from_millis(500);
 /// Longest wait for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -52,12 +52,12 @@ fn text(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// A header that the other side is not to remember.
+/// A header that is not added to the peer's HPACK table.
 pub(crate) fn header(name: &str, value: &str) -> Vec<u8> {
     [vec![0], text(name), text(value)].concat()
 }
 
-/// A header that the other side is to remember: from then on the byte 0xbe stands for it.
+/// A header that is added to the peer's HPACK table, after which the byte 0xbe refers to it.
 pub(crate) fn remembered(name: &str, value: &str) -> Vec<u8> {
     [vec![0x40], text(name), text(value)].concat()
 }
@@ -76,7 +76,7 @@ pub(crate) enum End {
     Taken,
     /// The server has closed the connection.
     Closed,
-    /// The server reads no more, as long as nobody reads its answers.
+    /// The server has stopped reading until its responses are read.
     HeldBack,
 }
 
@@ -84,10 +84,10 @@ pub(crate) enum End {
 pub(crate) struct Caller(StreamOwned<ClientConnection, TcpStream>);
 
 impl Caller {
-    /// Connects, as the process whose certificate lies in `folder` under this name, or as nobody.
+    /// Connects with the certificate of this name in `folder`, or anonymously.
     ///
     /// # Errors
-    /// When nobody answers there.
+    /// When the connection fails.
     pub(crate) fn connect(address: SocketAddr, folder: &Path, name: Option<&str>) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(folder.join("ca.crt"))?)?;
@@ -114,7 +114,7 @@ impl Caller {
         Ok(Self(stream))
     }
 
-    /// Sends some frames; how it ended if there is no use in sending more.
+    /// Sends some frames. Returns how the flood ended if sending more is pointless.
     pub(crate) fn send(&mut self, frames: &[u8]) -> Option<End> {
         match self.0.write_all(frames) {
             Ok(()) => None,
@@ -125,7 +125,7 @@ impl Caller {
         }
     }
 
-    /// Makes a call as it should be, and waits for the headers of its answer.
+    /// Makes a well-formed call, and waits for the response headers.
     ///
     /// # Errors
     /// When there is none.

@@ -20,7 +20,7 @@ const SPREAD: &str = "checkpoint: {interval: 200ms}\nparallelism: 2\nplacement: 
 trait Route {
     fn feed(&self, rows: Range<u64>);
 
-    /// Waits until the first so many rows, which are all that were fed, are in the target.
+    /// Waits until all `rows` rows fed so far are in the target.
     fn settle(&self, rig: &Rig, rows: u64);
 
     /// Kills a server and starts it again.
@@ -42,7 +42,7 @@ fn drive(form: Form, spec: &str, sizes: Sizes, route: &mut impl Route) {
                 route.feed(start + rows.start..start + rows.end);
             }
         });
-        // A `run` that starts while a server is away ends, so the server is killed under one that is known to work.
+        // A `run` that starts while a server is down exits, so kill the server only once it is known to work.
         route.settle(&rig, start + rows);
         route.feed(start + rows..end);
         if round < sizes.restarts {

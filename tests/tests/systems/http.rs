@@ -28,7 +28,7 @@ fn id(row: &Value) -> u64 {
     row["id"].as_u64().unwrap_or_else(|| panic!("{row} has no id"))
 }
 
-/// Puts a file into the rig's folder in one step.
+/// Atomically puts a file into the rig's folder.
 fn put(rig: &Rig, name: &str, text: &str) {
     let path = rig.path(name);
     std::fs::create_dir_all(path.parent().expect("a folder")).expect("the folder is made");

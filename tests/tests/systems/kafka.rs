@@ -41,7 +41,7 @@ fn run_cases<T>(servers: &T, cases: &[Case<T>]) {
     assert!(failed.is_empty(), "failed: {failed:?}");
 }
 
-/// Records stay whatever their time, no client makes a topic by asking for it, and logs are compacted soon.
+/// Records never expire, topics are not auto-created, and logs are compacted promptly.
 const SETTINGS: [&str; 6] = [
     "log.retention.ms=-1",
     "auto.create.topics.enable=false",

@@ -1,4 +1,4 @@
-//! The server of a sink is away while rows keep coming. `SYSTEMS_OUTAGE` says for how many seconds.
+//! A sink's server is down while rows keep arriving. `SYSTEMS_OUTAGE` sets for how many seconds.
 
 use conveyor_tests::kill::now;
 use conveyor_tests::servers::service::Service;
@@ -28,7 +28,7 @@ fn await_commits(rig: &Rig) {
     rig.wait("commits", || (commits() > before + 2.0 && rig.waits().is_none()).then_some(()));
 }
 
-/// Kills the server, and returns when the pipeline has said for the whole outage that it waits.
+/// Kills the server, and returns once the pipeline has reported waiting for the whole outage.
 fn take_away(rig: &Rig, server: &mut Service) {
     server.kill().expect("the server is killed");
     rig.wait("the reason", || rig.waits().filter(|why| why.contains(&server.address.to_string())));

@@ -1,6 +1,6 @@
-//! One pipeline, run by `conveyorctl run` or by three routers with four sidecars, that a test starts, kills and looks at.
+//! One pipeline that a test starts, kills and inspects, in `run` or on three routers and four sidecars.
 //!
-//! What goes wrong here panics, with the logs of the engine.
+//! Any failure here panics, with the engine's logs.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -26,7 +26,7 @@ use tempfile::TempDir;
 pub(crate) const PIPELINE: &str = "test";
 /// File of its manifest, in the rig's folder.
 pub(crate) const MANIFEST: &str = "pipeline.yaml";
-/// Longest wait for anything.
+/// Timeout for any wait.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -68,11 +68,11 @@ impl Sizes {
 pub(crate) enum Turn {
     /// Put the rows with these numbers into the source.
     Feed(Range<u64>),
-    /// End a server and start it again.
+    /// Stop a server and restart it.
     Restart,
 }
 
-/// A pipeline with a folder of its own, which is the current directory of all its processes. They end when it is dropped.
+/// A pipeline with its own folder, the working directory of all its processes. They are killed on drop.
 pub(crate) struct Rig {
     cluster: Option<Cluster>,
     /// The process of `run`, and where it serves metrics.
@@ -94,7 +94,7 @@ impl Rig {
         Self { cluster, process: RefCell::new(None), environment, peak: Cell::new(0), folder }
     }
 
-    /// Writes the manifest, or replaces it. `spec` is what stands below `spec:`, at any common indentation.
+    /// Writes or replaces the manifest. `spec` is the content of `spec:`, at any common indentation.
     pub(crate) fn manifest(&self, spec: &str) {
         let spec: String = spec.lines().map(|line| format!("  {line}\n")).collect();
         let head = format!("apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: {PIPELINE}}}\n");
@@ -122,7 +122,7 @@ impl Rig {
         outcome
     }
 
-    /// Runs `conveyorctl` to its end, and expects that it fails; all that it printed.
+    /// Runs `conveyorctl` to its end and expects failure. Returns its output.
     pub(crate) fn refused(&self, words: &[&str]) -> String {
         let outcome = bounded::run(&mut self.command(words), PATIENCE).expect("conveyorctl ends");
         let said = outcome.stdout + &outcome.stderr;
@@ -147,7 +147,7 @@ impl Rig {
         *self.process.get_mut() = Some((child, metrics));
     }
 
-    /// Waits until a job has ended well.
+    /// Waits until a job has finished successfully.
     pub(crate) fn finish(&mut self) {
         self.wait("the end of the pipeline", || self.has_ended().then_some(()));
         *self.process.get_mut() = None;
@@ -165,7 +165,7 @@ impl Rig {
         self.finish();
     }
 
-    /// `kill -9`, and a new start. In a cluster `choice` picks the victim: a sidecar with tasks or, one time in four, the leader.
+    /// `kill -9` and restart. In a cluster `choice` picks a sidecar with tasks or, 1 time in 4, the leader.
     pub(crate) fn kill(&mut self, choice: u32) {
         if self.cluster.is_none() {
             self.assert_not_failed();
@@ -192,7 +192,7 @@ impl Rig {
         let mut random = ChaCha8Rng::seed_from_u64(sizes.seed);
         let rounds = sizes.kills + 1;
         for round in 0..rounds {
-            // Most kills hit a pipeline at work; the others one that still recovers.
+            // Most kills hit a working pipeline; the others one that is still recovering.
             if round == 0 || random.random_bool(0.8) {
                 self.wait("a pipeline at work", || (self.is_at_work() || self.has_ended()).then_some(()));
             }
@@ -210,7 +210,7 @@ impl Rig {
         }
     }
 
-    /// Waits until something holds, and gives what it found. A pipeline that fails meanwhile fails the test at once.
+    /// Waits until a condition holds, and returns its value. Panics at once if the pipeline fails.
     pub(crate) fn wait<T>(&self, what: &str, mut holds: impl FnMut() -> Option<T>) -> T {
         let began = now();
         loop {
@@ -224,7 +224,7 @@ impl Rig {
         }
     }
 
-    /// While a source or sink waits for its system, a text with the reason: of a cluster from the status, of `run` its log.
+    /// Why a source or sink is waiting, if one is: from a cluster's status, or from the log of `run`.
     pub(crate) fn waits(&self) -> Option<String> {
         if self.cluster.is_none() {
             return self.metric("conveyor_waits_seconds").map(|_| self.said());
@@ -235,7 +235,7 @@ impl Rig {
         (!reasons.is_empty()).then(|| reasons.join("\n"))
     }
 
-    /// The dead letters that wait for a repair, as `dlq show` gives them: `code`, `message`, `raw`, `row_json` and so on.
+    /// Dead letters awaiting replay, as `dlq show` prints them: `code`, `message`, `raw`, `row_json` etc.
     pub(crate) fn letters(&self) -> Vec<Value> {
         serde_json::from_str(&self.ok(&["dlq", "show", "-o", "json"]).stdout).expect("a list of letters")
     }
@@ -245,7 +245,7 @@ impl Rig {
         self.ok(&["dlq", "replay", "-f", MANIFEST]);
     }
 
-    /// The most memory, without its code, that `run` or one sidecar was seen to have during waits.
+    /// The peak memory, excluding code, seen for `run` or any one sidecar during waits.
     pub(crate) fn peak_mib(&self) -> u64 {
         let kib = self.process_ids().into_iter().filter_map(|id| {
             let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
@@ -268,7 +268,7 @@ impl Rig {
         self.cluster.as_ref()?.status(PIPELINE).ok()
     }
 
-    /// The sum of the series of `run` whose lines begin so, if it has any.
+    /// The sum of the `run` metric series with this prefix, if there are any.
     pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         let text = self.metrics()?;
         let lines = text.lines().filter(|line| line.starts_with(name));

@@ -1,10 +1,10 @@
-//! Tests of help and of what is suggested.
+//! Tests of help and suggestions.
 
 use std::ffi::OsString;
 
 use super::*;
 
-/// Every command with its way, `dlq show`.
+/// Every command with its full path, such as `dlq show`.
 fn every(command: &Command, way: &str, into: &mut Vec<(String, Command)>) {
     into.push((way.to_owned(), command.clone()));
     for verb in command.get_subcommands().filter(|verb| verb.get_name() != "help") {

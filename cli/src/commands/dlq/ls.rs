@@ -8,7 +8,7 @@ use crate::args::{DlqArgs, Format};
 use crate::letters::{PassedOver, places};
 use crate::output::{self, or_dash, talk};
 
-/// Lists the letters of all places.
+/// Lists the dead letters of all locations.
 pub(super) async fn run(args: &DlqArgs) -> Result<()> {
     let passed = PassedOver::default();
     let all = count(&places(args, &passed).await?).await?;
@@ -25,7 +25,7 @@ pub(super) async fn run(args: &DlqArgs) -> Result<()> {
 fn table(all: &[Count]) -> Result<()> {
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::NOTHING);
-    // Most have letters of one log alone, and no use for its id.
+    // Usually all dead letters are from one log, and its id is not needed.
     let several = all.iter().any(|one| one.life != all[0].life);
     let columns = ["PIPELINE", "STEP", "CODE", "ROWS", "OPEN", "REPLAYED", "FIRST", "LAST", "LIFE"];
     table.set_header(&columns[..columns.len() - usize::from(!several)]);

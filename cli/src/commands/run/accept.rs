@@ -1,4 +1,4 @@
-//! Whether plans can take over from what ran before, and what that means for rows: all is looked at and said before anything is changed.
+//! Checks that plans can take over from earlier runs, and reports the effect on rows, before any change.
 
 use std::sync::Arc;
 
@@ -23,28 +23,28 @@ pub(super) struct Accepted {
     plan: Plan,
     /// The version that it follows.
     version: u64,
-    /// What is committed is to be forgotten.
+    /// Whether committed progress is to be discarded.
     reset: bool,
-    /// What a person should know of rows that were read before.
+    /// Notes for the user about rows read earlier.
     warnings: Vec<String>,
     outputs: Vec<Output>,
 }
 
-/// What the target of a sink had of a job that had ended, before it ran again.
+/// What a sink's target held from a finished job, before it ran again.
 pub(super) struct Output {
     node: String,
     held: Holdings,
 }
 
 impl Accepted {
-    /// Looks whether the plan can take over. Changes nothing.
+    /// Checks whether the plan can take over. Changes nothing.
     ///
     /// # Errors
-    /// If another log has the store, if state would be lost to which nobody has agreed, or if a target would not take a reset.
+    /// If another log owns the store, state would be lost without consent, or a target would refuse a reset.
     pub(super) async fn check(node: &Node, registry: &Registry, plan: Plan, args: &RunArgs) -> Result<Self> {
         let id = plan.pipeline.clone();
         let (state, old) = node.known(&plan, args.reset).await?;
-        // Before the plan is written beside what another log has there.
+        // Check before the plan is written next to another log's data.
         conveyor_epoch::check_holder(node.store.as_ref(), &id, &state).await?;
         let accept = Accept { state_loss: args.accept_state_loss, reset: args.reset };
         let plan = migration::migrate(&node.store, registry, &state, old.as_ref(), plan, accept).await;
@@ -82,7 +82,7 @@ impl Accepted {
         Ok(accepted)
     }
 
-    /// Says what an edit means for rows that were read before it.
+    /// Explains what an edit means for rows that were read before it.
     fn warn_of_edits(&mut self, before: &Plan, manifest: &Manifest, registry: &Registry) {
         let edits = conveyor_planner::edits(before, &self.plan, registry);
         let sources = before.nodes.iter().filter(|node| matches!(node.input, NodeInput::Source(_)));
@@ -91,7 +91,7 @@ impl Accepted {
         self.warnings.extend(warnings.map(|(message, help)| format!("warning: {message}\n  {help}")));
     }
 
-    /// Looks what the targets of a job that had ended still have.
+    /// Checks what a finished job's targets still hold.
     async fn find_missing_outputs(
         &mut self,
         targets: &Targets<'_>,
@@ -99,7 +99,7 @@ impl Accepted {
         manifest: &Manifest,
         state: &PipelineState,
     ) {
-        // What is not published yet comes with the next start.
+        // Unpublished output is published at the next start.
         if !manifest.finished || !state.is_settled() || self.plan.mode != Mode::Job {
             return;
         }
@@ -115,7 +115,7 @@ impl Accepted {
                 .is_some_and(|(old, new)| targets.registry.same_target(&new, &old));
             let written = manifest.totals.get(&node).map_or(0, |counters| counters.rows_out);
             if held.rows + held.gone == 0 && written > 0 {
-                // The ledger has gone with the rows.
+                // The ledger was deleted along with the rows.
                 held.gone = written;
             }
             if same && held.gone > 0 {
@@ -124,7 +124,7 @@ impl Accepted {
         }
     }
 
-    /// Registers the plan, and forgets what is committed where that was asked for.
+    /// Registers the plan, and discards committed progress if a reset was requested.
     ///
     /// # Errors
     /// If the log refuses it.
@@ -154,7 +154,7 @@ async fn reset(node: &Node, id: &PipelineId) -> Result<()> {
     }
 }
 
-/// What has become of outputs that had gone before a job ran again. One that has no row at all is an error: whoever looks for it finds nothing.
+/// Checks outputs that were missing before a job ran again. One that still has no rows at all is an error.
 ///
 /// # Errors
 /// `output-gone`.
@@ -177,7 +177,7 @@ pub(super) fn check_outputs(outputs: &[Output], ended: &Summary) -> Result<Vec<S
             (_, 0) => warnings.push(format!(
                 "warning: {gone} rows that this job had written to {place} are gone, and {new} are there; `--reset` writes all of them again"
             )),
-            // Whoever takes files away while others come does so on purpose.
+            // Removing files while others arrive is deliberate.
             _ => {}
         }
     }

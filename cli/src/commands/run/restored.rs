@@ -1,4 +1,4 @@
-//! A data directory that was brought back from a backup, or lost: its log knows less than its store, and goes on from what that has.
+//! Recovers a data directory that was lost or restored from a backup, by catching its log up with the store.
 
 use conveyor_engine::SystemClock;
 use conveyor_model::log::{Command, Outcome};
@@ -9,16 +9,16 @@ use conveyor_router::control::restore::newest;
 use crate::node::Node;
 use crate::output::talk;
 
-/// Lets the log go on from the newest epoch that the store has of a pipeline. Changes nothing if the log knows that one, and nobody else has
-/// started the pipeline.
+/// Advances the log to the store's newest epoch of a pipeline. Does nothing if the log already has that epoch
+/// and no other process has started the pipeline.
 ///
 /// # Errors
-/// If the store does not answer, or the newest epoch is damaged.
+/// If the store is unavailable, or the newest epoch is corrupt.
 pub(super) async fn bring_up(node: &Node, id: &PipelineId) -> Result<()> {
     let known = node.log.read(id).await?;
     let mut state = known.clone().unwrap_or_default();
     if state.plan.is_none() {
-        // Broken off between the two commands below, or lost with the log.
+        // Interrupted between the two commands below, or lost with the log.
         (state.committed, state.forgotten) = (None, None);
     }
     let newer = newest::bring_up(&node.store, id, &mut state).await?;
@@ -40,7 +40,7 @@ pub(super) async fn bring_up(node: &Node, id: &PipelineId) -> Result<()> {
         agreed(node.log.propose(delete).await?, id)?;
         over_deleted = node.log.read(id).await?.map(|deleted| deleted.incarnation);
     }
-    // Two of them are never the same.
+    // This name is unique.
     let backup = format!("the store, at epoch {epoch}, {}", uuid::Uuid::new_v4().simple());
     let at_us = SystemClock::new().wall_us();
     let pipeline = id.clone();

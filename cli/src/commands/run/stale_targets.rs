@@ -1,4 +1,4 @@
-//! Targets that are older than what is committed: a copy of the output from before, put back from a backup. Rows are missing there.
+//! Detects targets that lack committed rows, as after the output was restored from an older backup.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use conveyor_router::targets::Targets;
 
 use crate::node::Node;
 
-/// A warning for each target whose ledger ends before the newest epoch that was published there, as far as the store still knows epochs.
-/// The plans are that of the committed epoch and the one that is to run.
+/// Warns about each target whose ledger ends before the newest epoch published there, among the epochs that
+/// the store retains. Takes the committed epoch's plan and the one that is to run.
 pub(super) async fn warnings(
     node: &Node,
     targets: &Targets<'_>,
@@ -45,7 +45,7 @@ pub(super) async fn warnings(
     said
 }
 
-/// Epochs with rows for each sink's node, the newest first, and how many rows. An epoch that may still have to be published is none of them.
+/// For each sink node, its epochs with their row counts, newest first. Excludes any that may be unpublished.
 async fn published(node: &Node, committed: &Manifest, settled: bool) -> BTreeMap<String, Vec<(Epoch, u64)>> {
     let mut found = BTreeMap::<String, Vec<(Epoch, u64)>>::new();
     let (mut manifest, mut counts) = (committed.clone(), settled);

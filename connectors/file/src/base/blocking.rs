@@ -1,5 +1,5 @@
-//! Readers that know no async: they run on a thread of the blocking pool, are fed chunks through one small queue and
-//! deliver through another. Dropping either end stops the thread at its next step.
+//! Runs synchronous readers on the blocking pool, with one small queue for input chunks and another for
+//! output. Dropping either end stops the thread at its next step.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use tokio::sync::mpsc;
 
 use super::chunks::Chunks;
 
-/// Chunks that wait on either side: with one in work on each side this bounds the memory of a reader.
+/// Queue capacity. With one item in progress on each side, this bounds a reader's memory.
 const QUEUE: usize = 1;
 
-/// `Read` over the chunks of a file, on the thread.
+/// `Read` over a file's chunks, used on the blocking thread.
 pub(crate) struct ChunkRead {
     chunks: mpsc::Receiver<Result<Bytes>>,
     current: Bytes,
@@ -66,19 +66,19 @@ impl<T> Drop for Blocking<T> {
     }
 }
 
-/// Where the work on the thread delivers; `Err` says that nobody listens any more.
+/// The thread's output channel; sending fails once the receiver is gone.
 pub(crate) struct Emitter<T>(mpsc::Sender<Result<T>>);
 
 impl<T> Emitter<T> {
-    /// Waits for room and delivers. Returns whether anybody still listens.
+    /// Sends an item, waiting for capacity. Returns false if the receiver is gone.
     pub(crate) fn send(&self, item: Result<T>) -> bool {
         self.0.blocking_send(item).is_ok()
     }
 }
 
 impl<T: Send + 'static> Blocking<T> {
-    /// Runs `work` on a thread over the bytes of `chunks`. A panic in it becomes a `file-corrupt` error: decoders of
-    /// untrusted formats are not trusted either.
+    /// Runs `work` on a thread over the bytes of `chunks`. A panic becomes a `file-corrupt` error, since
+    /// decoders may panic on untrusted input.
     pub(crate) fn spawn(
         url: Arc<str>,
         mut chunks: Chunks,
@@ -114,12 +114,12 @@ impl<T: Send + 'static> Blocking<T> {
         Self { out, taken, feeder }
     }
 
-    /// What the thread delivers next; `None` when it has finished.
+    /// The thread's next item; `None` once it has finished.
     pub(crate) async fn next(&mut self) -> Option<Result<T>> {
         self.out.recv().await
     }
 
-    /// Bytes of the file that the thread has taken so far.
+    /// Bytes of the file that the thread has consumed so far.
     pub(crate) fn bytes(&self) -> u64 {
         self.taken.load(Ordering::Relaxed)
     }

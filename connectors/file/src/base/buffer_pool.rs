@@ -1,4 +1,4 @@
-//! Buffers to read files into, again and again: fresh memory of such a size has to be cleared first, by the system and by the
+//! A pool of read buffers. Fresh allocations of this size would be zeroed first, by both the OS and the
 //! reader.
 
 use std::fs::File;
@@ -9,18 +9,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-/// Spare buffers kept; as many are in work at once.
+/// Number of spare buffers kept; the same number are in use at once.
 const SPARES: usize = 2;
 
-/// Buffers that come back when the last user of their bytes is gone.
+/// Buffers that return to the pool when the last reference to their bytes is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct BufferPool(Mutex<Vec<Vec<u8>>>);
 
 impl BufferPool {
-    /// Reads a range of a file, or as much of it as there is.
+    /// Reads a range of a file, or the part of it that exists.
     ///
     /// # Errors
-    /// What the system says.
+    /// On an I/O error.
     pub(crate) fn read(self: &Arc<Self>, file: &File, range: Range<u64>) -> io::Result<Bytes> {
         let mut buffer = self.take(usize::try_from(range.end - range.start).unwrap_or(usize::MAX));
         let mut length = 0;
@@ -40,21 +40,21 @@ impl BufferPool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A buffer of `len` bytes with anything in it.
+    /// A buffer of `len` bytes with arbitrary content.
     fn take(&self, len: usize) -> Vec<u8> {
         let mut buffer = self.buffers().pop().unwrap_or_default();
         buffer.resize(len, 0);
         buffer
     }
 
-    /// Hands out a buffer until nobody uses it any more.
+    /// Wraps a buffer so that it returns to the pool when dropped.
     fn lend(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
         Bytes::from_owner(PooledBuffer { buffer, to: self.clone() })
     }
 }
 
-/// Makes room for `more` bytes of a record of about `longest` at most. It grows in few steps, because each one copies all of it, and room
-/// that is never written takes no memory.
+/// Reserves `more` bytes for a record of at most about `longest`. Grows in few, large steps: each step copies
+/// the record, and untouched capacity uses no memory.
 pub(crate) fn make_room(record: &mut Vec<u8>, more: usize, longest: usize) {
     if record.capacity() - record.len() < more {
         record.reserve_exact((15 * record.len()).min(longest.saturating_sub(record.len())) + more);

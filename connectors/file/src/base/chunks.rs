@@ -1,4 +1,4 @@
-//! The bytes of a file from a position on, in chunks, with one chunk read ahead so that reading and parsing overlap.
+//! Reads a file in chunks from a position, prefetching one chunk so that I/O and parsing overlap.
 
 use std::fs::File;
 use std::ops::Range;
@@ -16,10 +16,10 @@ use super::buffer_pool::BufferPool;
 use super::listing::{SourceFile, vanished};
 use super::store::{io_error, store_error};
 
-/// Bytes asked for at a time.
+/// Bytes requested at a time.
 const CHUNK: u64 = 2 << 20;
-/// Bytes that a chunk repeats of the one before. A record that spans two chunks is nearly always shorter, and then lies
-/// whole in the second one: nothing has to be copied together.
+/// Bytes that a chunk repeats from the previous one. A record spanning two chunks is nearly always shorter,
+/// so it is complete in the second and needs no copying.
 const OVERLAP: u64 = 64 << 10;
 
 /// A piece of a file.
@@ -27,19 +27,19 @@ const OVERLAP: u64 = 64 << 10;
 pub(crate) struct Chunk {
     /// The bytes.
     pub(crate) bytes: Bytes,
-    /// How many of them were at the end of the chunk before.
+    /// How many leading bytes repeat the end of the previous chunk.
     pub(crate) overlap: usize,
 }
 
-/// Reads `range` of `file`, and fails if the file is not the one that was listed (unless it may grow).
+/// Reads `range` of `file`. Fails if the file has changed since it was listed (unless it may grow).
 ///
 /// # Errors
-/// `file-changed`, `file-vanished`, or what the store says.
+/// `file-changed`, `file-vanished`, or the store's error.
 pub(crate) async fn get(file: &SourceFile, range: Range<u64>, grows: bool) -> Result<Bytes> {
     get_into(file, range, grows, &Arc::default()).await
 }
 
-/// As [`get`], into spare buffers where the file is a local one.
+/// Like [`get`], but reads local files into pooled buffers.
 async fn get_into(
     file: &SourceFile,
     range: Range<u64>,
@@ -52,7 +52,7 @@ async fn get_into(
     }
     let options = GetOptions {
         range: Some(GetRange::Bounded(range)),
-        // A weak tag never matches, by the rules of HTTP; then the look at the end has to do.
+        // In HTTP a weak ETag never matches, so rely on the final check instead.
         if_match: file.etag.clone().filter(|tag| !grows && !tag.starts_with("W/")),
         ..GetOptions::default()
     };
@@ -76,7 +76,7 @@ fn lost(error: object_store::Error, file: &SourceFile) -> Error {
     }
 }
 
-/// Reads a range of a local file, or as much of it as there is.
+/// Reads a range of a local file, or the part of it that exists.
 async fn read_local(
     file: &SourceFile,
     handle: Arc<File>,
@@ -87,7 +87,7 @@ async fn read_local(
     read.await.map_err(stopped)?.map_err(|e| io_error(e, &file.url))
 }
 
-/// A local file that is held open while it grows: renamed or deleted, it can still be read to its end.
+/// A growing local file, held open so that it can be read to its end after a rename or deletion.
 #[derive(Clone, Default)]
 struct OpenFile(Arc<OnceCell<Arc<File>>>);
 
@@ -110,7 +110,7 @@ impl OpenFile {
         if bytes.len() as u64 == wanted { Ok(bytes) } else { Err(super::store::file_changed(&file.url)) }
     }
 
-    /// Bytes of the file that is held open, and whether the name of `file` leads to it. `None` if none is.
+    /// Size of the open file, and whether `file`'s name still refers to it. `None` if no file is open.
     async fn look(&self, file: &SourceFile) -> Result<Option<(u64, bool)>> {
         let Some(handle) = self.0.get().cloned() else { return Ok(None) };
         let path = local_path(file)?;
@@ -130,10 +130,9 @@ fn stopped(error: tokio::task::JoinError) -> Error {
     Error::runtime("read-stopped", "a read was stopped").because(error)
 }
 
-/// A running read that ends with its owner.
+/// A prefetch in progress, cancelled on drop.
 struct Prefetch {
     task: JoinHandle<Result<Bytes>>,
-    /// First byte, and first byte behind.
     range: Range<u64>,
 }
 
@@ -147,16 +146,16 @@ impl Drop for Prefetch {
 pub(crate) struct Chunks {
     file: Arc<SourceFile>,
     grows: bool,
-    /// First byte not yet handed out.
+    /// First byte not yet returned.
     next: u64,
-    /// Chunks before this are large, those behind it small: a range reads on only to the end of its last record.
+    /// Chunks after this offset are small: a range only reads on to the end of its last record.
     soft_end: u64,
-    /// First byte behind the file.
+    /// End of the file, exclusive.
     end: u64,
-    /// Bytes of the next chunk behind the soft end.
+    /// Size of the next chunk after the soft end.
     tail: u64,
     started: bool,
-    /// All of the file, where it was read to see how it is written.
+    /// The whole file, if sniffing has already read it.
     whole: Option<Bytes>,
     ahead: Option<Prefetch>,
     /// The file itself, where it is local and may grow.
@@ -165,7 +164,7 @@ pub(crate) struct Chunks {
 }
 
 impl Chunks {
-    /// Reads from `start` up to `end`. Little is read ahead behind `soft_end`.
+    /// Reads from `start` to `end`, with little read-ahead after `soft_end`.
     pub(crate) fn new(file: Arc<SourceFile>, start: u64, soft_end: u64, end: u64, grows: bool) -> Self {
         let held = (grows && file.store.local).then(OpenFile::default);
         let spares = Arc::default();
@@ -185,7 +184,7 @@ impl Chunks {
         }
     }
 
-    /// The same chunks of a file that was read already: a small one in an object store costs one request.
+    /// Serves chunks from bytes already read, so that a small file in an object store costs one request.
     pub(crate) fn known(mut self, whole: Option<Bytes>) -> Self {
         let all = self.next == 0 && !self.grows && self.soft_end == self.end;
         self.whole = whole.filter(|whole| all && whole.len() as u64 == self.end);
@@ -213,12 +212,12 @@ impl Chunks {
             Err(e) => return Err(stopped(e)),
         };
         if self.next >= self.soft_end {
-            // A record of which so much lies there is a long one.
+            // A record that extends this far is a long one.
             self.tail = (2 * self.tail).min(CHUNK);
         }
         self.next = to;
         self.started = true;
-        // What lies behind the soft end is mostly not needed: it is read when asked for.
+        // Bytes after the soft end are rarely needed, so read them on demand.
         if to < self.soft_end {
             self.ahead = self.begin();
         }
@@ -231,10 +230,10 @@ impl Chunks {
         self.end = end;
     }
 
-    /// Whether the file that is held open lies where `file` says now. Then it is read on there.
+    /// Whether the open file has moved to `file`'s path. If so, reading continues there.
     ///
     /// # Errors
-    /// When the file cannot be looked at.
+    /// When the file's metadata cannot be read.
     pub(crate) async fn moved(&mut self, file: &Arc<SourceFile>) -> Result<bool> {
         let Some(held) = &self.held else { return Ok(false) };
         let here = held.look(file).await?.is_some_and(|(_, here)| here);
@@ -244,11 +243,11 @@ impl Chunks {
         Ok(here)
     }
 
-    /// Goes on with the file that is held open, although another one has its name or none has: whether there is more of it now.
-    /// `None` if none is held, or if it still has its name and was cut.
+    /// Continues with the open file after it was replaced or unlinked, and returns whether it has grown.
+    /// `None` if no file is open, or if it kept its name and was truncated.
     ///
     /// # Errors
-    /// When the file cannot be looked at.
+    /// When the file's metadata cannot be read.
     pub(crate) async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
         let Some(held) = &self.held else { return Ok(None) };
         let Some((length, false)) = held.look(&self.file).await? else { return Ok(None) };
@@ -257,7 +256,7 @@ impl Chunks {
         Ok(Some(more))
     }
 
-    /// Bytes of the file, apart from its being read.
+    /// Reads a range without affecting the read position.
     ///
     /// # Errors
     /// As [`get`].

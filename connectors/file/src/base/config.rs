@@ -34,7 +34,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Whether it is read and written as lines of text.
+    /// Whether this is a line-based text format.
     pub(crate) fn is_text(self) -> bool {
         matches!(self, Format::Csv | Format::Ndjson | Format::Lines)
     }
@@ -52,7 +52,7 @@ impl Format {
     }
 }
 
-/// Format and compression by the extensions of a name: `x.csv.gz`.
+/// Detects format and compression from a name's extensions: `x.csv.gz`.
 pub(crate) fn by_name(name: &str) -> (Option<Format>, Compression) {
     let lower = name.to_ascii_lowercase();
     let (stem, compression) = match lower.rsplit_once('.') {
@@ -72,13 +72,13 @@ pub(crate) fn by_name(name: &str) -> (Option<Format>, Compression) {
     (format, compression)
 }
 
-/// A name without what the rotation of a log has put behind it: `app.log` of `app.log.1`, `app.log-20261218` and `app.log.2.gz`.
+/// Strips log rotation suffixes: `app.log.1`, `app.log-20261218` and `app.log.2.gz` become `app.log`.
 fn unrotated(name: &str) -> &str {
     let packed = [".gz", ".gzip", ".zst", ".zstd"].iter().find_map(|end| name.strip_suffix(end));
     packed.unwrap_or(name).trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_'))
 }
 
-/// Whether a name says tab-separated values.
+/// Whether the name indicates tab-separated values.
 pub(crate) fn is_tsv(name: &str) -> bool {
     let lower = name.to_ascii_lowercase();
     lower.ends_with(".tsv") || lower.ends_with(".tsv.gz") || lower.ends_with(".tsv.zst")
@@ -217,7 +217,7 @@ pub struct SourceConfig {
     pub(crate) store: StoreOptions,
 }
 
-/// What a file is, once its name and the settings are put together.
+/// A file's format, resolved from its name and the settings.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum FileFormat {
     /// Lines of text.
@@ -249,7 +249,7 @@ impl SourceConfig {
         Self { path: Paths::default(), paths: Paths(paths.to_vec()), ..self.clone() }
     }
 
-    /// Where the files lie.
+    /// The locations of the files.
     ///
     /// # Errors
     /// As [`locate`].
@@ -257,28 +257,28 @@ impl SourceConfig {
         self.patterns()?.iter().map(|pattern| locate(pattern, &self.store, secrets)).collect()
     }
 
-    /// What a person has set of how text is written.
+    /// The text format settings that the user set explicitly.
     pub(crate) fn given(&self) -> BTreeMap<String, Value> {
         let Ok(Value::Object(all)) = serde_json::to_value(&self.text) else { return BTreeMap::new() };
         all.into_iter().filter(|(name, value)| !value.is_null() && !self.found.contains(name)).collect()
     }
 
-    /// What the first file has told.
+    /// The settings sniffed from the first file.
     pub(crate) fn found(&self) -> BTreeMap<String, Value> {
         let Ok(Value::Object(all)) = serde_json::to_value(&self.text) else { return BTreeMap::new() };
         all.into_iter().filter(|(name, value)| !value.is_null() && self.found.contains(name)).collect()
     }
 
-    /// The same source with text that is written so.
+    /// A copy with these text format settings.
     ///
     /// # Errors
-    /// `BadInput` if a setting has no such value.
+    /// `BadInput` if a setting has an invalid value.
     pub(crate) fn written(&self, text: BTreeMap<String, Value>) -> Result<Self> {
         let text = Self::from_config(&Value::Object(text.into_iter().collect()))?.text;
         Ok(Self { text, found: Vec::new(), ..self.clone() })
     }
 
-    /// The same source with files that are packed so, if nobody has said how they are.
+    /// A copy with this compression, unless compression was set explicitly.
     pub(crate) fn packed(&self, packed: Packing) -> Option<Self> {
         let compression = match packed {
             Packing::None => CompressionSetting::None,
@@ -299,10 +299,10 @@ impl SourceConfig {
         Limits { bytes: self.decompressed_limit, ratio: self.max_ratio }
     }
 
-    /// What the file of this name is.
+    /// The format of the file with this name.
     ///
     /// # Errors
-    /// `BadInput` if neither the settings nor the name tell its format, or they cannot go together.
+    /// `BadInput` if neither the settings nor the name determine the format, or they conflict.
     pub(crate) fn format_of(&self, name: &str) -> Result<FileFormat> {
         let format = self.format.or(by_name(name).0).or_else(|| by_name(unrotated(name)).0);
         let format = format.ok_or_else(|| {
@@ -333,7 +333,7 @@ impl SourceConfig {
         Ok(FileFormat::Text(text.clone(), self.recoded(&text, compression)?))
     }
 
-    /// How the text has to be rewritten before its lines can be read, if it has to.
+    /// The transcoding needed, if any, before the text can be split into lines.
     fn recoded(&self, text: &TextFormat, compression: Compression) -> Result<Compression> {
         let encoding = match &self.text.encoding {
             None => encoding_rs::UTF_8,
@@ -370,7 +370,7 @@ impl SourceConfig {
         let multiline = match text.multiline {
             Some(true) => Multiline::Always,
             Some(false) => Multiline::Never,
-            // What a file that grows will have behind an open quote is not known.
+            // In a growing file, what follows an open quote is unknown.
             None if self.follow => Multiline::Never,
             None => Multiline::Auto,
         };
@@ -409,7 +409,7 @@ impl SourceConfig {
         if let Some(quote) = &text.quote {
             csv.quote = if quote.is_empty() { None } else { Some(one_byte("quote", quote)?) };
         }
-        // Databases write it for null, and nobody else writes it.
+        // Databases write this for null, and it is not used for anything else.
         csv.null_values = text.null_values.clone().unwrap_or_else(|| vec!["\\N".to_owned()]);
         Ok(csv)
     }
@@ -418,7 +418,7 @@ impl SourceConfig {
 /// The encoding that a label names.
 ///
 /// # Errors
-/// `BadInput` for one that is not known.
+/// `BadInput` for an unknown label.
 fn encoding(label: &str) -> Result<&'static encoding_rs::Encoding> {
     let known = match label.to_ascii_lowercase().as_str() {
         // Here both mean UTF-16 as Windows writes it.

@@ -1,4 +1,4 @@
-//! gzip and zstd, streamed: bounded memory whatever the file claims, and a limit on how much may come out of it.
+//! Streaming gzip and zstd decompression in bounded memory, whatever the file declares, with an output limit.
 
 use std::io::{BufReader, Read};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use super::transcode::{Transcoder, Transcoding};
 
 /// Bytes of one decompressed piece.
 const PIECE: usize = 1 << 20;
-/// Least output before the ratio is looked at: a few kilobytes of blanks compress a thousandfold and harm nobody.
+/// Output size from which the ratio limit applies: a few kilobytes of spaces harmlessly compress 1000:1.
 const RATIO_FROM: u64 = 64 << 20;
-/// Largest window of a zstd frame, as a power of two: 128 MiB, what `zstd -d` takes by default.
+/// Maximum zstd window size, as a power of two: 128 MiB, the default of `zstd -d`.
 const ZSTD_WINDOW_LOG: u32 = 27;
 
-/// How the bytes of a file are packed.
+/// A file's compression codec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Packing {
     /// Not at all.
@@ -35,16 +35,16 @@ pub(crate) enum Packing {
 pub(crate) enum Compression {
     /// Nothing.
     None,
-    /// It is unpacked by gzip.
+    /// Decompress with gzip.
     Gzip,
-    /// It is unpacked by zstd.
+    /// Decompress with zstd.
     Zstd,
-    /// It is unpacked, and rewritten.
+    /// Decompress, then transcode.
     Recoded(Transcoding),
 }
 
 impl Compression {
-    /// How the file's bytes are packed.
+    /// The file's compression codec.
     pub(crate) fn packed(self) -> Packing {
         match self {
             Compression::None => Packing::None,
@@ -55,12 +55,12 @@ impl Compression {
     }
 }
 
-/// What may come out of a compressed file.
+/// Limits on a file's decompressed size.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// Most bytes in all.
+    /// Maximum total bytes.
     pub(crate) bytes: u64,
-    /// Most bytes for each compressed one, beyond the first 64 MiB.
+    /// Maximum expansion ratio, applied after the first 64 MiB.
     pub(crate) ratio: u64,
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn decompress(file: &Arc<SourceFile>, how: Compression, limits: Limit
     let chunks = Chunks::new(file.clone(), 0, file.size, file.size, false);
     let (url, size) = (file.url.clone(), file.size);
     Blocking::spawn(file.url.clone(), chunks, move |reader, out| {
-        // Kept outside of the decoder, so that the store's own error can be asked for afterwards.
+        // Kept outside the decoder, so that the store's error can be retrieved afterwards.
         let mut reader = reader;
         let recoder = match how {
             Compression::Recoded(recode) => Some(recode.start()),
@@ -96,7 +96,7 @@ fn zstd(reader: &mut ChunkRead, pump: Pump) -> Result<()> {
     pump.all(&mut decoder)
 }
 
-/// Moves what comes out of a file on, in pieces.
+/// Forwards decompressed output in pieces.
 struct Pump<'a> {
     url: &'a str,
     /// Bytes of the file.
@@ -114,7 +114,7 @@ impl Pump<'_> {
             let mut piece = vec![0; PIECE];
             let (filled, failed) = fill(from, &mut piece);
             total += filled as u64;
-            // What came out before the damage is good.
+            // Output from before the corruption is valid.
             piece.truncate(filled);
             let last = filled < PIECE && failed.is_none();
             if let Some(recoder) = &mut self.recoder {
@@ -150,19 +150,19 @@ fn fill(from: &mut impl Read, piece: &mut [u8]) -> (usize, Option<std::io::Error
     (filled, None)
 }
 
-/// What has come out of a compressed file so far.
+/// Counts the bytes decompressed from a file.
 pub(crate) struct Total {
     compressed: u64,
     out: u64,
 }
 
 impl Total {
-    /// Nothing, of a file of this size.
+    /// Starts counting for a file of this compressed size.
     pub(crate) fn new(compressed: u64) -> Self {
         Self { compressed, out: 0 }
     }
 
-    /// So much more.
+    /// Adds decompressed bytes.
     ///
     /// # Errors
     /// `decompression-limit` beyond the limits.

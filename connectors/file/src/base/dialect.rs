@@ -11,23 +11,23 @@ use super::config::SourceConfig;
 use super::decompress::Compression;
 use super::listing::SourceFile;
 
-/// Files whose shape is remembered: large ones are opened piece by piece.
+/// Number of files whose dialect is cached: a large file is opened once per piece.
 const REMEMBERED: usize = 4;
 
-/// How a text file is read.
+/// The resolved dialect of a text file.
 #[derive(Debug, Clone)]
 pub(crate) struct Dialect {
     pub(crate) format: TextFormat,
     pub(crate) compression: Compression,
-    /// All settings of how its text is written.
+    /// All text format settings.
     pub(crate) text: BTreeMap<String, Value>,
-    /// The settings with which its name alone tells its format.
+    /// Settings under which the file's name alone determines its format.
     pub(crate) own: SourceConfig,
-    /// What the file has told.
+    /// What sniffing detected.
     pub(crate) told: Sniffed,
 }
 
-/// The newest shapes by the file's name and time of change.
+/// Recently sniffed dialects, by file name and modification time.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DialectCache(Arc<Mutex<Vec<CachedDialect>>>);
 

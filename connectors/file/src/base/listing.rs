@@ -1,8 +1,8 @@
-//! Which files a path with wildcards names: `*`, `?` and `[..]` within a name, `**` for any folders.
+//! Glob expansion: `*`, `?` and `[..]` match within a name, `**` matches any number of folders.
 //!
-//! Expanded level by level, so that `data/*.csv` never walks the folders below `data`. What a file sink is still
-//! staging (`_conveyor`) and hidden names are never matched by a wildcard. A folder as a whole (`data`, `data/*`, `data/**`) has no
-//! markers of other programs in it: names that begin with `_`, and the empty objects that stand for folders in a store.
+//! Globs are expanded level by level, so `data/*.csv` never walks the subfolders of `data`. They never match
+//! hidden names or a file sink's staging area (`_conveyor`). Reading a whole folder (`data`, `data/*`,
+//! `data/**`) also skips other programs' markers: names starting with `_`, and empty folder placeholders.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(crate) const MATCH: MatchOptions =
 /// A file as it was listed.
 #[derive(Clone)]
 pub(crate) struct SourceFile {
-    /// Where it lies.
+    /// The store that holds it.
     pub(crate) store: Store,
     /// Path in the store.
     pub(crate) path: Path,
@@ -32,20 +32,20 @@ pub(crate) struct SourceFile {
     pub(crate) url: Arc<str>,
     /// Length in bytes.
     pub(crate) size: u64,
-    /// Time of the last change, microseconds since 1970.
+    /// Modification time, in microseconds since the Unix epoch.
     pub(crate) modified_us: i64,
-    /// Time of the last change of anything about it, its name too, where that is known; else as `modified_us`.
+    /// Time of the last change of any kind, including renames, if known; otherwise `modified_us`.
     pub(crate) changed_us: i64,
-    /// Which file of its disk it is, whatever its name; 0 where that is not known.
+    /// Identifies the file on its disk, independent of its name; 0 if unknown.
     pub(crate) node: u64,
-    /// The store's tag of this very content.
+    /// The store's ETag for this content.
     pub(crate) etag: Option<String>,
 }
 
 impl SourceFile {
-    /// What a store says of an object.
+    /// Builds an entry from a store's object metadata.
     pub(crate) fn listed(store: &Store, meta: ObjectMeta) -> Self {
-        // A store's list tells fractions of a second that the header of a single object cannot: both must say the same.
+        // Listings have sub-second times but object headers do not, and the two must agree.
         let modified_us = match store.local {
             true => meta.last_modified.timestamp_micros(),
             false => meta.last_modified.timestamp() * 1_000_000,
@@ -62,7 +62,7 @@ impl SourceFile {
         }
     }
 
-    /// Looks at the file as it is now.
+    /// Reads the file's current metadata.
     ///
     /// # Errors
     /// `file-vanished` if it is gone.
@@ -74,12 +74,12 @@ impl SourceFile {
         }
     }
 
-    /// The URL at which it lies. Its own one differs where it was renamed after it had been read: rows keep the name that they had.
+    /// The file's current URL. It differs from `url` after a rename, because rows keep their original name.
     pub(crate) fn place(&self) -> Arc<str> {
         self.store.url(&self.path)
     }
 
-    /// What it is: the name that it had tells the format, the one that it has tells whether it was compressed since.
+    /// The file's format, from its original name, and its compression, from its current name.
     ///
     /// # Errors
     /// As [`SourceConfig::format_of`].
@@ -93,34 +93,34 @@ impl SourceFile {
         })
     }
 
-    /// Whether `other` is the same content, by what the store tells.
+    /// Whether `other` has the same content, according to the store's metadata.
     pub(crate) fn same(&self, other: &SourceFile) -> bool {
         let tags_agree = self.etag.as_ref().zip(other.etag.as_ref()).is_none_or(|(a, b)| a == b);
         self.size == other.size && self.modified_us == other.modified_us && (self.store.local || tags_agree)
     }
 
-    /// The number that the file system has for a local file.
+    /// The inode of a local file.
     pub(crate) fn inode(&self) -> Option<&str> {
         self.etag.as_deref().filter(|_| self.store.local).and_then(|tag| tag.split('-').next())
     }
 }
 
-/// A tag as HTTP has it: some stores' lists leave out the quotes.
+/// Quotes an ETag as HTTP requires: some stores' listings omit the quotes.
 fn quoted(tag: String) -> String {
     if tag.ends_with('"') { tag } else { format!("\"{tag}\"") }
 }
 
-/// A file that was listed or half read is gone.
+/// The error for a file that disappeared after it was listed or partly read.
 pub(crate) fn vanished(url: &str) -> Error {
     Error::bad_input("file-vanished", "the file is gone, although it was not read to its end")
         .in_split(url)
         .help("put it back, or reset the pipeline to go on without it")
 }
 
-/// All files that a location names, in the order of their paths. A folder means all files below it.
+/// All files that a location matches, in path order. A folder means all files below it.
 ///
 /// # Errors
-/// `BadInput` for a wildcard that is not well-formed or a plain path that does not exist.
+/// `BadInput` for a malformed glob, or a plain path that does not exist.
 pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
     let store = &location.store;
     let parts: Vec<&str> = location.path.split('/').filter(|p| !p.is_empty()).collect();
@@ -138,7 +138,7 @@ pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
         .help("name every file"));
     }
     let mut found = Vec::new();
-    // Folders that still have to be looked through, each with the parts of the pattern that are left below it.
+    // Folders still to search, each with the index of the remaining pattern parts.
     let mut open = vec![(Path::default(), 0)];
     while let Some((folder, at)) = open.pop() {
         let literal = parts[at..].iter().take_while(|p| !is_pattern(p)).count();
@@ -155,7 +155,7 @@ pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
     Ok(ordered(found))
 }
 
-/// A name below a folder, as it stands: what joins paths would escape some letters once more.
+/// Appends a name to a folder verbatim: the usual path join would escape some characters twice.
 fn child(folder: &Path, name: &str) -> Result<Path> {
     let path = format!("{folder}/{name}");
     Path::parse(path.trim_start_matches('/')).map_err(|e| unusable(&path, e))
@@ -165,7 +165,7 @@ fn unusable(path: &str, error: object_store::path::Error) -> Error {
     Error::bad_input("path-invalid", format!("`{path}` is not a path that can be used")).because(error)
 }
 
-/// Each file once, in the order of their paths, without the empty objects that consoles make for folders.
+/// Sorts by path, and removes duplicates and the empty folder placeholders that consoles create.
 fn ordered(mut found: Vec<SourceFile>) -> Vec<SourceFile> {
     found.sort_by(|a, b| a.url.cmp(&b.url));
     found.dedup_by(|a, b| a.url == b.url);
@@ -178,27 +178,27 @@ fn ordered(mut found: Vec<SourceFile>) -> Vec<SourceFile> {
     found
 }
 
-/// Whether a name is a marker of another program, where a pattern takes all that is in a folder. `_year=2024` is a column.
+/// Whether a name is another program's marker, skipped when reading a whole folder. `_year=2024` is a column.
 pub(crate) fn is_marker(name: &str) -> bool {
     name.starts_with('_') && !name.contains('=')
 }
 
-/// Whether a part of a path has wildcards.
+/// Whether a path component has wildcards.
 pub(crate) fn is_pattern(part: &str) -> bool {
     part.contains(['*', '?', '['])
 }
 
-/// A wildcard.
+/// Parses a glob.
 ///
 /// # Errors
-/// `BadInput` if it is not well-formed.
+/// `BadInput` if it is malformed.
 pub(crate) fn pattern(text: &str) -> Result<Pattern> {
     Pattern::new(text).map_err(|e| {
         Error::bad_input("wildcard-invalid", format!("`{text}` is not a well-formed wildcard")).because(e)
     })
 }
 
-/// Whether one part of a path means a name: by its wildcards, or because it is called just so, as `data [1].csv` is.
+/// Whether a path component matches a name, as a glob or literally (`data [1].csv`).
 pub(crate) fn means(part: &Pattern, name: &str) -> bool {
     part.matches_with(name, MATCH) || part.as_str() == name
 }
@@ -207,7 +207,7 @@ async fn plain(location: &Location) -> Result<Vec<SourceFile>> {
     let store = &location.store;
     let path = Path::parse(&location.path).map_err(|e| unusable(&location.path, e))?;
     let named = file(store, &path).await?;
-    // An empty object may stand for a folder.
+    // An empty object may be a folder placeholder.
     if let Some(file) = named.clone().filter(|file| file.size > 0 || store.local || !store.lists) {
         return Ok(vec![file]);
     }
@@ -257,7 +257,7 @@ async fn one_level(
         path.filename().is_some_and(|name| means(&pattern, name) && !(whole && is_marker(name)))
     };
     if last {
-        // A folder may be called as a wildcard looks.
+        // A folder's literal name may look like a glob.
         for folder in listed.common_prefixes.iter().filter(|folder| folder.filename() == Some(part)) {
             below(store, folder, &["**"], found).await?;
         }

@@ -1,4 +1,4 @@
-//! An object of a store as libraries want it that read files: from any place, by blocking.
+//! Blocking random access to an object in a store, for libraries that expect a file.
 
 use std::io::{self, Read, Seek, SeekFrom};
 
@@ -18,14 +18,14 @@ const PIECE: u64 = 8 << 20;
 pub(crate) struct Remote {
     file: SourceFile,
     runtime: Handle,
-    /// First byte that is not handed out.
+    /// First byte not yet returned.
     next: u64,
-    /// What was read from there on.
+    /// Bytes buffered from that offset.
     ahead: Bytes,
 }
 
 impl Remote {
-    /// The object from its start on.
+    /// Opens the object at its start.
     pub(crate) fn new(file: SourceFile, runtime: Handle) -> Self {
         Self { file, runtime, next: 0, ahead: Bytes::new() }
     }

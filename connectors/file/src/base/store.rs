@@ -1,4 +1,4 @@
-//! Object stores and local folders, as the modules of files name them.
+//! Object store and local folder types used by the file modules.
 
 pub(crate) use conveyor_objects::{
     Location, Store, StoreOptions, file_changed, io_error, local, locate, no_secret, not_found, store_error,

@@ -1,12 +1,12 @@
-//! Text that is not lines of UTF-8 becomes lines of UTF-8: other encodings, line ends of old Macs, JSON that is spread over lines
-//! or stands in an array.
+//! Transcodes text to lines of UTF-8: from other encodings, classic Mac line breaks, multi-line JSON and JSON
+//! arrays.
 
 use conveyor_formats::ndjson::JsonSplitter;
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 use super::decompress::Packing;
 
-/// How a text has to be rewritten before it is read. A byte of it then lies elsewhere, so it is read from its start.
+/// The transcoding that a text needs. It changes byte offsets, so such a file is always read from its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Transcoding {
     /// How it is compressed.
@@ -25,14 +25,14 @@ impl Transcoding {
         self.encoding == UTF_8 && !self.returns && !self.json
     }
 
-    /// Rewrites a text from its start on.
+    /// Starts transcoding from the beginning of a text.
     pub(crate) fn start(self) -> Transcoder {
         let decoder = (self.encoding != UTF_8).then(|| self.encoding.new_decoder_without_bom_handling());
         Transcoder { decoder, returns: self.returns, json: self.json.then(JsonSplitter::default) }
     }
 }
 
-/// Rewrites a text piece by piece.
+/// Transcodes a text incrementally.
 pub(crate) struct Transcoder {
     decoder: Option<Decoder>,
     returns: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Transcoder {
 }
 
 impl Transcoder {
-    /// The next piece. `last` says that nothing follows.
+    /// Transcodes the next piece. `last` marks the end of the input.
     pub(crate) fn push(&mut self, piece: Vec<u8>, last: bool) -> Vec<u8> {
         let mut text = match &mut self.decoder {
             None => piece,
@@ -56,7 +56,7 @@ impl Transcoder {
     }
 }
 
-/// What stands for bytes that mean nothing in the encoding: no UTF-8, so that the value is found out and its row becomes a dead letter.
+/// Replaces undecodable bytes. It is invalid UTF-8, so the row is detected and becomes a dead letter.
 const BROKEN: u8 = 0xFF;
 
 fn decode(decoder: &mut Decoder, mut from: &[u8], last: bool) -> Vec<u8> {

@@ -1,7 +1,7 @@
-//! Turns at one file that several sinks add rows to.
+//! A lock on a single output file that several sinks append to.
 //!
-//! A sink that adds rows makes the file anew from what was there, and so would drop what another adds meanwhile. A turn
-//! outlives the process that holds it: only the sink that began it knows what was there before, and can end it.
+//! Appending rebuilds the file from its previous content, which would drop concurrent appends. The lock
+//! outlives its process: only the sink that took it knows the previous content and can release it.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use conveyor_model::{Error, Kind, Result};
 use crate::write::layout::Layout;
 use crate::write::target::Target;
 
-/// Time between two looks at a turn of another sink.
+/// Polling interval while another sink holds the lock.
 const LOOK: Duration = Duration::from_millis(100);
-/// Looks before the sink gives up, which takes a minute.
+/// Polls before giving up, a minute in total.
 const LOOKS: u32 = 600;
 
-/// Waits for the turn of the sink `owner` at a file. False if it had begun before, in a process that was stopped.
+/// Waits for the lock on a file. Returns false if `owner` already held it, from a process that was stopped.
 ///
 /// # Errors
-/// `Unavailable` if another sink does not end its turn.
+/// `Unavailable` if another sink does not release the lock.
 pub(crate) async fn take(target: &Target, file: &str, owner: &str) -> Result<bool> {
     let turn = Layout::turn(file);
     let mut holder = String::new();
@@ -46,7 +46,7 @@ pub(crate) async fn take(target: &Target, file: &str, owner: &str) -> Result<boo
     )))
 }
 
-/// Ends the turn of `owner`, if it has one.
+/// Releases the lock if `owner` holds it.
 ///
 /// # Errors
 /// When the target cannot be written.

@@ -1,5 +1,5 @@
-//! One columnar file made of parts. Unlike text, parts of Parquet, IPC and Avro cannot be put behind each other: their rows
-//! are read again and written into one file.
+//! Merges parts into one columnar file. Unlike text, Parquet, IPC and Avro parts cannot be concatenated, so
+//! their rows are read back and rewritten.
 
 use std::io::BufReader;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ fn encode(
     Ok(())
 }
 
-/// Writes the rows of `parts`, of about `size` bytes, into one object `to`, which appears whole or not at all.
+/// Atomically writes the rows of `parts`, about `size` bytes, to the object `to`.
 ///
 /// # Errors
 /// When a part cannot be read or the target cannot be written.
@@ -124,7 +124,7 @@ pub(crate) async fn merge_parts(
     to: &str,
 ) -> Result<()> {
     if let [_] = parts {
-        // A whole file already.
+        // Already a complete file.
         let whole = Pieces { parts: parts.to_vec(), ..Pieces::default() };
         return target.concatenate(whole, scratch, to).await;
     }

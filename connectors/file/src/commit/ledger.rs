@@ -1,4 +1,4 @@
-//! The ledger of a file sink: what each epoch has added to the target, for whose pipeline, and what its parts are to become.
+//! The file sink's ledger: what each epoch added to the target, for which pipeline and output file.
 
 mod compaction;
 
@@ -15,7 +15,7 @@ use crate::write::config::{Encoding, SinkPlan};
 use crate::write::layout::Layout;
 use crate::write::target::Target;
 
-/// Version of the form of entries, and of the note whose they are.
+/// Format version of entries and of the owner file.
 const FORMAT: u32 = 1;
 
 /// A ledger entry: what one epoch added. Plain JSON, for readers of the folder too.
@@ -35,10 +35,10 @@ pub(crate) struct Entry {
     pub(crate) rows: u64,
     bytes: u64,
     pub(crate) files: Vec<Published>,
-    /// What the parts are to become. Earlier versions did not say it.
+    /// The file that the parts will be merged into. Earlier versions did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) makes: Option<Whole>,
-    /// The one file that all parts became.
+    /// The file that all parts were merged into.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) joined: Option<String>,
 }
@@ -51,21 +51,21 @@ pub(crate) struct Published {
     pub(crate) bytes: u64,
 }
 
-/// One file that the end of a job makes of parts. Parts for another one are none of it.
+/// The single file that parts are merged into when a job ends. Parts made for another file are excluded.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Whole {
     /// Its name.
     file: String,
-    /// How its rows are written.
+    /// Its format settings.
     format: Value,
-    /// Its columns, where the file as a whole has them: names, and types if it knows them.
+    /// Its columns, if the format has them at file level: names, and types if it stores them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     columns: Vec<Value>,
 }
 
 impl Whole {
-    /// What a sink makes of its parts; `None` if it makes none of them.
+    /// The file that a sink merges its parts into; `None` if it does not merge.
     pub(crate) fn of(plan: &SinkPlan) -> Option<Self> {
         let file = plan.single.clone()?;
         let names = || plan.file_schema.fields().iter().map(|field| json!(field.name())).collect();
@@ -93,7 +93,7 @@ impl Whole {
                     _ => "avro",
                 };
                 let mut columns: Vec<_> = plan.file_schema.fields().iter().collect();
-                // Rows are put together by the names of their columns.
+                // Parts are merged by column name.
                 columns.sort_by_key(|field| field.name());
                 let columns = columns.iter().map(|field| json!([field.name(), field.data_type()])).collect();
                 (json!({"name": name}), columns)
@@ -103,14 +103,14 @@ impl Whole {
     }
 }
 
-/// Whose a ledger is.
+/// The owner of a ledger.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Owner {
     format: u32,
     pipeline: String,
     life: String,
-    /// What parts are to become of which the ledger does not say it: the first who came with a life knew their plan.
+    /// The output file for entries that record none, from the plan of the first run that had a life id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     makes: Option<Whole>,
 }
@@ -122,9 +122,9 @@ pub(crate) struct Ledger {
     context: SinkContext,
     makes: Option<Whole>,
     life: Option<String>,
-    /// What parts of earlier versions are to become.
+    /// The output file for parts written by earlier versions.
     before: Option<Option<Whole>>,
-    /// Files that it has, once they were counted.
+    /// Number of ledger files, once counted.
     files: Option<usize>,
 }
 
@@ -142,7 +142,7 @@ impl Ledger {
         }
     }
 
-    /// Where it lies, for people.
+    /// The ledger's location, for messages.
     pub(crate) fn place(&self) -> String {
         self.target.display(&self.layout.manifests())
     }
@@ -150,7 +150,7 @@ impl Ledger {
     /// Epochs that have an entry, ascending.
     ///
     /// # Errors
-    /// When the target does not tell.
+    /// When the target cannot be listed.
     pub(crate) async fn epochs(&self) -> Result<Vec<Epoch>> {
         let names = self.target.names(&self.layout.manifests()).await?;
         let numbers = names.iter().filter_map(|n| n.strip_suffix(".json")?.parse().ok());
@@ -167,7 +167,7 @@ impl Ledger {
         self.entry_at(&self.layout.manifest(epoch)).await
     }
 
-    /// An entry by its name, which may stand in the ledger of a replay.
+    /// Reads an entry by name, possibly from a replay's ledger.
     ///
     /// # Errors
     /// As for [`Ledger::entry`].
@@ -181,7 +181,7 @@ impl Ledger {
         }
     }
 
-    /// A document beside the ledger.
+    /// Reads a document stored next to the ledger.
     ///
     /// # Errors
     /// `Corrupt` if it cannot be read, `file-not-found` if there is none.
@@ -195,7 +195,7 @@ impl Ledger {
             .in_split(self.target.display(name))
     }
 
-    /// Whether parts of an entry belong into the file that this sink makes.
+    /// Whether an entry's parts belong in the file that this sink produces.
     ///
     /// # Errors
     /// When the target cannot be read.
@@ -214,7 +214,7 @@ impl Ledger {
         Ok(self.before.iter().flatten().all(|makes| Some(makes) == self.makes.as_ref()))
     }
 
-    /// Takes the target for a start of the pipeline, or finds that it has it.
+    /// Claims the target for a start of the pipeline, or confirms an existing claim.
     ///
     /// # Errors
     /// `Fenced` if it belongs to another life, or a copy of this one has started since.
@@ -237,7 +237,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The life that has taken the target.
+    /// The life that has claimed the target.
     ///
     /// # Errors
     /// When the target cannot be read.
@@ -249,7 +249,7 @@ impl Ledger {
         Ok(Some(self.read::<Owner>(&name).await?.life))
     }
 
-    /// Notes a start. Copies of one log count alike, and would stage their objects under the same names.
+    /// Records a start. Copies of one log use the same numbers, and would stage objects under the same names.
     async fn start(&self, by: &Holder) -> Result<()> {
         let folder = self.layout.starts();
         let copied = |incarnation: Incarnation| {
@@ -276,10 +276,10 @@ impl Ledger {
         Ok(())
     }
 
-    /// Writes the entry of an epoch. Returns the incarnation that has written it, which may be another one.
+    /// Writes an epoch's entry. Returns the incarnation that wrote it, which may be another one.
     ///
     /// # Errors
-    /// When the target cannot be written; `Fenced` if somebody else has committed another epoch of this number.
+    /// When the target cannot be written; `Fenced` if a different epoch with this number was committed.
     pub(crate) async fn write(
         &self,
         epoch: Epoch,
@@ -309,11 +309,11 @@ impl Ledger {
         if created {
             return Ok(self.context.incarnation);
         }
-        // Somebody was faster: a newer incarnation, or this one before a time-out.
+        // Already written, by a newer incarnation or by this one before a timeout.
         self.check_same(epoch, staged).await
     }
 
-    /// Refuses an entry of this epoch that is not ours: two copies of a data directory count alike. Returns who has written it.
+    /// Checks that this epoch's entry is ours (copies of a data directory reuse numbers). Returns its writer.
     ///
     /// # Errors
     /// `Fenced` if it names other files.
@@ -339,7 +339,7 @@ pub(crate) fn pretty(value: &impl Serialize) -> Result<Vec<u8>> {
         .map_err(|e| Error::runtime("ledger-unwritable", "a ledger entry cannot be written").because(e))
 }
 
-/// The same without a line for each word.
+/// Serializes without pretty-printing.
 fn compact(value: &impl Serialize) -> Result<Vec<u8>> {
     serde_json::to_vec(value)
         .map_err(|e| Error::runtime("ledger-unwritable", "ledger entries cannot be written").because(e))

@@ -1,4 +1,4 @@
-//! Files that a folder has of a pipeline, by the ledgers: its own, and those of replays of its dead letters.
+//! Lists a pipeline's files in a folder, from its own ledger and those of its dead-letter replays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::base::store::{store_error, unescape};
 use crate::write::config::Existing;
 use crate::write::target::{Target, aside};
 
-/// Names of the folders directly in the folder that sinks keep for themselves.
+/// Names of the ledger folders directly under the reserved folder.
 async fn ledgers(target: &Target) -> Result<Vec<String>> {
     match target {
         Target::Local(root) => {
@@ -40,7 +40,7 @@ async fn ledgers(target: &Target) -> Result<Vec<String>> {
 }
 
 impl FileCommitter {
-    /// Files that entries name: those of epochs up to one, or all.
+    /// Files listed in ledger entries, optionally only up to an epoch.
     async fn named(&self, until: Option<Epoch>) -> Result<Vec<(Epoch, Published)>> {
         let entries = self.ledger.entries(until).await?.into_iter();
         Ok(entries.flat_map(|entry| entry.files.into_iter().map(move |file| (entry.epoch, file))).collect())
@@ -58,13 +58,13 @@ impl FileCommitter {
         Ok(files)
     }
 
-    /// Names of all files of before a reset: the run after it has none yet.
+    /// Names of all files from before a reset. The run after it has none yet.
     pub(super) async fn earlier_files(&self, forgotten: Epoch) -> Result<Vec<String>> {
         let own = self.named(Some(forgotten)).await?.into_iter().map(|(_, file)| file);
         Ok(own.chain(self.replayed().await?).map(|file| file.path).collect())
     }
 
-    /// What the target has of the pipeline.
+    /// What the target holds from this pipeline.
     pub(super) async fn held(&self) -> Result<Holdings> {
         let name = self.plan.single.as_deref().unwrap_or_default();
         let replaced = self.plan.config.existing == Existing::Replace;
@@ -97,7 +97,7 @@ impl FileCommitter {
     }
 }
 
-/// Folders that were listed, so that one question does for all files of a folder.
+/// Cached folder listings, so that one request covers all files of a folder.
 #[derive(Default)]
 struct Listings(BTreeMap<String, BTreeSet<String>>);
 
@@ -108,7 +108,7 @@ impl Listings {
             let names = target.names(folder).await?.into_iter().collect();
             self.0.insert(folder.to_owned(), names);
         }
-        // An earlier version may have called it otherwise.
+        // An earlier version may have encoded the name differently.
         Ok(self.0[folder].contains(name) || target.exists_encoded(path).await?)
     }
 }

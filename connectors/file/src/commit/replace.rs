@@ -1,7 +1,7 @@
-//! `existing: replace` for a folder: files that the pipeline had published before it began anew go when those of its new run are there.
+//! `existing: replace` for a folder: deletes files published before a reset once the new run's files exist.
 //!
-//! Which files these are is written down before the first of the new run appears, so that a repetition after a crash deletes the same ones, and
-//! none of the new. Until they go both stand side by side: a reader may see rows twice for that time, and never none.
+//! The list is recorded before the first new file appears, so that a retry after a crash deletes the same
+//! files and no new ones. Until then both sets exist: a reader may see duplicates, but never an empty folder.
 
 use conveyor_model::plan::Mode;
 use conveyor_model::{Epoch, Result};
@@ -11,10 +11,10 @@ use super::FileCommitter;
 use super::ledger::pretty;
 use crate::write::config::Existing;
 
-/// Version of the form.
+/// Format version.
 const FORMAT: u32 = 1;
 
-/// Files whose place a new run takes.
+/// The files that a new run replaces.
 #[derive(Serialize, Deserialize)]
 struct Earlier {
     format: u32,
@@ -22,13 +22,13 @@ struct Earlier {
 }
 
 impl FileCommitter {
-    /// The reset whose earlier files are to go.
+    /// The reset whose earlier files are to be deleted.
     fn replaces(&self) -> Option<Epoch> {
         let folder = self.plan.single.is_none() && self.plan.config.existing == Existing::Replace;
         self.context.forgotten.filter(|_| folder && !self.layout.replays())
     }
 
-    /// Writes down which files are to go, before the first new one appears. Those of replays that come later belong to the new run.
+    /// Records the files to delete, before the first new one appears. Later replays belong to the new run.
     pub(super) async fn note_earlier(&mut self) -> Result<()> {
         let Some(forgotten) = self.replaces().filter(|_| !self.noted) else { return Ok(()) };
         let name = self.layout.earlier(forgotten);
@@ -40,7 +40,7 @@ impl FileCommitter {
         Ok(())
     }
 
-    /// Deletes them, once the new files are there: those of a job at its end, others with the first that comes.
+    /// Deletes the recorded files: when a job ends, or when a streaming pipeline first publishes.
     pub(super) async fn replace_earlier(&self, last: bool) -> Result<()> {
         let Some(forgotten) = self.replaces().filter(|_| last || self.context.mode == Mode::Streaming) else {
             return Ok(());

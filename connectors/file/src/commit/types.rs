@@ -1,4 +1,4 @@
-//! Files of one folder have the same types: readers take one for a column, and fail at a file that has another, or read it wrongly.
+//! Keeps column types consistent in a folder: readers pick one type per column, and fail or misread others.
 
 use arrow::datatypes::DataType;
 use conveyor_model::columns::Columns;
@@ -8,17 +8,17 @@ use conveyor_model::{Error, Result};
 use super::{FileCommitter, compact};
 use crate::write::config::{Encoding, Existing};
 
-/// Entries of the ledger in which a file is looked for.
+/// Number of ledger entries searched for a file.
 const ENTRIES: usize = 16;
 
 impl FileCommitter {
-    /// Refuses to put files beside those that a folder has of this pipeline, or directly in it of others, if a column would have another type.
+    /// Refuses to write if a column's type differs from this pipeline's files or other top-level files there.
     pub(super) async fn check_types(&self) -> Result<()> {
         if matches!(self.plan.encoding, Encoding::Text(..)) {
             return Ok(());
         }
         let Some(name) = self.earlier_file().await? else { return Ok(()) };
-        // What is wrong with a file of before is said to whoever reads it.
+        // An unreadable existing file is not this sink's error to report.
         let Ok(there) = compact::columns(&self.target, &self.plan, &name).await else { return Ok(()) };
         let (ours, there) = (self.plan.file_schema.fields(), Columns::of(&there));
         let other = ours.iter().find_map(|ours| {
@@ -36,7 +36,7 @@ impl FileCommitter {
         )))
     }
 
-    /// A file beside which those of this run will lie.
+    /// An existing file to compare this run's types with.
     async fn earlier_file(&self) -> Result<Option<String>> {
         let replaces = self.plan.config.existing == Existing::Replace;
         let epochs = self.ledger.epochs().await?.into_iter().rev();
@@ -56,7 +56,7 @@ impl FileCommitter {
     }
 }
 
-/// Whether readers take two types for one: members of structs may be missing.
+/// Whether readers treat two types as the same: struct members may be missing.
 fn alike(a: &DataType, b: &DataType) -> bool {
     match (a, b) {
         (DataType::Struct(a), DataType::Struct(b)) => a.iter().all(|a| {

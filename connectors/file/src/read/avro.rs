@@ -29,17 +29,17 @@ use crate::base::chunks::Chunks;
 use crate::base::decompress::Limits;
 use crate::base::listing::SourceFile;
 
-/// Memory that decoded rows of one batch take, about, unless one row alone takes more.
+/// Approximate memory limit for one decoded batch, unless a single row is larger.
 const BATCH_BYTES: u64 = 16 << 20;
 
-/// What the thread delivers.
+/// Output of the decoder thread.
 enum Item {
     Schema(Schema),
     /// Number of the first row, and the rows.
     Rows(u64, RecordBatch),
 }
 
-/// What to read of a file.
+/// The part of a file to read.
 #[derive(Clone, Copy)]
 struct BlockRange {
     /// First row wanted.
@@ -48,7 +48,7 @@ struct BlockRange {
     limits: Limits,
 }
 
-/// Starts to decode a file on a thread: its schema first, then its rows.
+/// Starts a thread that decodes a file, sending the schema and then the rows.
 fn start(file: &Arc<SourceFile>, part: BlockRange) -> Blocking<Item> {
     let chunks = Chunks::new(file.clone(), 0, file.size, file.size, false);
     let (url, size) = (file.url.clone(), file.size);
@@ -59,9 +59,9 @@ fn start(file: &Arc<SourceFile>, part: BlockRange) -> Blocking<Item> {
     })
 }
 
-/// What is wrong with a schema in which a type holds itself.
+/// The error for a recursive schema, if this is one.
 fn recursive(url: &Arc<str>, schema: &[u8]) -> Option<Error> {
-    /// Brackets of the deepest schema that is looked at.
+    /// Maximum bracket depth of a schema that is inspected.
     const DEEPEST: usize = 256;
     if nested::brackets(schema) > DEEPEST {
         return None;
@@ -114,7 +114,7 @@ fn pump(
     }
 }
 
-/// Checked records that wait to become a batch.
+/// Validated records waiting to be decoded as a batch.
 struct Rows<'a> {
     decoder: Decoder,
     url: &'a Arc<str>,
@@ -128,7 +128,7 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// Takes the records of a block, of which the first is number `first`. Returns whether anybody still listens.
+    /// Buffers a block's records, numbered from `first`. Returns false if the receiver is gone.
     fn take(&mut self, shape: &Shape, bytes: &[u8], records: u64, first: u64, at: u64) -> Result<bool> {
         let damaged = |message: String| corrupt(self.url, &message);
         if records > bytes.len() as u64 {
@@ -137,7 +137,7 @@ impl Rows<'_> {
             return self.flush().and(Err(claim));
         }
         let mut rest = Bytes::new(bytes);
-        // Where the records begin that are not held yet.
+        // Start of the records not yet buffered.
         let mut begin = 0;
         for number in first..first + records {
             let left = rest.left();
@@ -174,7 +174,7 @@ impl Rows<'_> {
         }
     }
 
-    /// Decodes and delivers what is held. Returns whether anybody still listens.
+    /// Decodes and sends the buffered records. Returns false if the receiver is gone.
     fn flush(&mut self) -> Result<bool> {
         if self.count == 0 {
             return Ok(true);
@@ -211,7 +211,7 @@ pub(crate) struct AvroReader {
     columns: Columns,
     part: BlockRange,
     stream: Option<Blocking<Item>>,
-    /// Decoded rows that were too many for the last read.
+    /// Decoded rows left over from the last read.
     held: Option<RecordBatch>,
     /// Next row to deliver.
     next: u64,

@@ -1,4 +1,4 @@
-//! Which value of which file makes a column text that is something else in all other files.
+//! Finds the value and file that force a column to text when all other files agree on another type.
 
 use std::collections::HashSet;
 
@@ -11,7 +11,7 @@ use conveyor_model::types::type_name;
 
 use super::discover::Columns;
 
-/// Says so of each such column, with the remedy.
+/// Reports each such column, with a suggested fix.
 pub(crate) fn texts(schema: &Schema, declared: &[FieldRef], files: &[Columns]) -> Vec<String> {
     let texts = schema.fields().iter().filter(|field| *field.data_type() == DataType::Utf8View);
     let typed = files.iter().flat_map(|file| {
@@ -55,7 +55,7 @@ fn text(name: &str, files: &[Columns]) -> Option<String> {
     ))
 }
 
-/// The first record of a file with a value that is none of this type, and what is wrong with it.
+/// The file's first record with a value that does not fit this type, and the reason.
 fn misfit(file: &Columns, name: &str, wanted: &DataType) -> Option<(usize, String)> {
     let (format, start) = file.text.as_ref()?;
     let fields = file.schema.fields().iter().map(|field| match field.name() == name {

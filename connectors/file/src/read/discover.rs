@@ -1,7 +1,7 @@
-//! What files hold, found out before anything runs: their shape, their columns, and what both rest on.
+//! Discovery for files, before anything runs: their dialect, their schema, and the evidence for both.
 //!
-//! Each text file tells its own shape; that of the first becomes a part of the settings. The columns are those of many files: of each its
-//! first bytes, or its footer.
+//! Each text file is sniffed separately; the first file's dialect is added to the settings. The schema is
+//! merged from many files, using the first bytes or the footer of each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,39 +27,39 @@ use crate::base::dialect::Dialect;
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::locate;
 
-/// Bytes of the first file that are looked at.
+/// Bytes sampled from the start of the first file.
 const SAMPLE: u64 = 2 << 20;
-/// Bytes of each of its later parts, and of each further file.
+/// Bytes sampled from each later part of it, and from each other file.
 const LATER: u64 = 128 << 10;
-/// Later parts of the first file that are looked at, and the last is one of them.
+/// Number of later parts of the first file that are sampled, including the last.
 const PARTS: u64 = 4;
-/// Further files that are looked at, evenly chosen; the last is one of them.
+/// Number of other files sampled, evenly spaced and including the last.
 const FILES: usize = 256;
-/// How many are looked at at once.
+/// Files sampled concurrently.
 const AT_ONCE: usize = 8;
-/// What makes a text file one that cannot be read, whatever its records are.
+/// Errors that make a text file unreadable regardless of its records.
 const REFUSED: [&str; 3] = ["csv-title", "encoding-unknown", "file-format"];
 
 /// What was found.
 pub(crate) struct Found {
-    /// The settings with what the files have told.
+    /// The settings, with the sniffed values added.
     pub(crate) settings: Value,
-    /// The same, read.
+    /// The same settings, parsed.
     pub(crate) config: SourceConfig,
     /// All files, in order.
     pub(crate) files: Vec<Arc<SourceFile>>,
     /// All columns.
     pub(crate) schema: SchemaRef,
-    /// What the schema rests on.
+    /// How the schema was inferred.
     pub(crate) notes: Vec<String>,
-    /// What is probably not as a person wants it.
+    /// Findings that the user probably did not intend.
     pub(crate) warnings: Vec<String>,
 }
 
-/// All files that the settings name, each once.
+/// All files that the settings match, without duplicates.
 ///
 /// # Errors
-/// As [`listing::list`].
+/// If listing fails.
 pub(crate) async fn files(config: &SourceConfig, secrets: &dyn Secrets) -> Result<Vec<Arc<SourceFile>>> {
     let mut files: Vec<SourceFile> = Vec::new();
     for pattern in config.patterns()? {
@@ -70,10 +70,10 @@ pub(crate) async fn files(config: &SourceConfig, secrets: &dyn Secrets) -> Resul
     Ok(files.into_iter().map(Arc::new).collect())
 }
 
-/// Looks at the files that the settings name.
+/// Samples the files that the settings match.
 ///
 /// # Errors
-/// `BadInput` if there are none, one is not of its format, or the declared columns do not fit them.
+/// `BadInput` if there are none, one is not in its format, or the declared columns do not fit.
 pub(crate) async fn look(
     settings: &Value,
     config: SourceConfig,
@@ -126,7 +126,7 @@ fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mo
 }
 
 impl Found {
-    /// Makes what the first file tells a part of the settings, and what others tell of numbers and dates.
+    /// Adds the first file's dialect to the settings, with number and date formats from the other files.
     fn take(&mut self, first: &Sniffed, looks: &[Look]) -> Result<()> {
         let given = self.config.given();
         let told = looks.iter().filter_map(|look| Some(&look.shaped.as_ref()?.told));
@@ -173,7 +173,7 @@ impl Found {
         self.merge_schemas_of(looks, declared).await
     }
 
-    /// Looks at further files.
+    /// Samples the other files.
     async fn others(&self, others: Vec<Arc<SourceFile>>, known: &[String], mode: Mode) -> Result<Vec<Look>> {
         let shared = Arc::new((self.config.clone(), known.to_vec()));
         let looks = others.into_iter().map(|file| {
@@ -185,7 +185,7 @@ impl Found {
         while let Some((file, look)) = looks.next().await {
             match look {
                 Ok(look) => found.push(look),
-                // A job would stop at it. What else is wrong with a later file is said when it is read, row by row where it can be.
+                // A job would fail on it. Other problems are reported on reading, per row if possible.
                 Err(e) if mode == Mode::Job && REFUSED.contains(&e.code()) => {
                     let all = self.files.iter().map(|file| &*file.url);
                     return Err(quarantine::leave_out(e, &file.url, &self.config.patterns()?, all));
@@ -196,7 +196,7 @@ impl Found {
         Ok(found)
     }
 
-    /// Puts the columns of all files together.
+    /// Merges the columns of all files.
     async fn merge_schemas_of(&mut self, looks: Vec<Look>, declared: &[FieldRef]) -> Result<()> {
         let first = looks[0].file.clone();
         let format = self.config.format_of(&first.url)?;
@@ -226,14 +226,14 @@ impl Found {
         let adds = matches!(format, FileFormat::Text(TextFormat::Ndjson, _));
         if let (true, true, FileFormat::Text(format, _)) = (blank, union.schema().fields().is_empty(), format)
         {
-            // Nothing but blank files: the format says whether declared columns are enough.
+            // All files are blank: the format decides whether the declared columns suffice.
             let found = format.infer(&[], true, declared);
             let found = found.map_err(|e| if long { self.too_long() } else { e }.in_split(&first.url))?;
             union.add(&found.schema, &[]);
         }
         self.folder_columns(&mut union);
         self.schema = union.declared(declared, adds).map_err(|e| e.in_split(&first.url))?;
-        // What one file leaves open others may have decided.
+        // Other files may resolve what is ambiguous in one.
         let decided = |column: &str, why: &str| {
             let kind = self.schema.field_with_name(column).map(|field| field.data_type().clone());
             why.contains(&format!("`{column}` is text")) && kind.is_ok_and(|kind| kind != DataType::Utf8View)
@@ -252,7 +252,7 @@ impl Found {
             .help("raise `maxRecordBytes`, or check whether `format` is right")
     }
 
-    /// Columns that the folders of the files hold; their types are told by all their values.
+    /// Columns from partition folders, with types inferred from all their values.
     fn folder_columns(&self, union: &mut MergedSchema) {
         let Ok(patterns) = self.config.patterns() else { return };
         if !self.config.folder_columns {
@@ -273,7 +273,7 @@ impl Found {
     }
 }
 
-/// Files beside the first that are looked at.
+/// The files to sample besides the first.
 fn sampled_files(files: &[Arc<SourceFile>], first: &Arc<SourceFile>) -> Vec<Arc<SourceFile>> {
     let others: Vec<_> = files.iter().filter(|f| f.url != first.url && f.size > 0).cloned().collect();
     if others.len() <= FILES {
@@ -282,7 +282,7 @@ fn sampled_files(files: &[Arc<SourceFile>], first: &Arc<SourceFile>) -> Vec<Arc<
     (0..FILES).map(|n| others[n * (others.len() - 1) / (FILES - 1)].clone()).collect()
 }
 
-/// What numbers and dates mean where a file does not tell, by all files together: nothing, if they disagree.
+/// The number and date formats that all files agree on, used where a file is ambiguous.
 fn agreed<'a>(
     told: impl Iterator<Item = &'a Sniffed> + Clone,
     decimal_given: bool,
@@ -300,7 +300,7 @@ fn agreed<'a>(
     let one = |mut values: Vec<Value>| if values.len() == 1 { values.pop() } else { None };
     let mut agreed = vec![("dateOrder", one(values("dateOrder", None)))];
     if !decimal_given {
-        // A point is the rule, and need not be said where nothing is open.
+        // A decimal point is the default, so it is only recorded to resolve an ambiguity.
         let open =
             told.clone().any(|shape| !shape.unclear.is_empty() || shape.settings.contains_key("decimal"));
         let decimal = one(values("decimal", Some(".")));
@@ -312,28 +312,28 @@ fn agreed<'a>(
     agreed
 }
 
-/// A file that is looked at.
+/// A sampled file.
 struct Look {
     file: Arc<SourceFile>,
-    /// How it is read and how it begins, if it is text.
+    /// Its dialect and first bytes, if it is text.
     shaped: Option<Dialect>,
     start: Sample,
 }
 
 /// Columns of one file.
 pub(crate) struct Columns {
-    /// The file's name, and how its text begins and is read.
+    /// The file, with its first bytes and dialect if it is text.
     pub(crate) file: Arc<SourceFile>,
     pub(crate) text: Option<(TextFormat, Sample)>,
-    /// There is no whole record in what was looked at, as in a compressed file that holds nothing.
+    /// The sample has no complete record, as in an empty compressed file.
     blank: bool,
-    /// Its first record is longer than what was looked at.
+    /// The first record is longer than the sample.
     long: bool,
     pub(crate) schema: Schema,
-    /// Columns without a value in what was looked at.
+    /// Columns with no value in the sample.
     pub(crate) empty: Vec<String>,
     notes: Vec<String>,
-    /// With the name of the column that they are about.
+    /// Each with the name of the column it concerns.
     pub(crate) warnings: Vec<(String, String)>,
 }
 
@@ -349,7 +349,7 @@ impl Look {
             && sniff::holds_record(&start.bytes[..least])
             && let Some(end) = memchr::memrchr(b'\n', &start.bytes[..least])
         {
-            // Many are held at once, and of compressed ones much was read.
+            // Many samples are held at once, and those of compressed files are large.
             start = Sample { bytes: start.bytes[..=end].to_vec(), complete: false };
         }
         Ok(Self { file, shaped: Some(shaped), start })
@@ -364,13 +364,13 @@ impl Look {
         found.map_or(Vec::new(), |found| found.schema.fields().iter().map(|f| f.name().clone()).collect())
     }
 
-    /// Its columns; `whole` says to look at the file as well as can be.
+    /// Infers its columns; `whole` asks for the most thorough sampling.
     async fn columns(self, config: &SourceConfig, whole: bool) -> Result<Columns> {
         let Self { file, shaped, start } = self;
         let Some(shaped) = shaped else { return columnar(file, config).await };
         let Dialect { format, compression, told, .. } = shaped.beside(&file, config)?;
         let text = start.bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&start.bytes);
-        // A record that is cut says nothing.
+        // Ignore a truncated last record.
         let lines = if start.complete { text.len() } else { memchr::memrchr(b'\n', text).unwrap_or(0) };
         let mut columns = Columns {
             blank: format != TextFormat::Lines && text[..lines].trim_ascii().is_empty(),
@@ -400,7 +400,7 @@ impl Look {
     }
 }
 
-/// The columns that a columnar file says it has.
+/// The columns that a columnar file declares.
 async fn columnar(file: Arc<SourceFile>, config: &SourceConfig) -> Result<Columns> {
     let schema = match config.format_of(&file.url)? {
         FileFormat::Parquet => parquet::schema(&file).await,
@@ -424,8 +424,8 @@ async fn columnar(file: Arc<SourceFile>, config: &SourceConfig) -> Result<Column
     })
 }
 
-/// Keys of JSON that first appear behind the first bytes of a file would be dropped from every row: some parts behind them are
-/// looked at, too. Columns of CSV are all in its header.
+/// Samples later parts of a JSON file, because keys that first appear there would otherwise be dropped from
+/// every row. CSV has all its columns in the header.
 async fn sample_later_parts(format: &TextFormat, from: u64, seen: &mut Columns) -> Result<()> {
     if *format != TextFormat::Ndjson {
         return Ok(());

@@ -1,7 +1,7 @@
-//! What stands in a file, in a few bytes: enough to know it again under any name and any date.
+//! A content fingerprint that identifies a file regardless of its name and modification time.
 //!
-//! Of text it is a sum over all its bytes, unpacked, each weighted by its place, modulo a prime: parts that were read by several subtasks
-//! or after several starts add up to the whole, and nothing is read twice for it.
+//! For text it is a position-weighted sum of the decompressed bytes, modulo a prime. Sums of parts read by
+//! different subtasks or runs add up to the whole, so nothing is read twice.
 
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
@@ -20,26 +20,26 @@ use crate::base::listing::SourceFile;
 
 /// 2^61 − 1, a prime.
 const PRIME: u64 = (1 << 61) - 1;
-/// What a word weighs more than the one before it.
+/// Ratio between the weights of consecutive words.
 const WEIGHT: u64 = 0x0b87_3593_cc9e_2d51;
 /// Bytes of a word.
 const WORD: usize = 8;
-/// Words that are weighed and added before their sum is reduced.
+/// Words that are weighted and summed before each reduction.
 const BLOCK: usize = 64;
-/// Weighed words whose sum 128 bits hold.
+/// Number of weighted words whose sum fits in 128 bits.
 const GROUP: usize = 8;
-/// What the words of a block weigh, and the first of the next.
+/// Weights of a block's words, and of the first word of the next block.
 static WEIGHTS: LazyLock<[u64; BLOCK + 1]> =
     LazyLock::new(|| std::array::from_fn(|number| plus(weight(number as u64), 0)));
 /// Bytes of a file that are read at a time.
 const PIECE: u64 = 4 << 20;
-/// Longest columnar file that is read apart from its rows. It comes from memory mostly.
+/// Largest columnar file that is read separately to fingerprint it. It is usually cached.
 const LONGEST: u64 = 256 << 20;
 
-/// What was read of a file, from some byte on up to its position.
+/// The fingerprint of a file's bytes from some offset up to the read position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content {
-    /// Where it begins.
+    /// Start offset.
     #[serde(default, skip_serializing_if = "is_zero")]
     from: u64,
     sum: u64,
@@ -58,13 +58,13 @@ fn times(a: u64, b: u64) -> u64 {
     reduced((product as u64 & PRIME) + (product >> 61) as u64)
 }
 
-/// A sum in its only form.
+/// Adds two sums, fully reduced.
 fn plus(a: u64, b: u64) -> u64 {
     let sum = reduced(a + b);
     if sum >= PRIME { sum - PRIME } else { sum }
 }
 
-/// What the word with this number weighs.
+/// The weight of the word at this index.
 fn weight(mut number: u64) -> u64 {
     let (mut weight, mut power) = (1, WEIGHT);
     while number > 0 {
@@ -77,14 +77,14 @@ fn weight(mut number: u64) -> u64 {
     weight
 }
 
-/// The word that has these bytes from its byte `at` on.
+/// A word containing these bytes, starting at its byte `at`.
 fn word(bytes: &[u8], at: usize) -> u64 {
     let mut word = [0; WORD];
     word[at..at + bytes.len()].copy_from_slice(bytes);
     reduced(u64::from_le_bytes(word))
 }
 
-/// The sum of words of which the first weighs 1.
+/// The weighted sum of words, the first with weight 1.
 fn sum_of_words(bytes: &[u8]) -> u64 {
     let (blocks, rest) = bytes.as_chunks::<{ WORD * BLOCK }>();
     let rest = rest.chunks(WORD).rev().fold(0, |sum, bytes| times(sum, WEIGHT) + word(bytes, 0));
@@ -118,17 +118,17 @@ fn sum_at(offset: u64, bytes: &[u8]) -> u64 {
 }
 
 impl Content {
-    /// Nothing yet, from `offset` on.
+    /// An empty fingerprint starting at `offset`.
     pub(crate) fn begin(offset: u64) -> Self {
         Self { from: offset, sum: 0 }
     }
 
-    /// Adds what follows, which begins at `offset`.
+    /// Adds the next bytes, which start at `offset`.
     pub(crate) fn push(&mut self, offset: u64, bytes: &[u8]) {
         self.sum = plus(self.sum, sum_at(offset, bytes));
     }
 
-    /// This behind what was read before, up to where it begins. `None` if that is not known.
+    /// Combines this with the fingerprint of the bytes before it. `None` if that is unknown.
     pub(crate) fn behind(self, before: Option<&Progress>) -> Option<Self> {
         match before {
             Some(at) if self.from > 0 => {
@@ -139,7 +139,7 @@ impl Content {
         }
     }
 
-    /// All pieces of a file, each with the place behind it. `None` if something between them is not known.
+    /// Combines a file's pieces, each given with its end offset. `None` if there is a gap.
     pub(crate) fn joined(pieces: impl Iterator<Item = (Option<Self>, u64)>) -> Option<Self> {
         let mut pieces: Vec<(Self, u64)> =
             pieces.map(|(one, next)| Some((one?, next))).collect::<Option<_>>()?;
@@ -153,23 +153,23 @@ impl Content {
             .map(|(all, _)| all)
     }
 
-    /// All of a file, if this is all of it.
+    /// The sum, if it starts at the beginning of the file.
     pub(crate) fn whole(self) -> Option<u64> {
         (self.from == 0).then_some(self.sum)
     }
 }
 
-/// What a split is known by before anything of it is read, where its reader does not tell: columnar files are read from many places.
+/// Fingerprints a columnar split up front: its reader seeks, so it cannot do so while reading.
 pub(crate) async fn of_columns(split: &Split, config: &SourceConfig) -> Option<Content> {
     let is_text = matches!(split.file.format(config), Ok(FileFormat::Text(..)) | Err(_));
     if is_text || split.number != 0 {
         return None;
     }
-    // Without it dates have to do.
+    // Without it, fall back on modification times.
     sum_of_file(&split.file).await.ok().flatten().map(|sum| Content { from: 0, sum })
 }
 
-/// The sum of a file's bytes, or its store's tag; `None` where it would take too long.
+/// The sum of a file's bytes, or of its ETag; `None` if that would take too long.
 async fn sum_of_file(file: &SourceFile) -> Result<Option<u64>> {
     if !file.store.local {
         return Ok(file.etag.as_ref().map(|tag| fnv1a(tag) & PRIME));
@@ -190,7 +190,7 @@ async fn sum_of_range(file: &SourceFile, range: Range<u64>) -> Result<u64> {
     Ok(sum)
 }
 
-/// The sum of what comes out of a compressed file between two places; `None` if it ends before. `whole` says that it must end there.
+/// The sum of a range of decompressed bytes; `None` if the file ends earlier. With `whole` it must end there.
 async fn sum_of_unpacked(
     file: &Arc<SourceFile>,
     how: Compression,
@@ -215,7 +215,7 @@ async fn sum_of_unpacked(
     Ok((offset >= range.end || range.end == u64::MAX).then_some(sum))
 }
 
-/// How far a file repeats a text, of which `known` has places and the sums up to these. One line may repeat by chance: `None`.
+/// How far a file repeats a text with the `known` offsets and prefix sums. `None` if just one line matches.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -237,36 +237,36 @@ pub(crate) async fn repeats(file: &SourceFile, known: &[(u64, u64)]) -> Result<O
     Ok(found)
 }
 
-/// All of a file that was read.
+/// The fingerprint of a completely read file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Whole {
-    /// Bytes, of a text once it is unpacked.
+    /// Length in bytes, after decompression for text.
     length: u64,
     sum: u64,
     /// Hash of its name without its folder.
     name: u64,
 }
 
-/// Endings of compressed files.
+/// Extensions of compressed files.
 const PACKED: [&str; 4] = [".gz", ".gzip", ".zst", ".zstd"];
 
-/// The name that a file has before it is compressed.
+/// The name without its compression extension.
 pub(crate) fn unpacked(url: &str) -> &str {
     PACKED.iter().find_map(|end| url.strip_suffix(end)).unwrap_or(url)
 }
 
-/// The name of a file without its folder, before it is compressed. Files that hold the same are told apart by it.
+/// The base name without its compression extension. It distinguishes files with equal content.
 pub(crate) fn last_name(url: &str) -> &str {
     unpacked(url).rsplit('/').next().unwrap_or(url)
 }
 
-/// Hashes of the other URLs that a file gets when it is compressed or unpacked.
+/// Hashes of the URLs that the file would have if compressed or decompressed.
 pub(crate) fn twins(url: &str) -> Vec<u64> {
     let all = ["", ".gz", ".zst"].map(|end| format!("{}{end}", unpacked(url)));
     all.iter().filter(|other| *other != url).map(hash).collect()
 }
 
-/// What a file is known by among others: its content and its name.
+/// A file's identity: a hash of its content and name.
 pub(crate) fn number_of(url: &str, sum: u64) -> u64 {
     number(fnv1a(last_name(url)), sum)
 }
@@ -276,7 +276,7 @@ fn number(name: u64, sum: u64) -> u64 {
 }
 
 impl Whole {
-    /// What was read up to this position, where that is all.
+    /// The fingerprint at this position, if the file was read completely.
     pub(crate) fn read(at: &Progress, url: &str, config: &SourceConfig) -> Option<Self> {
         let is_text = matches!(config.format_of(url), Ok(FileFormat::Text(..)));
         let length = if is_text { at.next } else { at.size };
@@ -289,7 +289,7 @@ impl Whole {
         number(self.name, self.sum)
     }
 
-    /// The same under another name.
+    /// The same content under another name.
     pub(crate) fn at(self, url: &str) -> Self {
         Self { name: fnv1a(last_name(url)), ..self }
     }
@@ -299,7 +299,7 @@ impl Whole {
         self.name == fnv1a(last_name(url))
     }
 
-    /// Whether a file holds the same, and nothing else. False also where it cannot be read.
+    /// Whether a file has exactly this content. False if it cannot be read.
     pub(crate) async fn is_in(&self, file: &Arc<SourceFile>, config: &SourceConfig) -> bool {
         let fits = match format_of(file, config).await {
             Ok(FileFormat::Text(_, how)) => how != Compression::None || file.size == self.length,
@@ -310,7 +310,7 @@ impl Whole {
     }
 }
 
-/// The sum of a whole file; `None` where it is not to be had.
+/// The sum of a whole file; `None` if unavailable.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -322,11 +322,11 @@ pub(crate) async fn sum_of(file: &Arc<SourceFile>, config: &SourceConfig) -> Res
     }
 }
 
-/// Whether a file holds what was read of another one: all of it if that was read to its end, else as far as it was read. False also
-/// where that cannot be known.
+/// Whether a file contains what was read from another: all of it if that was finished, otherwise the prefix
+/// read. False if this cannot be determined.
 ///
 /// # Errors
-/// When the file cannot be read. One that changes meanwhile is another one.
+/// When the file cannot be read. A file that changes during the check counts as different.
 pub(crate) async fn holds(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
@@ -363,7 +363,7 @@ mod tests {
     #[test]
     fn parts_add_up_to_the_whole_wherever_it_is_cut() {
         let text = [text(2800), vec![0xff; 2200]].concat();
-        // As it is defined, byte by byte.
+        // The definition, computed byte by byte.
         let wanted = text.iter().enumerate().fold(0, |sum, (at, byte)| {
             plus(sum, times(reduced(u64::from(*byte) << (at % 8 * 8)), weight(at as u64 / 8)))
         });

@@ -1,6 +1,6 @@
-//! Columns that stand in the names of folders, `origin=JFK/year=2013`: as DuckDB, Spark, Polars and pyarrow read them.
+//! Columns from Hive-style folders, `origin=JFK/year=2013`, read as DuckDB, Spark, Polars and pyarrow do.
 //!
-//! Only folders below what the path names are looked at: for `path: out/origin=JFK` it is a folder like any other.
+//! Only folders below the configured path count: with `path: out/origin=JFK`, that folder is not a column.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ use super::{Next, SplitReader};
 use crate::base::listing::{SourceFile, is_pattern};
 use crate::base::store::{local, unescape};
 
-/// What stands for null, and as Hive has it for empty text too, in a folder's name.
+/// The folder value for null and, as in Hive, for empty text.
 pub(crate) const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
 
-/// Name and value of each column that the folders of a file hold, in their order; `None` for null.
+/// Name and value of each of a file's partition columns, in folder order; `None` for null.
 pub(crate) type Held = Vec<(String, Option<String>)>;
 
-/// What the folders of the file at `url` hold, below those that the patterns name.
+/// The partition values of the file at `url`, from folders below those in the patterns.
 pub(crate) fn held(patterns: &[String], url: &str) -> Held {
     let path = unescape(path_of(url));
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
@@ -59,27 +59,27 @@ fn path_of(url: &str) -> &str {
     rest.split_once('/').map_or("", |(_, path)| path)
 }
 
-/// Reads a file, and adds what its folders hold.
+/// A file reader that adds the partition columns.
 pub(crate) struct HiveReader<R> {
     inner: R,
     schema: SchemaRef,
-    /// One row of the columns that the folders hold.
+    /// One row of partition values.
     values: Vec<(FieldRef, ArrayRef)>,
 }
 
-/// What a file itself is asked for, and what its folders add to it.
+/// A read request split into file columns and partition columns.
 pub(crate) struct PartitionedRequest {
-    /// What the file is asked for.
+    /// The request for the file's own columns.
     pub(crate) wanted: Arc<ReadRequest>,
     values: Vec<(FieldRef, ArrayRef)>,
-    /// Whether a condition on the folders' columns leaves out the whole file.
+    /// Whether a predicate on the partition columns excludes the whole file.
     pub(crate) pruned: bool,
 }
 
-/// Parts what is wanted into what the file has and what its folders hold; `None` if they hold nothing that is in the schema.
+/// Splits a request into file and partition columns; `None` if the schema has no partition column.
 ///
 /// # Errors
-/// `partition-value` if a folder's value is none of its column.
+/// `partition-value` if a folder's value does not fit its column's type.
 pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<Option<PartitionedRequest>> {
     let mut values = Vec::new();
     for (name, value) in held {
@@ -113,7 +113,7 @@ pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<
     Ok(Some(PartitionedRequest { wanted: Arc::new(inner), values, pruned }))
 }
 
-/// A folder's value by the rules for a value of CSV, but `month=01` may be declared an integer.
+/// Parses a partition value by the CSV rules, except that `month=01` may be declared an integer.
 fn value_of(field: &FieldRef, value: Option<&str>, url: &str) -> Result<ArrayRef> {
     let kind = field.data_type();
     let as_it_is = kind.is_string() || kind.is_binary();
@@ -138,7 +138,7 @@ fn unbuilt(error: arrow::error::ArrowError) -> Error {
 }
 
 impl PartitionedRequest {
-    /// The reader of the file with the columns of its folders.
+    /// Wraps a file's reader to add the partition columns.
     pub(crate) fn around<R>(self, inner: R, schema: &SchemaRef) -> HiveReader<R> {
         HiveReader { inner, schema: schema.clone(), values: self.values }
     }
@@ -211,7 +211,7 @@ impl SplitReader for HiveReader<Box<dyn SplitReader>> {
     }
 }
 
-/// Reads nothing of a file whose folders say that none of its rows is wanted.
+/// A reader that skips a file excluded by partition pruning.
 pub(crate) struct LeftOut(pub(crate) u64);
 
 #[async_trait]

@@ -1,8 +1,8 @@
-//! Files that grow: how one is known again, whatever its name is by now, and how those that had the same name are told apart.
+//! Identifies growing files across renames, and distinguishes successive files with the same name.
 //!
-//! Logs are rotated by renaming them, or by copying and cutting them, and are often compressed later. Neither name, length nor
-//! inode tells for sure, so the first and the last bytes that were read are compared. The split of a file that takes the place of
-//! another is `<url>#@<n>`.
+//! Logs are rotated by rename or by copy-and-truncate, and often compressed later. Name, size and inode are
+//! all unreliable, so the first and last bytes read are compared. A file that replaces another gets the split
+//! id `<url>#@<n>`.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) const HEAD: u64 = 1024;
 /// Bytes that are compared before a position.
 pub(crate) const TAIL: u64 = 64;
 
-/// Some bytes of a file, as little as is needed to know them again.
+/// A fingerprint of some bytes of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest {
     /// How many.
@@ -38,36 +38,36 @@ impl Digest {
         (!bytes.is_empty()).then(|| Digest { bytes: bytes.len() as u64, hash: fnv1a(bytes) })
     }
 
-    /// Whether it is one of these bytes, of which there must be enough.
+    /// Whether these bytes are long enough and match the fingerprint.
     fn fits(&self, bytes: Option<&[u8]>) -> bool {
         bytes.is_some_and(|bytes| fnv1a(bytes) == self.hash)
     }
 }
 
-/// What a file that was read up to some position is known by.
+/// The fingerprints that identify a file read up to some position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Signature {
     /// Its first bytes, at most [`HEAD`]. Positions of earlier versions have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     head: Option<Digest>,
-    /// Those before the position, at most [`TAIL`].
+    /// The bytes before the position, at most [`TAIL`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tail: Option<Digest>,
 }
 
 impl Signature {
-    /// Whether there are none: nothing was read, or nothing that is text.
+    /// Whether there are no fingerprints: nothing was read, or no text.
     pub(crate) fn are_none(&self) -> bool {
         self.tail.is_none()
     }
 
-    /// Whether they were taken by this version, which forgets the files that are gone.
+    /// Whether they come from this version, which forgets removed files.
     pub(crate) fn have_head(&self) -> bool {
         self.head.is_some()
     }
 }
 
-/// The bytes that the marks of a file are made of.
+/// The bytes from which a file's fingerprints are computed.
 #[derive(Default)]
 pub(crate) struct SignatureWindow {
     first: Vec<u8>,
@@ -75,12 +75,12 @@ pub(crate) struct SignatureWindow {
 }
 
 impl SignatureWindow {
-    /// Of a file that was read before.
+    /// Starts from the first and last bytes of a file that was read earlier.
     pub(crate) fn of(first: &[u8], last: &[u8]) -> Self {
         Self { first: first.to_vec(), last: last.to_vec() }
     }
 
-    /// Notes what was read next.
+    /// Records the next bytes read.
     pub(crate) fn push(&mut self, read: &[u8]) {
         let room = (HEAD as usize).saturating_sub(self.first.len());
         self.first.extend_from_slice(&read[..read.len().min(room)]);
@@ -88,7 +88,7 @@ impl SignatureWindow {
         self.last.drain(..self.last.len().saturating_sub(TAIL as usize));
     }
 
-    /// Whether this may be what the marks were taken of.
+    /// Whether these bytes match the fingerprints.
     pub(crate) fn fits(&self, marks: &Signature) -> bool {
         let (first, last) = (&self.first, &self.last);
         let length = |print: &Digest| usize::try_from(print.bytes).unwrap_or(usize::MAX);
@@ -98,26 +98,26 @@ impl SignatureWindow {
             })
     }
 
-    /// The marks of what was read so far.
+    /// The fingerprints of what has been read so far.
     pub(crate) fn marks(&self) -> Signature {
         Signature { head: Digest::of(&self.first), tail: Digest::of(&self.last) }
     }
 }
 
-/// What a file is to a log of which a part was read.
+/// How a file relates to a partly read log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogMatch {
-    /// Something else.
+    /// A different file.
     Other,
-    /// The log, perhaps longer by now.
+    /// The same log, possibly longer.
     Same,
-    /// The log, and all of it was read: it is compressed, and grows no more.
+    /// The same log, completely read: it is compressed and will not grow.
     Read,
-    /// As far as it goes it may be the log, compressed: it breaks off.
+    /// A truncated compressed file that matches the log as far as it goes.
     Cut,
 }
 
-/// Whether `file` is the log that was read up to `at`. `named` says that it lies where that one lay.
+/// Compares `file` with the log that was read up to `at`. `named` means that it is at the log's path.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -130,7 +130,7 @@ pub(crate) async fn compare(
 ) -> Result<LogMatch> {
     let untouched = at.fits(file);
     let same = match format {
-        // Of nothing that was read nothing can be known again.
+        // If nothing was read, only the name can identify the file.
         _ if at.next == 0 => Ok(named),
         FileFormat::Text(_, Compression::None) if !at.marks.are_none() => begins(file, at).await,
         FileFormat::Text(_, Compression::None) => Ok(untouched || named && file.size >= at.next),
@@ -146,7 +146,7 @@ pub(crate) async fn compare(
     Ok(if unless_gone(same, false)? { LogMatch::Same } else { LogMatch::Other })
 }
 
-/// A file that is not there any more, or not as long as it was listed, is another one.
+/// A file that has vanished or changed size since listing counts as a different file.
 fn unless_gone<T>(compared: Result<T>, other: T) -> Result<T> {
     match compared {
         Err(e) if e.kind() == Kind::Runtime || GONE.contains(&e.code()) => Ok(other),
@@ -154,7 +154,7 @@ fn unless_gone<T>(compared: Result<T>, other: T) -> Result<T> {
     }
 }
 
-/// Codes of errors that say that a file is no longer what or where it was.
+/// Error codes meaning that a file has changed or moved.
 pub(crate) const GONE: [&str; 2] = ["file-changed", "file-vanished"];
 
 /// Whether a file begins with what was read up to `at`.
@@ -176,14 +176,14 @@ async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {
 /// A compressed file that is read from its start.
 struct Unpacked {
     stream: Blocking<Bytes>,
-    /// What came out of it and is not looked at yet.
+    /// Decompressed bytes not yet examined.
     rest: Bytes,
     offset: u64,
     trace: SignatureWindow,
 }
 
 impl Unpacked {
-    /// Reads on to an offset. False if the text ends before.
+    /// Reads up to an offset. False if the text ends earlier.
     async fn read_to(&mut self, offset: u64) -> Result<bool> {
         while self.offset < offset {
             if self.rest.is_empty() {
@@ -202,7 +202,7 @@ impl Unpacked {
     }
 }
 
-/// As [`begins`] for a compressed file, of which `known` says that it was read to its end as it is now.
+/// Like [`begins`] for a compressed file. `known` means that this exact file was read to its end.
 async fn unpacked(
     file: &Arc<SourceFile>,
     how: Compression,
@@ -216,7 +216,7 @@ async fn unpacked(
     if !text.read_to(head.head.map_or(0, |print| print.bytes)).await? || !text.trace.fits(&head) {
         return Ok(LogMatch::Other);
     }
-    // Mostly all was read before it was compressed: then the rest need not be unpacked to know it.
+    // A log is usually fully read before it is compressed; then the rest need not be decompressed.
     if known || head.have_head() && how == Compression::Gzip && has_length(file, at.next).await? {
         return Ok(LogMatch::Read);
     }
@@ -226,13 +226,13 @@ async fn unpacked(
     Ok(if text.read_to(at.next + 1).await? { LogMatch::Same } else { LogMatch::Read })
 }
 
-/// Whether a gzip file says of itself that its text has this length (modulo 2^32).
+/// Whether a gzip trailer declares this uncompressed length (modulo 2^32).
 async fn has_length(file: &SourceFile, length: u64) -> Result<bool> {
     let said = chunks::get(file, file.size.saturating_sub(4)..file.size, false).await?;
     Ok(*said == (length as u32).to_le_bytes())
 }
 
-/// Whether `file` holds nothing but what `other` begins with, as a copy does that is being made or was just made.
+/// Whether `file` is a prefix of `other`, as a fresh or unfinished copy is.
 ///
 /// # Errors
 /// When a file cannot be read.
@@ -253,7 +253,7 @@ pub(crate) fn id(url: &str, generation: u64) -> Arc<str> {
     if generation == 0 { url.into() } else { format!("{url}#@{generation}").into() }
 }
 
-/// The URL under which a log was first read, and which of those that have had this name it is. `None` for a piece of a file.
+/// The URL under which a log was first read, and its generation under that name. `None` for a range.
 pub(crate) fn generation(id: &str) -> Option<(&str, u64)> {
     match id.split_once('#') {
         None => Some((id, 0)),

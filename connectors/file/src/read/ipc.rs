@@ -1,8 +1,8 @@
-//! Reads Arrow IPC files, a record batch at a time. A row's position is the number of its record batch times 2^32 plus
-//! its number in the batch, which needs no pass over the batches before.
+//! Reads Arrow IPC files one record batch at a time. A row's position is its batch index times 2^32 plus its
+//! index in the batch, so earlier batches need not be scanned.
 //!
-//! Every length that the file declares is checked against the file, and what its compressed buffers declare against a
-//! limit, before anything is allocated.
+//! Before allocating, every declared length is checked against the file size, and declared decompressed sizes
+//! against a limit.
 
 use std::sync::Arc;
 
@@ -26,15 +26,15 @@ use super::{Next, SplitReader, ipc_stream};
 use crate::base::chunks::get;
 use crate::base::listing::SourceFile;
 
-/// Length of the footer's length and the magic behind it.
+/// Size of the footer length and the magic after it.
 const TRAILER: u64 = 10;
-/// Most bytes that the buffers of one record batch may decompress to.
+/// Maximum decompressed size of one record batch.
 const MAX_BATCH: u64 = 1 << 30;
 
-/// Levels of tables in a footer; the library's usual limit is lower than what a column may have.
+/// Maximum table depth in a footer; the library's default is too low for our deepest columns.
 const MOST_TABLES: usize = 2 * MAX_LEVELS + 8;
 
-/// The usual options of a function: the crate that defines their type is only known to the library.
+/// The default options of a function, whose type is in a crate that only the library depends on.
 fn default_of<'a, O: Default, T>(_: fn(&'a O, &'a [u8]) -> T) -> O {
     O::default()
 }
@@ -111,7 +111,7 @@ async fn read_block(file: &SourceFile, block: &Block) -> Result<Buffer> {
     Ok(Buffer::from(bytes))
 }
 
-/// Adds up what compressed buffers claim to hold: the decoder allocates that much before it looks.
+/// Checks the declared sizes of compressed buffers, which the decoder allocates without validation.
 fn check_declared(url: &str, block: &Block, bytes: &[u8]) -> Result<()> {
     let metadata = usize::try_from(block.metaDataLength()).unwrap_or(0).min(bytes.len());
     let (head, body) = bytes.split_at(metadata);
@@ -143,7 +143,7 @@ pub(crate) async fn schema(file: &Arc<SourceFile>) -> Result<Schema> {
     Ok(footer(file).await?.schema.as_ref().clone())
 }
 
-/// Splits of some record batches each, of about `range_bytes`.
+/// Divides a file into splits of whole record batches, about `range_bytes` each.
 ///
 /// # Errors
 /// As [`schema`].
@@ -163,7 +163,7 @@ pub(crate) struct IpcReader {
     columns: Columns,
     decoder: FileDecoder,
     blocks: Vec<Block>,
-    /// First block behind the split.
+    /// First block after the split.
     end: usize,
     /// The block being delivered, decoded.
     current: Option<RecordBatch>,

@@ -1,5 +1,5 @@
-//! Reads Arrow's stream format (`.arrows`; pyarrow's `new_stream`, Polars' `write_ipc_stream`), which has no footer: from its start
-//! to its end. Positions are those of the file format: the record batch times 2^32 plus the row in it.
+//! Reads the Arrow IPC stream format (`.arrows`; pyarrow's `new_stream`, Polars' `write_ipc_stream`) in
+//! order, as it has no footer. Positions are as in the file format: batch index times 2^32 plus row index.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::base::chunks::{Chunks, get};
 use crate::base::listing::SourceFile;
 use crate::base::store::file_changed;
 
-/// Whether a file is a stream: it begins with the mark of a message, and a file with its magic.
+/// Whether a file is in the stream format: it starts with a message marker rather than the file magic.
 ///
 /// # Errors
 /// As [`get`].
@@ -40,7 +40,7 @@ fn start(file: &Arc<SourceFile>) -> Blocking<Item> {
     let (url, size) = (file.url.clone(), file.size);
     Blocking::spawn(file.url.clone(), chunks, move |mut reader, out| {
         let broken = |e: ArrowError| corrupt(&url, "the Arrow stream cannot be read").because(e);
-        // A message that claims to be longer than the file is not made room for.
+        // Do not allocate for a message that claims to be longer than the file.
         let mut stream = match StreamReader::try_new((&mut reader).take(size), None) {
             Ok(stream) => stream,
             Err(e) => {
@@ -97,7 +97,7 @@ pub(crate) struct ArrowStream {
     /// Number of the batch being delivered, or of the next one.
     batch: u64,
     row: usize,
-    /// Batches that have come.
+    /// Batches received.
     seen: u64,
     reported: u64,
 }

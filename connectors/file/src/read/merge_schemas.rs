@@ -1,4 +1,4 @@
-//! The columns that several files have together.
+//! Merges the schemas of several files.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use conveyor_formats::convert::common;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
-/// Columns in the order in which they were first seen, each of a type that takes the values of all files.
+/// Columns in order of first appearance, each with a type that holds the values of all files.
 #[derive(Debug, Default)]
 pub(crate) struct MergedSchema {
     columns: Vec<Column>,
-    /// Where they are, by their names.
+    /// Column indices by name.
     places: HashMap<String, usize>,
-    /// The same by their names without letter case and blanks, of which the first counts.
+    /// Column indices by name, ignoring case and spaces; the first wins.
     alike: HashMap<String, usize>,
-    /// Names that differ in letter case and blanks alone mean one column, as in the headers of CSV.
+    /// Treat names that differ only in case and spaces as one column, as for CSV headers.
     pub(crate) near: bool,
 }
 
@@ -30,13 +30,13 @@ struct Column {
 
 #[derive(Debug)]
 enum Conflict {
-    /// Types that have nothing in common, where the first stays.
+    /// Incompatible types; the first is kept.
     Types(DataType, DataType),
-    /// Times with and without a zone, which only text keeps apart.
+    /// Timestamps with and without a zone, which only text can distinguish.
     Zones,
 }
 
-/// A name without letter case and blanks.
+/// Normalizes a name's case and spaces.
 fn plain(name: &str) -> String {
     name.trim().to_lowercase()
 }
@@ -62,13 +62,13 @@ impl MergedSchema {
                 (false, false) => known.widen(field.data_type()),
             }
             if known.field.metadata() != field.metadata() {
-                // What the text of one file means, that of another one may not.
+                // A logical type in one file may not apply to another file's text.
                 known.field = known.field.clone().with_metadata(HashMap::new());
             }
         }
     }
 
-    /// Where the column that a file calls so is.
+    /// The index of the column that a file calls `name`.
     fn place(&self, name: &str, file: &Schema) -> Option<usize> {
         let exact = self.places.get(name).copied();
         exact.or_else(|| {
@@ -84,7 +84,7 @@ impl MergedSchema {
         self.columns.push(column);
     }
 
-    /// Puts a column in the place of one of the same name, or behind all others.
+    /// Replaces the column of the same name, or appends it.
     pub(crate) fn put(&mut self, field: Field) {
         let column = Column { field, empty: false, apart: None };
         match self.places.get(column.field.name()) {
@@ -103,7 +103,7 @@ impl MergedSchema {
         Schema::new(self.columns.iter().map(|c| c.field.clone()).collect::<Vec<_>>())
     }
 
-    /// All columns with their declared types. Those that were not seen come last, if `adds`.
+    /// All columns with declared types applied. If `adds`, declared columns not seen are appended.
     ///
     /// # Errors
     /// `column-unknown` for a declared column that no file has.

@@ -1,5 +1,5 @@
-//! Reads Parquet: only the wanted columns, only row groups and pages that may match, and within them exactly the rows
-//! that do. A row's position is its number in the file.
+//! Reads Parquet with projection, row group and page pruning, and exact row filtering. A row's position is
+//! its index in the file.
 
 mod hints;
 pub(crate) mod intervals;
@@ -42,15 +42,15 @@ use crate::base::chunks::get;
 use crate::base::listing::SourceFile;
 use crate::base::store::file_changed;
 
-/// Memory that the decoded rows of one batch take, about, unless one row alone takes more.
+/// Approximate memory limit for one decoded batch, unless a single row is larger.
 const BATCH_BYTES: u64 = 16 << 20;
-/// Most bytes that a page may hold. Writers end a page after a megabyte or so, unless one value is larger.
+/// Maximum page size. Writers end a page after about a megabyte, unless a single value is larger.
 const PAGE_BYTES: u64 = 256 << 20;
 
-/// A file as the Parquet library reads it: only what was listed, and nothing behind its end.
+/// Serves byte ranges to the Parquet library, only from the listed version and within its size.
 struct Ranges {
     file: Arc<SourceFile>,
-    /// Where pages are read: first bytes of the columns that gzip packed, and first bytes behind them.
+    /// When reading pages: the byte ranges of gzip-compressed columns.
     gzip: Option<Vec<Range<u64>>>,
 }
 
@@ -92,7 +92,7 @@ fn page_too_large(url: &str, size: u64) -> Error {
         .help("if the file is valid, write it with smaller pages")
 }
 
-/// The columns of a file that gzip packed.
+/// The byte ranges of a file's gzip-compressed columns.
 fn gzip_columns(metadata: &ParquetMetaData) -> Vec<Range<u64>> {
     let columns = metadata.row_groups().iter().flat_map(|group| group.columns());
     let gzip = columns.filter(|column| matches!(column.compression(), Compression::GZIP(_)));
@@ -114,14 +114,14 @@ fn broken(url: &str, message: &str, e: ParquetError) -> Error {
     }
 }
 
-/// Reads the footer. A decoder's panic on hostile bytes is an error like any other.
+/// Reads the footer. A decoder panic on malformed bytes becomes an ordinary error.
 async fn footer(file: &Arc<SourceFile>, options: ArrowReaderOptions) -> Result<ArrowReaderMetadata> {
     let mut reader = Ranges { file: file.clone(), gzip: None };
     let whole = ArrowReaderMetadata::load_async(&mut reader, options.clone());
     if let Ok(Ok(found)) = guarded_async(&file.url, whole).await {
         return Ok(found);
     }
-    // What a writer notes of Arrow's types may be more than the library knows; the columns have types of Parquet, too.
+    // The library may not support the embedded Arrow schema; fall back on the Parquet types.
     let plain = ArrowReaderMetadata::load_async(&mut reader, options.with_skip_arrow_metadata(true));
     let read = guarded_async(&file.url, plain).await?;
     read.map_err(|e| broken(&file.url, "the file is not whole Parquet: its footer cannot be read", e))
@@ -138,7 +138,7 @@ pub(crate) async fn schema(file: &Arc<SourceFile>) -> Result<Schema> {
     Ok(found.schema().as_ref().clone())
 }
 
-/// Splits of some row groups each, of about `range_bytes`.
+/// Divides a file into splits of whole row groups, about `range_bytes` each.
 ///
 /// # Errors
 /// As [`schema`].
@@ -150,7 +150,7 @@ pub(crate) async fn splits(file: &Arc<SourceFile>, range_bytes: u64) -> Result<V
     Ok(Split::pieces(file, &starts, total))
 }
 
-/// Where to cut a row of units so that each piece is at least `least` long; also the number of units.
+/// Cut points that group units into pieces of at least `least` bytes, and the number of units.
 pub(crate) fn group(sizes: impl Iterator<Item = u64>, least: u64) -> (Vec<u64>, u64) {
     let (mut starts, mut size, mut total) = (vec![0], 0, 0);
     for bytes in sizes {
@@ -167,7 +167,7 @@ pub(crate) fn group(sizes: impl Iterator<Item = u64>, least: u64) -> (Vec<u64>, 
 /// The footer with the types in which the columns are decoded.
 ///
 /// # Errors
-/// If the library knows none for a column.
+/// If the library has no type for a column.
 pub(crate) fn typed(
     found: &ArrowReaderMetadata,
     options: ArrowReaderOptions,
@@ -182,18 +182,18 @@ pub(crate) struct ParquetReader {
     split: Split,
     columns: Columns,
     stream: Option<ParquetRecordBatchStream<Ranges>>,
-    /// Decoded rows that were too many for the last read.
+    /// Decoded rows left over from the last read.
     held: Option<RecordBatch>,
     /// Next row of the file.
     next: u64,
-    /// First row behind the split.
+    /// First row after the split.
     end: u64,
-    /// Whether the stream leaves rows out.
+    /// Whether the stream skips rows.
     filtered: bool,
     bytes_per_row: f64,
 }
 
-/// Rows to decode at once, `most` at most: as many as take about [`BATCH_BYTES`] in the heaviest of these row groups.
+/// Rows to decode at once: about [`BATCH_BYTES`] worth in the widest of these row groups, at most `most`.
 pub(crate) fn batch_rows<'a>(
     groups: impl Iterator<Item = &'a RowGroupMetaData>,
     wanted: &ProjectionMask,
@@ -223,7 +223,7 @@ impl ParquetReader {
         guarded(&file.url, || Self::plan(split, wanted, from, plain, &found))
     }
 
-    /// What to read, by the footer.
+    /// Plans the read from the footer.
     fn plan(
         split: &Split,
         wanted: &ReadRequest,
@@ -237,7 +237,7 @@ impl ParquetReader {
         let options = plain.with_virtual_columns(vec![number]).map_err(bad)?;
         let metadata = typed(found, options).map_err(bad)?;
 
-        // The format filters by itself where its types mean the same as the planned ones.
+        // Push the predicate into the decoder only if the file's types match the planned ones.
         let exact = wanted.predicate.all.iter().all(|c| same_type(found, wanted, c.column()));
         let (inside, after) = match exact {
             true => (wanted.predicate.clone(), Predicate::default()),
@@ -311,7 +311,7 @@ impl ParquetReader {
         Ok(piece)
     }
 
-    /// The rows behind the last one that matched, if any.
+    /// Accounts for any rows after the last match.
     async fn rest(&mut self) -> Result<Next> {
         if !self.split.file.same(&self.split.file.now().await?) {
             return Err(file_changed(&self.split.file.url));
@@ -355,7 +355,7 @@ impl SplitReader for ParquetReader {
     }
 }
 
-/// First row of each row group, and the number of rows of the file at the end.
+/// The first row of each row group, followed by the file's row count.
 fn first_rows(metadata: &ArrowReaderMetadata) -> Vec<u64> {
     let mut rows = vec![0];
     for group in metadata.metadata().row_groups() {
@@ -365,7 +365,7 @@ fn first_rows(metadata: &ArrowReaderMetadata) -> Vec<u64> {
     rows
 }
 
-/// Whether a column of the file is what the plan thinks without a conversion that could fail.
+/// Whether a column has the planned type, or converts to it infallibly.
 fn same_type(found: &ArrowReaderMetadata, wanted: &ReadRequest, column: &str) -> bool {
     match (found.schema().field_with_name(column), wanted.full_schema.field_with_name(column)) {
         (Ok(file), Ok(planned)) => &canonical_field(file) == planned.data_type(),
@@ -373,7 +373,7 @@ fn same_type(found: &ArrowReaderMetadata, wanted: &ReadRequest, column: &str) ->
     }
 }
 
-/// The rows to read, numbered through the kept row groups.
+/// The rows to read, numbered across the kept row groups.
 fn selected(
     metadata: &ArrowReaderMetadata,
     predicate: &Predicate,

@@ -1,5 +1,5 @@
-//! Files of a watched folder that cannot be read, such as a note among tables. They hold up no others: they are named with the reason, and tried
-//! again when they are replaced, and at each start, whose settings may be others.
+//! Skips unreadable files in a watched folder, such as a README, so that they do not block others. They are
+//! reported with the reason, and retried when replaced and at each start, as settings may have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::split::{Progress, Split, url_of};
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::listing::SourceFile;
 
-/// What a subtask has set aside.
+/// The files that a subtask has skipped.
 #[derive(Debug, Default)]
 pub(crate) struct Quarantine {
     files: BTreeMap<Arc<str>, String>,
@@ -23,7 +23,7 @@ pub(crate) struct Quarantine {
 }
 
 impl Quarantine {
-    /// Sets a file aside.
+    /// Records a file as skipped.
     pub(crate) fn add(&mut self, url: &Arc<str>, why: &Error) {
         let reason = format!("{} [{}]", why.message(), why.code());
         tracing::warn!(file = %url, %reason, "a file cannot be read and is set aside; all others are read");
@@ -31,7 +31,7 @@ impl Quarantine {
         self.tell();
     }
 
-    /// A file is read after all, or away. False if it was not set aside.
+    /// Forgets a file that became readable or was removed. False if it was not skipped.
     pub(crate) fn remove(&mut self, url: &str) -> bool {
         let was = self.files.remove(url).is_some();
         if was {
@@ -40,14 +40,14 @@ impl Quarantine {
         was
     }
 
-    /// The file whose URL has this hash is away. Returns its URL if it was set aside.
+    /// Forgets the removed file with this URL hash. Returns its URL if it was skipped.
     pub(crate) fn gone(&mut self, name: u64) -> Option<Arc<str>> {
         let url = self.files.keys().find(|url| fnv1a(&***url) == name).cloned()?;
         self.remove(&url);
         Some(url)
     }
 
-    /// What there is to tell; `None` if there never was anything.
+    /// The report of skipped files; `None` if no file was ever skipped.
     pub(crate) fn told(&self) -> Option<&SetAside> {
         self.told.as_ref()
     }
@@ -58,7 +58,7 @@ impl Quarantine {
     }
 }
 
-/// Whether an error is about what a file holds. Where files cannot be reached, or are others by now, more than one is concerned.
+/// Whether an error concerns one file's content. Unreachable or changed files are a wider problem.
 pub(crate) fn is_content_error(error: &Error) -> bool {
     const OF_PLACES: [&str; 8] = [
         "file-changed",
@@ -75,12 +75,12 @@ pub(crate) fn is_content_error(error: &Error) -> bool {
         && !error.code().starts_with("store-")
 }
 
-/// Files that were set aside before a start, by their names, lengths and dates: whoever copies the project keeps these.
+/// Files skipped before a restart, by name, size and modification time, which survive copying the project.
 #[derive(Debug, Default)]
 pub(crate) struct Known(BTreeSet<(String, u64, i64)>);
 
 impl Known {
-    /// Those in restored positions.
+    /// Collects the skipped files from restored positions.
     pub(crate) fn of(restore: &Positions) -> Self {
         let aside = restore.iter().filter_map(|(id, state)| {
             let id = id.strip_prefix(LEFT_OUT)?;
@@ -96,12 +96,12 @@ impl Known {
         self.0.is_empty()
     }
 
-    /// Whether a file is one of them.
+    /// Whether this file was skipped.
     pub(crate) fn has(&self, file: &SourceFile) -> bool {
         self.0.contains(&(name_of(&file.url).to_owned(), file.size, file.modified_us))
     }
 
-    /// All files but these.
+    /// Removes the skipped files from `files`.
     pub(crate) fn without(&self, mut files: Vec<Arc<SourceFile>>) -> Vec<Arc<SourceFile>> {
         files.retain(|file| !self.has(file));
         files
@@ -112,10 +112,10 @@ fn name_of(url: &str) -> &str {
     url.rsplit('/').next().unwrap_or(url)
 }
 
-/// Files that say what columns there are: a note or a file of an unknown kind among tables has no part in that.
+/// The files to infer columns from, ignoring plain text and files of unknown format among tables.
 ///
 /// # Errors
-/// `lines-schema` in a job, which would stop at it.
+/// `lines-schema` in a job, which would fail on such a file.
 pub(crate) fn tables(
     files: Vec<Arc<SourceFile>>,
     config: &SourceConfig,
@@ -137,7 +137,7 @@ pub(crate) fn tables(
     }
 }
 
-/// The error of a job, which reads all files or none: with the way to leave out one that does not belong there. `others` are files that do.
+/// Adds a hint on excluding a stray file to a job's error (jobs read all files or none). `others` are kept.
 pub(crate) fn leave_out<'a>(
     error: Error,
     url: &str,
@@ -165,13 +165,13 @@ pub(crate) fn leave_out<'a>(
     ))
 }
 
-/// Remembers a split of which nothing was delivered, as one that the path leaves out: nobody waits for its event time.
+/// Records a split that delivered nothing as excluded, so that it does not hold back the watermark.
 pub(crate) fn remember(positions: &mut Positions, split: &Split) {
     let start = split.piece.map_or(0, |piece| piece.start);
     positions.insert(format!("{LEFT_OUT}{}", split.id), Progress::of(split, start).state(true));
 }
 
-/// Forgets all splits of a file that were remembered so.
+/// Forgets all of a file's splits that were recorded as excluded.
 pub(crate) fn forget(positions: &mut Positions, url: &str) {
     let whole = format!("{LEFT_OUT}{url}");
     let pieces = positions.range(format!("{whole}#")..format!("{whole}$")).map(|(id, _)| id.clone());
@@ -180,7 +180,7 @@ pub(crate) fn forget(positions: &mut Positions, url: &str) {
     }
 }
 
-/// Whether nothing was delivered of a restored split: then another file may have its name by now, or none.
+/// Whether a restored split delivered nothing, in which case its file may have been replaced or removed.
 pub(crate) fn is_unread(id: &str, state: &SplitState) -> bool {
     let start = id.split_once('#').and_then(|(_, piece)| piece.split_once('-')?.0.parse().ok()).unwrap_or(0);
     !state.done && Progress::read(id, state).is_ok_and(|progress| progress.next == start)

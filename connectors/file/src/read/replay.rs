@@ -1,4 +1,4 @@
-//! Decoding single records again: for rows that a file source once could not read.
+//! Decodes single records that a file source rejected, for replay.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use super::sniff::{QUOTES_ALL, UNCLEAR};
 use super::split::url_of;
 use crate::base::config::{FileFormat, SourceConfig};
 
-/// Reads such records as the rows that they would have been, with the columns that their file's folders hold.
+/// Turns rejected records into rows, including their file's partition columns.
 pub(crate) fn rereader(settings: &Value, split: &str, options: DecodeOptions) -> Result<Box<dyn Rereader>> {
     let plain =
         |options| Ok(Box::new(Records(record_decoder(settings, split, options)?)) as Box<dyn Rereader>);
@@ -61,25 +61,25 @@ pub fn record_decoder(
     })
 }
 
-/// Decodes single records. Some bring along how their file is written, and its header.
+/// Decodes single records. Some are prefixed with their file's dialect and header.
 struct Single {
     config: SourceConfig,
     url: String,
     options: DecodeOptions,
     decoder: Box<dyn TextDecoder>,
-    /// What stood before the last record, for which the decoder was made.
+    /// The prefix of the last record, for which the decoder was built.
     before: Bytes,
 }
 
 const MARK: &[u8] = b"\xEF\xBB\xBF";
 
-/// Bytes of the line at the start of a text, if a byte order mark begins it.
+/// Length of the first line, if it starts with a byte order mark.
 fn marked_line(text: &[u8]) -> Option<usize> {
     memchr::memchr(b'\n', text.strip_prefix(MARK)?).map(|end| end + MARK.len() + 1)
 }
 
 impl Single {
-    /// A decoder for records behind these lines.
+    /// A decoder for records that follow this prefix.
     fn decoder(&self, before: &Bytes) -> Result<Box<dyn TextDecoder>> {
         let first = marked_line(before).unwrap_or(0);
         let settings = before

@@ -1,4 +1,4 @@
-//! How files that were begun are taken up after a restart, also under settings that cut or name them in another way.
+//! Resumes partly read files after a restart, even if the settings split or name them differently.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::base::listing::SourceFile;
 use crate::base::store::{StoreOptions, locate, store_error, unescape};
 use crate::read;
 
-/// Marks the split of a file that was begun and that the path does not name now.
+/// Marks the split of a started file that the path does not currently match.
 pub(crate) const LEFT_OUT: &str = "left-out:";
 
-/// What is restored, each split once. Splits that were left out get their ids again: the path may name them now.
+/// Deduplicates restored splits. Excluded splits get their ids back, since the path may match them again.
 ///
-/// Earlier versions carried on what they had started from beside what the source said of it in other words: a half-read piece beside
-/// its finished file, a split that was left out beside the same one that was read on. What is further holds.
+/// Earlier versions could store a split twice: a partly read piece next to its finished file, or an excluded
+/// split next to the same one read further. The furthest position wins.
 pub(crate) fn recall(restored: Positions) -> Positions {
     let mut all = Positions::new();
     for (id, state) in restored {
@@ -48,7 +48,7 @@ fn piece_of(id: &str) -> Option<&str> {
     id.split_once('#').filter(|(_, piece)| !piece.starts_with('@')).map(|(url, _)| url)
 }
 
-/// What to remember of a split that the path leaves out. Nobody waits for its event time.
+/// The position to keep for a split that the path excludes. It does not hold back the watermark.
 pub(crate) fn left_out(id: String, state: SplitState) -> (String, SplitState) {
     if state.done {
         return (id, state);
@@ -57,10 +57,10 @@ pub(crate) fn left_out(id: String, state: SplitState) -> (String, SplitState) {
     (format!("{LEFT_OUT}{id}"), SplitState { done: true, ..state })
 }
 
-/// Whether the file of a split's URL is there, though it was not listed.
+/// Whether a split's file exists although it was not listed.
 ///
 /// # Errors
-/// When the store does not tell.
+/// When the store cannot be queried.
 pub(crate) async fn is_there(url: &str, options: &StoreOptions, secrets: &dyn Secrets) -> Result<bool> {
     let location = locate(url, options, secrets)?;
     let store = location.store;
@@ -92,11 +92,11 @@ fn begun(restored: &Positions, url: &str) -> Result<Vec<Piece>> {
     Ok(pieces)
 }
 
-/// The splits of a file that was not seen before in this run. What was begun goes on in the pieces of then; what lies
-/// between them is cut as it would be now. An `ordered` file that is in pieces is read by one subtask, piece by piece.
+/// The splits of a file first seen in this run. Started pieces keep their boundaries, and the gaps are split
+/// by the current settings. The pieces of an `ordered` file are read in order by one subtask.
 ///
 /// # Errors
-/// When a columnar file's footer cannot be read, or the file was begun in pieces and cannot be read in pieces now.
+/// When a columnar footer cannot be read, or a file started in pieces can no longer be read that way.
 pub(crate) async fn splits(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
@@ -126,7 +126,7 @@ pub(crate) async fn splits(
     Ok(splits)
 }
 
-/// A file was half read in pieces that its reader does not know now.
+/// The error for a file partly read in pieces that its current reader does not support.
 pub(crate) fn layout_changed(id: &str) -> Error {
     Error::bad_input(
         "split-layout-changed",

@@ -1,5 +1,5 @@
-//! How one text file is read: as the settings say, and where they say nothing, as its first bytes tell. Files of one source may have been
-//! saved by different people, so each tells for itself.
+//! Sniffs the dialect of a text file from its first bytes, for whatever the settings leave unspecified. Each
+//! file is sniffed separately, since a source's files may come from different people.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,43 +17,43 @@ use crate::base::decompress::{Compression, Packing, decompress};
 use crate::base::dialect::Dialect;
 use crate::base::listing::SourceFile;
 
-/// Bytes of a file that tell its shape, or more, if its first record is longer.
+/// Bytes sniffed from a file, or more if its first record is longer.
 const SHAPE: usize = 128 << 10;
-/// Most bytes that are looked at for the end of a first record.
+/// Maximum bytes searched for the end of the first record.
 const LONGEST: u64 = 2 << 20;
-/// Among the settings that stand before a bad record, the columns whose numbers are unclear.
+/// Key in a bad record's settings prefix: the columns whose number format is ambiguous.
 pub(crate) const UNCLEAR: &str = "unclear";
-/// Among them, that all values stand in quotes.
+/// Key in a bad record's settings prefix: all values are quoted.
 pub(crate) const QUOTES_ALL: &str = "quotesAll";
 
 /// The start of a file.
 #[derive(Default)]
 pub(crate) struct Sample {
     pub(crate) bytes: Vec<u8>,
-    /// It is all of the file.
+    /// Whether this is the whole file.
     pub(crate) complete: bool,
 }
 
 /// How a file is read.
 pub(crate) struct ReadOptions {
     pub(crate) format: FileFormat,
-    /// What has to stand before its bad records, so that they can be read again without it.
+    /// The prefix for its bad records, so that they can be decoded again without the file.
     pub(crate) preface: Vec<u8>,
-    /// All of it, if that is plain text which was read just now.
+    /// The whole file, if it is plain text and sniffing just read it.
     pub(crate) whole: Option<Bytes>,
 }
 
-/// Finds out how a file is read. `columns` are those that it should have.
+/// Determines how to read a file. `columns` are the expected columns.
 ///
 /// # Errors
-/// `BadInput` if its text can be read in two ways, or is none.
+/// `BadInput` if the text is ambiguous, or is not text.
 pub(crate) async fn read_options(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
     columns: &[String],
 ) -> Result<ReadOptions> {
     let planned = file.format(config)?;
-    // What grows tells something else tomorrow.
+    // Do not sniff followed files: the result may change as they grow.
     if config.follow || file.size == 0 || !matches!(planned, FileFormat::Text(..)) {
         return Ok(ReadOptions { format: planned, preface: Vec::new(), whole: None });
     }
@@ -82,7 +82,7 @@ pub(crate) async fn format_of(file: &Arc<SourceFile>, config: &SourceConfig) -> 
     read_options(file, config, &[]).await.map(|reading| reading.format)
 }
 
-/// Whether a file can be read in pieces. One that cannot be read at all is opened as a whole, and says why.
+/// Whether a file can be split. An unreadable one is opened whole, which reports the error.
 pub(crate) async fn has_pieces(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<bool> {
     let planned = file.format(config)?;
     if config.follow || !matches!(planned, FileFormat::Text(..)) {
@@ -108,10 +108,10 @@ pub(crate) async fn sniff(
     detect(file, config, columns, most.max(SHAPE as u64)).await.map_err(|e| e.in_split(&file.url))
 }
 
-/// What is known of a file while it is looked at.
+/// State while sniffing a file.
 struct Look<'a> {
     file: &'a Arc<SourceFile>,
-    /// What a person has set, and what the file has told so far.
+    /// Explicit settings, plus those detected so far.
     text: BTreeMap<String, Value>,
     own: SourceConfig,
     begin: Sample,
@@ -120,7 +120,7 @@ struct Look<'a> {
 }
 
 impl Look<'_> {
-    /// Takes what the file tells, and reads its start again in that way.
+    /// Applies a detected setting and reads the start again with it.
     async fn learn(&mut self, name: &'static str, value: Value) -> Result<()> {
         self.told.settings.insert(name, value.clone());
         self.text.insert(name.to_owned(), value);
@@ -129,10 +129,10 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Finds out in which encoding the text is.
+    /// Detects the text's encoding.
     async fn encoding(&mut self, given: Option<Value>) -> Result<()> {
         let text = &self.begin.bytes;
-        // A mark says more than a setting that is meant for many files.
+        // A byte order mark overrides a setting that applies to many files.
         let marked =
             [&b"\xEF\xBB\xBF"[..], b"\xFF\xFE", b"\xFE\xFF"].iter().any(|mark| text.starts_with(mark));
         let found = sniff::encoding(text)?.filter(|_| marked || given.is_none());
@@ -190,7 +190,7 @@ async fn detect(
     Ok((merge_settings(file, config, &look.own, look.told)?, look.begin))
 }
 
-/// Whether a file is plain text although its name says that it is compressed: browsers unpack what they download and keep the name.
+/// Whether a file is plain text despite a compressed name: browsers decompress downloads and keep the name.
 async fn is_unpacked(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<bool> {
     match file.format(config)? {
         FileFormat::Text(_, compression) if compression.packed() != Packing::None => {
@@ -201,7 +201,7 @@ async fn is_unpacked(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<bo
     }
 }
 
-/// How a file is compressed whose name says nothing of it.
+/// Detects compression that the file's name does not indicate.
 fn unexpected(start: &[u8]) -> Option<Packing> {
     match sniff::packed(start)? {
         "gzip" => Some(Packing::Gzip),
@@ -209,7 +209,7 @@ fn unexpected(start: &[u8]) -> Option<Packing> {
     }
 }
 
-/// Puts together what a person has set, what the file tells, and what other files have told of all.
+/// Merges explicit settings, this file's detected settings, and those detected across all files.
 fn merge_settings(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
@@ -242,7 +242,7 @@ fn merge_settings(
 }
 
 impl Dialect {
-    /// A byte order mark and a line with the settings of this file, if CSV is written in another way than the plan says.
+    /// A byte order mark and a line with this file's settings, if its CSV dialect differs from the plan's.
     fn preface(&self, planned: &FileFormat) -> Vec<u8> {
         let (TextFormat::Csv(csv), FileFormat::Text(TextFormat::Csv(of_plan), _)) = (&self.format, planned)
         else {
@@ -264,16 +264,16 @@ impl Dialect {
         ["\u{feff}", &line, "\n"].concat().into_bytes()
     }
 
-    /// The same file beside others that have told more, or something else.
+    /// Resolves the dialect again with settings detected from other files.
     ///
     /// # Errors
-    /// If the settings cannot go together.
+    /// If the settings conflict.
     pub(crate) fn beside(self, file: &Arc<SourceFile>, config: &SourceConfig) -> Result<Self> {
         merge_settings(file, config, &self.own, self.told)
     }
 }
 
-/// As much of a file's start as tells its shape, whatever more was read: it must tell the same each time.
+/// The fixed-size prefix used for sniffing, however much was read, so that the result is deterministic.
 fn head(start: &Sample) -> (&[u8], bool) {
     let mut most = SHAPE;
     while most < start.bytes.len() && (most as u64) < LONGEST && !holds_record(&start.bytes[..most]) {
@@ -285,13 +285,13 @@ fn head(start: &Sample) -> (&[u8], bool) {
     }
 }
 
-/// Whether a record is there to its end: a line behind the first one, which may be a header.
+/// Whether the sample has a complete line after the first, which may be a header.
 pub(crate) fn holds_record(sample: &[u8]) -> bool {
     let text = sample.trim_ascii_start();
     memchr::memchr_iter(b'\n', text).nth(usize::from(!text.starts_with(b"{"))).is_some()
 }
 
-/// Adds a piece to a file's start. Returns whether it has a line end, and a whole record is there.
+/// Appends a piece to the sample. Returns whether it has a line break and a record is complete.
 fn append(start: &mut Vec<u8>, piece: &[u8], longest: u64) -> bool {
     make_room(start, piece.len(), usize::try_from(longest).unwrap_or(usize::MAX));
     start.extend_from_slice(piece);
@@ -303,7 +303,7 @@ async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Resu
     let FileFormat::Text(_, compression) = file.format(config)? else {
         return Ok(Sample { bytes: Vec::new(), complete: true });
     };
-    // One record of the first file is looked at, however long it may be.
+    // Always sample one whole record of the first file, however long.
     let longest = if most < LONGEST { LONGEST } else { most.max(config.max_record_bytes.saturating_add(1)) };
     if compression == Compression::None {
         let (mut most, mut bytes) = (most, Vec::new());
@@ -320,7 +320,7 @@ async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Resu
     while let Some(piece) = stream.next().await {
         match piece {
             Ok(piece) => has_record |= append(&mut bytes, &piece, longest),
-            // What came before the damage is a sample too; reading the file will tell of the damage.
+            // Bytes before the corruption are still a sample; reading the file reports the error.
             Err(_) if !bytes.is_empty() => return Ok(Sample { bytes, complete: false }),
             Err(e) => return Err(e),
         }
@@ -332,7 +332,7 @@ async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Resu
     Ok(Sample { bytes, complete: true })
 }
 
-/// The error of a columnar file, or what the file is instead.
+/// Improves a columnar file's error by detecting what the file really is.
 pub(crate) async fn not_columnar(file: &Arc<SourceFile>, config: &SourceConfig, error: Error) -> Error {
     let mark: &[u8] = match file.format(config) {
         Ok(FileFormat::Parquet) => b"PAR1",

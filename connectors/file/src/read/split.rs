@@ -1,7 +1,7 @@
-//! Splits: which pieces a file is read in, which subtask reads a piece, and what is remembered of it.
+//! Splits: how a file is divided, which subtask reads each piece, and what its position stores.
 //!
-//! The id of a split is the file's URL, or `<url>#<start>-<end>` for a piece of it (bytes of a text file, row groups
-//! of Parquet, record batches of IPC). Pieces have a fixed size, so that ids depend on the data alone.
+//! A split's id is the file's URL, or `<url>#<start>-<end>` for a piece (bytes of text, row groups of
+//! Parquet, record batches of IPC). Pieces have a fixed size, so ids depend only on the data.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::base::listing::SourceFile;
 pub(crate) struct Piece {
     /// First unit.
     pub(crate) start: u64,
-    /// First unit behind.
+    /// End unit, exclusive.
     pub(crate) end: u64,
     /// Units of the whole file.
     pub(crate) total: u64,
@@ -73,7 +73,7 @@ impl Split {
             == u64::from(subtask)
     }
 
-    /// Bytes of the file that it covers, about.
+    /// Approximate number of the file's bytes that it covers.
     pub(crate) fn bytes(&self) -> u64 {
         match self.piece {
             None => self.file.size,
@@ -85,7 +85,7 @@ impl Split {
     }
 }
 
-/// What a position says. Its meaning belongs to the reader of the format.
+/// The content of a position. Its meaning depends on the format's reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Progress {
@@ -93,21 +93,21 @@ pub(crate) struct Progress {
     pub(crate) next: u64,
     /// Length of the file in bytes.
     pub(crate) size: u64,
-    /// Time of its last change, microseconds since 1970.
+    /// Modification time, in microseconds since the Unix epoch.
     pub(crate) modified_us: i64,
-    /// Units of the whole file, for a piece; for a followed file those that came out of it when it had ended.
+    /// For a piece, the units in the whole file; for a followed file, the units read when it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) total: Option<u64>,
-    /// Which file of its disk it is, see [`SourceFile::node`].
+    /// Identifies the file on its disk, independent of its name; 0 if unknown.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) node: u64,
-    /// It was read, and then it went away: what has its name now is another file.
+    /// The file was read and then removed, so any file with its name is a new one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) gone: bool,
-    /// What the file is known by, where it may grow and be renamed.
+    /// Fingerprints that identify a file that may grow and be renamed.
     #[serde(flatten)]
     pub(crate) marks: Signature,
-    /// What was read of it. Positions of the first release have none.
+    /// Fingerprint of the content read. First-release positions have none.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub(crate) content: Option<Content>,
 }
@@ -117,7 +117,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Progress {
-    /// What to remember of a split.
+    /// The position of a split that has been read up to `next`.
     pub(crate) fn of(split: &Split, next: u64) -> Self {
         Progress {
             next,
@@ -147,7 +147,7 @@ impl Progress {
         })
     }
 
-    /// As the engine keeps it.
+    /// Converts to the form that the engine stores.
     pub(crate) fn state(self, done: bool) -> SplitState {
         let position = serde_json::to_value(self).expect("numbers can be written as JSON");
         SplitState { position: Position(position), done, event_time_max_us: None }
@@ -164,8 +164,8 @@ pub(crate) fn url_of(id: &str) -> &str {
     id.split_once('#').map_or(id, |(url, _)| url)
 }
 
-/// Puts all pieces of a finished file into one entry, so that what is remembered does not grow with the number of pieces.
-/// Does nothing unless every piece is there and done.
+/// Collapses the pieces of a finished file into one entry, so that state does not grow with their number.
+/// Does nothing unless every piece is present and done.
 pub(crate) fn fold(positions: &mut Positions, url: &str) {
     let first = format!("{url}#");
     // `$` follows `#`: all ids in between are pieces of this file.
@@ -191,7 +191,7 @@ pub(crate) fn fold(positions: &mut Positions, url: &str) {
     let is_text = progress.total == Some(progress.size);
     let content = match is_text {
         true => Content::joined(contents.into_iter()),
-        // Of columnar files the first piece knows all.
+        // For columnar files, the first piece has the whole fingerprint.
         false => contents.into_iter().find_map(|(content, _)| content),
     };
     let whole = SplitState {

@@ -1,5 +1,5 @@
-//! Reads a split of a text file: finds where its first record starts, keeps a record that spans two chunks together, and
-//! stops with the record in which the split's last byte lies.
+//! Reads a split of a text file: finds its first record, reassembles records that span chunks, and stops
+//! after the record that contains the split's last byte.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::base::config::SourceConfig;
 use crate::base::decompress::{Compression, decompress};
 use crate::base::listing::SourceFile;
 
-/// Bytes that are looked at first for what the start of a file tells.
+/// Bytes initially read from the start of a file to learn its columns.
 const HEAD: u64 = 64 << 10;
 
 enum Input {
@@ -32,34 +32,34 @@ enum Input {
 /// Reads one split of a text file.
 pub(crate) struct TextReader {
     split: Split,
-    /// The file may grow: its end is none, and a half line is to wait.
+    /// The file may grow: its end is not final, and a partial line must wait.
     grows: bool,
-    /// The first and the last bytes that were read, of a file that may be renamed.
+    /// The first and last bytes read, for a file that may be renamed.
     trace: Option<SignatureWindow>,
-    /// What was read.
+    /// Fingerprint of the content read.
     content: Option<Content>,
     decoder: Box<dyn TextDecoder>,
     from: Input,
-    /// Bytes at hand; the first is at `offset` of the (decompressed) text.
+    /// Buffered bytes, starting at `offset` in the (decompressed) text.
     input: Bytes,
     offset: u64,
     /// First byte of the next split, if there is one.
     end: Option<u64>,
-    /// The input starts before the split, whose first record is to be found: bytes between the two.
+    /// Bytes of input before the split's start, used to find its first record.
     before: u64,
-    /// The decoder has not seen the file's first bytes, which tell it what its columns are.
+    /// The decoder has not yet seen the file's first bytes, from which it learns the columns.
     unlearned: bool,
     /// The input starts in the middle of a record that was too long.
     skipping: bool,
-    /// The input starts before the position to go on from.
+    /// Bytes to discard because the input starts before the resume position.
     discard: u64,
-    /// Longest record.
+    /// Maximum record size.
     longest: u64,
     eof: bool,
-    /// Bytes of the file that were read, at the last report.
+    /// Bytes of the file read as of the last report.
     reported: u64,
     read: u64,
-    /// What stands before the bytes of each bad record: how this file is written, if not as the plan says.
+    /// Prefix for each bad record: this file's dialect, if it differs from the plan's.
     preface: Vec<u8>,
 }
 
@@ -96,7 +96,7 @@ impl TextReader {
             decoder,
             from: Input::Plain(Chunks::new(file.clone(), 0, 0, 0, false)),
             input: Bytes::new(),
-            // What lies before the split tells where its first record starts.
+            // The bytes before the split determine where its first record starts.
             offset: from.unwrap_or(start - before),
             end,
             before,
@@ -120,7 +120,7 @@ impl TextReader {
         Ok(reader)
     }
 
-    /// The same reader, with what stands before the bytes of each bad record, and all of the file if it was read already.
+    /// Sets the prefix for bad records, and the file's content if it was already read.
     pub(crate) fn with_preface(mut self, preface: Vec<u8>, whole: Option<Bytes>) -> Self {
         self.preface = preface;
         if let Input::Plain(chunks) = self.from {
@@ -129,7 +129,7 @@ impl TextReader {
         self
     }
 
-    /// The next bytes, and how many of them were there before; `None` at the end.
+    /// The next bytes, and how many overlap the previous ones; `None` at the end.
     async fn more(&mut self) -> Result<Option<(Bytes, usize)>> {
         match &mut self.from {
             Input::Plain(chunks) => {
@@ -145,7 +145,7 @@ impl TextReader {
         }
     }
 
-    /// Makes the input longer. Sets `eof` when nothing is left.
+    /// Extends the input. Sets `eof` when nothing is left.
     async fn fill(&mut self) -> Result<()> {
         let Some((bytes, overlap)) = self.more().await? else { return self.ended().await };
         let rest = self.input.len();
@@ -153,8 +153,8 @@ impl TextReader {
             self.input = bytes.slice(overlap - rest..);
             return Ok(());
         }
-        // A line that is not whole is looked at again when its end is there, another record when there is twice as much of it: so a byte costs
-        // the same, however long its record is. One that is longer than allowed is known by its first bytes.
+        // Rescan a partial line when its end arrives, and other records when they have doubled, so that the
+        // cost per byte is constant. A record over the limit is identified by its first bytes.
         let longest = usize::try_from(self.before.saturating_add(self.longest)).unwrap_or(usize::MAX);
         let too_long = rest.max(longest).saturating_add(1);
         let enough = if self.decoder.is_line() { too_long } else { too_long.min(2 * rest) };
@@ -172,13 +172,13 @@ impl TextReader {
         Ok(())
     }
 
-    /// Whether a record may end in the bytes from `from` on, or there is no use in reading on for it.
+    /// Whether a record may end at or after `from`, or reading further is pointless.
     fn may_end(&self, input: &[u8], from: usize) -> bool {
         let passed = self.before > 0 && self.end.is_some_and(|end| self.offset + input.len() as u64 >= end);
         self.decoder.is_line() && (passed || memchr::memchr(b'\n', &input[from..]).is_some())
     }
 
-    /// Whether no record starts in the split: where each is a line, one starts behind a line end.
+    /// Whether no record starts in the split. With one record per line, each starts after a line break.
     fn starts_none(&self) -> bool {
         let Some(end) = self.end.filter(|_| self.decoder.is_line()) else { return false };
         let starts = usize::try_from(end - 1 - self.offset).unwrap_or(usize::MAX);
@@ -205,7 +205,7 @@ impl TextReader {
         self.offset += bytes as u64;
     }
 
-    /// Drops what was delivered before a restart (compressed text is read anew from its start).
+    /// Drops what was delivered before a restart (compressed text is always read from its start).
     async fn drop_restored(&mut self) -> Result<()> {
         while self.offset < self.discard && !(self.eof && self.input.is_empty()) {
             if self.input.is_empty() {
@@ -221,7 +221,7 @@ impl TextReader {
         Ok(())
     }
 
-    /// Shows the decoder the start of the file, where it does not come by it anyway.
+    /// Feeds the decoder the start of the file, unless it will read that anyway.
     async fn learn(&mut self) -> Result<()> {
         let mut most = HEAD;
         while self.unlearned {
@@ -230,7 +230,7 @@ impl TextReader {
                     let size = self.split.file.size.max(self.offset);
                     (chunks.peek(0..size.min(most)).await?, size <= most)
                 }
-                // A position in it is reached from its start.
+                // A position in compressed text is reached by reading from the start.
                 Input::Compressed(_) => {
                     while !self.eof && (self.input.len() as u64) < most {
                         self.fill().await?;
@@ -249,13 +249,13 @@ impl TextReader {
     async fn align(&mut self) -> Result<()> {
         while self.before > 0 {
             if self.starts_none() {
-                // The record that covers all of it belongs to the split in which it starts.
+                // A record that covers the whole split belongs to the split in which it starts.
                 self.offset = self.end.unwrap_or(self.offset);
                 self.input = Bytes::new();
                 self.before = 0;
                 return Ok(());
             }
-            // Where no record has ended after so many bytes, it is one that is too long, and ends with its line.
+            // If no record has ended within this many bytes, it is oversized and ends with its line.
             let far = self.input.len() as u64 > self.before + self.longest;
             let at = usize::try_from(self.before).expect("little is looked at before a split");
             let first = match self.input.len() >= at {
@@ -273,7 +273,7 @@ impl TextReader {
                     self.before = 0;
                 }
                 None if far => {
-                    // Nothing but a part of that record: none of it is kept but the last byte.
+                    // The input is all within that record: keep only the last byte.
                     self.advance(self.input.len() - 1);
                     self.before = 1;
                     self.longest = 0;
@@ -296,7 +296,7 @@ impl TextReader {
         while self.skipping {
             if self.input.is_empty() {
                 if self.eof {
-                    // The end of a record that still grows is skipped when it is there.
+                    // The end of a record that is still growing is skipped once it arrives.
                     self.skipping = self.grows;
                     return Ok(());
                 }
@@ -313,12 +313,12 @@ impl TextReader {
         Ok(())
     }
 
-    /// Bytes of the input up to the end of its first record, which spans lines at the split's end.
+    /// Length of the input's first record, which spans lines at the split's end.
     fn first_end(&self) -> Option<usize> {
         self.decoder.first_end(&self.input, self.eof && !self.grows)
     }
 
-    /// The next split finds its first record by what lies before it; a record that began long before would not be seen.
+    /// The next split finds its first record by looking back, and would miss one that began too far back.
     fn check_reach(&self) -> Result<()> {
         match self.end.is_some_and(|end| end - self.offset >= self.decoder.lookback()) {
             false => Ok(()),
@@ -332,7 +332,7 @@ impl TextReader {
         }
     }
 
-    /// Bytes of the input that belong to the split, and whether the last record may lack a line end.
+    /// Bytes of the input that belong to the split, and whether the last record may lack a line break.
     fn limit(&self) -> (usize, bool) {
         let all = self.input.len();
         let last = self.eof && !self.grows;
@@ -468,7 +468,7 @@ impl SplitReader for TextReader {
     }
 
     fn stop_following(&mut self) {
-        // What has no line end by now gets none.
+        // A line without a line break at this point will never get one.
         self.grows = false;
     }
 }

@@ -1,4 +1,4 @@
-//! An older copy of a log that was put in its place: what it holds was read, and what is written behind it is new.
+//! Detects a log replaced by an older copy of itself, in which case only appended data is new.
 
 use std::sync::Arc;
 
@@ -14,18 +14,18 @@ use crate::read::fingerprint::{Content, repeats};
 use crate::read::identity::{self, HEAD, SignatureWindow, TAIL};
 use crate::read::split::{Progress, Split};
 
-/// Places that are remembered of a log.
+/// Maximum number of pause points kept per log.
 const MOST: usize = 16;
-/// Where a position has them.
+/// The field of a position that stores them.
 const FIELD: &str = "pauses";
 
-/// Places at which all of a log was read for the moment, each with the sum of what lies before it: copies end there. The newer, the closer
-/// they are.
+/// Offsets at which a log was fully read, each with its prefix sum; a copy would end at one. Recent ones are
+/// kept more densely.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Pauses(Vec<(u64, u64)>);
 
 impl Pauses {
-    /// Those in a position. Positions of the first release have none.
+    /// Reads them from a position. First-release positions have none.
     pub(super) fn read(state: &SplitState) -> Self {
         let found = state.position.0.get(FIELD).cloned().unwrap_or_default();
         Self(serde_json::from_value(found).unwrap_or_default())
@@ -38,7 +38,7 @@ impl Pauses {
         }
     }
 
-    /// All was read up to `next`.
+    /// Records that the log was fully read at offset `next`.
     pub(super) fn add(&mut self, next: u64, content: Option<Content>) {
         let Some(sum) =
             content.and_then(Content::whole).filter(|_| self.0.last().is_none_or(|(last, _)| *last < next))
@@ -47,7 +47,7 @@ impl Pauses {
         };
         self.0.push((next, sum));
         if self.0.len() > MOST {
-            // The one whose neighbours are closest to each other, as seen from the end.
+            // Pick the one whose neighbours are closest together, relative to the distance from the end.
             let gap = |at: &usize| {
                 let (before, behind) = (self.0[at - 1].0, self.0[at + 1].0);
                 u128::from(behind - before) * (1 << 32) / u128::from(next - before)
@@ -59,13 +59,13 @@ impl Pauses {
 }
 
 impl LogSource {
-    /// Where a new file is to be read from: its start, unless it begins as the log began whose place it has.
+    /// Where to start a new file: at 0, unless it shares a prefix with the log that it replaced.
     pub(super) async fn start_of(&mut self, file: &Arc<SourceFile>) -> Result<Progress> {
         let begin = Progress::of(&Split::whole(file), 0);
         let is_plain = matches!(file.format(&self.config), Ok(FileFormat::Text(_, Compression::None)));
         let before =
             self.newest(&file.url).and_then(|newest| self.logs.get(&*identity::id(&file.url, newest)));
-        // One that lies elsewhere was renamed, and this is its successor.
+        // If the old log is elsewhere, it was renamed and this file is its successor.
         let before = before.filter(|log| is_plain && log.place.is_none()).map(|log| log.pauses.clone());
         let Some(Pauses(before)) = before else { return Ok(begin) };
         let Some((next, content)) = repeats(file, &before).await? else { return Ok(begin) };

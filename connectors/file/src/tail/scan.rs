@@ -1,4 +1,4 @@
-//! A look at the files that are there: which of them are logs that are known, and which are new.
+//! Scans the existing files and matches them to known logs.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use crate::watch::quiescence::OPEN_END;
 type Files = BTreeMap<Arc<str>, Arc<SourceFile>>;
 
 impl LogSource {
-    /// Lists the files, finds the logs that are known among them, and begins what is new.
+    /// Lists the files, matches them to known logs, and starts reading new ones.
     ///
     /// # Errors
     /// When the files cannot be listed or read.
@@ -34,7 +34,7 @@ impl LogSource {
                 lost.push(id);
             }
         }
-        // One of which more was read is known more surely.
+        // The more was read of a log, the more reliable its match.
         lost.sort_by_key(|id| Reverse(self.logs.get(id).map_or(0, |log| log.at.next)));
         for id in lost {
             if !self.moves(&id, &mut free).await? {
@@ -65,7 +65,7 @@ impl LogSource {
         Ok(files)
     }
 
-    /// Leaves out the other names of files that have several. Those of which the system gives the same number are looked at closely.
+    /// Drops extra names of files that have several. Files with equal inodes are checked further.
     fn one_name(&self, files: &mut Files) {
         let places: BTreeSet<&str> = self.logs.values().filter_map(|log| log.place.as_deref()).collect();
         let mut numbers: BTreeMap<String, Vec<Arc<str>>> = BTreeMap::new();
@@ -84,7 +84,7 @@ impl LogSource {
         }
     }
 
-    /// What a file is to a log, and the file under the name that the log's rows are known by.
+    /// Compares a file with a log. Also returns the file under the name used in the log's row identity.
     async fn compare(&mut self, id: &str, file: &SourceFile) -> Result<(LogMatch, Arc<SourceFile>)> {
         let file = Arc::new(SourceFile { url: url_of(id).into(), ..file.clone() });
         let Some(log) = self.logs.get(id) else { return Ok((LogMatch::Other, file)) };
@@ -92,7 +92,7 @@ impl LogSource {
         Ok((identity::compare(&file, &format, self.config.limits(), &log.at, named).await?, file))
     }
 
-    /// Takes a log's file out of `free` if it lies where it lay. False if it does not.
+    /// Removes a log's file from `free` if it has not moved. False if it has.
     async fn stays(&mut self, id: &Arc<str>, free: &mut Files) -> Result<bool> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(true) };
         let Some(now) = log.place.as_ref().and_then(|place| free.get(place)).cloned() else {
@@ -103,8 +103,8 @@ impl LogSource {
             return Ok(true);
         }
         if log.at.next == 0 {
-            // Nothing was read by which it could be known. The file may be another log by now, or a copy of one: it is begun
-            // again if none of them takes it.
+            // Nothing was read to identify it by. The file may be another log or a copy of one; it is started
+            // again if no other log claims it.
             (log.place, log.file, log.reader) = (None, None, None);
             return Ok(true);
         }
@@ -117,13 +117,13 @@ impl LogSource {
         Ok(known)
     }
 
-    /// Finds a log under another name. False if it has none.
+    /// Looks for a log under another name. False if it is not found.
     async fn moves(&mut self, id: &Arc<str>, free: &mut Files) -> Result<bool> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(true) };
-        // An object store renames nothing.
+        // Object stores have no renames.
         let mut others: Vec<_> = free.values().filter(|file| file.store.local).cloned().collect();
         if log.at.next == 0 {
-            // Half a line, and somewhere else by now: it is begun there.
+            // Only a partial line was read and the file has moved, so start it again there.
             for other in others {
                 if let Some(reader) = &mut log.reader
                     && reader.moved(&other).await?
@@ -134,7 +134,7 @@ impl LogSource {
             }
             return Ok(false);
         }
-        // The one that looks like it is mostly the one, and the others need not be read.
+        // Try the file with matching metadata first, so that the others rarely need reading.
         others.sort_by_key(|file| !log.at.fits(file));
         for other in others {
             let (likeness, file) = self.compare(id, &other).await?;
@@ -147,13 +147,13 @@ impl LogSource {
         Ok(false)
     }
 
-    /// Notes where a log lies, and has it read on.
+    /// Records a log's location and queues it for reading.
     async fn lies(&mut self, id: &Arc<str>, file: Arc<SourceFile>, likeness: LogMatch) -> Result<()> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(()) };
         log.place = Some(file.place());
         log.lost_us = None;
         log.sought = false;
-        // A reader holds its file open. What it holds is another one where the log was copied or compressed.
+        // A reader holds its file open, which is a different file if the log was copied or compressed.
         if let Some(reader) = &mut log.reader {
             match log.at.next > 0 && reader.moved(&file).await? {
                 true => reader.grown(file.size),
@@ -173,7 +173,7 @@ impl LogSource {
         Ok(())
     }
 
-    /// No file that the path names is this log: what is left of it is read while somebody holds it open, or from a file beside.
+    /// Handles a log that no listed file matches: reads the rest from the open handle or a sibling file.
     async fn misses(&mut self, id: &Arc<str>) -> Result<()> {
         let now_us = self.context.clock.monotonic_us();
         let patience_us = self.patience_us();
@@ -184,7 +184,7 @@ impl LogSource {
         if let Some(reader) = &mut log.reader {
             match reader.follow_unlinked().await? {
                 Some(true) => log.lost_us = Some(now_us),
-                // Whoever writes a log may go on for a while after it was renamed.
+                // A writer may keep appending for a while after a rename.
                 Some(false) if !rested => return Ok(()),
                 Some(false) => reader.stop_following(),
                 None => log.reader = None,
@@ -199,14 +199,14 @@ impl LogSource {
             return self.seek(id).await;
         }
         let newest = identity::generation(id).is_some_and(|(url, n)| self.newest(url) == Some(n));
-        // The newest tells that its name was taken before.
+        // The newest generation is kept as a record that its name was used.
         if rested && !newest || self.logs.get(id).is_some_and(|log| log.at.next == 0) {
             self.logs.remove(id);
         }
         Ok(())
     }
 
-    /// Looks for the rest of a log whose name another file has taken, among those beside it that the path does not name.
+    /// Searches sibling files outside the path for the rest of a log that was replaced.
     async fn seek(&mut self, id: &Arc<str>) -> Result<()> {
         let Some(log) = self.logs.get_mut(id).filter(|log| !log.state.done) else { return Ok(()) };
         log.state.done = true;
@@ -227,7 +227,7 @@ impl LogSource {
         Ok(())
     }
 
-    /// Has a log read to its end in a file that the path does not name. False if it is another one by now.
+    /// Finishes a log from a file outside the path. False if that file has since changed.
     async fn ends(&mut self, id: &Arc<str>, file: &Arc<SourceFile>) -> Result<bool> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(false) };
         let split = Split { id: id.clone(), ..Split::whole(file) };
@@ -242,19 +242,19 @@ impl LogSource {
         Ok(true)
     }
 
-    /// How long a file is waited for that may be about to change.
+    /// How long to wait for a file that may be about to change.
     fn patience_us(&self) -> u64 {
         self.config.poll_interval * 1000 * OPEN_END
     }
 
-    /// Whether a file that is no log we know may become one of them: a copy that is being made, to cut the log or to compress it.
+    /// Whether an unknown file may be an unfinished copy of a known log, made to truncate or compress it.
     async fn waits(&mut self, file: &Arc<SourceFile>) -> Result<bool> {
         if !file.store.local || file.size == 0 {
             return Ok(false);
         }
         let packed = match file.format(&self.config) {
             Ok(FileFormat::Text(_, how)) => how != Compression::None,
-            // What cannot be read says so when it is opened.
+            // An unreadable file is reported when it is opened.
             _ => return Ok(false),
         };
         if packed && !self.packing.is_quiescent(file, &self.config, &*self.context.clock).await? {
@@ -273,14 +273,14 @@ impl LogSource {
                 break;
             }
         }
-        // Whoever makes a copy to this end cuts or deletes the log at once.
+        // A rotation tool truncates or deletes the log right after copying it.
         Ok(copy && self.copies.seen_us(file, &*self.context.clock) < self.patience_us())
     }
 
     /// Begins a new log.
     async fn begins(&mut self, file: &Arc<SourceFile>) -> Result<()> {
         let newest = self.newest(&file.url);
-        // A log of which nothing was read hands on its id, so that no earlier one is given twice.
+        // An unread log passes on its id, so that no earlier id is reused.
         let unread = newest
             .map(|newest| identity::id(&file.url, newest))
             .filter(|id| self.logs.get(id).is_some_and(|log| log.at.next == 0 && log.reader.is_none()));
@@ -298,7 +298,7 @@ impl LogSource {
     }
 }
 
-/// The files in the folder of a local one.
+/// The siblings of a local file.
 async fn beside(file: Option<Arc<SourceFile>>) -> Result<Vec<SourceFile>> {
     let Some(file) = file else { return Ok(Vec::new()) };
     let folder = file.path.parent().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Avro files made by hand: what is good in every codec, and what is well framed and hostile inside.
+//! Hand-built Avro files: valid ones in every codec, and well-framed ones with malicious content.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{drain, open, text};
 
 const MARKER: [u8; 16] = *b"sixteen bytes...";
-/// An answer takes longer only if the reader hangs.
+/// A read takes longer only if the reader hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn long(out: &mut Vec<u8>, value: i64) {
@@ -78,13 +78,13 @@ fn read_with(bytes: &[u8], mut config: serde_json::Value) -> (Vec<String>, Optio
                 Err(e) => (Vec::new(), Some(e)),
             }
         });
-        // Nobody listens any more if the test has failed meanwhile.
+        // The receiver is gone if the test has already failed.
         drop(send.send(answer));
     });
     receive.recv_timeout(PATIENCE).expect("the reader must not hang")
 }
 
-/// The error for a file, with the rows before it.
+/// Asserts the error for a file, and the number of rows before it.
 #[track_caller]
 fn refused(bytes: &[u8], code: &str, words: &str, rows: usize) {
     let (seen, error) = read(bytes);
@@ -153,7 +153,7 @@ fn blocks_that_do_not_keep_their_word_are_refused() {
     refused(&file(ID, -1, &twenty), "file-corrupt", "negative number of records", 0);
     refused(&file("", 5, &[]), "file-corrupt", "5 records in 0 bytes", 0);
 
-    // After a good block, of which the rows stay.
+    // After a good block, whose rows are kept.
     let good = file(ID, 20, &twenty);
     let with = |tail: &[u8]| [&good, tail].concat();
     let mut other = longs(&[20, 20]);
@@ -179,7 +179,7 @@ fn few_bytes_cannot_stand_for_many_values() {
     // The negative count comes with a length.
     refused(&file(nulls, 1, &longs(&[i64::MIN, 0, 0])), "file-corrupt", "too much memory", 0);
     refused(&file(nulls, 1, &longs(&[-5, 3, 0])), "file-corrupt", "not as long as it says", 0);
-    // Each small, endless together.
+    // Each is small, but together they are huge.
     refused(
         &file(nulls, 1, &longs(&[1 << 20, 1 << 20, 1 << 20, 1 << 20, 1 << 20, 0])),
         "file-corrupt",
@@ -218,7 +218,7 @@ fn blocks_that_would_fill_the_memory_are_refused() {
         deflate.write_all(&zeros).unwrap();
         zstd.write_all(&zeros).unwrap();
     }
-    // A claim of 4 GiB, and nothing else.
+    // A declared size of 4 GiB, and no data.
     let snappy = b"\xff\xff\xff\xff\x0f____".to_vec();
     let packed =
         [("deflate", deflate.finish().unwrap()), ("zstandard", zstd.finish().unwrap()), ("snappy", snappy)];
@@ -258,7 +258,7 @@ fn columns_that_are_written_out_are_read_however_many_they_are() {
 
 #[test]
 fn schemas_that_cannot_be_used_are_refused() {
-    // Twenty types, each made of two of the one before.
+    // Twenty types, each made of two of the previous one.
     let mut bomb =
         r#"{"name":"t0","type":{"type":"record","name":"T0","fields":[{"name":"x","type":"long"}]}}"#
             .to_owned();

@@ -1,4 +1,4 @@
-//! Columnar files: conformance, pruning, damage.
+//! Columnar files: conformance, pruning and corruption.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -179,7 +179,7 @@ async fn long_rows_of_one_row_group_are_decoded_a_few_at_a_time() {
     assert_eq!(batches, [7, 7, 6]);
 }
 
-/// A value of a file in a declared type; `None` for a dead letter.
+/// Reads a file's value as a declared type; `None` for a dead letter.
 fn declared(values: Arc<dyn Array>, to: DataType) -> conveyor_model::Result<Option<String>> {
     let schema = Arc::new(arrow::datatypes::Schema::new(vec![Field::new("v", to, true)]));
     let wanted = ReadRequest {
@@ -231,7 +231,7 @@ async fn a_declared_type_that_a_value_does_not_fit_rejects_the_row() {
     let connector = FileSourceConnector::default();
     let declared = vec![Arc::new(Field::new("name", DataType::Int64, true))];
     let case = SourceCase::new(Arc::new(connector), json!({"path": text(&path), "pollInterval": 10}));
-    // `name 3` is no number: every row goes to the dead letters, whatever the parallelism and the restarts.
+    // `name 3` is not a number, so every row is a dead letter, at any parallelism and across restarts.
     let case = case.declare(declared).expect_rows(0).expect_rejected(20);
     check_source(&case).await;
 }

@@ -1,4 +1,4 @@
-//! Settings that change while files are half read.
+//! Settings that change while files are partly read.
 
 use std::fmt::Write;
 
@@ -18,7 +18,7 @@ fn csv(folder: &std::path::Path, name: &str, from: usize) {
     std::fs::write(folder.join(name), text).unwrap();
 }
 
-/// Reads some rows under the settings of before.
+/// Reads some rows under the original settings.
 async fn begin(config: &Value, ordered: bool, reads: usize) -> (Vec<String>, Positions) {
     let mut source = open_ordered(config, Mode::Job, Positions::new(), ordered).await.unwrap();
     let mut seen = Vec::new();

@@ -1,5 +1,5 @@
-//! What the file sink makes of its settings: files that roll, partitions in every format, a bounded rate; and one columnar file
-//! out of many parts.
+//! File sink settings: rolling, partitioning in every format, rate limits, and merging parts into one
+//! columnar file.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use crate::FileSinkConnector;
 const FORMATS: [(&str, &str); 5] =
     [("ndjson", "ndjson"), ("csv", "csv"), ("parquet", "parquet"), ("ipc", "arrow"), ("avro", "avro")];
 
-/// A clock that a test moves.
+/// A manually advanced clock.
 #[derive(Default)]
 struct Hand(AtomicU64);
 
@@ -97,7 +97,7 @@ async fn files_roll_by_size() {
         }
         let staged = sink.prepare(Epoch(1)).await.unwrap();
         assert_eq!(staged.iter().map(|s| s.rows).sum::<u64>(), 10_000, "{format}");
-        // About 20 bytes a row: several files, and each the better part of the size or more, but the last.
+        // About 20 bytes a row: several files, each but the last at or near the size limit.
         assert!((3..=20).contains(&staged.len()), "{format}: {staged:?}");
         assert!(staged.iter().all(|s| s.bytes < 60_000), "{format}: {staged:?}");
     }
@@ -138,7 +138,7 @@ async fn a_rate_is_kept_in_every_format_and_no_barrier_waits_for_it() {
             for part in 0..10 {
                 write(&mut *sink, part * 20, 20).await;
             }
-            // What was taken last is paid for before the next rows are taken.
+            // The last write is charged to the rate limit before the next rows are accepted.
             paid = sink.bytes();
             let barrier = tokio::time::Instant::now();
             sink.prepare(Epoch(epoch)).await.unwrap();

@@ -1,4 +1,4 @@
-//! What people do with files that were read: each stays read as long as its content is what it was, and a new content is seen.
+//! A file is not read again while its content is the same, whatever is done to it, but new content is seen.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -34,7 +34,7 @@ fn touch(path: &Path) {
     File::options().write(true).open(path).unwrap().set_modified(SystemTime::now()).unwrap();
 }
 
-/// Reads what is there, and then until nothing has come for a while.
+/// Reads until no rows have arrived for a while.
 async fn rest(source: &mut dyn Source) -> Result<Vec<usize>> {
     let (mut seen, mut idle) = (Vec::new(), 0);
     while idle < 6 {
@@ -52,7 +52,7 @@ async fn rest(source: &mut dyn Source) -> Result<Vec<usize>> {
     Ok(ids(seen))
 }
 
-/// Does something to files that were read, while the source runs and while it is stopped. What comes then, and what comes after one more start.
+/// Changes read files, while running and while stopped. Returns what is read then, and after another restart.
 async fn after(
     files: usize,
     stopped: bool,
@@ -78,7 +78,7 @@ async fn after(
     Ok((seen, dir, config, positions))
 }
 
-/// The same for things that leave the contents as they are.
+/// The same for changes that leave the content as is.
 async fn stays_read(what: &str, change: impl Fn(&Path, usize)) {
     for files in FILES {
         for stopped in [false, true] {
@@ -132,7 +132,7 @@ async fn compressed_files_are_the_same() {
 #[tokio::test]
 async fn a_folder_that_is_away_for_a_while_is_known_when_it_is_back() {
     for files in FILES {
-        // Whether the source is started anew: while the folder is away, and when it is back.
+        // Whether the source restarts while the folder is missing, and when it is back.
         for (away, back) in [(false, false), (true, false), (false, true), (true, true)] {
             let (_dir, input, config) = folder(files);
             let other = input.with_file_name("away");

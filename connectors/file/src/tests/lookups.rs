@@ -58,7 +58,7 @@ async fn tables_are_loaded_from_csv_ndjson_and_parquet() {
         std::fs::write(&path, bytes).unwrap();
         let whole = request(json!({"path": text(&path)}));
         assert_eq!(load(&whole).await.unwrap(), show(&rows(0, 100)), "{name}");
-        // Only what the steps use, in their order.
+        // Only the columns that the steps use, in their order.
         let some = LookupRequest { projection: vec!["amount".into(), "id".into()], ..whole };
         let seen = load(&some).await.unwrap();
         assert_eq!((seen[1].as_str(), seen[5].as_str()), ("amount=1.5|id=1", "amount=null|id=5"), "{name}");

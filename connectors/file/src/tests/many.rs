@@ -33,7 +33,7 @@ async fn open(config: Value, rows: &RecordBatch) -> Box<dyn Sink> {
     FileSinkConnector::default().open(context).await.unwrap()
 }
 
-/// Files below a folder, without the sink's own.
+/// Files below a folder, excluding the sink's metadata.
 fn files(folder: &Path) -> Vec<std::path::PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {

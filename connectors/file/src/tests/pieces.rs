@@ -1,4 +1,4 @@
-//! Files of a watched folder that several subtasks read in pieces are forgotten like all others.
+//! A watched folder forgets files that several subtasks read in pieces, like any others.
 
 use std::fs;
 

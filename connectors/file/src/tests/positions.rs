@@ -1,4 +1,4 @@
-//! What was read is what the sources say, from their opening on: nobody else remembers it.
+//! Sources alone report what was read, from the moment that they open.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ async fn files_that_are_gone_or_left_out_stay_known_at_any_parallelism() {
     for file in 0..6 {
         std::fs::write(dir.path().join(format!("{file}.ndjson")), lines(0..40)).unwrap();
     }
-    // Files 0 to 2 are finished, 3 is half read: whole, or in pieces.
+    // Files 0 to 2 are finished, and 3 is partly read: whole, or in pieces.
     for range in [1 << 20, 100] {
         let config = json!({"path": folder, "rangeBytes": range});
         let mut reads = 0;
@@ -58,12 +58,12 @@ async fn files_that_are_gone_or_left_out_stay_known_at_any_parallelism() {
     }
 }
 
-/// The file of which the released version has written positions.
+/// The file for which the released version wrote positions.
 fn padded(ids: std::ops::Range<usize>) -> String {
     ids.map(|id| format!("{{\"id\":{id},\"v\":7,\"pad\":\"{}\"}}\n", "x".repeat(60))).collect()
 }
 
-/// What a restart reads from positions of the released version: of how many rows, and what they are then.
+/// Restarts from the released version's positions. Returns the rows read and the new positions.
 async fn released(positions: &str) -> (usize, Positions) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("x.ndjson");
@@ -87,7 +87,7 @@ async fn a_finished_file_is_not_read_again_for_what_was_carried_on_beside_it() {
         "FILE#0-65536": {"position": {"next": 65594, "size": 259890, "modifiedUs": 1797566076755386, "total": 259890}, "done": true},
         "FILE#65536-131072": {"position": {"next": 104247, "size": 259890, "modifiedUs": 1797566076755386, "total": 259890}}
     }"#;
-    // One whose path left a file out that was begun, and named it again.
+    // A job whose path excluded a started file, and later included it again.
     let left_out = r#"{
         "FILE": {"position": {"next": 259890, "size": 259890, "modifiedUs": 1797566076755386}, "done": true},
         "left-out:FILE": {"position": {"next": 199077, "size": 259890, "modifiedUs": 1797566076755386}, "done": true}
@@ -97,7 +97,7 @@ async fn a_finished_file_is_not_read_again_for_what_was_carried_on_beside_it() {
         assert_eq!((read, after.len()), (0, 1), "{after:?}");
         assert!(after.values().all(|split| split.done));
     }
-    // The same, killed before it had finished the file: the rest alone is read.
+    // The same, killed before it finished the file: only the rest is read.
     let at = padded(0..2500).len();
     let further = left_out.replacen("259890", &at.to_string(), 1).replacen(", \"done\": true", "", 1);
     let (read, after) = released(&further).await;

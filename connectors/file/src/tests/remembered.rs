@@ -1,4 +1,4 @@
-//! What a source remembers of many files, and what people do to them meanwhile.
+//! What a source remembers of many files, while they are moved, changed and removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, FileTimes, Permissions};
@@ -17,7 +17,7 @@ use super::{open, text};
 /// More files than are remembered by name.
 const MANY: usize = 400;
 
-/// Reads until so many rows have come, and whatever follows them at once; commits all of it.
+/// Reads `rows` rows and any that follow immediately, and commits them all.
 pub(super) async fn read(source: &mut dyn Source, rows: usize) -> Result<Vec<String>> {
     let (mut seen, mut idle) = (Vec::new(), 0);
     while idle < if seen.len() < rows { 200 } else { 2 } {
@@ -35,7 +35,7 @@ pub(super) async fn read(source: &mut dyn Source, rows: usize) -> Result<Vec<Str
     Ok(seen)
 }
 
-/// Waits until the source has seen that a file is away.
+/// Waits until the source has noticed that a file is gone.
 async fn miss(source: &mut dyn Source) {
     for _ in 0..200 {
         let gone = |state: &SplitState| state.position.0.get("gone") == Some(&json!(true));
@@ -57,7 +57,7 @@ pub(super) fn write(path: &Path, id: usize) {
     fs::write(path, format!("{{\"id\":{id}}}\n")).unwrap();
 }
 
-/// Gives a file a date long ago, as who unpacks or copies it may.
+/// Backdates a file, as unpacking or copying may.
 fn date(path: &Path, seconds: u64) {
     let time = UNIX_EPOCH + Duration::from_secs(seconds);
     File::options().write(true).open(path).unwrap().set_times(FileTimes::new().set_modified(time)).unwrap();
@@ -91,7 +91,7 @@ async fn what_is_remembered_does_not_grow_with_the_files() {
         assert_eq!(ids(read(&mut *source, MANY).await.unwrap()), (0..MANY).collect::<Vec<_>>());
         let before = source.positions();
         assert!(before.len() < 300, "{} of {MANY} files are named", before.len());
-        // Ten times as many take no more.
+        // Ten times as many files need no more state.
         (MANY..10 * MANY).for_each(|id| write(&input.join(format!("{id:04}.ndjson")), id));
         let mut source = start(&config, mode, before.clone()).await.unwrap();
         assert_eq!(ids(read(&mut *source, 9 * MANY).await.unwrap()), (MANY..10 * MANY).collect::<Vec<_>>());
@@ -112,7 +112,7 @@ async fn a_job_with_one_epoch_forgets_names_too() {
     let (_dir, input, config) = folder(MANY);
     let mut source = start(&config, Mode::Job, Positions::new()).await.unwrap();
     while !matches!(source.read().await.unwrap(), Read::End) {}
-    // What the first release left names every file, and does not say which one of its disk it is.
+    // The first release's positions list every file, without its inode.
     let mut positions = source.positions();
     for state in positions.values_mut() {
         state.position.0.as_object_mut().unwrap().remove("node");
@@ -132,7 +132,7 @@ async fn a_job_with_one_epoch_forgets_names_too() {
 #[tokio::test]
 async fn a_load_that_is_broken_off_goes_on_where_it_was() {
     let (_dir, input, config) = folder(3 * MANY);
-    // By name they come in another order than by time.
+    // Name order differs from time order.
     (0..3 * MANY).rev().step_by(7).for_each(|id| write(&input.join(format!("{id:04}.ndjson")), id));
     let mut positions = Positions::new();
     let mut seen = Vec::new();
@@ -271,11 +271,11 @@ async fn files_that_are_away_over_several_starts_are_known_when_all_are_back() {
     assert!(job(&input, &mut positions).await.is_empty());
 }
 
-/// A folder and what happens in it; every number stands in one file.
+/// A model of a folder and its changes; each number is in exactly one file.
 struct World {
     input: PathBuf,
     next: usize,
-    /// Files that are there, by name, each with its number.
+    /// Existing files by name, each with its number.
     files: BTreeMap<String, usize>,
     /// Files that were moved away after they had been read.
     away: Vec<(String, usize)>,
@@ -308,7 +308,7 @@ impl World {
         self.next += 1;
     }
 
-    /// Something that people do.
+    /// Applies a random change.
     fn live(&mut self) {
         let Some(name) = self.any() else { return self.come("first.ndjson".into()) };
         let path = self.input.join(&name);
@@ -338,7 +338,7 @@ impl World {
                 self.come(name);
             }
             _ => {
-                // A second name, as backups give it, changes the time that the system keeps.
+                // A second hard link, as backups create, changes the ctime.
                 let link = self.input.with_file_name("link");
                 fs::hard_link(&path, &link).unwrap();
                 fs::remove_file(link).unwrap();
@@ -367,13 +367,13 @@ async fn whatever_happens_to_files_each_is_read_once() {
             } else {
                 (0..world.below(25)).for_each(|_| world.live());
             }
-            // Files that are there and were not read yet.
+            // Existing files that have not been read yet.
             let known = ids(seen.clone());
             let left = world.files.values().filter(|id| known.binary_search(id).is_err()).count();
             let new = read(&mut *source, left).await;
             seen.extend(new.unwrap_or_else(|e| panic!("seed {seed}, round {round}: {e}")));
         }
-        // What was taken away before it was read is nobody's loss.
+        // A file removed before it was read does not count as lost.
         let taken: BTreeSet<usize> = world.away.iter().map(|(_, id)| *id).collect();
         let found = ids(seen);
         let once: BTreeSet<usize> = found.iter().copied().collect();
@@ -400,7 +400,7 @@ async fn a_name_that_was_away_has_another_file() {
     miss(&mut *source).await;
     write(&path, 7);
     assert_eq!(ids(read(&mut *source, 1).await.unwrap()), [7]);
-    // Also over a stop.
+    // The same across a restart.
     fs::remove_file(&path).unwrap();
     miss(&mut *source).await;
     let positions = source.positions();

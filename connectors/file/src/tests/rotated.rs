@@ -1,4 +1,4 @@
-//! Logs that are rotated within a followed folder: each line is read once, whatever its file is called by then.
+//! Log rotation in a followed folder: each line is read once, whatever its file is renamed to.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -36,7 +36,7 @@ impl Rotated {
         Self { folder, config, source, written: 1, seen: Vec::new() }
     }
 
-    /// `app.ndjson`, or what is left of it after so many rotations.
+    /// `app.ndjson`, or its name after `age` rotations.
     fn path(&self, age: usize) -> PathBuf {
         let name = if age == 0 { "app.ndjson".to_owned() } else { format!("app.ndjson.{age}") };
         self.folder.path().join(name)
@@ -79,7 +79,7 @@ impl Rotated {
         self.source = follow(&self.config, self.source.positions()).await;
     }
 
-    /// Reads until there was nothing `idle` times in a row.
+    /// Reads until `idle` consecutive reads return nothing.
     async fn read(&mut self, idle: usize) {
         let mut idles = 0;
         while idles < idle {
@@ -96,7 +96,7 @@ impl Rotated {
         }
     }
 
-    /// Reads until all is there, and then some time for what should not be there.
+    /// Reads all expected rows, then a little longer to catch unexpected ones.
     async fn finish(&mut self, context: &str) {
         let patience = std::time::Duration::from_secs(20);
         let all = async {
@@ -130,7 +130,7 @@ fn append(path: &Path, text: &str) {
     File::options().append(true).create(true).open(path).unwrap().write_all(text.as_bytes()).unwrap();
 }
 
-/// As `gzip` does: the compressed file is as old as the other one was, which is deleted at last.
+/// As `gzip` does: the compressed file keeps the original's time, and the original is deleted last.
 fn gzip(path: &Path) -> (PathBuf, Vec<u8>) {
     let mut packed = GzEncoder::new(Vec::new(), flate2::Compression::fast());
     packed.write_all(&fs::read(path).unwrap()).unwrap();
@@ -225,7 +225,7 @@ async fn lines_that_follow_the_renaming_are_read() {
     let mut log = Rotated::new(5).await;
     log.write(10);
     log.read(2).await;
-    // Whoever writes has the old file open still, and goes on there for a while.
+    // The writer still has the old file open, and keeps appending to it for a while.
     let mut file = File::options().append(true).open(log.path(0)).unwrap();
     log.rename();
     log.read(3).await;

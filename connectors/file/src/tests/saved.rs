@@ -1,4 +1,4 @@
-//! Files of one folder that different people and tools have saved: each tells for itself how it is to be read.
+//! A folder of files saved by different people and tools: each file's dialect is sniffed separately.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn write(dir: &Path, name: &str, bytes: impl AsRef<[u8]>) {
     std::fs::write(dir.join(name), bytes).expect("a file");
 }
 
-/// The same rows but for their numbers, as people save them.
+/// The same rows apart from their numbers, in various dialects.
 fn ways() -> Vec<(&'static str, Vec<u8>)> {
     let plain = |id: u32| format!("id,name,price\n{id},\"Bo, Co\",1.5\n{},Jürgen,12.25\n", id + 1);
     let german = |id: u32| format!("id;name;price\n{id};Bo, Co;1,5\n{};Jürgen;12,25\n", id + 1);
@@ -174,7 +174,7 @@ async fn a_bad_record_can_be_read_again_without_its_file() {
     assert_eq!((again.rows.num_rows(), again.rejected), (1, Vec::new()));
 }
 
-/// The rows of one file without settings; instead of rows an error, or dead letters, or warnings, with a star before them.
+/// The rows of one file read without settings. Errors, dead letters and warnings are prefixed with a star.
 async fn told(name: &str, bytes: &[u8]) -> String {
     let dir = tempfile::tempdir().expect("a folder");
     write(dir.path(), name, bytes);
@@ -208,7 +208,7 @@ async fn what_tools_write_is_read_or_named() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// What has written it, the file, and its rows with what must be said of them behind a star.
+/// The tool, the file that it wrote, and the expected rows, with expected messages after a star.
 const TOOLS: &[(&str, &str, &str)] = &[
     (
         "pandas with its index",

@@ -1,4 +1,4 @@
-//! Files as people, spreadsheets and other programs save them: the same rows as from a clean one, or an error that names the cause.
+//! Files from people, spreadsheets and other programs give the same rows as a clean file, or a clear error.
 
 use std::path::Path;
 

@@ -73,7 +73,7 @@ async fn a_file_that_another_pipeline_has_made_meanwhile_is_not_replaced() {
     let error = publish("b", &config, &second).await.unwrap_err();
     assert_eq!(error.code(), "target-exists", "{error}");
     assert_eq!(read_path(&config).await.len(), 10);
-    // Once it is out of the way the rows come, and others are not kept waiting.
+    // Once it is moved aside the rows are written, and other sinks are not blocked.
     std::fs::rename(&path, dir.path().join("a.ndjson")).unwrap();
     publish("b", &config, &second).await.unwrap();
     assert_eq!(read_path(&config).await.len(), 10);

@@ -99,7 +99,7 @@ async fn partitions_roll_and_are_hive_folders() {
     let ids = conveyor_model::origin::RowIds::Range { start: 0, len: 14 };
     let origin = conveyor_model::Origin::new("s".into(), "x".into(), ids);
     assert!(open.write(conveyor_model::Batch::new(batch, origin)).await.unwrap().is_empty());
-    // At least once: there at once, without a committer.
+    // At-least-once: visible immediately, without a committer.
     assert!(open.prepare(conveyor_model::Epoch(1)).await.unwrap().is_empty());
     let files: Vec<_> = walk(dir.path());
     assert_eq!(files.len(), 7, "{files:?}");

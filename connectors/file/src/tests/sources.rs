@@ -24,7 +24,7 @@ async fn ndjson_in_ranges_conforms() {
     bad.push_str("{\"id\": 1, \"name\": \n\n");
     bad.push_str(&ndjson(60, 100));
     std::fs::write(dir.path().join("a.ndjson"), bad).unwrap();
-    // Without a line end at its end.
+    // No line break at the end.
     std::fs::write(dir.path().join("b.ndjson"), ndjson(100, 130).trim_end()).unwrap();
     std::fs::write(dir.path().join("empty.ndjson"), "").unwrap();
     let path = format!("{}/*.ndjson", text(dir.path()));
@@ -101,12 +101,12 @@ fn lines_of(ids: std::ops::Range<usize>) -> String {
     ids.map(|id| format!("{{\"id\":{id}}}\n")).collect()
 }
 
-/// What happens to a log that somebody rotates.
+/// A way of rotating a log.
 #[derive(Debug, Clone, Copy)]
 enum Rotation {
     /// Renamed, with a last line that was not read yet; a new file takes its name.
     Rename,
-    /// Copied and cut; the new text grows longer than the old one.
+    /// Copied and truncated; the new text grows longer than the old.
     CopyTruncate,
     /// Deleted; a new file appears later.
     Delete,
@@ -155,7 +155,7 @@ async fn a_followed_file_may_be_rotated() {
             let mut expected = [shown(0..left), shown(100..120)].concat();
             expected.sort();
             assert_eq!(seen, expected, "{rotation:?}, restarted: {restart}");
-            // And it is followed on.
+            // It is still followed afterwards.
             std::fs::File::options()
                 .append(true)
                 .open(&path)

@@ -1,4 +1,4 @@
-//! The file sink and an object store that has limits, is away for a while, and has names of its own.
+//! The file sink against an object store with limits, outages and its own naming rules.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -87,7 +87,7 @@ impl ObjectStore for Shaky {
     }
 
     async fn get_opts(&self, from: &Path, mut options: GetOptions) -> Result<GetResult> {
-        // Its tags have no quotes, those of HTTP have.
+        // Its ETags are unquoted, unlike those of HTTP.
         options.if_match = options.if_match.map(|tag| tag.trim_matches('"').to_owned());
         self.objects.get_opts(from, options).await
     }
@@ -227,7 +227,7 @@ async fn objects_are_called_as_their_values_are_and_what_an_earlier_version_has_
         assert!(keys.iter().any(|key| key.starts_with(folder)), "{folder}: {keys:?}");
     }
     assert!(keys.contains(&"Größe/_conveyor/default.p.s/manifests/1.json".to_owned()), "{keys:?}");
-    // As the released version has called it, which died before it wrote the ledger.
+    // Named as by the released version, which died before it wrote the ledger.
     for key in keys.iter().filter(|key| key.ends_with(".ndjson")) {
         let encoded = Path::from_iter(key.split('/').enumerate().map(|(n, part)| match n {
             0 => object_store::path::PathPart::parse(part).unwrap(),

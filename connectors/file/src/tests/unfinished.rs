@@ -1,4 +1,4 @@
-//! One file that the end of a job makes of parts, and what happens to the job's plan meanwhile.
+//! A job's single output file, when the plan is edited before its parts are merged.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -159,7 +159,7 @@ async fn a_target_belongs_to_one_life() {
     for name in ["", "x.ndjson"] {
         let dir = tempfile::tempdir().unwrap();
         let config = json!({"path": text(&dir.path().join(name)), "format": "ndjson"});
-        // Both look before either has written.
+        // Both check before either has written.
         let (mut one, mut other) =
             (committer(&config, &["id"], 1).await, committer(&config, &["id"], 1).await);
         assert_eq!((one.ledger().await.unwrap(), other.ledger().await.unwrap()), (None, None));
@@ -218,7 +218,7 @@ async fn parts_of_the_released_version_are_gone_on_with_under_their_own_plan() {
     run(&config, &["id"], 2, true).await.unwrap();
     assert_eq!(ids(&path).await.len(), 11);
 
-    // The plan is edited at once. Its predecessor has claimed the target first, as the engine sees to it.
+    // The plan is edited at once. The engine ensures that its predecessor has claimed the target first.
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("x.csv");
     let config = json!({"path": text(&path)});
@@ -244,7 +244,7 @@ async fn a_file_that_a_replay_was_the_first_to_make_is_the_pipelines_own() {
     connector.committer(replay(appends)).await.unwrap().commit(Epoch(1), &staged, true).await.unwrap();
     run(&json!({"path": text(&path)}), &["id"], 2, true).await.unwrap();
     assert_eq!(ids(&path).await.len(), 20);
-    // Of another pipeline it is none.
+    // This does not apply to another pipeline.
     let other =
         SinkContext { pipeline: PipelineId::new("default", "q"), ..replay(json!({"path": text(&path)})) };
     let error = connector.committer(other).await.unwrap().ledger().await.unwrap_err();

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{open, text};
 
-/// Reads until `count` rows came, or nothing came `idle` times.
+/// Reads until `count` rows have arrived, or `idle` reads returned nothing.
 async fn read(source: &mut dyn Source, count: usize, idle: usize) -> Vec<String> {
     let (mut seen, mut idles) = (Vec::new(), 0);
     while seen.len() < count && idles < idle {
@@ -40,12 +40,12 @@ async fn a_file_that_is_still_being_written_waits() {
     append(&path, "");
     assert!(read(&mut *source, 1, 5).await.is_empty(), "an empty file is about to be written");
     append(&dir.path().join(".3.csv"), "a,b\n9,hidden\n");
-    // It rests for some looks, but its last line has no end.
+    // It is unchanged for several scans, but its last line is unterminated.
     append(&path, "a,b\n2,x\n3,");
     assert!(read(&mut *source, 1, 5).await.is_empty());
     append(&path, "yy\n4,z\n");
     assert_eq!(read(&mut *source, 3, 100).await, ["a=2|b=x", "a=3|b=yy", "a=4|b=z"]);
-    // A last line that never gets an end is read all the same.
+    // A last line that is never terminated is still read.
     append(&dir.path().join("3.csv"), "a,b\n5,v");
     assert_eq!(read(&mut *source, 1, 100).await, ["a=5|b=v"]);
 }
@@ -92,7 +92,7 @@ async fn a_stray_file_holds_up_no_other_and_is_read_when_it_is_replaced() {
     assert!(read(&mut *source, 1, 10).await.is_empty());
     assert_eq!(names(&*source), ["book.xlsx"]);
 
-    // At each start it is tried again; and while nobody looked it has become another file.
+    // It is retried at each start, and was replaced while the source was stopped.
     let positions = source.positions();
     drop(source);
     let mut source = open(&config, Mode::Streaming, positions.clone()).await.unwrap();

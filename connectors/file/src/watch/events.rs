@@ -1,4 +1,4 @@
-//! What the file system tells of changes in folders, where it tells all of them.
+//! File system change notifications, used only where they are complete.
 
 use std::collections::HashSet;
 use std::fs;
@@ -12,26 +12,26 @@ use parking_lot::Mutex;
 /// File systems whose every change passes through this machine's kernel.
 const LOCAL: [&str; 12] =
     ["ext2", "ext3", "ext4", "xfs", "btrfs", "tmpfs", "ramfs", "f2fs", "zfs", "overlay", "bcachefs", "jfs"];
-/// Names kept between two looks; beyond that everything is looked at.
+/// Paths buffered between scans; beyond that, everything is rescanned.
 const MOST: usize = 100_000;
 
-/// What was heard since the last look.
+/// Notifications since the last scan.
 #[derive(Default)]
 pub(super) struct Events {
-    /// More has happened than was told.
+    /// Some notifications were lost.
     pub(super) all: bool,
     /// What has changed.
     pub(super) paths: HashSet<PathBuf>,
 }
 
-/// Listens to folders.
+/// Subscribes to changes in folders.
 pub(super) struct EventListener {
     watcher: RecommendedWatcher,
     heard: Arc<Mutex<Events>>,
 }
 
 impl EventListener {
-    /// Listens to nothing yet. `None` where a folder can be changed without this machine's knowing, over a network above all.
+    /// Creates a watcher with no folders. `None` if changes can bypass this kernel, as on a network mount.
     pub(super) fn begin(folder: &Path) -> Option<Self> {
         if !is_local(folder, &fs::read_to_string("/proc/self/mountinfo").ok()?) {
             return None;
@@ -46,11 +46,11 @@ impl EventListener {
         Some(Self { watcher: watcher.ok()?, heard })
     }
 
-    /// Listens to a folder. False if that cannot be: the system has a limit.
+    /// Watches a folder. False if that fails, as the OS limits the number of watches.
     pub(super) fn enter(&mut self, folder: &Path) -> bool {
         match self.watcher.watch(folder, RecursiveMode::NonRecursive) {
             Ok(()) => true,
-            // Whether it is there is seen by who reads it.
+            // A missing folder is detected when it is listed.
             Err(error) if matches!(error.kind, notify::ErrorKind::PathNotFound) => true,
             Err(error) => {
                 tracing::info!(folder = %folder.display(), %error,
@@ -60,13 +60,13 @@ impl EventListener {
         }
     }
 
-    /// Listens to a folder no more.
+    /// Stops watching a folder.
     pub(super) fn leave(&mut self, folder: &Path) {
-        // The system has done it by itself where the folder is gone.
+        // If the folder is gone, the OS has already removed the watch.
         drop(self.watcher.unwatch(folder));
     }
 
-    /// What was heard since this was asked last.
+    /// Takes the notifications since the last call.
     pub(super) fn take(&self) -> Events {
         std::mem::take(&mut self.heard.lock())
     }
@@ -92,7 +92,7 @@ fn note(heard: &mut Events, event: notify::Result<Event>) {
     }
 }
 
-/// Whether a folder, and what is mounted below it, lies on file systems of this machine alone, by the system's table of mounts.
+/// Whether a folder and all mounts below it are on local file systems, according to the mount table.
 fn is_local(folder: &Path, mounts: &str) -> bool {
     let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
     let mounts = mounts.lines().filter_map(|line| {
@@ -105,7 +105,7 @@ fn is_local(folder: &Path, mounts: &str) -> bool {
         if place.starts_with(&folder) && place != folder && !local {
             return false;
         }
-        // Of several at one place the last one is seen.
+        // The last of several mounts at one point is the visible one.
         let depth = place.components().count();
         if folder.starts_with(&place) && depth >= own.0 {
             own = (depth, local);

@@ -1,4 +1,4 @@
-//! What one folder of the local file system holds, in one pass over its names.
+//! Lists one local folder in a single pass.
 
 use std::fs::{self, DirEntry, Metadata};
 use std::io::{self, ErrorKind};
@@ -15,29 +15,29 @@ use super::sketch::Known;
 use crate::base::listing::SourceFile;
 use crate::base::store::{Store, io_error, store_error};
 
-/// The system's number for links that lead in a circle.
+/// The errno for a symlink loop.
 const ELOOP: i32 = 40;
 
-/// A file as the file system tells it.
+/// A file's metadata.
 pub(super) struct Entry {
     /// Its name within the folder.
     pub(super) name: Box<str>,
     /// Length in bytes.
     pub(super) size: u64,
-    /// Time of the last change of its content, microseconds since 1970; anybody can set it.
+    /// Modification time in microseconds since the Unix epoch. Any program can set it.
     pub(super) modified_us: i64,
-    /// Time of the last change of anything about it, its name too. Only the system sets it.
+    /// Time of the last change of any kind, including renames. Only the OS sets it.
     pub(super) changed_us: i64,
-    /// When it was made; 0 where the file system does not tell.
+    /// Creation time; 0 if the file system does not report it.
     pub(super) born_us: i64,
     inode: u64,
-    /// It may have other names: links lead to it, or it is one.
+    /// It may have other names: it is a link, or has links to it.
     pub(super) linked: bool,
-    /// An object's tag.
+    /// An object's ETag.
     tag: Option<Box<str>>,
 }
 
-/// What tells that names were added to a folder or taken away. A folder that takes the place of another has another inode.
+/// Metadata that changes when a folder's entries do. A replacement folder has a different inode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) node: (u64, u64),
@@ -67,16 +67,16 @@ impl Stamp {
         }
     }
 
-    /// The stamp of what is at `path`; `None` if nothing is.
+    /// The stamp of `path`; `None` if it does not exist.
     ///
     /// # Errors
-    /// What the system says.
+    /// On an I/O error.
     pub(super) fn now(path: &FsPath) -> io::Result<Option<Self>> {
         Ok(present(fs::metadata(path))?.map(|data| Self::of(&data)))
     }
 }
 
-/// `None` for what is not there.
+/// Maps "not found" to `None`.
 fn present<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     match found {
         Ok(found) => Ok(Some(found)),
@@ -118,7 +118,7 @@ impl Entry {
     /// The file at `path`; `None` if there is none.
     ///
     /// # Errors
-    /// What the system says.
+    /// On an I/O error.
     pub(super) fn now(path: &FsPath) -> io::Result<Option<Self>> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let link = present(fs::symlink_metadata(path))?.is_some_and(|data| data.is_symlink());
@@ -126,17 +126,17 @@ impl Entry {
         Ok(file.map(|file| Self { linked: link || file.linked, ..file }))
     }
 
-    /// The same where the path of its folder is its whole name.
+    /// The same entry with an empty name, for when its folder's path is the whole name.
     pub(super) fn named_by_folder(self) -> Self {
         Self { name: "".into(), ..self }
     }
 
-    /// What it is known by.
+    /// The file's identity.
     pub(super) fn known(&self, url: &str) -> Known {
         Known { name: fnv1a(url), version: version(self.size, self.modified_us), node: self.node() }
     }
 
-    /// A number of the disk is given anew when its file is gone, and tells one only together with its birth.
+    /// Inodes are reused, so only inode and creation time together identify a file.
     fn node(&self) -> u64 {
         match self.born_us {
             0 => 0,
@@ -144,10 +144,10 @@ impl Entry {
         }
     }
 
-    /// As it is listed elsewhere, too.
+    /// Converts to the form that other listings use.
     pub(super) fn file(&self, store: &Store, path: Path) -> SourceFile {
         let Self { size, modified_us, inode, .. } = self;
-        // What a store itself says of the file when it is read.
+        // The ETag that the local store reports when the file is read.
         let local = || format!("{inode:x}-{:x}-{size:x}", (*modified_us).max(0));
         SourceFile {
             url: store.url(&path),
@@ -162,7 +162,7 @@ impl Entry {
     }
 }
 
-/// What tells one content of a name from another.
+/// A hash that distinguishes versions of a file.
 pub(crate) fn version(size: u64, modified_us: i64) -> u64 {
     fnv1a([size.to_le_bytes(), modified_us.to_le_bytes()].concat())
 }
@@ -170,11 +170,11 @@ pub(crate) fn version(size: u64, modified_us: i64) -> u64 {
 /// Reads a folder; `None` if there is none.
 ///
 /// # Errors
-/// `file-name-unusable` for a name that cannot stand in a URL, or what the system says.
+/// `file-name-unusable` for a name that is invalid in a URL, or an I/O error.
 pub(super) fn read(folder: &str) -> Result<Option<Content>> {
     let place = FsPath::new("/").join(folder);
     let failed = |e| io_error(e, &format!("file://{}", place.display()));
-    // Before the names: what comes while they are read gives it another stamp.
+    // Take the stamp first, so that entries added during the listing change it.
     let stamp = Stamp::now(&place).map_err(failed)?.filter(|stamp| stamp.folder);
     let Some(stamp) = stamp else { return Ok(None) };
     let Some(names) = present(fs::read_dir(&place)).map_err(failed)? else { return Ok(None) };
@@ -210,20 +210,20 @@ pub(super) fn read(folder: &str) -> Result<Option<Content>> {
     Ok(Some(content))
 }
 
-/// What a name leads to, through links; `None` if it leads nowhere.
+/// An entry's metadata, following symlinks; `None` for a dangling link.
 fn data_of(entry: &DirEntry) -> io::Result<Option<Metadata>> {
     let data = match entry.file_type()?.is_symlink() {
         true => fs::metadata(entry.path()),
         false => entry.metadata(),
     };
     match data {
-        // A link to itself leads nowhere either.
+        // A symlink loop counts as dangling.
         Err(e) if e.raw_os_error() == Some(ELOOP) => Ok(None),
         data => present(data),
     }
 }
 
-/// Whether the store takes a name for one of its own that it has not finished, `x#1`.
+/// Whether the store would take a name for one of its own unfinished uploads, `x#1`.
 pub(super) fn is_staged(name: &str) -> bool {
     name.split_once('#').is_some_and(|(_, n)| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()))
 }

@@ -1,4 +1,4 @@
-//! What a path of the local file system names, folder by folder, and what has changed since the last look.
+//! Scans a local path folder by folder, and detects changes since the last scan.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path as FsPath, PathBuf};
@@ -14,15 +14,15 @@ use super::sketch::Known;
 use super::{Changes, Found};
 use crate::base::store::{Location, Store, io_error};
 
-/// How long names may be added to a folder without its stamp telling it: some file systems count in two seconds.
+/// How long a folder may gain entries without its stamp changing: some file systems have 2 s resolution.
 const TICK_US: u64 = 3_000_000;
 
-/// A folder as it was at the last look.
+/// A folder as of the last scan.
 struct Folder {
     stamp: Stamp,
     /// Since when it has this stamp, in monotonic microseconds.
     since_us: u64,
-    /// Files that were told, by the hashes of their URLs: version and node.
+    /// Version and node of announced files, by URL hash.
     files: HashMap<u64, (u64, u32)>,
 }
 
@@ -32,19 +32,19 @@ pub(super) struct Local {
     place: u32,
     store: Arc<Store>,
     shape: Arc<Matcher>,
-    /// Paths before this one in the manifest: a file that several name is found under the first.
+    /// Earlier paths in the manifest: a file that matches several belongs to the first.
     before: Vec<Arc<Matcher>>,
     folders: BTreeMap<String, Folder>,
     notes: Option<EventListener>,
-    /// A look has failed, so that something may have been passed over.
+    /// A scan failed, so changes may have been missed.
     torn: bool,
 }
 
 impl Local {
-    /// Nothing is looked at yet.
+    /// Creates the watcher without scanning.
     ///
     /// # Errors
-    /// `BadInput` for a wildcard that is not well-formed.
+    /// `BadInput` for a malformed glob.
     pub(super) fn new(location: &Location, before: &[Local], watched: bool) -> Result<Self> {
         let shape = Arc::new(Matcher::new(&location.path)?);
         let notes = if watched { EventListener::begin(&on_disk(&shape.base)) } else { None };
@@ -59,20 +59,20 @@ impl Local {
         })
     }
 
-    /// Where the path begins, if it names a folder or a file that must be there and is not.
+    /// The path's root, if it is a required folder or file that does not exist.
     pub(super) fn missing(&self) -> Option<Arc<str>> {
         (self.shape.plain && self.folders.is_empty()).then(|| format!("file:///{}", self.shape.base).into())
     }
 
-    /// Whether the file system tells what happens.
+    /// Whether file system notifications are active.
     pub(super) fn is_told(&self) -> bool {
         self.notes.is_some()
     }
 
-    /// Looks at what may have changed, or at `all` that there is; always at files that are `young`.
+    /// Scans what may have changed, or everything if `all`. Always checks the `young` files.
     ///
     /// # Errors
-    /// When a folder cannot be read. What was found until then stands.
+    /// When a folder cannot be read. Changes found until then remain valid.
     pub(super) fn look(
         &mut self,
         all: bool,
@@ -108,7 +108,7 @@ impl Local {
         Ok(())
     }
 
-    /// Reads the folders to which names were added or from which they were taken.
+    /// Rescans the folders whose entries have changed.
     fn look_at_stamps(&mut self, now_us: u64, changes: &mut Changes) -> Result<()> {
         let mut changed = Vec::new();
         for (path, folder) in &self.folders {
@@ -118,7 +118,7 @@ impl Local {
             }
         }
         for path in changed {
-            // Its parent may have been found to lack it.
+            // Scanning its parent may already have removed it.
             if self.folders.contains_key(&path) {
                 self.scan(path, false, now_us, changes)?;
             }
@@ -126,7 +126,7 @@ impl Local {
         Ok(())
     }
 
-    /// Looks at something of which the system says that it has changed.
+    /// Rescans a path after a change notification.
     fn touch(&mut self, place: &FsPath, now_us: u64, changes: &mut Changes) -> Result<()> {
         let Some(path) = place.to_str().map(|path| path.trim_start_matches('/').to_owned()) else {
             return Ok(());
@@ -134,7 +134,7 @@ impl Local {
         let failed = |e| io_error(e, &format!("file:///{path}"));
         let stamp = Stamp::now(place).map_err(failed)?.filter(|stamp| stamp.folder);
         if stamp.is_none() && path == self.shape.base {
-            // The one file that is meant is looked at every time.
+            // A path to a single file is checked on every scan.
             return Ok(());
         }
         let known = self.folders.get(&path).map(|folder| folder.stamp.node);
@@ -163,29 +163,29 @@ impl Local {
         Ok(())
     }
 
-    /// Makes findings of this path.
+    /// Builds listing entries for this path.
     fn finder(&self) -> impl Fn(Known, Arc<str>, Entry) -> Found + use<> {
         let (place, store) = (self.place, self.store.clone());
         move |known, folder, entry| Found { known, place, store: store.clone(), folder, entry }
     }
 
-    /// Whether a file is this path's.
+    /// Whether a file belongs to this path.
     fn names(&self, path: &str) -> bool {
         self.shape.names_path(path) && !self.before.iter().any(|shape| shape.names_path(path))
     }
 
-    /// The files that were told, by their numbers on the disk and versions.
+    /// The announced files, by node and version.
     pub(super) fn by_node(&self) -> impl Iterator<Item = ((u32, u64), u64)> {
         let files = self.folders.values().flat_map(|folder| &folder.files);
         files.filter(|(_, (_, node))| *node != 0).map(|(name, (version, node))| ((*node, *version), *name))
     }
 
-    /// The folders that are there.
+    /// The existing folders.
     pub(super) fn births(&self) -> impl Iterator<Item = Birth> {
         self.folders.values().map(|folder| folder.stamp.birth)
     }
 
-    /// A file was told: from here on only its changes are.
+    /// Marks a file as announced, so that only its changes are reported.
     pub(super) fn told(&mut self, folder: &str, known: &Known) {
         if let Some(folder) = self.folders.get_mut(folder) {
             folder.files.insert(known.name, (known.version, known.node as u32));
@@ -219,7 +219,7 @@ impl Local {
             if !self.shape.below(&path).is_some_and(|names| self.shape.enters(&names)) {
                 continue;
             }
-            // First, so that nothing comes unheard behind the last name that is read.
+            // Subscribe first, so that no entry added after the listing is missed.
             if self.notes.as_mut().is_some_and(|notes| !notes.enter(&on_disk(&path))) {
                 self.notes = None;
             }
@@ -239,7 +239,7 @@ impl Local {
         Ok(())
     }
 
-    /// What is at a path: a folder, or the one file that is meant.
+    /// Lists a folder, or the single file at a path.
     fn read(&self, path: &str) -> Result<Option<Content>> {
         let content = folder::read(path)?;
         if content.is_some() || !self.shape.plain || path != self.shape.base {
@@ -252,7 +252,7 @@ impl Local {
         Ok(files.map(|files| Content { stamp, files, folders: Vec::new() }))
     }
 
-    /// Forgets the folders that are not in this one any more.
+    /// Forgets subfolders that have disappeared.
     fn lose_folders(&mut self, path: &str, content: &Content, changes: &mut Changes) {
         let below = join(path, "");
         let there: std::collections::HashSet<&str> = content.folders.iter().map(|name| &**name).collect();
@@ -299,7 +299,7 @@ fn join(folder: &str, name: &str) -> String {
     if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
 }
 
-/// A path of the store as the system has it.
+/// The OS path for a store path.
 fn on_disk(path: &str) -> PathBuf {
     FsPath::new("/").join(path)
 }

@@ -7,30 +7,30 @@ use crate::base::listing::{MATCH, RESERVED, is_marker, is_pattern, means, patter
 
 /// One part of a path.
 enum Segment {
-    /// A name as it stands.
+    /// A literal name.
     Name(String),
-    /// One level with wildcards; `*` takes no markers.
+    /// One level with wildcards; `*` skips marker files.
     Level(Pattern, bool),
-    /// `**` and all that follows it; whether anything below is meant.
+    /// `**` and the rest of the pattern, and whether it matches everything below.
     Below(Pattern, bool),
 }
 
-/// What a path names below the folder at its beginning.
+/// A path pattern, relative to its base folder.
 pub(super) struct Matcher {
     /// The folder, or the one file, without wildcards.
     pub(super) base: String,
     /// There are no wildcards: it may also be the name of one file.
     pub(super) plain: bool,
     rest: Vec<Segment>,
-    /// Names with a dot in front are asked for somewhere.
+    /// Some part of the pattern matches hidden names.
     hidden: bool,
 }
 
 impl Matcher {
-    /// The shape of a location's path. A path without wildcards is taken for a folder.
+    /// Parses a location's path. A path without wildcards is treated as a folder.
     ///
     /// # Errors
-    /// `BadInput` for a wildcard that is not well-formed.
+    /// `BadInput` for a malformed glob.
     pub(super) fn new(path: &str) -> Result<Self> {
         let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let literal = parts.iter().take_while(|part| !is_pattern(part)).count();
@@ -58,19 +58,19 @@ impl Matcher {
         Ok(Self { base, plain, rest, hidden })
     }
 
-    /// The names that lead from the base to a path; `None` if it does not lie below.
+    /// The components from the base to a path; `None` if the path is not below it.
     pub(super) fn below<'a>(&self, path: &'a str) -> Option<Vec<&'a str>> {
         let rest = path.strip_prefix(&*self.base)?;
         let below = self.base.is_empty() || rest.is_empty() || rest.starts_with('/');
         below.then(|| rest.split('/').filter(|name| !name.is_empty()).collect())
     }
 
-    /// Whether it names the file at a path.
+    /// Whether the pattern matches the file at a path.
     pub(super) fn names_path(&self, path: &str) -> bool {
         self.below(path).is_some_and(|names| names.is_empty() && self.plain || self.names(&names))
     }
 
-    /// Whether files may be named below the folder with these names, from the base on.
+    /// Whether files below this folder, given as components from the base, may match.
     pub(super) fn enters(&self, names: &[&str]) -> bool {
         for (at, name) in names.iter().enumerate() {
             let last = at + 1 == self.rest.len();
@@ -91,13 +91,13 @@ impl Matcher {
         true
     }
 
-    /// Whether it names the file with these names, from the base on.
+    /// Whether this file, given as components from the base, matches.
     pub(super) fn names(&self, names: &[&str]) -> bool {
         for (at, part) in self.rest.iter().enumerate() {
             let Some(name) = names.get(at) else { return false };
             let is_last = at + 1 == self.rest.len() && names.len() > at + 1;
             if is_last && part.is_called(name) {
-                // A folder that is called as a wildcard looks.
+                // A folder whose literal name looks like a glob.
                 return names[at + 1..].iter().all(is_open);
             }
             match part {
@@ -115,13 +115,13 @@ impl Matcher {
     }
 }
 
-/// Whether a name below a folder is taken where all of the folder is meant.
+/// Whether a name is included when a whole folder is read.
 fn is_open(name: &&str) -> bool {
     *name != RESERVED && !is_marker(name) && !name.starts_with('.')
 }
 
 impl Segment {
-    /// Whether a name is just what looks like a wildcard.
+    /// Whether a name literally equals the glob.
     fn is_called(&self, name: &str) -> bool {
         matches!(self, Segment::Level(pattern, _) if pattern.as_str() == name)
     }
@@ -139,7 +139,7 @@ impl Segment {
 mod tests {
     use super::*;
 
-    /// Files below `/d` that a path names.
+    /// The files below `/d` that a path matches.
     fn named(path: &str) -> Vec<&'static str> {
         let shape = Matcher::new(path).unwrap();
         let all = [

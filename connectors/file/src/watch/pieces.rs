@@ -1,10 +1,11 @@
-//! A file that several subtasks have read in pieces becomes one position, so that a watched folder forgets it like any other.
+//! Merges the positions of a file that several subtasks read in pieces, so that a watcher can forget it.
 //!
-//! Each subtask's positions reach an epoch by themselves, so this takes three commits, and each of them is one to restart from:
+//! Subtasks checkpoint their positions independently, so this takes three commits, each a valid restart
+//! point:
 //!
-//! 1. All pieces are committed as done: the file's owner names the whole file in place of its own pieces.
-//! 2. That is committed: the others drop their pieces. A restart ignores pieces beside a whole file.
-//! 3. No piece is committed any more: the owner may forget the name.
+//! 1. All pieces are committed as done: the file's owner replaces its own pieces with the whole file.
+//! 2. That is committed: the others drop their pieces. A restart ignores pieces next to a whole file.
+//! 3. The committed positions contain no piece: the owner may forget the name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use super::done;
 use crate::read::split::{Progress, fold, url_of};
 
-/// Length and time of a file, which stay when it is renamed.
+/// Size and modification time, which survive a rename.
 type Version = (u64, i64);
 
 fn version(id: &str, state: &SplitState) -> Option<Version> {
@@ -33,8 +34,8 @@ struct Board {
 }
 
 impl Commits {
-    /// Notes a subtask's part of an epoch. Returns the newest epoch of which all parts are known; it stays empty where some subtasks run
-    /// in other processes.
+    /// Records a subtask's part of an epoch. Returns the newest epoch with all parts known, which stays empty
+    /// if some subtasks run in other processes.
     fn add(&self, (subtask, parallelism): (u32, u32), epoch: Epoch, part: Positions) -> Arc<Positions> {
         let mut board = self.0.lock();
         board.newest.insert(subtask, (epoch, part));
@@ -46,20 +47,20 @@ impl Commits {
     }
 }
 
-/// One subtask's share in joining pieces.
+/// One subtask's role in merging pieces.
 #[derive(Default)]
 pub(crate) struct Joiner {
-    /// Files that it names as a whole while others may still name pieces.
+    /// Files that it lists as whole while other subtasks may still list pieces.
     pending: BTreeSet<Version>,
 }
 
 impl Joiner {
-    /// Whether a file has to stay named.
+    /// Whether a file must stay in the positions.
     pub(crate) fn keeps(&self, id: &str, state: &SplitState) -> bool {
         !self.pending.is_empty() && version(id, state).is_some_and(|of| self.pending.contains(&of))
     }
 
-    /// Takes the steps that a commit allows. Returns the files that this subtask names as a whole from now on.
+    /// Advances the merge after a commit. Returns the files that this subtask lists as whole from here on.
     pub(crate) fn committed(
         &mut self,
         commits: &Commits,
@@ -95,7 +96,7 @@ fn pieces<'a>(of: &'a Positions, url: &str) -> impl Iterator<Item = (&'a String,
     of.range(format!("{url}#")..format!("{url}$"))
 }
 
-/// The position of the whole file, if all of one version of it is committed and this subtask's pieces are still those.
+/// The whole file's position, if one version is fully committed and this subtask's pieces are unchanged.
 fn whole(url: &str, all: &Positions, own: &Positions) -> Option<(Version, SplitState)> {
     let of = pieces(own, url).next().and_then(|(id, state)| version(id, state))?;
     let committed = || pieces(all, url).chain(all.get_key_value(url));
@@ -105,7 +106,7 @@ fn whole(url: &str, all: &Positions, own: &Positions) -> Option<(Version, SplitS
     let mut file: Positions = committed().map(|(id, state)| (id.clone(), state.clone())).collect();
     fold(&mut file, url);
     let mut whole = file.remove(url)?;
-    // Only the owner hears that a file is away.
+    // Only the owner is notified that a file was removed.
     let gone = pieces(own, url).any(|(id, state)| Progress::read(id, state).is_ok_and(|at| at.gone));
     done::mark(url, &mut whole, gone);
     Some((of, whole))

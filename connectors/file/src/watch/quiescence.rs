@@ -1,4 +1,4 @@
-//! New files of a watched folder that somebody may still be writing: they are left alone until they rest.
+//! Delays reading new files in a watched folder until they stop changing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::Compression;
 use crate::base::listing::SourceFile;
 
-/// How many times longer a file has to rest whose end says that more is to come.
+/// Multiplier on the settling time for a file that looks incomplete.
 pub(crate) const OPEN_END: u64 = 10;
 
-/// Files that were seen and not begun, each with the moment since when it has been as it is, in monotonic microseconds.
+/// Files seen but not started, each with the monotonic time (microseconds) since which it is unchanged.
 #[derive(Default)]
 pub(crate) struct Quiescence(BTreeMap<Arc<str>, (Arc<SourceFile>, u64)>);
 
 impl Quiescence {
-    /// How long a file has been seen as it is, in microseconds.
+    /// How long a file has been seen unchanged, in microseconds.
     pub(crate) fn seen_us(&mut self, file: &Arc<SourceFile>, clock: &dyn Clock) -> u64 {
         let now = clock.monotonic_us();
         let seen = self.0.entry(file.url.clone()).or_insert_with(|| (file.clone(), now));
@@ -38,7 +38,7 @@ impl Quiescence {
         self.0.retain(|url, _| urls.contains(url));
     }
 
-    /// Whether a new file has rested long enough to be read. An empty one never has: it is about to be written.
+    /// Whether a new file has been unchanged long enough to read. Never for an empty, unwritten one.
     ///
     /// # Errors
     /// If the file cannot be read, or its format is unknown.
@@ -49,7 +49,7 @@ impl Quiescence {
         clock: &dyn Clock,
     ) -> Result<bool> {
         let seen_us = self.seen_us(file, clock);
-        // What was there before the pipeline ran need not wait, where the clocks agree.
+        // Files that predate the pipeline need not wait, provided the clocks agree.
         let age = u64::try_from(clock.wall_us().saturating_sub(file.modified_us)).unwrap_or(0);
         let rest = age.max(seen_us);
         let least = config.poll_interval * 1000;
@@ -62,9 +62,9 @@ impl Quiescence {
     }
 }
 
-/// Whether the last bytes are those of a whole file, as far as the format tells.
+/// Whether the last bytes look like the end of a complete file of this format.
 async fn has_end(file: &SourceFile, config: &SourceConfig) -> Result<bool> {
-    // Whoever reads it finds out what it is.
+    // The reader will report an unknown format.
     let Ok(format) = config.format_of(&file.url) else { return Ok(true) };
     let end: &[u8] = match format {
         FileFormat::Text(_, Compression::None) => b"\n",

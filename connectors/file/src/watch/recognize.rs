@@ -1,5 +1,5 @@
-//! Files that were read or begun, known again at a start: what a file is, is its content. Its name, its date and its number on the disk only
-//! save a look at it.
+//! Recognizes fully or partly read files after a restart. A file is identified by its content; its name,
+//! modification time and inode only serve to avoid reading it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::base::store::unescape;
 use crate::read::fingerprint::{holds, last_name};
 use crate::read::split::{Progress, url_of};
 
-/// A position under the name that its file has now, with its date and number.
+/// Updates a position with the file's current name, modification time and inode.
 pub(crate) fn stamped(id: &str, state: &SplitState, at: Progress, file: &SourceFile) -> (String, SplitState) {
     let (size, modified_us, node) = (file.size, file.modified_us, file.node);
     let now = Progress { size, modified_us, node, gone: false, ..at };
@@ -24,7 +24,7 @@ pub(crate) fn stamped(id: &str, state: &SplitState, at: Progress, file: &SourceF
     (id, SplitState { event_time_max_us, ..now.state(state.done) })
 }
 
-/// Gives the positions of a file the name, date and number that it has now. `None` if it is another one by now.
+/// Updates a file's positions to its current name, time and inode. `None` if it is a different file.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -44,14 +44,14 @@ pub(crate) async fn adopt(
     Ok(Some(adopted))
 }
 
-/// Whether a position of the first release, which says nothing of the content, may be one of this file: only the date is another, as when a
-/// folder is copied or unpacked.
+/// Whether a first-release position, which has no content fingerprint, may belong to this file: only the
+/// modification time differs, as after copying or unpacking a folder.
 fn is_released(id: &str, at: &Progress, file: &SourceFile) -> bool {
     at.content.is_none() && at.node == 0 && at.size == file.size && url_of(id) == &*file.url
 }
 
-/// Restored positions under the names and dates that their files have now. Those of files that are not there stay as they are, and so do
-/// those of files that were written again.
+/// Updates restored positions to their files' current names and times. Positions of missing or rewritten
+/// files are left unchanged.
 ///
 /// # Errors
 /// When a file cannot be read.
@@ -93,7 +93,7 @@ pub(crate) async fn settle(
         let gone = |(id, state): (&String, &SplitState)| Progress::read(id, state).is_ok_and(|at| at.gone);
         match adopt(&states, &file, config).await? {
             Some(adopted) => known.extend(adopted),
-            // What has the name now is another file, which is read.
+            // A different file has taken the name, and will be read.
             None if states.iter().any(gone) => tell_replaced(&file.url),
             None => known.extend(states),
         }
@@ -101,12 +101,12 @@ pub(crate) async fn settle(
     Ok(known)
 }
 
-/// Says what becomes of the rows of a file when another one takes its name.
+/// Logs what happens to a file's rows when another file replaces it.
 pub(crate) fn tell_replaced(url: &str) {
     tracing::warn!(file = %url, "another file has the name of one that was read and taken away: its rows are added, those of the earlier one stay");
 }
 
-/// Files that are there and that no position names.
+/// Existing files that no position refers to.
 struct Free<'a> {
     by_place: HashMap<String, &'a Found>,
     by_node: HashMap<u64, &'a Found>,
@@ -129,8 +129,8 @@ impl<'a> Free<'a> {
         free
     }
 
-    /// The file that had this URL: it lies at the same place of a project that was copied or moved, it is the same file of its disk, or it
-    /// has the same name in another folder or on another disk, or once compressed, and holds the same.
+    /// Finds the file that had this URL: at the same place in a copied or moved project, with the same inode,
+    /// or with the same content and name (in another folder, on another disk, or compressed).
     async fn find(
         &mut self,
         url: &str,
@@ -154,7 +154,7 @@ impl<'a> Free<'a> {
         found = found.or(by_node.filter(is_same));
         if found.is_none() {
             let alike = self.by_last_name.get(last_name(url)).into_iter().flatten().copied();
-            // Other files may hold the same and have the same name. What goes elsewhere keeps its date, or is compressed where it lies.
+            // Other files may share content and name. A moved file keeps its time, or is compressed in place.
             let stays = |found: &&Found| {
                 found.url().rsplit_once('/').map(|f| f.0) == url.rsplit_once('/').map(|f| f.0)
             };
@@ -178,13 +178,13 @@ impl<'a> Free<'a> {
     }
 }
 
-/// Whether a local file that the paths do not name is where it was.
+/// Whether a local file that the paths do not match still exists.
 fn is_there(url: &str) -> bool {
     let path = url.strip_prefix("file://").map(unescape);
     path.is_none_or(|path| std::path::Path::new(&path).exists())
 }
 
-/// Where a local file lies, behind all links.
+/// The path of a local file with all symlinks resolved.
 fn real_path(url: &str) -> Option<std::path::PathBuf> {
     std::fs::canonicalize(unescape(url.strip_prefix("file://")?)).ok()
 }

@@ -1,4 +1,4 @@
-//! Objects of a store that a source reads. Its list is all that tells what has changed.
+//! Watches an object store, where listing is the only way to detect changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
@@ -13,7 +13,7 @@ use super::{Changes, Found};
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::{Location, Store, store_error};
 
-/// How many times longer than a whole list takes nobody asks for the next.
+/// The pause between full listings, as a multiple of their duration.
 const REST: u64 = 10;
 
 /// An object's name is its whole path.
@@ -24,24 +24,24 @@ struct Place {
     location: Location,
     store: Arc<Store>,
     shape: Matcher,
-    /// The greatest name that was listed. Names mostly hold a time: what is new sorts behind.
+    /// The greatest name listed. Names usually contain a time, so new ones sort after it.
     last: Option<Path>,
 }
 
 /// All of them.
 pub(super) struct Remote {
     places: Vec<Place>,
-    /// Versions of the objects that were told, by the hashes of their URLs.
+    /// Versions of announced objects, by URL hash.
     told: HashMap<u64, u64>,
-    /// When all is listed again, in monotonic microseconds.
+    /// When the next full listing is due, in monotonic microseconds.
     next_us: u64,
 }
 
 impl Remote {
-    /// Nothing is listed yet.
+    /// Creates the watcher without listing.
     ///
     /// # Errors
-    /// `BadInput` for a wildcard that is not well-formed.
+    /// `BadInput` for a malformed glob.
     pub(super) fn new(locations: Vec<Location>) -> Result<Self> {
         let places = locations.into_iter().map(|location| {
             let shape = Matcher::new(&location.path)?;
@@ -51,15 +51,15 @@ impl Remote {
         Ok(Self { places: places.collect::<Result<_>>()?, told: HashMap::new(), next_us: 0 })
     }
 
-    /// An object was told: from here on only its changes are.
+    /// Marks an object as announced, so that only its changes are reported.
     pub(super) fn told(&mut self, found: &super::Known) {
         self.told.insert(found.name, found.version);
     }
 
-    /// Lists what may be new, and from time to time everything. `absent` says that a place may not be there yet.
+    /// Lists what may be new, and periodically everything. `absent` allows a location not to exist yet.
     ///
     /// # Errors
-    /// When the store does not list.
+    /// When listing fails.
     pub(super) async fn look(
         &mut self,
         now_us: impl Fn() -> u64 + Send,
@@ -95,7 +95,7 @@ impl Remote {
         Ok(())
     }
 
-    /// Lists what sorts behind all that was listed.
+    /// Lists names that sort after the greatest one seen.
     async fn look_behind(&mut self, changes: &mut Changes) -> Result<()> {
         for place in &mut self.places {
             let store = &place.store;

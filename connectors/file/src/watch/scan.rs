@@ -1,4 +1,4 @@
-//! One look after the other at what a source reads.
+//! The loop that repeatedly scans a source's files.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,42 +24,42 @@ use crate::base::listing::SourceFile;
 use crate::base::store::{Location, file_changed};
 use crate::read::fingerprint::twins;
 
-/// How many times longer than a look takes there is none: it costs 2 % of a core at most.
+/// The pause between scans, as a multiple of their duration, so that they use at most 2 % of a core.
 const REST: u64 = 50;
-/// The same for looks at everything, where the file system tells what happens and where it does not.
+/// The same for full scans, with and without file system notifications.
 const REST_TOLD: u64 = 1_000;
 const REST_UNTOLD: u64 = 100;
-/// Least time between looks at everything where the file system tells what happens.
+/// Minimum time between full scans when notifications are active.
 const TOLD_US: u64 = 60_000_000;
 
-/// All that is looked at, and what was found so far.
+/// The scanned locations, and the findings so far.
 pub(super) struct Round {
     pub(super) context: SourceContext,
     pub(super) config: SourceConfig,
-    /// The paths, as they are remembered.
+    /// The paths, in their stored form.
     pub(super) paths: Vec<String>,
     pub(super) scope: Scope,
     desk: Arc<Mailbox>,
     pub(super) locals: Vec<Local>,
     remote: Remote,
-    /// New files that somebody may still be writing.
+    /// New files that may still be being written.
     young: Vec<Found>,
-    /// Files that are away while a young one may be the same, compressed or unpacked.
+    /// Removed files that may be the same as a young file, compressed or decompressed.
     leaving: Vec<Known>,
     settling: Quiescence,
     pub(super) memory: Memory,
-    /// Subtasks that have files which had another name, by the hashes of their URLs.
+    /// The subtasks that hold renamed files, by URL hash.
     holders: HashMap<u64, u32>,
     /// The newest change of any file.
     newest_us: i64,
     next_all_us: u64,
-    /// What the last looks at what had changed took. The least counts: others were interrupted.
+    /// Durations of the last incremental scans. The minimum is used, since others were interrupted.
     took_us: [u64; 4],
     looks: usize,
 }
 
 impl Round {
-    /// Nothing is looked at yet.
+    /// Creates the scanner without scanning.
     ///
     /// # Errors
     /// `BadInput` for a path that cannot be used.
@@ -98,14 +98,14 @@ impl Round {
         })
     }
 
-    /// Looks again and again.
+    /// Scans in a loop.
     pub(super) async fn run(mut self) {
         loop {
             let took_us = self.took_us.iter().min().copied().unwrap_or(0);
             let pause_us = (self.config.poll_interval * 1000).max(took_us * REST);
             tokio::time::sleep(Duration::from_micros(pause_us)).await;
             match self.round().await {
-                // What has passed need not be told.
+                // A transient error that has cleared need not be reported.
                 Ok(()) => drop(self.desk.error.lock().take_if(|error| error.kind() == Kind::Unavailable)),
                 Err(error) => {
                     *self.desk.error.lock() = Some(error);
@@ -147,8 +147,8 @@ impl Round {
         }
     }
 
-    /// Those files that subtasks may forget now. One whose compressed form is still being written is not among them: after a restart
-    /// nothing would say that this was read.
+    /// The removed files that subtasks may forget. Excludes those whose compressed form is still being
+    /// written: after a restart nothing would record that they were read.
     fn gone(&mut self, mut gone: Vec<Known>, come: &[Arc<SourceFile>]) -> Vec<Known> {
         gone.append(&mut self.leaving);
         if !gone.is_empty() {
@@ -162,7 +162,7 @@ impl Round {
         gone
     }
 
-    /// Looks at what may have changed, or at everything when it is time to. What was found counts, also if something fails then.
+    /// Scans what may have changed, or everything when due. Changes found are valid even if the scan fails.
     pub(super) async fn look(&mut self) -> (Changes, Option<Error>) {
         let began_us = self.context.clock.monotonic_us();
         let all = began_us >= self.next_all_us;
@@ -206,7 +206,7 @@ impl Round {
         (changes, error)
     }
 
-    /// Leaves out the other names of files that have several.
+    /// Drops extra names of files that have several.
     fn one_name(&self, changes: &mut Changes) {
         if !changes.come.iter().any(|found| found.entry.linked) {
             return;
@@ -214,7 +214,7 @@ impl Round {
         let mut names: HashMap<(u32, u64), u64> = self.locals.iter().flat_map(Local::by_node).collect();
         let gone: BTreeSet<u64> = changes.gone.iter().map(|known| known.name).collect();
         names.retain(|_, name| !gone.contains(name));
-        // The file itself comes before what leads to it.
+        // Prefer the file itself to links to it.
         changes.come.sort_by_cached_key(|found| (found.entry.linked, found.url()));
         changes.come.retain(|found| {
             let known = found.known;
@@ -223,7 +223,7 @@ impl Round {
         });
     }
 
-    /// What could not be read and has changed is a new file.
+    /// An unreadable file that has changed counts as new.
     fn replaced(&self, changes: &mut Changes) {
         let aside = self.desk.aside.lock();
         if aside.is_empty() {
@@ -238,7 +238,7 @@ impl Round {
         changes.come.dedup_by_key(|found| found.known.name);
     }
 
-    /// Takes out files that are known: under other names than before, or back from where they were.
+    /// Extracts known files that were renamed or have returned.
     fn moved(&mut self, changes: &mut Changes) -> Told {
         for known in &changes.gone {
             let holder = self.holder(known);
@@ -255,7 +255,7 @@ impl Round {
         told
     }
 
-    /// Notes who remembers a file under its new name.
+    /// Records which subtask holds a file under its new name.
     fn held(&mut self, moved: Moved) -> Moved {
         let known = Known { name: fnv1a(&*moved.file.url), version: 0, node: 0 };
         self.holders.remove(&moved.before.name);
@@ -264,13 +264,13 @@ impl Round {
         Moved { holder: Some(holder), ..moved }
     }
 
-    /// Files that were told and have another date now. Returns the error for one that has another content, too.
+    /// Handles announced files whose time has changed. Returns an error if the content changed too.
     async fn touched(&mut self, changes: &mut Changes, told: &mut Told) -> Option<Error> {
         let mut rewritten = None;
         for (found, before) in std::mem::take(&mut changes.changed) {
             let file = found.file();
             match self.memory.content(found.known.name) {
-                // Who reads it, or is about to, can tell.
+                // The subtask that reads it will check.
                 None => told.changed.push(file),
                 Some(whole) if whole.is_in(&file, &self.config).await => {
                     let holder = Some(self.holder(&before));
@@ -287,7 +287,7 @@ impl Round {
         rewritten
     }
 
-    /// Files that nobody writes any more, in the order of their URLs. The others are young. Those in `begun` need not wait.
+    /// The files that have settled, in URL order; the others stay young. Those in `begun` need not wait.
     pub(super) async fn ready_files(
         &mut self,
         found: Vec<Found>,
@@ -297,7 +297,7 @@ impl Round {
         let mut failed = None;
         for found in found {
             let file = found.file();
-            // Objects of a store appear when they are whole.
+            // Objects in a store appear atomically.
             let waits = self.context.mode == Mode::Streaming
                 && file.store.local
                 && !begun.contains(&found.known.name);
@@ -326,7 +326,7 @@ impl Round {
         }
     }
 
-    /// From here on only the changes of a file are told.
+    /// Marks a file as announced, so that only its changes are reported.
     pub(super) fn tell(&mut self, found: &Found) {
         match self.locals.get_mut(found.place as usize).filter(|_| found.store.local) {
             Some(local) => local.told(&found.folder, &found.known),
@@ -353,7 +353,7 @@ impl Round {
         Census::of(self.locals.iter().flat_map(Local::births))
     }
 
-    /// Leaves each subtask what concerns it.
+    /// Delivers events to each subtask's mailbox.
     fn announce(&mut self, told: &Told) {
         if told.is_empty() {
             return;
@@ -368,7 +368,7 @@ impl Round {
             };
             let before = news.len();
             for known in told.gone.iter().filter(|known| self.holder(known) == *subtask) {
-                // Nobody has heard of it yet.
+                // The subtask has not received the file yet.
                 let new = news.come.iter().position(|file| fnv1a(&*file.url) == known.name);
                 match new {
                     Some(at) => {
@@ -403,13 +403,13 @@ impl Round {
     }
 }
 
-/// The time before which a look has seen all changes. That includes its `newest` one once no other file can get the same time.
+/// The time before which a scan saw all changes. Includes `newest` once no other file can get that time.
 fn known_until(newest_us: i64, looked_us: i64) -> i64 {
     let tick_us = if newest_us % 1_000_000 == 0 { 2_000_000 } else { 20_000 };
     newest_us + i64::from(looked_us - newest_us > tick_us)
 }
 
-/// What a look has to tell.
+/// The events that a scan announces.
 #[derive(Default)]
 struct Told {
     come: Vec<Arc<SourceFile>>,

@@ -1,5 +1,5 @@
-//! What the paths of a source name, and what a file is called as seen from the folder in which the pipeline was started: a project that is
-//! copied or moved as a whole keeps these names.
+//! The set of files that a source's paths match, and file names relative to the pipeline's working folder.
+//! Relative names survive copying or moving the whole project.
 
 use std::path::Component;
 use std::sync::Arc;
@@ -14,33 +14,33 @@ use crate::base::store::{Location, unescape};
 
 /// One path.
 struct Place {
-    /// What all its URLs begin with.
+    /// The common prefix of its URLs.
     base: Arc<str>,
     shape: Matcher,
-    /// As it is remembered.
+    /// Its stored form.
     whole: String,
-    /// Its end as the manifest has it, if that does not begin at the root, and the URL of the folder in which that lies.
+    /// For a relative path: the path as in the manifest, and the URL of the folder it is relative to.
     tail: Option<(String, Arc<str>)>,
 }
 
-/// What the paths of a source name, whether it is there or not.
+/// The files that a source's paths match, whether they exist or not.
 pub(crate) struct Scope(Vec<Place>);
 
-/// Folders whose files are those of others: what URLs begin with, as it is and as it was.
+/// Relocated folders: pairs of current and previous URL prefixes.
 pub(crate) type Homes = Vec<(Arc<str>, Arc<str>)>;
 
-/// A path as it is remembered, wherever the process runs.
+/// A path's stored form, independent of where the process runs.
 fn whole(at: &Location) -> String {
     let base = if at.store.local { "" } else { &*at.store.base };
     format!("{base}/{}", at.path)
 }
 
-/// The paths of these locations as they are remembered.
+/// The stored forms of these locations' paths.
 pub(crate) fn places(locations: &[Location]) -> Vec<String> {
     locations.iter().map(whole).collect()
 }
 
-/// What a relative path names below some folder; `None` for an absolute one.
+/// The part of a relative path below its base folder; `None` for an absolute path.
 fn tail(pattern: &str) -> Option<String> {
     let mut parts: Vec<&str> = Vec::new();
     for part in std::path::Path::new(pattern).components() {
@@ -54,7 +54,7 @@ fn tail(pattern: &str) -> Option<String> {
     (!pattern.contains("://")).then(|| parts.join("/"))
 }
 
-/// A path without its end.
+/// A path without the suffix `tail`.
 fn above<'a>(path: &'a str, tail: &str) -> Option<&'a str> {
     let above = path.strip_suffix(tail)?;
     if tail.is_empty() { Some(above) } else { above.strip_suffix('/').or(above.is_empty().then_some("")) }
@@ -70,7 +70,7 @@ fn url_of(at: &Location, path: &str) -> Option<Arc<str>> {
 }
 
 impl Scope {
-    /// That of these settings.
+    /// The scope of these settings.
     ///
     /// # Errors
     /// `BadInput` for a path that cannot be used.
@@ -93,18 +93,18 @@ impl Scope {
         })
     }
 
-    /// Whether they name a file.
+    /// Whether the paths match a file.
     pub(crate) fn names(&self, url: &str) -> bool {
         self.place(url).is_some()
     }
 
-    /// The name of a file as seen from where the pipeline was started, if the manifest names it so.
+    /// A file's name relative to the pipeline's working folder, if the manifest uses a relative path for it.
     pub(crate) fn relative<'a>(&self, url: &'a str) -> Option<&'a str> {
         let (_, home) = self.place(url)?.tail.as_ref()?;
         url.strip_prefix(&**home)?.strip_prefix('/')
     }
 
-    /// Where the folders of today were when the same paths, which are relative, were `before`. `None` if these are others.
+    /// Maps current folders to where the same relative paths resolved `before`. `None` if the paths differ.
     pub(crate) fn homes(&self, before: &[String]) -> Option<Homes> {
         if before.len() != self.0.len() {
             return None;

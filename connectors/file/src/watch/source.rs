@@ -33,9 +33,9 @@ pub(crate) const IDLE: Duration = Duration::from_millis(100);
 struct Current {
     split: Split,
     reader: Box<dyn SplitReader>,
-    /// Where it was opened.
+    /// The position at which it was opened.
     from: Option<Progress>,
-    /// What stands in a file whose reader does not tell.
+    /// The file's fingerprint, if its reader does not compute one.
     whole: Option<Content>,
 }
 
@@ -52,22 +52,22 @@ pub(crate) struct FileSource {
     context: SourceContext,
     config: SourceConfig,
     wanted: Arc<ReadRequest>,
-    /// Rows to aim at in one read.
+    /// Target number of rows per read.
     batch_rows: usize,
-    /// What tells which files there are.
+    /// Lists and watches the files.
     watch: Arc<Watch>,
-    /// The paths, as they are remembered.
+    /// The paths, in their stored form.
     paths: Vec<String>,
     /// Splits of this subtask that are still to be read.
     queue: VecDeque<Split>,
     current: Option<Current>,
-    /// Splits that are begun, and the newest that are read.
+    /// Started splits, and the most recently finished ones.
     positions: Positions,
     done: Done,
-    /// Where all who read the positions know a whole file beside its pieces.
+    /// Set if every reader of the positions understands a whole file listed next to its pieces.
     joiner: Option<Joiner>,
     aside: Quarantine,
-    /// What was set aside before this start stays so, also in a job.
+    /// Files skipped before this start stay skipped, even in a job.
     was_aside: quarantine::Known,
     draining: bool,
     total_bytes: u64,
@@ -75,10 +75,10 @@ pub(crate) struct FileSource {
 }
 
 impl FileSource {
-    /// Opens a subtask: finds the files, and the place to go on from in each.
+    /// Opens a subtask: finds the files and the position to resume from in each.
     ///
     /// # Errors
-    /// `BadInput` if nothing matches, or a file that was read is no longer what it was.
+    /// `BadInput` if nothing matches, or a file that was read has changed.
     pub(crate) async fn open(
         config: SourceConfig,
         mut context: SourceContext,
@@ -124,8 +124,8 @@ impl FileSource {
             self.begin(file, &mut restored).await?;
         }
         let listed: BTreeSet<&str> = begin.files.iter().map(|file| &*file.url).collect();
-        // What is left names files that are no longer there. Finished ones are remembered, so that a file that comes
-        // back is not read twice.
+        // The rest refer to files that no longer exist. Finished ones are kept, so that a file that returns
+        // is not read twice.
         for (id, state) in restored {
             let url = url_of(&id);
             if listed.contains(url) {
@@ -146,7 +146,7 @@ impl FileSource {
         Ok(())
     }
 
-    /// Takes in what has happened to the files since the last time. False if nothing has.
+    /// Applies file events since the last call. False if there were none.
     async fn apply_changes(&mut self) -> Result<bool> {
         let Some(news) = self.watch.news(self.context.subtask)? else { return Ok(false) };
         for (gone, _) in &news.gone {
@@ -156,7 +156,7 @@ impl FileSource {
         }
         let unread = self.done.hear(&news, &mut self.positions, self.context.subtask);
         for file in unread.iter().chain(&news.come) {
-            // It was away, or another one, so that nobody waits for what was known of its name.
+            // It was missing or a different file, so its old entry did not hold back the watermark.
             quarantine::forget(&mut self.positions, &file.url);
             self.done.reads(&file.url);
             let before = done::take(&mut self.positions, &file.url);
@@ -242,7 +242,7 @@ impl FileSource {
         }
     }
 
-    /// Has a file read on that was only given another date while it was read, or of which nothing was read. False if it is another one.
+    /// Resumes a file that was unread, or whose modification time alone changed. False if it was replaced.
     async fn renew(&mut self, split: &Split) -> Result<bool> {
         let Ok(now) = split.file.now().await else { return Ok(false) };
         let now = Arc::new(SourceFile { node: split.file.node, ..now });
@@ -261,14 +261,14 @@ impl FileSource {
         Ok(true)
     }
 
-    /// Whether a new file of a watched folder is none that belongs there.
+    /// Whether a new file in a watched folder does not belong there.
     fn is_stray(&self, split: &Split, error: &Error) -> bool {
         (self.context.mode == Mode::Streaming || self.was_aside.has(&split.file))
             && !self.positions.contains_key(&*split.id)
             && quarantine::is_content_error(error)
     }
 
-    /// The error with the file that it is about.
+    /// Adds the file's location to an error.
     fn located(&self, error: Error, url: &str) -> Error {
         if self.context.mode == Mode::Streaming {
             return error.in_split(url);
@@ -286,7 +286,7 @@ impl FileSource {
         self.aside.add(&split.file.url, error);
     }
 
-    /// Reads on in the current split; `None` if it has nothing more.
+    /// Reads more of the current split; `None` if it is exhausted.
     async fn read_current(&mut self) -> Result<Option<Read>> {
         let Some(current) = &mut self.current else { return Ok(None) };
         let next = current.reader.next(self.batch_rows).await;
@@ -315,7 +315,7 @@ impl FileSource {
                 self.current = None;
                 Ok(None)
             }
-            // Whoever took the file away before it was begun does not want it read.
+            // A file removed before it was started is not meant to be read.
             Err(e)
                 if self.context.mode == Mode::Streaming && is_away(&e) && split.piece.is_none() && !begun =>
             {
@@ -343,7 +343,7 @@ impl FileSource {
         }
     }
 
-    /// Remembers a file as read if the positions name it as a whole.
+    /// Records a file as read if the positions list it as whole.
     fn note_if_whole(&mut self, url: &str) -> Result<()> {
         if let Some(state) = self.positions.get(url) {
             self.done.note(url);
@@ -371,7 +371,7 @@ impl FileSource {
             if self.apply_changes().await? {
                 continue;
             }
-            // Whoever comes too early for the bell looks again soon.
+            // A missed notification only delays us until the timeout.
             drop(tokio::time::timeout(IDLE, self.watch.wait()).await);
             if self.apply_changes().await? {
                 continue;
@@ -407,7 +407,7 @@ impl Source for FileSource {
     fn set_level(&mut self, newest: u32) {
         self.done.set_folds(newest >= level::NEWEST);
         self.joiner = (newest >= level::NEWEST && self.context.mode == Mode::Streaming).then(Joiner::default);
-        // What was restored is committed. A job may have no epoch but its last one.
+        // Restored positions are committed. A job may have only its final epoch.
         let committed = self.positions.clone();
         self.done.fold(&mut self.positions, &committed, self.context.parallelism);
     }
@@ -443,18 +443,18 @@ impl Source for FileSource {
     }
 }
 
-/// Whether a subtask is the one for a whole file.
+/// Whether this subtask owns a whole file.
 fn owns(context: &SourceContext, id: &str) -> bool {
     conveyor_model::hash::fnv1a(url_of(id)) % u64::from(context.parallelism.max(1))
         == u64::from(context.subtask)
 }
 
-/// Whether an error says that a file is not there.
+/// Whether an error means that a file is missing.
 fn is_away(error: &Error) -> bool {
     ["file-vanished", "file-not-found"].contains(&error.code())
 }
 
-/// What a source asks of the readers of its files; `grows` says that they may grow.
+/// The read request for a source's files; `grows` means that they may grow.
 ///
 /// # Errors
 /// As [`project`].

@@ -27,12 +27,12 @@ pub(crate) enum Codec {
     Lz4,
 }
 
-/// What happens to a file that is there before the first run of a sink that makes one file.
+/// What a single-file sink does if its file exists before the first run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(crate) enum Existing {
     /// The pipeline does not start.
     Error,
-    /// Rows are added behind its own.
+    /// Rows are appended to it.
     Append,
     /// It is replaced when the job finishes.
     Replace,
@@ -104,7 +104,7 @@ pub(crate) enum Encoding {
     Avro(Codec),
 }
 
-/// Settings put together and checked.
+/// Resolved and validated settings.
 #[derive(Debug, Clone)]
 pub(crate) struct SinkPlan {
     /// As written.
@@ -126,10 +126,10 @@ pub(crate) struct SinkPlan {
 }
 
 impl SinkPlan {
-    /// Refuses a path that asks for a format that is not written: it would become a folder of NDJSON.
+    /// Rejects a path that implies an unsupported format, which would otherwise become a folder of NDJSON.
     ///
     /// # Errors
-    /// `BadInput` with the formats that there are.
+    /// `BadInput`, listing the supported formats.
     pub(crate) fn check_name(&self) -> Result<()> {
         let end =
             self.config.path.rsplit_once('.').map_or(String::new(), |(_, end)| end.to_ascii_lowercase());
@@ -145,7 +145,7 @@ impl SinkPlan {
     /// Checks the settings against the rows' schema and the mode.
     ///
     /// # Errors
-    /// `BadInput` with what to do.
+    /// `BadInput`, with a suggested fix.
     pub(crate) fn new(config: SinkConfig, schema: &SchemaRef, mode: Mode) -> Result<Self> {
         if config.path.is_empty() {
             return Err(Error::bad_input("path-missing", "`path` does not say where to write"));

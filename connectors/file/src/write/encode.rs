@@ -1,4 +1,4 @@
-//! Encoders of a file sink: text with compression around it, Parquet, Arrow IPC and Avro.
+//! Encoders of the file sink: optionally compressed text, Parquet, Arrow IPC and Avro.
 
 mod wide;
 
@@ -26,12 +26,12 @@ use super::config::{Codec, Encoding, SinkConfig, SinkPlan};
 use crate::base::decompress::{Compression, Packing};
 use crate::read::parquet::intervals;
 
-/// A Parquet column with more distinct values than fit into this is written plain. Every column of every open file first
-/// tries, which costs several times this much memory until it is known.
+/// Dictionary size above which a Parquet column falls back to plain encoding. Every column of every open file
+/// starts with a dictionary, which costs several times this much memory until the fallback.
 const DICTIONARY_BYTES: usize = 512 << 10;
-/// What the writer takes for the table of such a column's values before it has any.
+/// Memory that the writer allocates for an empty dictionary's hash table.
 const TABLE_BYTES: usize = 64 << 10;
-/// Where all these tables together take more than so many row groups, no column gets one.
+/// Dictionaries are disabled if their tables together exceed the size of this many row groups.
 const TABLES: usize = 4;
 /// zstd level of text and Parquet: the fastest that still halves the size.
 const ZSTD_LEVEL: i32 = 1;
@@ -53,7 +53,7 @@ pub(crate) fn encoder(plan: &SinkPlan, header: bool) -> Result<Box<dyn Encoder>>
     }
 }
 
-/// Bytes that an encoder takes before it has any row, about.
+/// Approximate memory use of an encoder with no rows.
 pub(crate) fn idle_bytes(plan: &SinkPlan) -> usize {
     match &plan.encoding {
         Encoding::Parquet(_) => plan.file_schema.flattened_fields().len() * TABLE_BYTES,
@@ -61,7 +61,7 @@ pub(crate) fn idle_bytes(plan: &SinkPlan) -> usize {
     }
 }
 
-/// An encoder that only tells which rows the others of a sink refuse.
+/// An encoder used only to find the rows that the sink's real encoders would reject.
 ///
 /// # Errors
 /// As [`encoder`].
@@ -91,7 +91,7 @@ impl Encoder for Validator {
     }
 }
 
-/// The encoder of a file that nobody else reads.
+/// An encoder for internal temporary files.
 ///
 /// # Errors
 /// As [`encoder`].
@@ -123,7 +123,7 @@ fn text(
     Ok(Box::new(Compressed { inner, plain: Vec::new(), stream: Some(stream), sink }))
 }
 
-/// What every file of this encoding begins with when it is made of parts: a CSV header or nothing.
+/// The prefix of a file assembled from parts: a CSV header, or nothing.
 ///
 /// # Errors
 /// As [`encoder`].
@@ -150,7 +150,7 @@ fn unfit(format: &str, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -
 }
 
 mod parking {
-    //! A byte buffer with two owners: the library that writes into it and the encoder that empties it.
+    //! A byte buffer shared between the library that writes to it and the encoder that drains it.
 
     use std::sync::{Arc, Mutex, PoisonError};
 
@@ -162,7 +162,7 @@ mod parking {
     pub(crate) struct Shared(Arc<Mutex<Vec<u8>>>);
 
     impl Shared {
-        /// Moves what is there to the end of `out`.
+        /// Moves the content to the end of `out`.
         pub(crate) fn drain_into(&self, out: &mut Vec<u8>) {
             let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             if held.is_empty() {
@@ -173,13 +173,13 @@ mod parking {
             } else {
                 out.append(&mut held);
             }
-            // Whoever writes much at once makes room for it again; until then it would lie idle.
+            // Release large capacity rather than leave it idle; a large write reserves it again.
             if held.capacity() > KEPT {
                 *held = Vec::new();
             }
         }
 
-        /// Makes room for `bytes` more.
+        /// Reserves `bytes` more.
         pub(crate) fn reserve(&self, bytes: usize) {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).reserve(bytes);
         }
@@ -262,9 +262,9 @@ struct ParquetEncoder {
     writer: ArrowWriter<Shared>,
     fit: PortableCast,
     sink: Shared,
-    /// A row group is closed when its rows take so many bytes in memory, however few they are.
+    /// A row group is closed at this in-memory size, however few rows it has.
     row_group_bytes: usize,
-    /// What the writer takes for a row group without rows: tables for the values of each column above all.
+    /// Memory that the writer uses for an empty row group, mainly dictionary tables.
     empty_bytes: usize,
 }
 
@@ -291,7 +291,7 @@ impl ParquetEncoder {
             .set_created_by("conveyor".to_owned())
             .build();
         let sink = Shared::default();
-        // The writer would describe our own types, which other programs hardly know.
+        // The writer would embed our internal Arrow types, which few other programs support.
         let mut options =
             ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
         if let Some(schema) = intervals::written(fit.schema()).map_err(|e| unfit("Parquet", e))? {
@@ -306,8 +306,8 @@ impl ParquetEncoder {
         Ok(Box::new(Self { writer, fit, sink, row_group_bytes, empty_bytes: 0 }))
     }
 
-    /// Makes room for the row group that is about to be written: a buffer that grows by doubling would be there twice, and
-    /// half empty afterwards.
+    /// Reserves space for the next row group: growing by doubling would briefly need two copies, and leave
+    /// the buffer half empty.
     fn make_room(&self) {
         self.sink.reserve(self.writer.in_progress_size());
     }
@@ -317,7 +317,7 @@ impl Encoder for ParquetEncoder {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
         let (mut rows, refused) = self.fit.rows(rows).map_err(|e| failed("Parquet", e))?;
         if self.writer.in_progress_rows() == 0 && rows.num_rows() > 1 {
-            // The first row tells what the others do not add to.
+            // Writing one row reveals the fixed overhead.
             self.writer.write(&rows.slice(0, 1)).map_err(|e| failed("Parquet", e))?;
             self.empty_bytes = self.writer.memory_size();
             rows = rows.slice(1, rows.num_rows() - 1);

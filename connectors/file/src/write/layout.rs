@@ -1,19 +1,19 @@
-//! Names in a file sink's folder. Only this file spells them.
+//! The layout of a file sink's folder. All names are built here.
 //!
 //! ```text
 //! out/part-000007-2-0-3-9f86d081.ndjson                     published
 //! out/origin=JFK/part-….ndjson                              published, with partitionBy
 //! out/_conveyor/staging/9f86d081-2-0-3.staged               staged: hash, incarnation, subtask, number
 //! out/_conveyor/default.flights.late/manifests/7.json       ledger: epoch
-//! out/_conveyor/default.flights.late/owner.json             whose it is
-//! out/_conveyor/default.flights.late/starts/3.json          who has started it: incarnation
-//! out/_conveyor/default.flights.late/made-86d0819f3ac2d01e  a replay of its dead letters has made the file; hash of the file's name
-//! out/_conveyor/default.flights.late/parts/….part           committed parts of one file
-//! out/_conveyor/default.flights.late/parts/base-0.part      what was in it before; the epoch of the last reset
-//! out/_conveyor/default.flights.late/earlier-7.json          files of before the reset behind epoch 7 that the run after it replaces
-//! out/_conveyor/default.flights.late/replaced-7              they are gone
-//! out/_conveyor/default.flights.late/left/….part            parts for a file that the plan no longer made when the job ended
-//! out/_conveyor/turn-86d0819f3ac2d01e                       while a sink adds its rows to the one file: which sink; hash of the file's name
+//! out/_conveyor/default.flights.late/owner.json             the ledger's owner
+//! out/_conveyor/default.flights.late/starts/3.json          who started it: incarnation
+//! out/_conveyor/default.flights.late/made-86d0819f3ac2d01e  a replay created the file: hash of its name
+//! out/_conveyor/default.flights.late/parts/….part           committed parts of a single file
+//! out/_conveyor/default.flights.late/parts/base-0.part      its previous content: epoch of the last reset
+//! out/_conveyor/default.flights.late/earlier-7.json         files to replace, from before a reset at epoch 7
+//! out/_conveyor/default.flights.late/replaced-7             those files have been deleted
+//! out/_conveyor/default.flights.late/left/….part            parts of a file that was edited out of the plan
+//! out/_conveyor/turn-86d0819f3ac2d01e                       append lock, naming the sink: hash of file name
 //! ```
 
 use conveyor_model::dead_letter::REPLAY;
@@ -33,11 +33,11 @@ pub(crate) const STAGING: &str = "_conveyor/staging";
 pub(crate) struct Layout {
     /// Folder for the ledger of this sink.
     home: String,
-    /// The same of the pipeline whose dead letters this one replays.
+    /// The ledger folder of the pipeline whose dead letters this one replays.
     replayed: Option<String>,
-    /// What stands before and behind the hash in the names of ledgers of replays of this pipeline's dead letters.
+    /// Prefix and suffix around the hash in the ledger names of this pipeline's dead-letter replays.
     replay: (String, String),
-    /// Tells apart sinks that share a folder.
+    /// Distinguishes sinks that share a folder.
     tag: String,
     extension: String,
     single: bool,
@@ -77,7 +77,7 @@ impl Layout {
         format!("{STAGING}/{}-{incarnation}-{subtask}-{number}.staged", self.tag)
     }
 
-    /// The incarnation that staged an object of this sink; `None` for objects of others.
+    /// The incarnation that staged an object of this sink; `None` for other sinks' objects.
     pub(crate) fn incarnation_of(&self, file_name: &str) -> Option<Incarnation> {
         let rest = file_name.strip_prefix(&*self.tag)?.strip_prefix('-')?.strip_suffix(".staged")?;
         rest.split('-').next()?.parse().ok().map(Incarnation)
@@ -114,22 +114,22 @@ impl Layout {
         format!("{}/manifests/{epoch}.json", self.home)
     }
 
-    /// Folder of the ledger's old entries, many in one file.
+    /// Folder of compacted ledger entries.
     pub(crate) fn joined_manifests(&self) -> String {
         format!("{}/joined", self.home)
     }
 
-    /// What says whose the ledger is.
+    /// The file that records the ledger's owner.
     pub(crate) fn owned(&self) -> String {
         format!("{}/owner.json", self.home)
     }
 
-    /// Folder of notes of who has started the pipeline last.
+    /// Folder of the records of who last started the pipeline.
     pub(crate) fn starts(&self) -> String {
         format!("{}/starts", self.home)
     }
 
-    /// What says that a replay was the first to make the one file of this name, for the pipeline whose dead letters it has replayed.
+    /// Marker that a replay created this single output file on behalf of the pipeline it replays.
     pub(crate) fn made(&self, name: &str) -> String {
         format!("{}/made-{:016x}", self.replayed.as_ref().unwrap_or(&self.home), fnv1a(name))
     }
@@ -139,19 +139,19 @@ impl Layout {
         self.replayed.is_some()
     }
 
-    /// Folder of the entries of a replay of this pipeline's dead letters, if `folder` below [`RESERVED`] is the ledger of one.
+    /// The entries folder, if `folder` under the reserved folder is the ledger of a replay of this pipeline.
     pub(crate) fn manifests_of_replay(&self, folder: &str) -> Option<String> {
         let (start, end) = &self.replay;
         let hash = folder.strip_prefix(&**start)?.strip_suffix(&**end)?;
         hash.chars().all(|c| c.is_ascii_hexdigit()).then(|| format!("{RESERVED}/{folder}/manifests"))
     }
 
-    /// Files of before the reset behind this epoch, whose place the run after it takes.
+    /// The list of files from before the reset after this epoch, which the next run replaces.
     pub(crate) fn earlier(&self, forgotten: Epoch) -> String {
         format!("{}/earlier-{forgotten}.json", self.home)
     }
 
-    /// What says that they are gone.
+    /// Marker that the replaced files have been deleted.
     pub(crate) fn replaced(&self, forgotten: Epoch) -> String {
         format!("{}/replaced-{forgotten}", self.home)
     }
@@ -161,29 +161,29 @@ impl Layout {
         format!("{}/parts", self.home)
     }
 
-    /// Where a part is left that was made for another file; `None` if it is no part.
+    /// Where to keep a part that was made for a different file; `None` if it is not a part.
     pub(crate) fn left(&self, part: &str) -> Option<String> {
         let name = part.strip_prefix(&*self.parts())?.strip_prefix('/')?;
         Some(format!("{}/left/{name}", self.home))
     }
 
-    /// What was in the one file before the run, where the run's rows are added to it; empty if there was no file. A reset
-    /// starts another one, so that nothing of before is taken for this run's.
+    /// The single output file's content before this run appended to it; empty if there was no file. Each
+    /// reset uses a new name, so that older content is not mistaken for this run's.
     pub(crate) fn base(&self, forgotten: Option<Epoch>) -> String {
         format!("{}/parts/base-{}.part", self.home, forgotten.unwrap_or(Epoch(0)))
     }
 
-    /// What a sink holds while it adds its rows to the one file of this name.
+    /// The lock that a sink holds while appending to the single output file of this name.
     pub(crate) fn turn(name: &str) -> String {
         format!("{RESERVED}/turn-{:016x}", fnv1a(name))
     }
 
-    /// Who this sink is, among all that write here.
+    /// This sink's identity among all that write here.
     pub(crate) fn owner(&self) -> &str {
         self.home.rsplit('/').next().unwrap_or_default()
     }
 
-    /// Where one file is put together before it appears.
+    /// Where a single output file is assembled before it is published.
     pub(crate) fn scratch(&self) -> String {
         format!("{}/joined.tmp", self.home)
     }

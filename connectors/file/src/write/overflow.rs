@@ -1,4 +1,4 @@
-//! Partitions beyond those that have an open file: their rows wait, and become one file for each at the end of the epoch.
+//! Handles partitions over the open-file limit: their rows wait, and are written at the end of the epoch.
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{filter_record_batch, take_record_batch};
@@ -13,14 +13,14 @@ use futures::stream::FuturesUnordered;
 use super::target::Target;
 use super::{Closed, FLUSH, FileSink, encode};
 
-/// Files that are being made durable at once: a disk, and a store even more, takes many nearly as fast as one.
+/// Files made durable concurrently: disks, and stores even more, handle many nearly as fast as one.
 const AT_ONCE: usize = 16;
 
 fn untaken(error: ArrowError) -> Error {
     Error::runtime("partition-failed", "rows could not be taken by their partitions").because(error)
 }
 
-/// A file of one partition while its rows come. Most are so small that they are written in one go.
+/// A partition's file while it is being written. Most are small enough for a single write.
 struct OverflowFile {
     folder: String,
     number: u64,
@@ -58,7 +58,7 @@ impl OverflowFile {
 }
 
 impl FileSink {
-    /// Has rows wait; `parts` are the folders and their rows in `rows`.
+    /// Buffers rows; `parts` gives the folders and their rows in `rows`.
     pub(super) async fn wait(
         &mut self,
         rows: &RecordBatch,
@@ -86,7 +86,7 @@ impl FileSink {
         Ok(refused.into_iter().map(|(row, error)| (places[row] as usize, error)).collect())
     }
 
-    /// Which rows the format cannot hold: that has to be said at once.
+    /// Finds the rows that the format cannot hold, which must be reported immediately.
     fn validate_rows(&mut self, rows: &RecordBatch) -> Result<Refused> {
         let judge = match &mut self.judge {
             Some(judge) => judge,

@@ -1,4 +1,4 @@
-//! Rows into folders by the values of some columns: `origin=JFK/year=2013`, as Hive, Spark and DuckDB read them.
+//! Partitions rows into folders by column values, `origin=JFK/year=2013`, as Hive, Spark and DuckDB expect.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -14,7 +14,7 @@ use crate::read::hive::NULL;
 /// Characters of a value that an error shows.
 const SHOWN: usize = 40;
 
-/// Escapes what a folder's name may not hold, or what a reader would take apart.
+/// Escapes characters that are invalid in a folder name or that a reader would split on.
 pub(crate) fn escape(value: &str, out: &mut String) {
     for c in value.chars() {
         let plain =
@@ -30,13 +30,13 @@ pub(crate) fn escape(value: &str, out: &mut String) {
     }
 }
 
-/// Appends `column=value`, as a folder is called.
+/// Appends the folder name `column=value`.
 fn segment(name: &str, value: Option<&str>, folder: &mut String) {
     escape(name, folder);
     folder.push('=');
     match value {
         None | Some("") => folder.push_str(NULL),
-        // Text that happens to be the mark is no null.
+        // Text that happens to equal the null marker is not null.
         Some(NULL) => {
             folder.push_str("%5F");
             escape(&NULL[1..], folder);
@@ -47,16 +47,16 @@ fn segment(name: &str, value: Option<&str>, folder: &mut String) {
 
 /// A batch's rows by their folders.
 pub(crate) struct Groups {
-    /// Each folder with the indices of its rows, in order of first sight.
+    /// Each folder with its row indices, in order of first appearance.
     pub(crate) folders: Vec<(String, UInt32Array)>,
-    /// Rows whose values cannot be the name of a folder.
+    /// Rows whose values cannot form a folder name.
     pub(crate) refused: Refused,
 }
 
-/// Groups the rows of a batch. `fits` tells whether a folder of this name can be made.
+/// Groups a batch's rows. `fits` returns whether a folder name is usable.
 ///
 /// # Errors
-/// If a column is of a type that has no text.
+/// If a column's type has no text form.
 pub(crate) fn group(names: &[&str], columns: &[ArrayRef], fits: impl Fn(&str) -> bool) -> Result<Groups> {
     let options = FormatOptions::default();
     let unprintable =

@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 
 use super::target::Target;
 
-/// Objects that get their names at once: with `partitionBy` an epoch may have thousands.
+/// Concurrent renames: with `partitionBy` an epoch may have thousands of objects.
 const AT_ONCE: usize = 16;
 
 /// Gives staged objects their final names, durably.

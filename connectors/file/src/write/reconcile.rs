@@ -6,7 +6,7 @@ use conveyor_formats::convert::convert;
 use conveyor_formats::portable::Form;
 use conveyor_model::{Error, Result};
 
-/// Columns by name, in the types of `schema`.
+/// Selects columns by name and casts them to the types of `schema`.
 ///
 /// # Errors
 /// If a column is missing, or a value does not fit.

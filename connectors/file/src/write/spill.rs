@@ -1,5 +1,5 @@
-//! Rows of many partitions, which wait until they can be written partition by partition: in memory, and sorted in temporary files where they
-//! are more than it has room for.
+//! Buffers rows of many partitions so that they can be written one partition at a time. Spills to sorted
+//! temporary files when memory is full.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -21,20 +21,20 @@ use super::encode::scratch;
 use super::reconcile::conform_to_schema;
 use crate::base::store::io_error;
 
-/// Bytes of rows that wait in memory.
+/// Memory limit for buffered rows.
 const ROOM: usize = 32 << 20;
-/// Most rows that are put together at a time.
+/// Maximum rows per assembled batch.
 const BATCH_ROWS: usize = 8192;
-/// Bytes that a column of a batch may always have: fewer rows of a wide table would cost more time than they save memory.
+/// Bytes always allowed per column of a batch: smaller batches of a wide table would be too slow.
 const COLUMN_BYTES: usize = 512;
-/// Temporary files that are read at once; more are sorted into one before.
+/// Maximum temporary files read at once; beyond that they are merged first.
 const FILES: usize = 64;
 
 /// Rows of one partition, by its number.
 type PartitionRows = (u32, RecordBatch);
 type Parts = Peekable<Box<dyn Iterator<Item = Result<PartitionRows>> + Send>>;
 
-/// Rows that wait.
+/// Buffered rows, grouped by partition.
 pub(crate) struct SpillBuffer {
     schema: SchemaRef,
     /// Where temporary files go.
@@ -55,16 +55,16 @@ struct Buffered {
     bytes: usize,
 }
 
-/// A temporary file of rows in the order of their partitions.
+/// A temporary file of rows sorted by partition.
 struct SortedRun {
     file: File,
-    /// Rows of each partition that it has.
+    /// Row count of each partition in the file.
     parts: Vec<(u32, usize)>,
     batch_rows: usize,
 }
 
 impl SpillBuffer {
-    /// Nothing waits yet. Temporary files go to the folder `place`, and have no name there.
+    /// Creates an empty buffer. Temporary files are created, unnamed, in the folder `place`.
     pub(crate) fn new(schema: SchemaRef, place: PathBuf) -> Self {
         Self {
             schema,
@@ -77,17 +77,17 @@ impl SpillBuffer {
         }
     }
 
-    /// Whether rows of a partition wait.
+    /// Whether a partition has buffered rows.
     pub(crate) fn has(&self, folder: &str) -> bool {
         self.numbers.contains_key(folder)
     }
 
-    /// Whether no row waits.
+    /// Whether no rows are buffered.
     pub(crate) fn is_empty(&self) -> bool {
         self.folders.is_empty()
     }
 
-    /// Adds rows, `parts` of which say the partition of each in turn.
+    /// Adds rows; `parts` gives their partitions, in order.
     ///
     /// # Errors
     /// When a temporary file cannot be written.
@@ -148,14 +148,14 @@ impl SpillBuffer {
     }
 }
 
-/// Rows on their way into files.
+/// The buffered rows, in partition order.
 pub(crate) struct Drained {
     folders: Vec<String>,
     parts: mpsc::Receiver<Result<PartitionRows>>,
 }
 
 impl Drained {
-    /// The next rows and their folder; `None` behind the last. Those of one folder follow each other.
+    /// The next rows and their folder; `None` at the end. A folder's rows are consecutive.
     ///
     /// # Errors
     /// When a temporary file cannot be read.
@@ -177,7 +177,7 @@ fn unsorted(error: ArrowError) -> Error {
 }
 
 impl Buffered {
-    /// Rows of a batch, so that one of each temporary file fit into memory together.
+    /// Rows per batch, such that one batch from each temporary file fits in memory at once.
     fn batch_rows(&self) -> usize {
         let columns = self.batches.first().map_or(0, RecordBatch::num_columns);
         let row_bytes = self.bytes.div_ceil(self.rows.len().max(1)).max(1);
@@ -217,7 +217,7 @@ fn slices(rows: &RecordBatch, parts: impl Iterator<Item = (u32, usize)>) -> Vec<
     slice.collect()
 }
 
-/// A new file without a name, which is gone with its process.
+/// Creates an anonymous file, which disappears with the process.
 fn unnamed(place: &Path) -> Result<File> {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -278,7 +278,7 @@ fn write(
 }
 
 impl SortedRun {
-    /// Its rows again.
+    /// Reads its rows back.
     fn parts(self, schema: &SchemaRef) -> Result<Box<dyn Iterator<Item = Result<PartitionRows>> + Send>> {
         let reader = FileReader::try_new(BufReader::new(self.file), None).map_err(unsorted)?;
         let schema = schema.clone();
@@ -342,7 +342,7 @@ mod tests {
         RecordBatch::try_from_iter([("id", ids), ("text", text)]).unwrap()
     }
 
-    /// Adds `n` rows to `partitions` in turn, and returns what comes out of each.
+    /// Adds `n` rows round-robin to `partitions`, and returns the rows drained from each.
     async fn sorted(room: usize, n: i64, partitions: i64) -> Vec<(String, Vec<i64>)> {
         let dir = tempfile::tempdir().unwrap();
         let mut waiting = SpillBuffer::new(rows(0, 0).schema(), dir.path().to_owned());

@@ -1,4 +1,4 @@
-//! Where a file sink writes: a folder whose objects its other modules can read again as sources read them.
+//! A file sink's target folder, with access to its objects through the source's readers.
 
 use std::fs::File;
 
@@ -11,7 +11,7 @@ use crate::base::listing::SourceFile;
 use crate::base::ranges::Remote;
 use crate::base::store::store_error;
 
-/// A part of ours.
+/// A part written by this sink.
 pub(crate) enum PartReader {
     /// On the local file system.
     File(File),
@@ -22,7 +22,7 @@ pub(crate) enum PartReader {
 /// Opens an object to read its rows.
 ///
 /// # Errors
-/// When it is not there or cannot be read.
+/// When it is missing or unreadable.
 pub(crate) async fn part(target: &Target, name: &str) -> Result<PartReader> {
     match target {
         Target::Local(root) => aside(root.join(name), |path| File::open(path)).await.map(PartReader::File),
@@ -36,7 +36,7 @@ pub(crate) async fn part(target: &Target, name: &str) -> Result<PartReader> {
 /// An object as sources see it.
 ///
 /// # Errors
-/// When it is not there.
+/// When it is missing.
 pub(crate) async fn file(target: &Target, name: &str) -> Result<SourceFile> {
     use object_store::ObjectStoreExt as _;
 

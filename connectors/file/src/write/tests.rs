@@ -56,7 +56,7 @@ async fn open_files_share_the_memory_for_rows() {
         sink.write(Batch::new(rows, Origin::new("s".into(), "x".into(), ids))).await.unwrap();
         most = most.max(sink.open.values().map(|open| open.memory).sum());
     }
-    // 3.4 MB have come, and no file has had enough for a row group of its own.
+    // 3.4 MB were written, and no file has filled a row group.
     let room = usize::try_from(ROW_GROUPS).unwrap() * row_group;
     assert!((room / 2..=room).contains(&most), "{most} bytes");
     let staged = sink.prepare(Epoch(1)).await.unwrap();

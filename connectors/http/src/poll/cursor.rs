@@ -1,7 +1,7 @@
-//! Which polled records are new, pure.
+//! Pure logic that decides which polled records are new.
 //!
-//! A poll asks from the greatest value of the polls before it. Servers differ in whether they include that value, and more records may
-//! come with it: so those that have it are remembered by their hashes. So are records without a usable value.
+//! A poll requests from the greatest value seen so far. Servers may or may not include that value, and more
+//! records may arrive with it, so records with that value, or with no usable value, are remembered by hash.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{digest, invalid, json};
 
-/// Most hashes in one set. All are part of each checkpoint.
+/// Maximum hashes per set. All of them are stored in each checkpoint.
 const MOST_HASHES: usize = 20_000;
 
 /// The setting `incremental`.
@@ -34,7 +34,7 @@ pub(super) struct Incremental {
     text: bool,
 }
 
-/// A value in a form that compares: numbers in billionths, times in nanoseconds.
+/// A comparable form of a value: numbers in billionths, times in nanoseconds.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Number(i128),
@@ -80,7 +80,7 @@ impl Incremental {
         }
     }
 
-    /// The value of a record, as the server writes it and as it compares.
+    /// A record's cursor value, as the server wrote it and in comparable form.
     fn value_of(&self, record: &[u8]) -> Option<(String, Rank)> {
         let value = json::scalar(record, &self.column)?;
         self.rank(&value).map(|rank| (value, rank))
@@ -92,24 +92,24 @@ impl Incremental {
     }
 }
 
-/// What has been read. Part of a stored position.
+/// What has been read. Stored as part of the position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cursor {
     /// The greatest value.
     pub(super) value: Option<String>,
-    /// Records that have it.
+    /// Hashes of the records with that value.
     at: BTreeSet<u64>,
-    /// Records that have none.
+    /// Hashes of the records without a value.
     without: BTreeSet<u64>,
 }
 
 impl Cursor {
-    /// Before the first poll.
+    /// The cursor before the first poll.
     pub(super) fn start(settings: &Incremental) -> Self {
         Self { value: settings.start.clone(), ..Self::default() }
     }
 
-    /// The lines that were not read up to this cursor. They are noted in `reached`, which began as its copy; their order does not matter.
+    /// The lines that are new to this cursor, in any order. Records them in `reached`, initially its copy.
     ///
     /// # Errors
     /// `Exhausted` if too many records have to be remembered.
@@ -123,7 +123,7 @@ impl Cursor {
         let (since, mut greatest) = (rank(self), rank(reached));
         let (mut new, mut at_greatest) = (Vec::new(), Vec::new());
         for record in json::records(lines) {
-            // A time among numbers, or the reverse, must not move the cursor beyond all that is to come.
+            // A time among numbers, or the reverse, must not move the cursor past all future records.
             let is_alike =
                 |rank: &Rank| greatest.as_ref().is_none_or(|other| discriminant(other) == discriminant(rank));
             let (value, rank) = settings.value_of(record).filter(|(_, rank)| is_alike(rank)).unzip();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// The server gives all that it has, newest first and in pages of three; `None` is a record without a value.
+        /// The server returns everything, newest first in pages of three; `None` is a record without a value.
         #[test]
         fn each_record_is_new_once(polls in vec(vec(proptest::option::of(0..2_u32), 0..6), 1..6)) {
             let (mut cursor, mut table, mut value) = (Cursor::default(), Vec::new(), 8);

@@ -1,7 +1,7 @@
-//! Requests between their arrival and their commit, and the idempotency keys of those before them; pure.
+//! Pure bookkeeping of requests from arrival to commit, and of earlier requests' idempotency keys.
 //!
-//! Requests are numbered as they are taken. A position holds the keys of exactly the requests that were read, so a key is committed
-//! together with its rows or not at all.
+//! Requests are numbered as they are accepted. A position holds the keys of exactly the requests that were
+//! read, so a key is committed together with its rows or not at all.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use conveyor_model::{Error, Kind, Result};
 
-/// Most requests that wait for their commit.
+/// Maximum number of requests awaiting commit.
 const MOST_PENDING: u64 = 10_000;
 
 /// Hash of an idempotency key.
@@ -20,13 +20,13 @@ pub(super) type Checksum = [u8; 4];
 /// A request that is in the pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Receipt {
-    /// It is committed once so many requests are.
+    /// It is committed once this many requests are.
     pub(super) number: u64,
-    /// It was there already.
+    /// Whether its idempotency key was already known.
     pub(super) duplicate: bool,
 }
 
-/// What waits to be read, each with the bytes that it takes.
+/// The queue of unread requests, each with its size in bytes.
 pub(super) struct Inbox<T> {
     queue: VecDeque<(T, usize)>,
     bytes: usize,
@@ -41,7 +41,7 @@ pub(super) struct Inbox<T> {
 }
 
 impl<T> Inbox<T> {
-    /// Goes on from what [`Inbox::position`] gave; `None` if that is damaged. `room` bytes may wait, and `remembered` keys are kept.
+    /// Resumes from an [`Inbox::position`], unless it is corrupt. Holds `room` bytes and `remembered` keys.
     pub(super) fn restore(read: u64, keys: &str, room: usize, remembered: usize) -> Option<Self> {
         let (mut known, mut order) = (HashMap::new(), VecDeque::new());
         for entry in BASE64_STANDARD.decode(keys).ok()?.chunks(size_of::<Key>() + size_of::<Checksum>()) {
@@ -61,7 +61,7 @@ impl<T> Inbox<T> {
         })
     }
 
-    /// Whether a request is worth decoding: there is room, or it needs none.
+    /// Whether a request is worth decoding: there is space, or it needs none.
     ///
     /// # Errors
     /// `Unavailable` if not.
@@ -79,10 +79,10 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// Takes a request, unless its key is known.
+    /// Queues a request, unless its key is known.
     ///
     /// # Errors
-    /// As for [`Inbox::admits`]; `BadInput` if the key came with another body before.
+    /// As for [`Inbox::admits`]; `BadInput` if the key was used with a different body.
     pub(super) fn put(
         &mut self,
         key: Option<Key>,
@@ -109,7 +109,7 @@ impl<T> Inbox<T> {
         Ok(Receipt { number, duplicate: false })
     }
 
-    /// The oldest request, which is part of the position from now on.
+    /// Takes the oldest request, which becomes part of the position.
     pub(super) fn pop(&mut self) -> Option<T> {
         let (rows, bytes) = self.queue.pop_front()?;
         self.bytes -= bytes;
@@ -127,7 +127,7 @@ impl<T> Inbox<T> {
         (self.read, BASE64_STANDARD.encode(bytes))
     }
 
-    /// So many requests are committed. Only keys of such requests are ever forgotten.
+    /// Records that this many requests are committed. Only committed requests' keys are ever evicted.
     pub(super) fn commit(&mut self, requests: u64) {
         self.committed = self.committed.max(requests);
         let old = self.keys_up_to(self.committed).saturating_sub(self.remembered);
@@ -136,17 +136,17 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// Takes no new requests.
+    /// Stops accepting requests.
     pub(super) fn close(&mut self) {
         self.closed = true;
     }
 
-    /// Nothing more will be read.
+    /// Whether nothing more will be read.
     pub(super) fn has_ended(&self) -> bool {
         self.closed && self.queue.is_empty()
     }
 
-    /// Nothing more will be committed.
+    /// Whether nothing more will be committed.
     pub(super) fn is_settled(&self) -> bool {
         self.has_ended() && self.committed == self.read
     }
@@ -156,7 +156,7 @@ impl<T> Inbox<T> {
     }
 }
 
-/// The error of a request for which there is no room.
+/// The error for a request when the queue is full.
 pub(super) fn full() -> Error {
     Error::new(Kind::Unavailable, "http-full", "rows arrive faster than the pipeline takes them")
         .help("send the request again after `Retry-After`")

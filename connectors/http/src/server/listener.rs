@@ -1,4 +1,4 @@
-//! The server's port and connections: how many, how long, and their TLS.
+//! The server's listener: connection limits, timeouts and TLS.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -24,22 +24,22 @@ use tokio_rustls::TlsAcceptor;
 use super::request::Service;
 use crate::invalid;
 
-/// How long the incarnation before this one may take to give up the port.
+/// How long to wait for the previous incarnation to release the port.
 const BIND_WITHIN: Duration = Duration::from_secs(5);
-/// Time for a handshake, and for the head of the next request.
+/// Timeout for a handshake, and for the headers of the next request.
 const HEAD_WITHIN: Duration = Duration::from_secs(30);
-/// A connection of this age ends after its current request, so that those beyond `maxConnections` get their turn.
+/// A connection this old closes after its current request, so that clients over `maxConnections` get a turn.
 const LIFETIME: Duration = Duration::from_secs(600);
-/// Time for the last answers when the server ends.
+/// Time allowed for the last responses at shutdown.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
-/// Certificates of this age are read again.
+/// Certificates are reloaded at this age.
 const RELOAD_AFTER: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(50);
-/// Bytes of a connection's buffer, and so of a request's head.
+/// Size of a connection's buffer, which also limits a request's headers.
 const BUFFER: usize = 64 << 10;
 
 /// # Errors
-/// `Unavailable` if the address stays taken, or is not this machine's.
+/// `Unavailable` if the address stays in use, or is not local.
 pub(super) async fn bind(address: SocketAddr) -> Result<TcpListener> {
     let began = Instant::now();
     loop {
@@ -52,14 +52,14 @@ pub(super) async fn bind(address: SocketAddr) -> Result<TcpListener> {
     }
 }
 
-/// The error of an address that cannot be served.
+/// The error for an address that cannot be bound.
 pub(super) fn unbound(address: SocketAddr, cause: std::io::Error) -> Error {
     Error::new(Kind::Unavailable, "http-listen", format!("cannot listen on {address}"))
         .because(cause)
         .help("set `listen` to an address of this machine and a port that no other process or source has")
 }
 
-/// The server's side of TLS, from the files as they are now.
+/// Builds the TLS acceptor from the current certificate files.
 ///
 /// # Errors
 /// `BadInput` if one cannot be used.
@@ -79,7 +79,7 @@ pub(super) fn acceptor(tls: &Tls) -> Result<TlsAcceptor> {
     Ok(Arc::new(config).into())
 }
 
-/// Serves until the sender of `running` is dropped, and then gives the last answers.
+/// Serves until the sender of `running` is dropped, then sends the remaining responses.
 pub(super) async fn serve(
     listener: TcpListener,
     mut tls: Option<TlsAcceptor>,

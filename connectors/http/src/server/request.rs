@@ -1,4 +1,4 @@
-//! One request to the server: checked, received, decoded, put into the inbox, and answered after its commit.
+//! Handles one request: validates, receives, decodes and queues it, and responds after its commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,11 +24,11 @@ use crate::digest;
 
 /// Time for a client to send its body.
 const RECEIVE_WITHIN: Duration = Duration::from_secs(60);
-/// How long the body of a refused request is read and dropped. Most clients see no answer before they have sent it all.
+/// How long a rejected request's body is drained. Most clients read no response until they have sent it all.
 const DISCARD_FOR: Duration = Duration::from_secs(5);
-/// Bodies that are decoded at a time.
+/// Bodies decoded concurrently.
 const DECODERS: usize = 2;
-/// Rejected records whose reasons an answer has.
+/// Maximum rejected records whose reasons are listed in a response.
 const ERRORS_TOLD: usize = 10;
 
 /// What the connections and the source's task share.
@@ -36,14 +36,14 @@ pub(super) struct Service {
     pub(super) config: Config,
     pub(super) columns: Columns,
     pub(super) inbox: Mutex<Inbox<Rows>>,
-    /// The inbox has something to read.
+    /// Notified when the inbox has something to read.
     pub(super) filled: Notify,
     /// How many requests are committed; closed when the task has ended.
     committed: watch::Receiver<u64>,
     /// A permit for each byte of the bodies that are not decoded yet.
     arriving: Arc<Semaphore>,
     decoders: Arc<Semaphore>,
-    /// When the requests so far would have ended at `requestsPerSecond`.
+    /// When the requests so far would have finished at `requestsPerSecond`.
     paid_until: Mutex<Instant>,
 }
 
@@ -67,7 +67,7 @@ impl Service {
         }
     }
 
-    /// Answers a request. Cancel-safe: it is in the inbox whole or not at all.
+    /// Handles a request. Cancel-safe: it is queued whole or not at all.
     pub(super) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let (head, mut body) = request.into_parts();
         if matches!(head.method, Method::GET | Method::HEAD) && head.uri.path() == "/healthz" {
@@ -75,7 +75,7 @@ impl Service {
         }
         let taken = match self.admit(&head, &body) {
             Ok((format, key)) => self.take(format, key, head.headers, &mut body).await,
-            // Such a client sends its body only when it is asked for.
+            // With `Expect`, the client sends its body only when asked, so there is nothing to drain.
             Err(error) if head.headers.contains_key(EXPECT) => return refuse(&error),
             Err(error) => Err(error),
         };
@@ -88,7 +88,7 @@ impl Service {
         }
     }
 
-    /// All that the head of a request tells.
+    /// Validates everything that the request's headers determine.
     fn admit(&self, head: &Parts, body: &Incoming) -> Result<(Format, Option<Key>)> {
         let config = &self.config;
         self.authenticate(&head.headers)?;
@@ -124,7 +124,7 @@ impl Service {
         })?;
         let given =
             headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().split_at_checked("bearer ".len()));
-        // Hashes are compared, so that the time taken tells nothing of the token.
+        // Compare hashes, so that timing reveals nothing about the token.
         let is_right = given.is_some_and(|(scheme, given)| {
             scheme.eq_ignore_ascii_case(b"bearer ") && digest::<32>(given) == digest(&token)
         });
@@ -135,7 +135,7 @@ impl Service {
             .help("send the header `Authorization: Bearer TOKEN`"))
     }
 
-    /// Counts a request against the rate. Those of one second may come at once.
+    /// Charges a request to the rate limit, allowing a burst of one second's worth.
     fn pace(&self) -> Result<()> {
         let Some(rate) = self.config.requests_per_second else { return Ok(()) };
         let (mut paid_until, now, second) = (self.paid_until.lock(), Instant::now(), Duration::from_secs(1));
@@ -165,7 +165,7 @@ impl Service {
         })??;
         let (turn, service) = (self.decoders.clone().acquire_owned().await, self.clone());
         let (number, receipt) = decode_blocking(move || {
-            // Held here, because this goes on when the client hangs up.
+            // Held here, because this continues if the client disconnects.
             let _permits = (room, turn);
             service.put(format, key, &headers, bytes)
         })
@@ -203,7 +203,7 @@ impl Service {
         Ok((bytes.into(), room))
     }
 
-    /// Decodes a body into the inbox: its number there, and what to answer after its commit.
+    /// Decodes a body into the inbox. Returns its number there, and the response to send after its commit.
     fn put(
         &self,
         format: Format,

@@ -1,4 +1,4 @@
-//! Sends rows in their order, one request at a time, until each is taken or refused.
+//! Sends rows in order, one request at a time, until each is accepted or rejected.
 
 use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -20,15 +20,15 @@ use crate::{invalid, json};
 pub(super) struct Sender {
     pub(super) config: Config,
     pub(super) client: Client,
-    /// Bytes of the bodies that the server has taken.
+    /// Bytes of the bodies that the server has accepted.
     pub(super) bytes: AtomicU64,
 }
 
 impl Sender {
-    /// Sends the rows of a lane, and returns those that the server refuses.
+    /// Sends a lane's rows, and returns those that the server rejects.
     ///
     /// # Errors
-    /// As for [`Client::send`], and if results by row cannot be read.
+    /// As for [`Client::send`], and if per-row results cannot be parsed.
     pub(super) async fn send(&self, mut lane: &[Row<'_>]) -> Result<Refused> {
         let mut refused = Refused::new();
         while !lane.is_empty() {
@@ -68,7 +68,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Reads the result of each row. Returns the rows that are to be sent again, and why.
+    /// Parses the per-row results. Returns the rows to retry, and the reason.
     fn read_row_results<'a>(
         &self,
         results: &Results,
@@ -114,8 +114,8 @@ impl Sender {
         let media = if config.format == Format::Ndjson { "application/x-ndjson" } else { "application/json" };
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(media))]);
         let key = match config.idempotency {
-            // Not made of the rows. After a restart they are cut into other requests, and a server that skipped only those that happen
-            // to be the same would end with the older row of a key.
+            // Not derived from the rows: after a restart they are batched differently, and a server that
+            // skipped only the identical requests could end up with a key's older row.
             Idempotency::Request => Some(Uuid::new_v4()),
             Idempotency::Row => Some(Uuid::from_u128(rows[0].id)),
             Idempotency::None => None,

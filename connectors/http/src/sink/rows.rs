@@ -1,4 +1,4 @@
-//! A batch as JSON objects, and which of them go into which request; pure.
+//! Pure logic that encodes a batch as JSON objects and groups them into requests.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -19,7 +19,7 @@ const ID_BYTES: usize = 38;
 /// A row that is to be sent.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Row<'a> {
-    /// Its place in the batch.
+    /// Its index in the batch.
     pub(super) index: usize,
     object: &'a [u8],
     /// Hash of its key columns.
@@ -28,7 +28,7 @@ pub(super) struct Row<'a> {
     pub(super) id: u128,
 }
 
-/// The rows of a batch by lane: those of one lane are sent in their order. `lines` are all rows but the `refused`, as NDJSON.
+/// Assigns a batch's rows to lanes, each sent in order. `lines` is the NDJSON of all rows not `refused`.
 ///
 /// # Errors
 /// `BadInput` if a key column is not there.
@@ -51,13 +51,13 @@ pub(super) fn lanes<'a>(
     Ok(lanes)
 }
 
-/// How many of the first rows make the next request.
+/// How many leading rows go into the next request.
 pub(super) fn next_request(config: &Config, rows: &[Row<'_>]) -> usize {
     let id_bytes = config.id_field.as_ref().map_or(0, |name| name.len() + ID_BYTES);
     let (mut bytes, mut keys) = (1, HashSet::new());
     let fits = |row: &&Row<'_>| {
         bytes += row.object.len() + id_bytes + 1;
-        // A server that judges row by row could put off one row of a key and take the next.
+        // A server with per-row results could defer one row of a key and accept the next.
         bytes <= config.batch_bytes && (config.results.is_none() || keys.insert(row.key))
     };
     rows.iter().take(config.most_rows()).take_while(fits).count().max(1)
@@ -85,7 +85,7 @@ pub(super) fn body(config: &Config, rows: &[Row<'_>]) -> Vec<u8> {
     body
 }
 
-/// Each line with the place of its row in the batch.
+/// Each line with its row's index in the batch.
 fn objects<'a>(lines: &'a [u8], refused: &Refused) -> impl Iterator<Item = (usize, &'a [u8])> {
     let indices = (0..).filter(|index| refused.binary_search_by_key(index, |(at, _)| *at).is_err());
     let mut start = 0;
@@ -111,7 +111,7 @@ fn key_hashes(config: &Config, rows: &RecordBatch) -> Result<Vec<u64>> {
     Ok(hashes)
 }
 
-/// The content is part of it because some sources give the positions of uncommitted rows to other rows after a restart.
+/// Includes the content, because after a restart some sources reuse uncommitted positions for other rows.
 fn id(sink: &str, batch: &Batch, index: usize, object: &[u8]) -> u128 {
     let origin = batch.origin().get(index);
     let mut hasher =

@@ -33,14 +33,14 @@ pub(super) struct Transactions {
     staging: Arc<dyn Staging>,
     retry: Retry,
     holder: Option<Holder>,
-    /// The topics were made. One that is deleted later is not made again behind an operator's back.
+    /// Whether the topics were created. One that an operator deletes later is not silently recreated.
     ensured: bool,
-    /// A producer with what the ledger says. No other can change that without fencing this one.
+    /// A producer and the ledger's state, which no other producer can change without fencing this one.
     session: Option<(Session, LedgerRecord)>,
 }
 
 impl Transactions {
-    /// Touches nothing: a router opens committers only to look.
+    /// Has no side effects: a router opens committers just to inspect them.
     pub(super) fn new(
         target: Target,
         ledger: Ledger,
@@ -84,7 +84,7 @@ impl Transactions {
             if let Change::Commit(_, staged) = change {
                 self.send(&mut session, staged).await?;
             }
-            // Asked again: it must name the topic that has got the last rows.
+            // Fetch the id again: it must be that of the topic that received the last rows.
             state = LedgerRecord { entry, topic_id: self.topic_id().await? };
             session.commit(&state, &mut self.retry).await?;
         }
@@ -92,7 +92,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// The entry to write, unless the change is made already.
+    /// The entry to write, unless the change is already applied.
     fn decide(&self, state: &LedgerRecord, topic_id: &str, change: Change<'_>) -> Result<Option<Entry>> {
         let entry = match change {
             Change::Commit(epoch, _) => {
@@ -123,7 +123,7 @@ impl Transactions {
     }
 }
 
-/// Whether the topic that an entry speaks of was deleted: a new one is a new target, free for any pipeline.
+/// Whether an entry's topic was deleted. A recreated topic is a new target that any pipeline may claim.
 fn is_gone(state: &LedgerRecord, topic_id: &str) -> bool {
     !state.topic_id.is_empty() && state.topic_id != topic_id
 }
@@ -151,7 +151,7 @@ impl Committer for Transactions {
     }
 
     async fn claim(&mut self, by: &Holder) -> Result<()> {
-        // Brokers that a start cannot reach are reported at once: an edit may have brought their new address.
+        // Report unreachable brokers at once on start: an edit may have supplied their new address.
         retry_until_ready(|| self.target.client.topic(&self.ledger.topic)).await?;
         self.apply(Change::Claim(by)).await?;
         self.holder = Some(by.clone());

@@ -1,4 +1,4 @@
-//! Which columns go into which part of a record.
+//! Maps columns to the parts of a record.
 
 use std::sync::Arc;
 
@@ -27,15 +27,15 @@ pub(super) struct Layout {
     writer: Option<ValueWriter>,
 }
 
-/// The columns of some rows, in the types that records are made of.
+/// The columns of some rows, converted to the types that records use.
 pub(super) struct Parts {
     pub(super) key: Option<BinaryViewArray>,
     pub(super) headers: Vec<(Arc<str>, BinaryViewArray)>,
     pub(super) partition: Option<Int64Array>,
     pub(super) tombstone: Option<BooleanArray>,
-    /// The values, where they are not encoded.
+    /// The values, if they are written without encoding.
     pub(super) raw: Option<BinaryViewArray>,
-    /// Rows with a value that has no such form, ascending.
+    /// Rows with a value that cannot be converted, in ascending order.
     pub(super) unfit: Refused,
 }
 
@@ -86,7 +86,7 @@ impl Layout {
         Ok(topics.map(|topics| topics.as_string_view().clone()))
     }
 
-    /// Takes rows apart; encoded values go to `encoded`.
+    /// Splits rows into record parts; encoded values go to `encoded`.
     pub(super) fn parts(&mut self, rows: &RecordBatch, encoded: &mut Encoded) -> Result<Parts> {
         if let Some(writer) = &mut self.writer {
             writer.encode(&rows.project(&self.value).map_err(internal)?, encoded)?;

@@ -11,7 +11,7 @@ use crate::wire::batch::{Builder, Content, NO_HEADERS, RawBatch};
 use crate::wire::codec::Codec;
 use crate::wire::{Client, OffsetSpec, PartitionBatch, TopicId, topic_unavailable};
 
-/// Settings of a new ledger topic. All but the first only keep it short, as it is read whole at each start.
+/// Settings for a new ledger topic. All but the first just keep it short, as each start reads it in full.
 const SETTINGS: [(&str, &str); 3] =
     [("cleanup.policy", "compact"), ("segment.bytes", "4194304"), ("delete.retention.ms", "3600000")];
 
@@ -24,7 +24,7 @@ const STATUS_SUFFIX: &str = "#transaction/1";
 pub(super) struct LedgerRecord {
     #[serde(flatten)]
     pub(super) entry: Entry,
-    /// Of the sink's `topic` when this was written; empty where there is none.
+    /// The id of the sink's `topic` when this was written; empty if there is none.
     pub(super) topic_id: String,
 }
 

@@ -1,4 +1,4 @@
-//! Records into the batches of one topic's partitions.
+//! Packs records into batches for one topic's partitions.
 
 use conveyor_model::dead_letter::RowError;
 
@@ -12,7 +12,7 @@ pub(super) struct Packer {
     pub(super) rules: TopicConfig,
     /// The id of the values' schema under this topic's subject.
     pub(super) schema_id: Option<u32>,
-    /// Where records without a key go. It moves on with each of their batches.
+    /// The partition for keyless records. It advances after each of their batches.
     pub(super) turn: usize,
     codec: Codec,
     batch_bytes: usize,
@@ -42,7 +42,7 @@ impl Packer {
         self.memory
     }
 
-    /// Takes a record, unless the topic would not. A batch that is full goes to `out`.
+    /// Adds a record, unless the topic would reject it. A full batch goes to `out`.
     pub(super) fn push(
         &mut self,
         record: Content<'_>,

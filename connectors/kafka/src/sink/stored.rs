@@ -1,4 +1,4 @@
-//! Finished record batches as staged rows, one a row. Their bytes are not copied in either direction.
+//! Stores finished record batches as staged rows, one per row, without copying in either direction.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::values::internal;
 use crate::wire::PartitionBatch;
 use crate::wire::batch::RawBatch;
 
-/// The column of the batches. Its name is the version of this form.
+/// The column that holds the batches. Its name carries the format version.
 const BATCH: &str = "batch/1";
 
 pub(super) fn rows(all: &[PartitionBatch]) -> Result<RecordBatch> {

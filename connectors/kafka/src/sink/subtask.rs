@@ -1,6 +1,6 @@
-//! One subtask of a sink: makes record batches of rows, and stages them or, at least once, sends them.
+//! One subtask of the sink: packs rows into record batches and stages them (or, at-least-once, sends them).
 //!
-//! A commit cannot refuse rows. So all that a topic would refuse is found here, by its settings.
+//! A commit cannot reject rows, so anything that the topic's settings would reject must be found here.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -30,7 +30,7 @@ use crate::varint::put_signed;
 use crate::wire::batch::{Content, put_field};
 use crate::wire::{PartitionBatch, Producer, is_topic_name, topic_unavailable};
 
-/// Memory of open batches from which on all are closed.
+/// All open batches are closed once they use this much memory.
 pub(super) const OPEN_BYTES: usize = 8 << 20;
 /// Rows that are encoded at once, so that their bytes are still in the cache when they are packed.
 const SLICE_ROWS: usize = 256;
@@ -49,9 +49,9 @@ pub(super) struct Subtask {
     encoded: Encoded,
     /// Batches that are closed, and neither staged nor sent yet.
     closed: Vec<PartitionBatch>,
-    /// Exactly once.
+    /// Used for exactly-once delivery.
     staged: Option<Gathered>,
-    /// At least once.
+    /// Used for at-least-once delivery.
     producer: Option<Producer>,
     sent: u64,
 }
@@ -90,7 +90,7 @@ impl Subtask {
         Ok(this)
     }
 
-    /// Looks at the topics of some rows, unless that was done lately.
+    /// Refreshes the metadata of these rows' topics, unless it is recent.
     async fn refresh_metadata(&mut self, topics: Option<&StringViewArray>) -> Result<()> {
         let due = self.refresh_topic <= Instant::now();
         if due {
@@ -120,7 +120,7 @@ impl Subtask {
         let fixed = self.target.config.topic.as_deref() == Some(name);
         match self.target.packer(name).await {
             Ok(Some(packer)) => return self.adopt(packer).await,
-            // What was known serves while brokers are away, and barriers pass; batches are fitted before they are sent.
+            // Use cached metadata during an outage, so that barriers pass; batches are refitted on send.
             Ok(None) if fixed => {}
             Err(_) if self.packers.contains_key(name) => {}
             Ok(None) => self.packers.remove(name).iter_mut().for_each(|gone| gone.flush(&mut self.closed)),
@@ -190,7 +190,7 @@ impl Subtask {
         self.packers.values_mut().for_each(|packer| packer.flush(&mut self.closed));
     }
 
-    /// Stages or sends the closed batches. After an error they are still there.
+    /// Stages or sends the closed batches. They are kept on error.
     async fn send_batches(&mut self) -> Result<()> {
         if self.closed.is_empty() {
             return Ok(());
@@ -225,7 +225,7 @@ impl Subtask {
 #[async_trait]
 impl Sink for Subtask {
     async fn write(&mut self, batch: Batch) -> Result<Refused> {
-        // What may fail and be tried again comes before any of these rows is taken.
+        // Do everything that may fail and be retried before accepting any of these rows.
         let topics = self.layout.topics(batch.rows())?;
         self.refresh_metadata(topics.as_ref()).await?;
         self.send_batches().await?;
@@ -234,7 +234,7 @@ impl Sink for Subtask {
             self.pack(&batch, first, topics.as_ref(), &mut refused)?;
         }
         if self.staged.is_none() {
-            // Sent at once. If that fails and the rows are given again, they come twice, which this delivery allows.
+            // Send at once. A retry after a failure duplicates the rows, which this delivery allows.
             self.close_all();
             self.send_batches().await?;
         } else if self.packers.values().map(Packer::memory).sum::<usize>() > OPEN_BYTES {
@@ -262,7 +262,7 @@ impl Sink for Subtask {
     }
 }
 
-/// How many rows before this one are refused; the error is its own refusal.
+/// Number of rejected rows before this one; `Err` if this row itself is rejected.
 fn refusals_before(refused: &Refused, row: usize) -> Result<usize, RowError> {
     match refused.binary_search_by_key(&row, |(row, _)| *row) {
         Ok(at) => Err(refused[at].1.clone()),
@@ -274,7 +274,7 @@ fn cell<A: ArrayAccessor>(column: Option<A>, row: usize) -> Option<A::Item> {
     column.filter(|column| column.is_valid(row)).map(|column| column.value(row))
 }
 
-/// Room for the headers of one record after the other.
+/// A reusable buffer for a record's headers.
 #[derive(Default)]
 struct Headers {
     all: Vec<u8>,

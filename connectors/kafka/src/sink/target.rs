@@ -1,4 +1,4 @@
-//! The topics that a sink writes: making them, and fitting batches to a topic that has changed since they were made.
+//! A sink's topics: creates them, and refits batches to a topic that changed after they were packed.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -12,7 +12,7 @@ use crate::config::topic_missing;
 use crate::retry::retry_until_ready;
 use crate::wire::{Client, PartitionBatch, topic_unavailable};
 
-/// Topics by name, as they were when they were looked at.
+/// Packers by topic name, based on the last metadata fetched.
 pub(super) type Packers = BTreeMap<Arc<str>, Packer>;
 
 pub(super) struct Target {
@@ -34,19 +34,19 @@ impl Target {
                 None if !self.config.create_topic => return Err(topic_missing(name)),
                 None => self.client.create(name, self.config.partitions, &[], validate_only).await?,
             }
-            // Looked for again until the brokers know it.
+            // The caller retries until the brokers know the topic.
             if validate_only { Ok(()) } else { Err(topic_unavailable(name)) }
         })
         .await
     }
 
-    /// For a topic as it is now, if it exists.
+    /// A packer for the topic's current settings, if it exists.
     pub(super) async fn packer(&self, name: &str) -> Result<Option<Packer>> {
         let Some(topic) = self.client.topic(name).await? else { return Ok(None) };
         Ok(Some(Packer::new(&self.config, topic, self.client.topic_config(name).await?)))
     }
 
-    /// The same records in the same order for each key, packed again where a topic now has other partitions or a lower limit.
+    /// Repacks batches whose topic has different partitions or a lower size limit, keeping the order per key.
     pub(super) async fn fit(
         &self,
         batches: &[PartitionBatch],

@@ -81,7 +81,7 @@ impl SourceConfig {
         }
     }
 
-    /// Where partitions begin for which no offset is given.
+    /// Where partitions without an explicit offset start.
     pub(super) fn start_spec(&self) -> Result<OffsetSpec> {
         match self.start.as_str() {
             "earliest" => Ok(OffsetSpec::Earliest),
@@ -108,7 +108,7 @@ impl SourceConfig {
         Ok(offsets)
     }
 
-    /// Up to where records can be read.
+    /// The offset up to which records can be read.
     pub(super) fn end_spec(&self) -> OffsetSpec {
         if self.connection.properties.reads_committed() {
             OffsetSpec::LastStable

@@ -1,4 +1,4 @@
-//! Which columns a source has: those that are declared, registered, or found in the first records.
+//! Determines a source's columns: declared, from the registry, or inferred from the first records.
 
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ use crate::wire::{Client, OffsetSpec, Topic};
 
 /// Partitions of each topic from which JSON is sampled.
 const SAMPLED: usize = 8;
-/// Bytes that are enough of one partition.
+/// Bytes sampled per partition.
 const SAMPLE_BYTES: usize = 256 << 10;
-/// Fetches for each of them: the first ones may bring only aborted records.
+/// Maximum fetches per partition: the first ones may return only aborted records.
 const SAMPLE_FETCHES: usize = 32;
 
 pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) -> Result<Examined> {
@@ -141,7 +141,7 @@ async fn sample_partition(
     for _ in 0..SAMPLE_FETCHES {
         let (batches, next) =
             client.fetch_at(topic, number, offset, config.connection.properties.reads_committed()).await?;
-        // What cannot be read is reported when its turn comes.
+        // Unreadable records are reported when the source reads them.
         let records = batches.iter().flat_map(|batch| batch.records()).flatten().flatten();
         for value in records.filter(|record| record.offset >= offset).filter_map(|record| record.value) {
             if json_line(&value, &mut lines).is_ok() && lines.len() >= SAMPLE_BYTES {

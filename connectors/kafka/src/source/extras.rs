@@ -1,4 +1,4 @@
-//! Columns that come from a record as it is, without a format: key, headers, place, time, and the raw value.
+//! Columns taken directly from a record, without a format: key, headers, location, time and raw value.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The task that fetches ahead of a subtask: one request to each leader at a time, so that a quiet or absent one holds up no other.
+//! Prefetches for a subtask, with one request per leader so that an idle or unavailable one blocks no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::wire::batch::RawBatch;
 use crate::wire::fetch::{FetchPosition, Fetched, Limits};
 use crate::wire::topic_unavailable;
 
-/// Longest that a job's fetch waits: its records are there already.
+/// Maximum wait for a job's fetch, since its records already exist.
 const JOB_WAIT_MS: u64 = 50;
 
-/// What comes next in one split.
+/// The next fetched records of one split.
 pub(super) struct Chunk {
     pub(super) split: Arc<str>,
     pub(super) batches: std::vec::IntoIter<RawBatch>,
-    /// Its place when these are read.
+    /// The split's position after these records.
     pub(super) then: Place,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Fetcher {
     partitions: Partitions,
     retry: Retry,
     fetches: JoinSet<Answer>,
-    /// Leaders that have a fetch.
+    /// Leaders with a fetch in flight.
     asked: BTreeSet<i32>,
     answers: u64,
     next_refresh: Instant,
@@ -60,7 +60,7 @@ impl Fetcher {
         }
     }
 
-    /// Sends the chunks of one answer at a time, and fetches no more while `out` is full. Ends with an error or with the receiver.
+    /// Sends one response's chunks at a time, pausing while `out` is full, until an error or `out` closes.
     pub(super) async fn run(mut self, out: mpsc::Sender<Result<Vec<Chunk>>>) {
         self.partitions.moved.clear();
         loop {
@@ -101,7 +101,7 @@ impl Fetcher {
             committed: properties.reads_committed(),
         };
         for (leader, mut led) in by_leader {
-            // The first ones fill the answer, so those come first that have waited longest.
+            // The first partitions fill the response, so put those that have waited longest first.
             led.sort_by_key(|(_, one)| one.served);
             let (mut splits, mut wanted, client) = (Vec::new(), Vec::new(), client.clone());
             for (split, one) in led {
@@ -153,7 +153,7 @@ impl Fetcher {
         Ok(chunks)
     }
 
-    /// Asks for leaders and new partitions.
+    /// Refreshes leaders and discovers new partitions.
     async fn refresh_metadata(&mut self) -> Result<Vec<Chunk>> {
         let mut errors = Vec::new();
         for name in self.partitions.config.topics.clone() {

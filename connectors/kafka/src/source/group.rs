@@ -1,4 +1,4 @@
-//! Shows committed positions as the offsets of a consumer group, without holding up the rows.
+//! Mirrors committed positions to a consumer group's offsets, without blocking rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use crate::wire::Client;
 /// By topic, partitions with their offsets.
 pub(super) type Offsets = BTreeMap<String, Vec<(i32, i64)>>;
 
-/// When offsets are sent again after a failure.
+/// Delay before resending offsets after a failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// When they are sent again anyway: brokers forget those of a group without members.
+/// Interval for resending them regardless: brokers expire the offsets of a group without members.
 const REFRESH: Duration = Duration::from_secs(3600);
-/// How long the end of a source waits for its last offsets.
+/// How long a finishing source waits for its last offsets to be sent.
 const LAST: Duration = Duration::from_secs(10);
 
 pub(super) struct Group {
@@ -46,7 +46,7 @@ impl Group {
         (Self { wanted, tried }, task)
     }
 
-    /// With `last` it waits until they are sent.
+    /// Submits offsets. With `last`, waits until they are sent.
     pub(super) async fn show(&mut self, offsets: Offsets, last: bool) {
         if *self.wanted.borrow() != offsets {
             self.wanted.send_replace(offsets.clone());

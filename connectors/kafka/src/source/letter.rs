@@ -1,7 +1,7 @@
-//! Records as dead letters, and reading them again.
+//! Encodes records as dead letters, and decodes them for replay.
 //!
-//! A letter is the record's value. Where columns come from more than that, one line stands before it: `kafka/1 ` and a JSON object with
-//! the rest of the record, key and headers in base64.
+//! A dead letter is the record's value. If columns need more than that, it is prefixed with one line:
+//! `kafka/1 ` and a JSON object with the rest of the record, key and headers in base64.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ fn read(letter: &Bytes) -> Record {
     })
 }
 
-/// Reads letters of one split.
+/// Decodes the dead letters of one split.
 pub(super) struct Letters {
     pub(super) rows: Arc<Mutex<Rows>>,
     pub(super) split: String,
@@ -72,7 +72,7 @@ impl Rereader for Letters {
     fn reread(&mut self, letter: &Bytes) -> Result<Reread> {
         let (records, rows) = ([read(letter)], &mut *self.rows.lock());
         if rows.needs_schemas(&records) {
-            // This call cannot await, and may not block on the runtime that it is made from.
+            // This call cannot await, and must not block the runtime that it is called from.
             let fetch_schemas = || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|e| {

@@ -1,4 +1,4 @@
-//! The partitions of one subtask: which there are, where they begin, and what happens when their records are gone.
+//! One subtask's partitions: discovery, start offsets, and handling of deleted records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::place::{Place, parts, reader};
 use crate::config::{invalid, topic_missing};
 use crate::wire::{Client, OffsetSpec, Topic, TopicId};
 
-/// One partition, as far as it is fetched.
+/// One partition and its fetch position.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Partition {
     pub(super) topic: Arc<str>,
@@ -21,13 +21,13 @@ pub(super) struct Partition {
     pub(super) place: Place,
     /// `None` while it cannot be fetched.
     pub(super) leader: Option<i32>,
-    /// It begins at whatever is the oldest record, so that retention takes nothing from it yet.
+    /// It starts at the oldest record, whichever that is, so retention cannot cause data loss yet.
     pub(super) from_oldest: bool,
-    /// Its leader has said that it does not have the offset.
+    /// Its leader reported the offset as out of range.
     pub(super) out_of_range: bool,
     pub(super) fetching: bool,
     pub(super) failing: bool,
-    /// Number of the last fetch that had something of it.
+    /// Number of the last fetch that returned data for it.
     pub(super) served: u64,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Partitions {
     pub(super) config: SourceConfig,
     /// By split.
     pub(super) all: BTreeMap<Arc<str>, Partition>,
-    /// Splits whose place has changed other than by a fetch.
+    /// Splits whose position changed other than by a fetch.
     pub(super) moved: Vec<Arc<str>>,
     pub(super) job: bool,
     subtask: u32,
@@ -44,7 +44,7 @@ pub(super) struct Partitions {
 }
 
 impl Partitions {
-    /// This subtask's share, each at its restored or its first place.
+    /// Opens this subtask's partitions, each at its restored or start position.
     pub(super) async fn open(
         client: &Arc<Client>,
         config: &SourceConfig,
@@ -54,7 +54,7 @@ impl Partitions {
         let (all, moved) = Default::default();
         let mut this =
             Self { client: client.clone(), config: config.clone(), all, moved, job, subtask, parallelism };
-        // A job that has ended and is run again goes on to what is there now.
+        // A finished job that is run again continues to the current end.
         let unfinished = job && context.restore.values().any(|state| !state.done);
         for (split, state) in
             context.restore.iter().filter(|(split, _)| reader(split, parallelism) == subtask)
@@ -102,7 +102,7 @@ impl Partitions {
         }
     }
 
-    /// Takes note of a topic's leaders, and of whether it is still the same topic.
+    /// Updates a topic's leaders, and checks that it is still the same topic.
     pub(super) fn follow(&mut self, topic: &Topic) -> Result<()> {
         let id = topic.id_text();
         for (split, one) in self.all.iter_mut().filter(|(_, one)| one.topic == topic.name) {
@@ -129,7 +129,7 @@ impl Partitions {
         Ok(())
     }
 
-    /// Finds out why offsets are out of range, and goes on from the nearest one where that is allowed.
+    /// Diagnoses out-of-range offsets, and resumes from the nearest valid one if that is allowed.
     pub(super) async fn reset_offsets(&mut self, topic: &Topic) -> Result<()> {
         let (client, config) = (self.client.clone(), self.config.clone());
         let (numbers, picked) = pick(&mut self.all, topic, |one| one.out_of_range);
@@ -161,7 +161,7 @@ impl Partitions {
         Ok(())
     }
 
-    /// Places the partitions of a topic that was never read where `start` says.
+    /// Positions the partitions of a topic that was never read, according to `start`.
     async fn begin(&mut self, topic: &Topic) -> Result<()> {
         self.add_new(topic);
         let (mark, given) = (self.config.start_spec()?, self.config.start_offsets(&topic.name)?);
@@ -173,7 +173,7 @@ impl Partitions {
             .help(format!("it has 0 to {}", topic.partitions() - 1)));
         }
         let (numbers, picked) = pick(&mut self.all, topic, |_| true);
-        // The ends first: where no record is late enough, none that comes in between is passed over.
+        // Fetch the ends first: if no record is late enough, none that arrives in between is skipped.
         let ends = self.client.offsets(topic, &numbers, OffsetSpec::HighWatermark).await?;
         let marked = self.client.offsets(topic, &numbers, mark).await?;
         for (((split, one), marked), end) in picked.into_iter().zip(marked).zip(ends) {
@@ -193,7 +193,7 @@ impl Partitions {
         Ok(())
     }
 
-    /// Fixes where a job ends, unless an earlier start has.
+    /// Fixes a job's end offsets, unless an earlier start did.
     async fn set_ends(&mut self, topic: &Topic) -> Result<()> {
         let (numbers, picked) = pick(&mut self.all, topic, |one| one.place.end.is_none());
         let written = self.client.offsets(topic, &numbers, OffsetSpec::HighWatermark).await?;
@@ -202,7 +202,7 @@ impl Partitions {
             tracing::warn!(topic = %topic.name, "a transaction is open: the job ends before its first record");
         }
         picked.into_iter().zip(ends).for_each(|((_, one), end)| one.place.end = Some(end));
-        // Those that only an earlier topic of the name had.
+        // Partitions that existed only in an earlier topic of the same name.
         for one in self.all.values_mut().filter(|one| one.topic == topic.name) {
             one.place.end.get_or_insert(0);
         }
@@ -212,7 +212,7 @@ impl Partitions {
 
 type Picked<'a> = (Vec<i32>, Vec<(&'a Arc<str>, &'a mut Partition)>);
 
-/// Some of the partitions that a topic has: their numbers, and they themselves.
+/// Selects some of a topic's partitions, and returns them with their numbers.
 fn pick<'a>(
     all: &'a mut BTreeMap<Arc<str>, Partition>,
     topic: &Topic,

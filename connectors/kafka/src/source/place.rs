@@ -3,17 +3,17 @@
 use conveyor_model::{Error, Kind, Position, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
-/// Where a partition is read next.
+/// A partition's read position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Place {
     pub(super) offset: i64,
-    /// The topic that the offset belongs to; empty where brokers give no ids.
+    /// The topic that the offset belongs to; empty if the brokers report no ids.
     pub(super) topic_id: String,
-    /// How often offsets have begun to repeat. It is a part of the rows' identity.
+    /// How many times offsets have been reused. Part of the rows' identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) generation: Option<u32>,
-    /// The offset before which a job ends.
+    /// A job's end offset, exclusive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) end: Option<i64>,
 }
@@ -41,7 +41,7 @@ impl Place {
         self.end.is_some_and(|end| self.offset >= end)
     }
 
-    /// The offsets from here on have meant other records before.
+    /// Starts a new generation: the following offsets were used for other records before.
     pub(super) fn repeat(&mut self) {
         self.generation = Some(self.generation.unwrap_or(1) + 1);
     }
@@ -53,7 +53,7 @@ pub(super) fn parts(split: &str) -> (&str, i32) {
     (topic, rest.split('#').next().and_then(|number| number.parse().ok()).unwrap_or(0))
 }
 
-/// The subtask that reads a split. Partitions go round, so that a few of them are spread evenly, too.
+/// The subtask that reads a split. Assignment is round-robin, so even a few partitions spread evenly.
 pub(super) fn reader(split: &str, parallelism: u32) -> u32 {
     let (topic, partition) = parts(split);
     ((conveyor_model::hash::fnv1a(topic) >> 32).wrapping_add(partition as u64)

@@ -1,4 +1,4 @@
-//! Records into rows: the columns of their values, joined with those of key, headers and place.
+//! Decodes records into rows: value columns plus key, header and location columns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,12 +34,12 @@ enum Values {
 
 pub(super) struct Rows {
     schema: SchemaRef,
-    /// For each column; `None` for the next one of `of_values`.
+    /// One per column; `None` takes the next column of `of_values`.
     extras: Vec<Option<Extra>>,
     of_values: SchemaRef,
     values: Values,
     keeps_tombstones: bool,
-    /// A dead letter needs more than the value to become its row.
+    /// Whether replaying a dead letter needs more than the record's value.
     whole_letters: bool,
 }
 
@@ -82,7 +82,7 @@ impl Rows {
         matches!(&self.values, Values::Registered(reader) if !reader.unknown(records).is_empty())
     }
 
-    /// Gets the schemas of these records, before they are decoded.
+    /// Fetches these records' schemas before they are decoded.
     pub(super) async fn fetch_schemas(&mut self, records: &[Record]) -> Result<()> {
         match &mut self.values {
             Values::Registered(reader) => reader.fetch_schemas(records).await,
@@ -90,7 +90,7 @@ impl Rows {
         }
     }
 
-    /// Each record becomes a row, is rejected, or is counted as left out.
+    /// Each record becomes a row, is rejected, or is counted as filtered.
     pub(super) fn decode(&mut self, split: &str, records: &[Record]) -> Result<Piece> {
         let (values, from, mut bad) = self.values(records)?.merged(&self.of_values)?;
         let mut kept: Vec<&Record> = from.iter().map(|at| &records[*at]).collect();

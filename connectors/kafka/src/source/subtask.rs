@@ -1,4 +1,4 @@
-//! One subtask of a source: takes what is fetched, and moves a position only when it hands on the rows before it.
+//! One subtask of the source: consumes fetched records, and advances a position only as it delivers rows.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::wire::batch::{Record, Records};
 
 /// How long a read waits for records.
 const WAIT: Duration = Duration::from_millis(100);
-/// Bytes from which on a read takes no further record.
+/// A read stops taking records at this many bytes.
 const READ_BYTES: usize = 2 << 20;
 
 type Fetch = Result<Vec<Chunk>>;
@@ -36,19 +36,19 @@ pub(super) struct Subtask {
     batch_rows: usize,
     rows: Rows,
     places: BTreeMap<Arc<str>, Place>,
-    /// Restored splits of topics that are not read now.
+    /// Restored splits of topics that are not currently read.
     others: Positions,
     /// For the fetcher, which starts with the first read.
     unstarted: Option<(Partitions, mpsc::Sender<Fetch>)>,
     tasks: JoinSet<()>,
     fetched: mpsc::Receiver<Fetch>,
     chunks: VecDeque<Chunk>,
-    /// Of the first chunk: the rest of its current batch, and the records that become rows next.
+    /// From the first chunk: the rest of its current batch, and the records to decode next.
     records: Records,
     taken: Vec<Record>,
     group: Option<Group>,
     retry: Retry,
-    /// When a registry that has failed is asked again.
+    /// When to retry the registry after a failure.
     ask_at: Option<Instant>,
     ended: bool,
     failed: Option<Error>,
@@ -120,7 +120,7 @@ impl Subtask {
         let origin = place
             .generation
             .map_or_else(|| split.clone(), |generation| format!("{split}#{generation}").into());
-        // Also without records: that a position has moved is something to commit.
+        // Even with no records, an advanced position is worth committing.
         let mut rows = self.rows.decode(&split, &self.taken)?.delivered(&self.name, &split, &origin)?;
         rows.bytes = bytes as u64;
         match self.taken.last().filter(|_| !whole) {
@@ -154,7 +154,7 @@ impl Subtask {
         Ok((bytes, false))
     }
 
-    /// Whether the schemas of the taken records are known. Barriers pass while the registry is away.
+    /// Whether the taken records' schemas are known. Barriers pass while the registry is unavailable.
     async fn fetch_schemas(&mut self) -> Result<bool> {
         if self.ask_at.is_some_and(|at| at > Instant::now()) {
             tokio::time::sleep(WAIT).await;
@@ -178,7 +178,7 @@ impl Source for Subtask {
     }
 
     async fn read(&mut self) -> Result<Read> {
-        // What was fetched may be incomplete after an error, so there is no going on.
+        // Fetched data may be incomplete after an error, so the subtask cannot continue.
         let error = match self.failed.take() {
             Some(error) => error,
             None => match self.next().await {

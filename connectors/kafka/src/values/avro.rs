@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::registered::Payload;
 use crate::registry::Registered;
 
-/// Memory that a value may take when it is decoded: so much, and so much more for each of its bytes.
+/// Memory limit for a decoded value: a base, plus an amount per encoded byte.
 const ALLOWED: (u64, u64) = (64 << 10, 256);
 
 pub(crate) struct AvroSchema {
@@ -49,7 +49,7 @@ impl AvroSchema {
         self.decoder.schema.clone()
     }
 
-    /// The values that hold exactly one record. They are decoded back to back, where any other would shift those behind it.
+    /// The values that hold exactly one record. Decoding is back to back, so any other would shift the rest.
     pub(super) fn well_formed<'a>(&self, payloads: &[Payload<'a>], bad: &mut Refused) -> Vec<Payload<'a>> {
         let mut good = Vec::with_capacity(payloads.len());
         for &(at, payload) in payloads {
@@ -80,7 +80,7 @@ fn catch_panic<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> Result<T,
         .map_err(|e| e.to_string())
 }
 
-/// Puts the definition of each imported type where it is first named.
+/// Inlines each imported type's definition at its first use.
 fn inline(kind: &mut Value, imports: &mut BTreeMap<String, Value>) {
     if let Some(definition) = kind.as_str().and_then(|name| imports.remove(name)) {
         *kind = definition;

@@ -12,7 +12,7 @@ use crate::wire::batch::Record;
 pub(crate) struct JsonReader {
     decoder: Box<dyn TextDecoder>,
     lines: BytesMut,
-    /// All columns of the source, until a value was compared with them.
+    /// The source's full schema, kept until a value has been compared with it.
     planned: Option<SchemaRef>,
 }
 
@@ -53,7 +53,7 @@ impl JsonReader {
     }
 }
 
-/// Appends a value as one line, without the schema id that a registry's serializer puts before it.
+/// Appends a value as one line, without the schema id prefix that a registry serializer adds.
 pub(crate) fn json_line(value: &[u8], lines: &mut impl BufMut) -> Result<(), RowError> {
     let value = framed(value).map_or(value, |(_, json)| json);
     let value = value.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(value).trim_ascii();
@@ -63,7 +63,7 @@ pub(crate) fn json_line(value: &[u8], lines: &mut impl BufMut) -> Result<(), Row
     if memchr::memchr(b'\n', value).is_none() {
         lines.put_slice(value);
     } else {
-        // Valid JSON has line ends only where they mean nothing.
+        // In valid JSON, line breaks are only whitespace.
         serde_json::from_slice::<serde::de::IgnoredAny>(value)
             .map_err(|e| RowError::new("json-syntax", format!("broken JSON: {e}")))?;
         value.split(|byte| *byte == b'\n').for_each(|line| lines.put_slice(line.trim_ascii()));
@@ -72,7 +72,7 @@ pub(crate) fn json_line(value: &[u8], lines: &mut impl BufMut) -> Result<(), Row
     Ok(())
 }
 
-/// Names the fields of the first line that are no columns.
+/// Warns about fields of the first line that are not columns.
 fn warn_of_unread(planned: &SchemaRef, lines: &[u8]) {
     let first = serde_json::Deserializer::from_slice(lines).into_iter::<serde_json::Map<_, _>>().next();
     let names = first.into_iter().flatten().flatten().map(|(name, _)| name);

@@ -1,4 +1,4 @@
-//! Protobuf messages into columns: one pass sorts the values of all rows by field, then each field becomes an array.
+//! Decodes Protobuf into columns: one pass groups all values by field, then each field becomes an array.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ pub(super) fn decode(
     })
 }
 
-/// The fields of messages. Several messages of one row are merged, as Protobuf demands.
+/// Builds an array per field. Several messages for one row are merged, as Protobuf requires.
 fn arrays(members: &[MessageField], messages: &[Cell<'_>], rows: usize) -> Result<Vec<ArrayRef>> {
     let known = members
         .iter()
@@ -115,7 +115,7 @@ fn column(member: &MessageField, mut cells: Vec<Cell<'_>>, rows: usize) -> Resul
     })
 }
 
-/// One value a row: the last that it has. Without one it is null where the field can be absent, and zero otherwise.
+/// One value per row, the last one winning. A missing value is null if the field has presence, else zero.
 fn values(member: &MessageField, cells: &[Cell<'_>], rows: usize) -> Result<ArrayRef> {
     let absent = member.descriptor.supports_presence() && member.field.is_nullable();
     let mut last = vec![(!absent).then(Cell::default); rows];
@@ -182,7 +182,7 @@ fn texts(kind: &Kind, cells: &[Option<Cell<'_>>]) -> Result<ArrayRef> {
     Ok(Arc::new(texts.finish()))
 }
 
-/// Seconds and nanoseconds in a `unit` of so many nanoseconds; `None` if one does not fit.
+/// Converts seconds and nanoseconds to a `unit` given in nanoseconds; `None` if a value does not fit.
 fn timestamps(parts: &[ArrayRef], unit: i64) -> Option<Vec<i64>> {
     let seconds = parts.first()?.as_primitive_opt::<Int64Type>()?.values();
     let nanos = parts.get(1)?.as_primitive_opt::<Int32Type>()?.values();

@@ -11,9 +11,9 @@ use crate::registry::Registered;
 use crate::varint::signed;
 
 const ROOT: &str = "registered-schema.proto";
-/// Messages that nest deeper stay bytes, as do those that hold themselves.
+/// Messages nested deeper than this stay bytes, as do recursive ones.
 const MAX_DEPTH: usize = 12;
-/// Most fields of a message, with those of all messages in it.
+/// Maximum fields in a message, including nested messages.
 const MAX_FIELDS: usize = 16_384;
 
 pub(crate) struct ProtoSchema(FileDescriptor);
@@ -22,9 +22,9 @@ pub(crate) struct ProtoSchema(FileDescriptor);
 pub(super) struct MessageField {
     pub(super) descriptor: FieldDescriptor,
     pub(super) field: Field,
-    /// Of one of its values.
+    /// The type of a single value.
     pub(super) kind: DataType,
-    /// Those of the message that it holds.
+    /// The fields of its nested message.
     pub(super) members: Vec<MessageField>,
 }
 
@@ -49,7 +49,7 @@ impl ProtoSchema {
         Ok(Self(compiler.descriptor_pool().get_file_by_name(ROOT).expect("it was just compiled")))
     }
 
-    /// The message of this name, with or without its package; or else the first.
+    /// The message with this name, with or without its package. Defaults to the first.
     pub(super) fn named(&self, name: Option<&str>) -> Result<Vec<MessageField>, String> {
         let Some(name) = name else { return self.at(&[], &Fields::empty()) };
         let names = [name.to_owned(), format!("{}.{name}", self.0.package_name())];
@@ -73,7 +73,7 @@ impl ProtoSchema {
     }
 }
 
-/// Says where the first messages of two schemas give one field different numbers, or one number to different fields.
+/// Reports where two schemas' first messages renumber a field, or reuse a field number.
 pub(crate) fn renumbered(before: &Registered, now: &Registered) -> Option<String> {
     fn among(before: &[MessageField], now: &[MessageField]) -> Option<String> {
         let by_name: BTreeMap<_, _> = before.iter().map(|old| (old.descriptor.name(), old)).collect();
@@ -94,7 +94,7 @@ pub(crate) fn renumbered(before: &Registered, now: &Registered) -> Option<String
     among(&fields(before)?, &fields(now)?)
 }
 
-/// Takes apart what follows a schema id: the indices of the message within its schema, and the message.
+/// Splits what follows a schema id into the message's index path within its schema, and the message.
 pub(super) fn split_path(mut value: &[u8]) -> Option<(&[u8], &[u8])> {
     let count = usize::try_from(signed(&mut value)?).ok()?;
     let mut rest = value;
@@ -112,7 +112,7 @@ fn fields(members: &[MessageField]) -> Fields {
     members.iter().map(|member| member.field.clone()).collect()
 }
 
-/// `open` are the messages that it stands in.
+/// `open` lists the enclosing messages.
 fn members(
     message: &MessageDescriptor,
     planned: &Fields,

@@ -1,4 +1,4 @@
-//! Rows as Protobuf messages, with a schema that is made of their columns. Fields are numbered in the columns' order.
+//! Encodes rows as Protobuf, with a schema derived from their columns. Fields are numbered in column order.
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options};
@@ -35,7 +35,7 @@ pub(super) fn schema(columns: &Schema) -> Result<String> {
     Ok(found.schema)
 }
 
-/// Appends each row behind the path of the schema's first message.
+/// Appends each row, prefixed with the index path of the schema's first message.
 pub(super) fn encode(rows: &RecordBatch, out: &mut Encoded) -> Result<(), ArrowError> {
     let fields = writers(rows.columns())?;
     for row in 0..rows.num_rows() {
@@ -53,7 +53,7 @@ pub(super) fn encode(rows: &RecordBatch, out: &mut Encoded) -> Result<(), ArrowE
     Ok(())
 }
 
-/// The Protobuf type of single values, and the type in which they are taken from a column.
+/// The Protobuf type for a scalar, and the Arrow type in which it is read from the column.
 fn scalar(kind: &DataType) -> Option<(&'static str, DataType)> {
     use DataType as T;
     Some(match kind {
@@ -173,7 +173,7 @@ fn nested(number: u64, fields: Vec<Put>) -> Put {
         put_unsigned(out, number << 3 | BYTES);
         let start = out.len();
         fields.iter().try_for_each(|put| put(row, out))?;
-        // The length is known only now, and stands first.
+        // The length is known only at this point, but precedes the value.
         let length = out.len() - start;
         put_unsigned(out, length as u64);
         out[start..].rotate_left(length);

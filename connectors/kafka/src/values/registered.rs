@@ -1,4 +1,4 @@
-//! Values that name their schema by its id in a registry. Each is read by its own schema, and its fields go to the columns of their names.
+//! Values with a registry schema id. Each is decoded with its own schema, and fields map to columns by name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::config::Format;
 use crate::registry::{Registered, Registry};
 use crate::wire::batch::Record;
 
-/// Schemas from which on all are forgotten.
+/// The schema cache is cleared at this size.
 const MAX_SCHEMAS: usize = 1000;
 
 /// The index of a record, and its value without the framing.
@@ -71,7 +71,7 @@ fn with_optional_members(field: &Field) -> Field {
 pub(crate) struct SchemaReader {
     format: Format,
     registry: Registry,
-    /// An id that the registry does not have is not kept: it may be given out at any moment.
+    /// Unknown ids are not cached, since the registry may assign them at any time.
     schemas: BTreeMap<u32, Result<WriterSchema, String>>,
     planned: SchemaRef,
     columns: Columns,
@@ -130,7 +130,7 @@ impl SchemaReader {
         }
     }
 
-    /// Reads values of one type; an error concerns them all.
+    /// Decodes values of one type; an error applies to all of them.
     fn group(
         &self,
         id: u32,
@@ -170,7 +170,7 @@ impl SchemaReader {
         Ok(())
     }
 
-    /// Decodes all at once, and in halves where that fails.
+    /// Decodes all values at once, bisecting on failure.
     fn bisect(&self, payloads: &[Payload<'_>], decode: Decode<'_>, out: &mut Decoded) {
         if payloads.is_empty() {
             return;
@@ -184,7 +184,7 @@ impl SchemaReader {
         }
     }
 
-    /// Brings rows into the planned columns.
+    /// Converts rows to the planned columns.
     fn fit(&self, rows: &RecordBatch, payloads: &[Payload<'_>], out: &mut Decoded) {
         let record = |row: u64| payloads[row as usize].0;
         match self.columns.piece(rows, &RowIds::Range { start: 0, len: payloads.len() }, 0) {

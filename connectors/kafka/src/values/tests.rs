@@ -1,4 +1,4 @@
-//! Schemas that refer to others, and values that no serializer writes.
+//! Tests of schema references, and of values that no serializer writes.
 
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use conveyor_connector_sdk::conformance::show;

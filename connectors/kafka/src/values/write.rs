@@ -1,4 +1,4 @@
-//! Rows as the values of records.
+//! Encodes rows as record values.
 
 use std::ops::Range;
 
@@ -21,13 +21,13 @@ use crate::config::{Format, invalid};
 #[derive(Default)]
 pub(crate) struct Encoded {
     pub(super) bytes: Vec<u8>,
-    /// One for each row that is not refused.
+    /// One range per accepted row.
     pub(super) values: Vec<Range<usize>>,
     pub(crate) refused: Refused,
 }
 
 impl Encoded {
-    /// The value of the `nth` row that is not refused, under the schema id that its topic has.
+    /// The value of the `nth` accepted row, with its topic's schema id filled in.
     pub(crate) fn value(&mut self, nth: usize, schema_id: Option<u32>) -> &[u8] {
         let value = &mut self.bytes[self.values[nth].clone()];
         if let Some(id) = schema_id {
@@ -36,7 +36,7 @@ impl Encoded {
         value
     }
 
-    /// Begins a value with room for its schema id, and says where.
+    /// Starts a value, reserving space for its schema id, and returns its offset.
     pub(super) fn frame(&mut self) -> usize {
         self.bytes.extend([0; 5]);
         self.bytes.len() - 5
@@ -71,7 +71,7 @@ impl ValueWriter {
         }
     }
 
-    /// Replaces what `out` holds.
+    /// Encodes rows, replacing the content of `out`.
     pub(crate) fn encode(&mut self, rows: &RecordBatch, out: &mut Encoded) -> Result<()> {
         out.bytes.clear();
         out.values.clear();
@@ -112,7 +112,7 @@ fn avro(fit: PortableCast) -> Result<ValueWriter, ArrowError> {
     Ok(ValueWriter::Avro(fit, Box::new(encoder), schema.to_string()))
 }
 
-/// Gives nullable fields the default null: a registry then takes a schema with a column more or less as compatible.
+/// Defaults nullable fields to null, so that a registry accepts adding or removing a column as compatible.
 fn add_defaults(schema: &mut Value) {
     if schema["name"].is_string() && schema["type"][0] == "null" {
         schema["default"] = Value::Null;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::codec::Codec;
 use crate::varint::{put_signed, signed, signed_len};
 
-/// Where the fields of a batch's header are.
+/// Offsets of the fields in a batch header.
 mod at {
     pub(super) const LENGTH: usize = 8;
     pub(super) const LEADER_EPOCH: usize = 12;
@@ -67,7 +67,7 @@ pub(crate) struct Record {
     pub(crate) key: Option<Bytes>,
     /// `None` for a tombstone.
     pub(crate) value: Option<Bytes>,
-    /// As on the wire: their number, then names and values.
+    /// In wire format: a count, then names and values.
     pub(crate) headers: Bytes,
 }
 
@@ -84,7 +84,7 @@ impl Record {
         found
     }
 
-    /// What a producer has given of it.
+    /// The parts that the producer supplied.
     pub(crate) fn content(&self) -> Content<'_> {
         Content {
             time_ms: self.time_ms,
@@ -111,7 +111,7 @@ impl Content<'_> {
         of(self.key) + of(self.value) + self.headers.len()
     }
 
-    /// Bytes of a batch that holds only this record. It adds less than that to any other.
+    /// Size of a batch with only this record. It adds less than that to any other batch.
     pub(crate) fn size_alone(&self) -> usize {
         let length = 3 + self.size();
         HEADER + signed_len(length as i64) + length
@@ -123,7 +123,7 @@ impl Content<'_> {
 pub(crate) struct RawBatch(Bytes);
 
 impl RawBatch {
-    /// Takes the first batch; `None` if it is not whole, as the last one of a fetch often is.
+    /// Splits off the first batch; `None` if it is truncated, as the last one of a fetch often is.
     pub(crate) fn split(bytes: &mut Bytes) -> Result<Option<Self>> {
         if bytes.len() <= at::MAGIC {
             return Ok(None);
@@ -146,7 +146,7 @@ impl RawBatch {
         }
     }
 
-    /// The offset behind it, also where compaction has removed its last records.
+    /// The offset after the batch, even if compaction has removed its last records.
     pub(super) fn next_offset(&self) -> i64 {
         self.first_offset().saturating_add(i64::from(self.field(at::LAST_DELTA).get_i32()) + 1)
     }
@@ -163,7 +163,7 @@ impl RawBatch {
         self.0[at::FLAGS] & TRANSACTIONAL != 0
     }
 
-    /// If it is the marker at the end of its producer's transaction: whether that is committed.
+    /// For a transaction marker, whether the transaction committed.
     pub(crate) fn outcome(&self) -> Result<Option<Outcome>> {
         if self.0[at::FLAGS] & CONTROL == 0 {
             return Ok(None);
@@ -176,7 +176,7 @@ impl RawBatch {
         })
     }
 
-    /// Its records; none of a marker.
+    /// Its records; a marker has none.
     pub(crate) fn records(&self) -> Result<Records> {
         self.open(if self.0[at::FLAGS] & CONTROL == 0 { self.count() } else { 0 })
     }
@@ -263,7 +263,7 @@ impl Builder {
         Self { bytes, count: 0, first_ms: 0, max_ms: i64::MIN }
     }
 
-    /// Bytes so far. The finished batch has no more.
+    /// The size so far, an upper bound for the finished batch.
     pub(crate) fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -298,7 +298,7 @@ impl Builder {
                 bytes = packed;
             }
         }
-        // Those who hold it count its length.
+        // Memory accounting uses its length, so drop excess capacity.
         if bytes.capacity() / 2 > bytes.len() {
             bytes.shrink_to_fit();
         }
@@ -314,7 +314,7 @@ impl Builder {
     }
 }
 
-/// Writes into a batch who sends it, and its checksum.
+/// Writes the producer's identity and the checksum into a batch.
 pub(super) fn set_producer(
     batch: &mut [u8],
     ProducerId { id, epoch }: ProducerId,

@@ -1,4 +1,4 @@
-//! Connections to the brokers of one cluster, made when they are needed.
+//! Lazily opened connections to one cluster's brokers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -18,20 +18,20 @@ use parking_lot::Mutex;
 use super::errors::{broken, check, not_ready};
 use crate::config::{Connection, Mechanism, reveal};
 
-/// How long a broker may be silent before the status says so.
+/// How long a broker may be unresponsive before the status reports it.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// A request's kind, with its oldest and newest version that may be used.
 pub(super) type Api = (ApiKey, i16, i16);
 
-/// Who keeps the state of a name.
+/// The kind of coordinator to look up.
 #[derive(Clone, Copy)]
 pub(super) enum Coordinator {
     Group = 0,
     Transaction = 1,
 }
 
-/// A cluster.
+/// A client for one cluster.
 pub(crate) struct Client {
     pub(super) settings: Connection,
     known: Mutex<ClientState>,
@@ -39,10 +39,10 @@ pub(crate) struct Client {
 
 #[derive(Default)]
 struct ClientState {
-    /// By address, and whether it is for fetches: a broker answers in order, and holds a fetch until there are records.
+    /// By address and whether it is for fetches: brokers respond in order, and hold a fetch until data comes.
     connections: HashMap<(String, bool), Arc<BrokerConnection>>,
     brokers: BTreeMap<i32, String>,
-    /// Who has last answered a request that any broker can answer.
+    /// The broker that last answered a request that any broker can serve.
     answered: Option<String>,
     waiting: Option<Waiting>,
     /// By address.
@@ -50,17 +50,17 @@ struct ClientState {
 }
 
 impl Client {
-    /// Not connected yet.
+    /// Creates a client without connecting.
     pub(crate) fn new(settings: &Connection) -> Arc<Self> {
         Arc::new(Self { settings: settings.clone(), known: Mutex::default() })
     }
 
-    /// From now on a silent broker is reported long before its request times out.
+    /// Enables reporting an unresponsive broker long before its request times out.
     pub(crate) fn set_waiting(&self, waiting: &Waiting) {
         self.known.lock().waiting = Some(waiting.another());
     }
 
-    /// Awaits an answer that a broker may rightly hold back for `held_ms`.
+    /// Awaits a response that the broker may legitimately delay by `held_ms`.
     async fn watched<T, E>(
         &self,
         address: &str,
@@ -78,7 +78,7 @@ impl Client {
                 ));
                 let answer = answer.await;
                 if answer.is_err() {
-                    // The next try takes it over, so that the status counts from the first.
+                    // The next attempt takes it over, so that the status counts from the first.
                     let waiting = waiting.clone();
                     tokio::spawn(tokio::time::sleep(SILENCE).map(|()| drop(waiting)));
                 }
@@ -89,7 +89,7 @@ impl Client {
         answer
     }
 
-    /// Where a broker's silence is told, for as long as somebody holds it.
+    /// The status entry for an unresponsive broker, which lasts as long as it is referenced.
     fn silence(&self, address: &str) -> Arc<Waiting> {
         let mut known = self.known.lock();
         let waiting = Arc::new(known.waiting.as_ref().map_or_else(Waiting::unseen, Waiting::another));
@@ -97,7 +97,7 @@ impl Client {
         waiting
     }
 
-    /// Number of brokers that the cluster has last named.
+    /// Number of brokers in the latest metadata.
     pub(crate) fn brokers(&self) -> usize {
         self.known.lock().brokers.len()
     }
@@ -125,7 +125,7 @@ impl Client {
         Ok(address(&found.host, found.port))
     }
 
-    /// Asks one broker after the other until one answers.
+    /// Tries each broker in turn until one responds.
     pub(super) async fn request_any<A: VersionedDecode>(
         &self,
         api: Api,
@@ -166,7 +166,7 @@ impl Client {
         self.request_with(address, api, |version, out| request.encode_versioned(version, out)).await
     }
 
-    /// Sends the request that `write` makes in the given version, once.
+    /// Sends the request that `write` encodes for the given version, without retrying.
     pub(super) async fn request_with<A: VersionedDecode>(
         &self,
         address: &str,
@@ -231,7 +231,7 @@ impl Client {
             }
         };
         let Some(tls) = &self.settings.tls else { return Ok(login) };
-        // For its errors, which name the setting.
+        // Called for its errors, which name the setting.
         tls.client_config()?;
         let mut config = match &tls.ca_cert {
             Some(path) => TlsConfig::new().with_ca_cert(path),

@@ -3,12 +3,12 @@
 use conveyor_connector_sdk::settings::Settings;
 use std::io::{self, Read, Write};
 
-/// Most bytes that one batch may have when it is decompressed.
+/// Maximum decompressed size of a batch.
 const MAX_BYTES: usize = 256 << 20;
-/// How Java's Snappy stream begins; two version numbers follow.
+/// The magic of Java's Snappy stream format; two version numbers follow.
 const XERIAL: &[u8] = b"\x82SNAPPY\0";
 
-/// A compression, with its number in a batch's attributes.
+/// A compression codec, with its number in a batch's attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(crate) enum Codec {
     None = 0,
@@ -19,7 +19,7 @@ pub(crate) enum Codec {
 }
 
 impl Codec {
-    /// By number.
+    /// All codecs, indexed by number.
     pub(super) const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     /// Appends the compressed bytes.

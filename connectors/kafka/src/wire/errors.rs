@@ -1,4 +1,4 @@
-//! What brokers answer, as errors that say what to do.
+//! Converts broker errors to errors with a suggested fix.
 
 use std::fmt::Display;
 
@@ -6,7 +6,7 @@ use conveyor_model::{Error, Kind, Result};
 use krafka::KrafkaError;
 use krafka::error::ErrorCode;
 
-/// Whether no broker has answered at all.
+/// Whether no broker responded at all.
 pub(super) fn is_unreachable(error: &Error) -> bool {
     error.code() == "kafka-unreachable"
 }
@@ -16,13 +16,13 @@ pub(crate) fn is_producer_ended(error: &Error) -> bool {
     error.code() == "kafka-producer-ended"
 }
 
-/// A topic that was there is gone.
+/// The error for a topic that has disappeared.
 pub(crate) fn topic_unavailable(topic: &str) -> Error {
     Error::new(Kind::Unavailable, "kafka-topic-away", format!("the topic `{topic}` is not there now"))
         .help("if it was deleted, create it again")
 }
 
-/// A connection has failed. Credentials that `worked` before may have expired, and may be renewed.
+/// The error for a failed connection. Credentials that `worked` before may have expired, and may be renewed.
 pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
     let cause = error.to_string();
     match error {
@@ -49,18 +49,18 @@ pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
     }
 }
 
-/// The library takes the first bytes of a TLS alert, 21 and 3, for the length of an answer, and names that number.
+/// The library reads a TLS alert's first bytes, 21 and 3, as a response length, and reports that number.
 fn is_tls_alert(cause: &str) -> bool {
     cause.split(' ').filter_map(|word| word.parse::<u32>().ok()).any(|length| length >> 16 == 0x1503)
 }
 
-/// An answer lacks what was asked for.
+/// The error for a response that lacks the requested item.
 pub(super) fn not_ready(action: impl Display) -> Error {
     Error::new(Kind::Unavailable, "kafka-not-ready", format!("Kafka cannot {action} now"))
         .help("if this lasts, look at the brokers: leaders, replicas in sync, room on their disks")
 }
 
-/// The error of an answer, if it is one. `action` goes on behind "Kafka cannot".
+/// Converts a response's error code, if any. `action` continues "Kafka cannot".
 pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
     use ErrorCode as E;
     let error = match answer {

@@ -1,4 +1,4 @@
-//! Fetches: the record batches of partitions, without those of aborted transactions.
+//! Fetches partitions' record batches, omitting those of aborted transactions.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::batch::{Outcome, RawBatch};
 use super::errors::{check, not_ready};
 use super::{Client, Topic, TopicId};
 
-/// From where a partition is wanted.
+/// The offset from which to fetch a partition.
 #[derive(Debug, Clone)]
 pub(crate) struct FetchPosition {
     pub(crate) topic: Arc<str>,
@@ -22,28 +22,28 @@ pub(crate) struct FetchPosition {
     pub(crate) offset: i64,
 }
 
-/// How much is wanted.
+/// Limits for one fetch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// Of all partitions together; a first batch that is larger comes all the same.
+    /// Total for all partitions; a first batch that is larger is still returned.
     pub(crate) bytes: usize,
     /// How long the broker waits for records.
     pub(crate) wait_ms: u64,
-    /// Only records of committed transactions, and those outside of any.
+    /// Return only committed and non-transactional records.
     pub(crate) committed: bool,
 }
 
-/// What a partition has given.
+/// The fetch result for one partition.
 #[derive(Debug)]
 pub(crate) enum Fetched {
-    /// Batches, of which the first may begin before the wanted offset, and the offset to go on from. Markers are among them.
+    /// Batches, including markers, and the next offset. The first may start before the requested offset.
     Batches(Vec<RawBatch>, i64),
-    /// It does not have the offset.
+    /// The offset is out of range.
     OutOfRange,
 }
 
 impl Client {
-    /// Fetches from one leader, which serves the partitions in their order. There is one answer for each.
+    /// Fetches from one leader, which serves the partitions in the order given. Returns one result for each.
     pub(crate) async fn fetch(
         &self,
         leader: i32,
@@ -69,12 +69,12 @@ impl Client {
             }
             request.topics.push(topic);
         }
-        // Version 13 names topics by id, so that an offset is never applied to a new topic of the same name.
+        // Version 13 uses topic ids, so that an offset is never applied to a recreated topic.
         let newest = if wanted.iter().all(|one| one.id.is_some()) { 13 } else { 12 };
         let answer: FetchResponse =
             self.request(&self.leader(leader, &first.topic)?, (ApiKey::Fetch, 10, newest), &request).await?;
         check(answer.error_code, format_args!("read the topic `{}`", first.topic))?;
-        // A client that is over its quota gets an empty answer.
+        // A throttled client gets an empty response.
         let throttled = answer.throttle_time_ms > 0;
         let mut found = HashMap::new();
         for topic in answer.responses {
@@ -94,7 +94,7 @@ impl Client {
         Ok(each.collect())
     }
 
-    /// What one partition has at an offset that was just listed, without waiting.
+    /// Fetches from one partition at an offset that was just listed, without waiting.
     pub(crate) async fn fetch_at(
         &self,
         topic: &Topic,
@@ -118,7 +118,7 @@ fn batches(wanted: &FetchPosition, mut answer: FetchPartitionResponse) -> Result
     check(answer.error_code, format_args!("read the topic `{}`", wanted.topic))?;
     answer.aborted_transactions.sort_unstable_by_key(|aborted| aborted.first_offset);
     let mut aborted = answer.aborted_transactions.iter().peekable();
-    // Producers whose transaction is open at this place, and ends with an abort.
+    // Producers with a transaction that is open at this offset and will be aborted.
     let mut aborting = HashSet::new();
     let (mut bytes, mut kept, mut next) = (answer.records.unwrap_or_default(), Vec::new(), wanted.offset);
     while let Some(batch) = RawBatch::split(&mut bytes)? {

@@ -12,21 +12,21 @@ use super::client::Coordinator;
 use super::errors::{check, not_ready};
 use super::{Client, Topic};
 
-/// A place in a partition.
+/// A symbolic offset in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OffsetSpec {
-    /// The oldest record that is kept.
+    /// The oldest retained record.
     Earliest,
-    /// Before the oldest open transaction, or else the end.
+    /// The last stable offset: before the oldest open transaction, or else the end.
     LastStable,
-    /// Behind the newest replicated record.
+    /// The high watermark: after the newest replicated record.
     HighWatermark,
     /// The first record at or after this time in milliseconds; -1 if there is none.
     Timestamp(i64),
 }
 
 impl Client {
-    /// The offset of a mark in each of these partitions of the topic, in their order.
+    /// Resolves a symbolic offset in each of these partitions, in order.
     pub(crate) async fn offsets(
         &self,
         topic: &Topic,
@@ -49,7 +49,7 @@ impl Client {
             let topics = vec![ListOffsetsRequestTopic { name: topic.name.to_string(), partitions }];
             let isolation_level = i8::from(spec == OffsetSpec::LastStable);
             let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics, timeout_ms: None };
-            // From version 5 on a new leader says "later" rather than name an end that is before its predecessor's.
+            // From version 5, a new leader asks for a retry rather than report an end before the old one's.
             let answer: ListOffsetsResponse = self
                 .request(&self.leader(leader, &topic.name)?, (ApiKey::ListOffsets, 5, 7), &request)
                 .await?;
@@ -64,7 +64,7 @@ impl Client {
             .collect()
     }
 
-    /// Sets offsets of a group without members: by topic, partitions with their offsets.
+    /// Commits offsets, by topic and partition, for a group without members.
     pub(crate) async fn commit_offsets(
         &self,
         group: &str,

@@ -18,7 +18,7 @@ use super::errors::{check, is_producer_ended, is_unreachable, not_ready, topic_u
 use super::{Client, Topic};
 use crate::retry::{Retry, retry_until_ready};
 
-/// Bytes from which on a request takes no further batch.
+/// A request takes no more batches once it reaches this size.
 const REQUEST_BYTES: usize = 4 << 20;
 /// The acknowledgements that a request waits for.
 const ALL_REPLICAS: i16 = -1;
@@ -28,7 +28,7 @@ const ALL_REPLICAS: i16 = -1;
 pub(crate) struct PartitionBatch {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: i32,
-    /// Among how many partitions this one was chosen; 0 where the rows have named it.
+    /// The partition count when this one was chosen; 0 if the rows specified the partition.
     pub(crate) among: i32,
     pub(crate) batch: RawBatch,
 }
@@ -36,7 +36,7 @@ pub(crate) struct PartitionBatch {
 pub(super) type Partition = (Arc<str>, i32);
 type Queues<'a> = BTreeMap<Partition, VecDeque<&'a PartitionBatch>>;
 
-/// After any error it is not known what the brokers have taken: the producer must be dropped.
+/// A producer. After any error it is unknown what the brokers accepted, so it must be dropped.
 pub(crate) struct Producer {
     client: Arc<Client>,
     transactional_id: Option<String>,
@@ -72,12 +72,12 @@ impl Producer {
         self.identity
     }
 
-    /// Whether this user may know of a transactional id. Fences no producer.
+    /// Checks that this user may describe a transactional id, without fencing any producer.
     pub(crate) async fn probe(client: &Client, transactional_id: &str) -> Result<()> {
         client.coordinator(Coordinator::Transaction, transactional_id).await.map(drop)
     }
 
-    /// Whether this user may write a topic. It sends nothing to a partition that cannot exist: brokers check the right first.
+    /// Checks write permission with an empty request to a nonexistent partition: brokers authorize first.
     pub(crate) async fn probe_topic(client: &Client, topic: &str) -> Result<()> {
         let answer: ProduceResponse =
             client.request_any((ApiKey::Produce, 7, 8), &EmptyProduce(topic)).await?;
@@ -87,7 +87,7 @@ impl Producer {
             .try_for_each(|answer| check(answer, format_args!("write to `{topic}`")))
     }
 
-    /// Writes batches, those of a partition in their order, and returns when all replicas in sync have them.
+    /// Writes batches, in order per partition, and returns once all in-sync replicas have them.
     pub(crate) async fn send(&mut self, batches: &[PartitionBatch], retry: &mut Retry) -> Result<()> {
         let mut queues = Queues::new();
         for packed in batches {
@@ -97,7 +97,7 @@ impl Producer {
         while !queues.is_empty() {
             match self.round(&mut queues).await {
                 Ok(()) => retry.on_progress(),
-                // Sent again with the same sequence number, a batch is stored once.
+                // A batch resent with the same sequence number is stored only once.
                 Err(error) if is_unreachable(&error) || error.code() == "kafka-not-ready" => {
                     self.topics.clear();
                     retry.pause(error).await?;
@@ -150,7 +150,7 @@ impl Producer {
             enable_2pc: false,
             keep_prepared_txn: false,
         };
-        // From version 3 on a fenced producer gets no new epoch for its old one.
+        // From version 3, a fenced producer cannot bump its old epoch.
         let api = (ApiKey::InitProducerId, 3, 4);
         let Some(id) = &self.transactional_id else {
             let answer: InitProducerIdResponse = self.client.request_any(api, &request).await?;
@@ -192,7 +192,7 @@ impl Producer {
         })
     }
 
-    /// Sends one request to each leader, with the first batch of its partitions, and takes what is stored from the queues.
+    /// Sends each leader one request with the first batch of its partitions, and dequeues those stored.
     async fn round(&mut self, queues: &mut Queues<'_>) -> Result<()> {
         let mut requests = BTreeMap::<i32, (usize, Vec<&PartitionBatch>)>::new();
         for queue in queues.values() {
@@ -236,7 +236,7 @@ impl Producer {
         })
     }
 
-    /// For each batch its partition if it is stored.
+    /// For each batch, its partition if it was stored.
     async fn produce(&self, leader: i32, batches: &[&PartitionBatch]) -> Result<Vec<Result<Partition>>> {
         let address = self.client.leader(leader, &batches[0].topic)?;
         let write = |_, out: &mut BytesMut| {
@@ -262,7 +262,7 @@ impl Producer {
         Ok(batches.iter().map(stored).collect())
     }
 
-    /// Written here, so that each batch is copied once and signed where it lands.
+    /// Hand-encoded, so that each batch is copied once and stamped in place.
     fn write_request(&self, batches: &[&PartitionBatch], out: &mut BytesMut) {
         text(out, self.transactional_id.as_deref());
         out.put_i16(ALL_REPLICAS);

@@ -1,4 +1,4 @@
-//! Topics: their partitions and leaders, what they take, and making them.
+//! Topic metadata (partitions, leaders and limits) and topic creation.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use krafka::error::ErrorCode;
 use super::Client;
 use super::errors::{check, not_ready};
 
-/// Tells a topic from an earlier one of its name. Brokers before 2.8 have none.
+/// Distinguishes a topic from an earlier one of the same name. Brokers before 2.8 have no ids.
 pub(crate) type TopicId = Option<[u8; 16]>;
 
-/// A topic as it is now.
+/// A topic's current metadata.
 #[derive(Debug, Clone)]
 pub(crate) struct Topic {
     pub(crate) name: Arc<str>,
@@ -38,23 +38,23 @@ impl Topic {
     }
 }
 
-/// What a topic takes and keeps.
+/// A topic's size limit and cleanup policy.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TopicConfig {
-    /// Largest record batch.
+    /// Maximum record batch size.
     pub(crate) max_bytes: usize,
-    /// Records need a key.
+    /// The topic is compacted, so records need a key.
     pub(crate) compacts: bool,
     /// Old records are removed.
     pub(crate) expires: bool,
 }
 
-/// Whether a topic can have this name.
+/// Whether this is a valid topic name.
 pub(crate) fn is_topic_name(name: &str) -> bool {
     validate_topic_name(name).is_ok() && name != "." && name != ".."
 }
 
-/// The partition that Java's producer gives a key.
+/// The partition that the Java producer would choose for a key.
 pub(crate) fn partition_of(key: &[u8], partitions: i32) -> i32 {
     (krafka::producer::murmur2(key) & 0x7fff_ffff) as i32 % partitions
 }
@@ -82,7 +82,7 @@ impl Client {
         Ok(Some(Topic { name: name.into(), id: found.topic_id.filter(|id| *id != [0; 16]), leaders }))
     }
 
-    /// What a topic takes; Kafka's defaults where this user may not know.
+    /// A topic's settings, or Kafka's defaults if this user may not read them.
     pub(crate) async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
         let resources = vec![DescribeConfigsResource {
             resource_type: ConfigResourceType::Topic,

@@ -1,4 +1,4 @@
-//! Changes on their way to one batch, with what only the server can say about them.
+//! Collects changes into a batch, querying the server for what the stream does not provide.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::rows::{BATCH_BYTES, Texts, Untyped};
 use crate::sql::{joined, list, names, nullable, quoted};
 
-/// Most changes of a batch whose large values are fetched. Their size is not known before.
+/// Maximum changes per batch whose large values are fetched, since their size is not known in advance.
 const FETCHED: usize = 32;
 
 /// One row of the source.
@@ -54,11 +54,11 @@ impl Change<'_> {
     }
 }
 
-/// Changes that are read and not yet handed over.
+/// Changes that have been read but not yet delivered.
 #[derive(Default)]
 pub(super) struct Pending<'a> {
     changes: Vec<Change<'a>>,
-    /// Of the messages since the first of them, which their cells keep in memory.
+    /// Size of the messages since the first change, which the cells keep in memory.
     bytes: usize,
     incomplete: usize,
 }
@@ -132,7 +132,7 @@ impl<'a> Pending<'a> {
         rows
     }
 
-    /// Drops the changes of rows that a snapshot is yet to deliver. The server compares the keys, by their types and collations.
+    /// Drops changes to rows that a snapshot has yet to deliver. The server compares keys, with collations.
     async fn keep_copied(&mut self, connection: &Connection, table: &Table) -> Result<()> {
         let is_open = |c: &Change<'_>| {
             c.relation.remaining.is_some() && c.relation.table.oid == table.oid && !c.cells.is_empty()
@@ -167,7 +167,7 @@ impl<'a> Pending<'a> {
         Ok(())
     }
 
-    /// A commit is in the log before others see its rows, by much if it waits for a standby. Its locks go last.
+    /// A commit is logged before its rows are visible, long before if it awaits a standby. Its locks go last.
     async fn await_visible(&self, connection: &Connection) -> Result<()> {
         let xids =
             list(self.changes.iter().filter(|c| c.lacking().next().is_some()).map(|c| c.transaction.xid));
@@ -183,7 +183,7 @@ impl<'a> Pending<'a> {
         connection.server.answer(visible).await?
     }
 
-    /// Reads lacking values from the table. They stay missing if the row is gone, which a later change will say.
+    /// Fetches missing values from the table. They stay missing if the row is gone; a delete will follow.
     async fn fetch(&mut self, connection: &Connection) -> Result<()> {
         let select = |(number, change): (usize, &Change<'_>)| {
             change.lacking().next().and(change.relation.key.first())?;

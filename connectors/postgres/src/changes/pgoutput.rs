@@ -1,4 +1,4 @@
-//! The messages of logical replication: version 1 of `pgoutput`, with values as text.
+//! Logical replication messages: `pgoutput` version 1, with values as text.
 
 use bytes::{Buf, Bytes, TryGetError};
 use conveyor_model::{Error, Result};
@@ -10,7 +10,7 @@ use crate::types::{MILLENNIUM_US, Type};
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Cell {
     Null,
-    /// A large value that an update has not changed and the server does not send.
+    /// A TOASTed value that an update did not change, which the server does not send.
     Unchanged,
     Text(Bytes),
 }
@@ -34,22 +34,22 @@ pub(super) struct Transaction {
     pub(super) xid: u32,
 }
 
-/// A column as the log has it.
+/// A column as described in the WAL.
 #[derive(Debug, PartialEq)]
 pub(super) struct Attribute {
     pub(super) name: String,
     pub(super) kind: Type,
 }
 
-/// What the server says.
+/// A message from the server.
 #[derive(Debug, PartialEq)]
 pub(super) enum Message {
-    /// It has read its log up to here.
+    /// The server has read its WAL up to this LSN.
     Keepalive(u64),
     Begin(Transaction),
-    /// With the end of the commit record.
+    /// A commit, with the end of its record.
     Commit(u64),
-    /// The columns of the changes that follow. `key` has the numbers of those that identify a row, unless all do.
+    /// The columns of the following changes. `key` lists those that identify a row, unless all do.
     Relation {
         oid: u32,
         columns: Vec<Attribute>,
@@ -67,7 +67,7 @@ pub(super) enum Message {
     Other,
 }
 
-/// A message ends too early, or has a part that the protocol does not know.
+/// A message is truncated, or has a part unknown to the protocol.
 struct Broken;
 
 impl From<TryGetError> for Broken {
@@ -84,7 +84,7 @@ pub(super) fn parse(mut data: Bytes) -> Result<Message, Error> {
 fn message(data: &mut Bytes) -> Result<Message, Broken> {
     match data.try_get_u8()? {
         b'k' => return Ok(Message::Keepalive(data.try_get_u64()?)),
-        // Two places in the log and the time of sending.
+        // Skip two LSNs and the send time.
         b'w' => data.try_copy_to_slice(&mut [0; 24])?,
         _ => return Err(Broken),
     }

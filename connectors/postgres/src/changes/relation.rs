@@ -1,4 +1,4 @@
-//! A table's columns at one place in the log, compared with those of the plan.
+//! A table's columns at one LSN, compared with the plan's.
 
 use arrow::datatypes::DataType;
 use conveyor_model::dead_letter::RowError;
@@ -11,12 +11,12 @@ use crate::catalog::Table;
 use crate::sql::list;
 use crate::types::Type;
 
-/// How the changes of a table become rows. Numbers of columns count within a change.
+/// How a table's changes map to rows. Column indices are relative to a change.
 pub(super) struct Relation<'a> {
     pub(super) table: &'a Table,
     pub(super) name: String,
     pub(super) columns: Vec<Attribute>,
-    /// The columns that identify a row; none if only all together do.
+    /// The columns that identify a row; empty if only the whole row does.
     pub(super) key: Vec<usize>,
     /// For each column of the plan, the one that has its value.
     pub(super) planned: Vec<Option<usize>>,
@@ -24,14 +24,14 @@ pub(super) struct Relation<'a> {
     pub(super) extra: Vec<usize>,
     /// The columns whose values are delivered.
     pub(super) needed: Vec<usize>,
-    /// The condition of the rows whose changes are passed over, because a snapshot is yet to deliver them.
+    /// Matches the rows whose changes are skipped because a snapshot has yet to deliver them.
     pub(super) remaining: Option<String>,
     /// Why all its changes are dead letters.
     pub(super) error: Option<RowError>,
 }
 
 impl<'a> Relation<'a> {
-    /// Applies `schemaChanges`, and notes in `followed` the columns that are accepted.
+    /// Applies `schemaChanges`, and records the accepted columns in `followed`.
     pub(super) fn new(
         session: &Session<'_>,
         context: &SourceContext,
@@ -86,7 +86,7 @@ impl<'a> Relation<'a> {
     }
 }
 
-/// What has changed and matters to the plan. A column that the plan has and an old change lacks did not exist yet, and is null.
+/// Schema changes that affect the plan. A planned column that an old change predates is null.
 fn differences(
     context: &SourceContext,
     table: &Table,

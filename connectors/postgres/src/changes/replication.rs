@@ -1,4 +1,4 @@
-//! The replication connection, which the client library does not have: login, commands, and the stream of changes.
+//! The replication connection, which the client library lacks: login, commands and the change stream.
 
 use std::io;
 use std::sync::Arc;
@@ -18,19 +18,19 @@ use crate::server::{READER, SESSION, Server, Stream};
 use crate::sql::{joined, quoted};
 use crate::types::MILLENNIUM_US;
 
-/// Time between two reports to the server, which ends a stream that is silent for `wal_sender_timeout`.
+/// Interval between status updates: the server ends a stream that is silent for `wal_sender_timeout`.
 const REPORT: Duration = Duration::from_millis(500);
-/// Room for one read from the socket.
+/// Buffer size for one socket read.
 const READ_BYTES: usize = 256 << 10;
 /// SQLSTATE of a slot that another session holds.
 pub(super) const IN_USE: &str = "55006";
 
-/// A place in the log as the server writes it.
+/// Formats an LSN as the server does.
 pub(super) fn lsn_text(lsn: u64) -> String {
     format!("{:X}/{:X}", lsn >> 32, lsn as u32)
 }
 
-/// The reverse.
+/// Parses an LSN.
 pub(super) fn parse_lsn(text: &str) -> Result<u64> {
     let half = |hex| u32::from_str_radix(hex, 16).ok().map(u64::from);
     let lsn = text.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?));
@@ -61,7 +61,7 @@ impl Replication {
         Ok(session)
     }
 
-    /// Runs a command, and gives the first values of its row.
+    /// Runs a command and returns the first values of its row.
     pub(super) async fn command<const N: usize>(&mut self, command: &str) -> Result<[String; N], Fault> {
         self.send(|out| frontend::query(command, out)).await?;
         let mut values = [const { String::new() }; N];
@@ -81,7 +81,7 @@ impl Replication {
         }
     }
 
-    /// Takes the slot and starts its stream.
+    /// Acquires the slot and starts its stream.
     pub(super) async fn start(mut self, slot: &str, publication: &str, lsn: u64) -> Result<Self, Fault> {
         let publication = quoted(publication).replace('\'', "''");
         let options = format!("proto_version '1', publication_names '{publication}'");
@@ -94,7 +94,7 @@ impl Replication {
         Ok(self)
     }
 
-    /// The started stream, and a task that reports `confirmed` to the server, also while no message is taken.
+    /// Returns the stream, and a task that reports `confirmed` to the server even while nothing is consumed.
     pub(super) fn report(
         self,
         confirmed: watch::Receiver<u64>,
@@ -167,13 +167,13 @@ async fn report(
     while !matches!(tokio::time::timeout(REPORT, confirmed.changed()).await, Ok(Err(_))) {
         let lsn = *confirmed.borrow_and_update();
         let mut status = b"d\0\0\0\x26r".to_vec();
-        // Written, flushed, applied, the time; and the wish for an answer, which shows that the server lives.
+        // Written, flushed, applied, the time, and a reply request, which shows that the server is alive.
         [lsn, lsn, lsn, (clock.wall_us() - MILLENNIUM_US) as u64]
             .into_iter()
             .for_each(|number| status.put_u64(number));
         status.put_u8(1);
         if socket.write_all(&status).await.and(socket.flush().await).is_err() {
-            // The reading side meets the same failure.
+            // The reading side will see the same failure.
             return;
         }
     }
@@ -192,7 +192,7 @@ impl Incoming {
         Ok(None)
     }
 
-    /// Waits for more bytes, and says how many came. Cancel-safe.
+    /// Waits for more bytes and returns how many arrived. Cancel-safe.
     pub(super) async fn receive(&mut self) -> Result<usize> {
         if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
             self.buffer.reserve(READ_BYTES);

@@ -1,4 +1,4 @@
-//! The slot and the publication: creating them, and making sure that they still hold every change since a position.
+//! Creates the slot and publication, and checks that they still hold every change since a position.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ struct Slot {
 }
 
 impl<'a> Session<'a> {
-    /// Prepares the server at the first start, checks it at later ones, and brings `at` in line with the settings.
+    /// Sets up the server on the first start, checks it on later ones, and updates `at` to the settings.
     pub(super) async fn open(
         settings: &'a Settings,
         feed: &Feed,
@@ -39,7 +39,7 @@ impl<'a> Session<'a> {
         confirmed: watch::Receiver<u64>,
     ) -> Result<Self> {
         let connection = Connection::open(&feed.server).await?;
-        // A policy would hide rows from a read that the log shows. With this the read fails instead.
+        // A row security policy would hide rows that the WAL shows. This makes such a read fail instead.
         connection.run("SET row_security = off").await?;
         let tables = settings.tables(&connection).await?;
         let (system, flushed) = check_server(&connection, &tables).await?;
@@ -80,7 +80,7 @@ impl<'a> Session<'a> {
                 followed.copied = Copied::All;
             }
         }
-        // A job that has ended and is run again takes what has come since.
+        // A finished job that is run again reads the changes since then.
         let ended = feed.context.restore.values().any(|state| state.done);
         at.until = (feed.context.mode == Mode::Job)
             .then(|| at.until.filter(|until| !ended || *until > at.lsn).unwrap_or(flushed));
@@ -96,7 +96,7 @@ impl<'a> Session<'a> {
         Ok(self.connection.records(&query).await?.pop())
     }
 
-    /// Returns where the slot stands. One that exists is of a run that was reset or never committed, and is taken over.
+    /// Returns the slot's LSN. An existing slot, from a run that was reset or never committed, is reused.
     async fn create_slot(&self) -> Result<u64> {
         let (name, found) = (&self.slot, self.slot().await?);
         if found.as_ref().is_some_and(|slot| !slot.fits) {
@@ -143,7 +143,7 @@ impl<'a> Session<'a> {
         parse_lsn(&self.connection.value(&create).await?.unwrap_or_default())
     }
 
-    /// The server would start a slot that is ahead at its own place, without a word.
+    /// The server would silently start a slot that is ahead at the slot's own position.
     pub(super) async fn check_slot(&self, lsn: u64) -> Result<()> {
         let name = &self.slot;
         let error = match self.slot().await?.filter(|slot| slot.fits && !slot.lost) {
@@ -206,7 +206,7 @@ impl<'a> Session<'a> {
         if !exists {
             connection.run(&create_publication(name, &self.tables)).await?;
         }
-        // Tables are never taken out: the run that no longer wants one may not commit, and an earlier plan may come back.
+        // Never remove tables: the run that drops one may not commit, and an earlier plan may be restored.
         for table in self.tables.iter().filter(|table| exists && !published.contains(&table.oid)) {
             connection.run(&format!("ALTER PUBLICATION {} ADD TABLE {}", quoted(name), table.only())).await?;
         }
@@ -214,7 +214,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Slots belong to the whole server, and their names have few letters: the hash tells apart what the readable part does not.
+/// Slot names are server-wide and restricted, so a hash distinguishes what the readable part cannot.
 fn slot_name(context: &SourceContext, server: &Server) -> String {
     let whole =
         format!("{}/{}/{}", server.config.get_dbname().unwrap_or_default(), context.pipeline, context.name);
@@ -234,9 +234,9 @@ fn create_publication(name: &str, tables: &[Table]) -> String {
     )
 }
 
-/// The tables of which a publication has every change, row and column.
+/// The tables that a publication covers completely: every change, row and column.
 async fn published(connection: &Connection, publication: &str) -> Result<Vec<u32>> {
-    // Row filters and column lists came with version 15; as JSON they can be asked of any.
+    // Row filters and column lists were added in version 15; querying as JSON works on any version.
     let query = format!(
         "SELECT c.oid FROM pg_publication p JOIN pg_publication_tables USING (pubname)
             JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON relnamespace = n.oid AND relname = tablename
@@ -259,7 +259,7 @@ async fn check_publication(connection: &Connection, name: &str, tables: &[Table]
     .help(format!("create it without filters: {}", create_publication(name, tables))))
 }
 
-/// Checks that the tables can be replicated. Returns the server's identifier and the end of its log.
+/// Checks that the tables can be replicated. Returns the server's identifier and the end of its WAL.
 async fn check_server(connection: &Connection, tables: &[Table]) -> Result<(String, u64)> {
     let place = &connection.server.place;
     if !connection.is("current_setting('wal_level') = 'logical'").await? {
@@ -299,7 +299,7 @@ async fn check_server(connection: &Connection, tables: &[Table]) -> Result<(Stri
     Ok((system, parse_lsn(&flushed)?))
 }
 
-/// Checks server, rights and tables, and changes nothing.
+/// Checks the server, permissions and tables, without changing anything.
 pub(crate) async fn probe(connection: &Connection, settings: &Settings) -> Result<()> {
     let tables = settings.tables(connection).await?;
     check_server(connection, &tables).await?;
@@ -315,7 +315,7 @@ pub(crate) async fn probe(connection: &Connection, settings: &Settings) -> Resul
     }
 }
 
-/// Moves the slot to a committed position when no stream is left to do so.
+/// Advances the slot to a committed position when no stream is left to do so.
 pub(crate) async fn advance(server: &Arc<Server>, to: &Progress) -> Result<()> {
     let connection = Connection::open(server).await?;
     let (slot, lsn) = (literal(&to.slot), lsn_text(to.lsn));
@@ -325,7 +325,7 @@ pub(crate) async fn advance(server: &Arc<Server>, to: &Progress) -> Result<()> {
     server.connecting(when_released(|| connection.run(&sql))).await?
 }
 
-/// Uses a slot that a session may still hold which was closed a moment ago.
+/// Runs an operation on a slot, retrying while a just-closed session still holds it.
 pub(super) async fn when_released<T, F: Future<Output = Result<T, Fault>>>(
     take: impl Fn() -> F,
 ) -> Result<T> {

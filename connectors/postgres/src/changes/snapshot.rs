@@ -1,4 +1,4 @@
-//! The rows of tables at one place in the log, in an order in which reading can go on later.
+//! Snapshots tables at one LSN, in an order that allows resuming.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) struct Snapshot {
     pub(super) lsn: u64,
 }
 
-/// The columns that the order of a table's rows depends on: its key, or else all.
+/// The columns that order a table's rows: its key, or else all.
 pub(super) fn ordering_columns(table: &Table) -> Vec<String> {
     match table.key() {
         [] => table.replicated().map(|column| column.name.clone()).collect(),
@@ -36,7 +36,7 @@ fn order_of(table: &Table) -> Vec<String> {
     }
 }
 
-/// The condition of the rows that are yet to be copied.
+/// The SQL condition for rows that have yet to be copied.
 pub(super) fn remaining(table: &Table, copied: &Copied) -> Result<String> {
     match copied {
         Copied::Nothing => Ok("true".to_owned()),
@@ -55,7 +55,7 @@ pub(super) fn remaining(table: &Table, copied: &Copied) -> Result<String> {
 }
 
 impl Snapshot {
-    /// Only a new slot ties a snapshot to a place in the log. This one lives just long enough for that.
+    /// Only creating a slot ties a snapshot to an LSN, so a temporary one is created for that.
     pub(super) async fn take(session: &Session<'_>) -> Result<Self> {
         let server = &session.connection.server;
         let (connection, mut exporter) = (Connection::open(server).await?, Replication::open(server).await?);
@@ -87,7 +87,7 @@ impl Snapshot {
         Ok(Self { connection, lsn: parse_lsn(&lsn)? })
     }
 
-    /// Delivers what is left of a table, with those of its columns that are `planned`.
+    /// Delivers the rest of a table, with its `planned` columns.
     pub(super) async fn copy(
         &self,
         table: &Table,
@@ -116,7 +116,7 @@ impl Snapshot {
         while let Some(row) = next {
             texts.push(|at| row.get(order.len() + at));
             next = rows.next().await?;
-            // A position cannot lie between equal rows of a table without a key.
+            // In a table without a key, a position cannot fall between equal rows.
             if texts.is_full(feed.batch_rows())
                 && next.as_ref().is_some_and(|next| place(next) != place(&row))
             {

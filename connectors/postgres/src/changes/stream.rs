@@ -1,4 +1,4 @@
-//! The changes of a slot from a position on. A batch may end within a transaction, so that its size does not matter.
+//! Streams a slot's changes from a position. Batches may end mid-transaction, so its size does not matter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use super::{Copied, Progress, Session};
 use crate::fault::{malformed, unreachable};
 use crate::source::Feed;
 
-/// Longest time that changes wait for others to share a batch with.
+/// Maximum time that a change waits for others to fill its batch.
 const LINGER: Duration = Duration::from_millis(20);
-/// The server sends each change by itself. After a read of fewer bytes than this, a short pause saves many system calls.
+/// The server sends each change separately. Pausing after a read smaller than this saves many system calls.
 const SMALL_READ: usize = 16 << 10;
 
 /// Delivers the transactions whose commit record begins before `until`.
@@ -35,7 +35,7 @@ pub(super) async fn follow(
     let start =
         || async { Replication::open(server).await?.start(&session.slot, &session.publication, lsn).await };
     let started = when_released(start).await;
-    // Only now can no other reader move the slot.
+    // Check here, because only now can no other reader move the slot.
     session.check_slot(lsn).await?;
     let (incoming, _reporter) = started?.report(session.confirmed.clone(), feed.context.clock.clone());
     server.proceeds();
@@ -51,13 +51,13 @@ pub(super) async fn follow(
         pending: Pending::default(),
         sent: lsn,
     };
-    // A server that shuts down ends ordinary sessions, and then waits until each stream has confirmed everything or is closed.
+    // On shutdown the server ends ordinary sessions, then waits for each stream to confirm all or close.
     let shutdown = async {
         while !session.connection.is_closed() {
             sleep(Duration::from_millis(200)).await;
         }
     };
-    // Cancelling the stream is safe: the next one starts from the position that the source has taken.
+    // Cancelling the stream is safe: the next one starts from the position that the source has consumed.
     tokio::select! {
         ended = stream.run(incoming) => ended,
         () = shutdown => Err(unreachable(&server.place, "the server has closed the connection")),
@@ -70,14 +70,14 @@ struct Stream<'a> {
     /// The position after the pending changes.
     at: &'a mut Progress,
     until: u64,
-    /// Columns and keys that the server has announced. They are judged with the first change that is not skipped.
+    /// Columns and keys announced by the server. They are checked at the first change that is not skipped.
     described: BTreeMap<u32, (Vec<Attribute>, Option<Vec<usize>>)>,
     relations: BTreeMap<u32, Arc<Relation<'a>>>,
     transaction: Option<Transaction>,
-    /// Changes of that transaction so far, of all tables of the publication.
+    /// Changes so far in that transaction, across all tables of the publication.
     number: u64,
     pending: Pending<'a>,
-    /// The place in the log that was handed over last.
+    /// The last LSN delivered.
     sent: u64,
 }
 
@@ -99,7 +99,7 @@ impl<'a> Stream<'a> {
                 }
             }
             let now = Instant::now();
-            // Without rows the new position still has to be committed, or the slot would keep the log of all other tables.
+            // Commit the new position even without rows, or the slot would retain other tables' WAL.
             if due.is_some_and(|due| now >= due) || now >= beat && self.at.lsn > self.sent {
                 self.flush().await?;
                 due = None;
@@ -160,7 +160,7 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
-    /// Counts a change, and gives its transaction unless the change was read before a restart.
+    /// Counts a change, and returns its transaction unless the change was read before a restart.
     fn unread(&mut self) -> Result<Option<Transaction>> {
         let transaction = self.transaction.ok_or_else(|| malformed("a change is outside a transaction"))?;
         self.number += 1;
@@ -171,7 +171,7 @@ impl<'a> Stream<'a> {
         Ok(Some(transaction))
     }
 
-    /// `None` for a table of which no change is wanted.
+    /// `None` for a table whose changes are not needed.
     fn relation(&mut self, oid: u32) -> Result<Option<Arc<Relation<'a>>>> {
         if let Some(described) = self.described.remove(&oid)
             && let Some(table) = self.session.tables.iter().find(|table| table.oid == oid)

@@ -1,4 +1,4 @@
-//! Rows in the binary format of `COPY`, which spares the server from parsing numbers and times.
+//! Encodes rows in the binary `COPY` format, which saves the server from parsing numbers and times.
 
 use arrow::array::{Array, ArrayRef, AsArray, BinaryViewArray, RecordBatch};
 use arrow::buffer::ScalarBuffer;
@@ -10,13 +10,13 @@ use super::target::Target;
 use super::validation::always_fits;
 use crate::types::{Builtin, MILLENNIUM_US, Type};
 
-/// What the data begins with: the signature, no flags, no extension.
+/// The header: signature, no flags, no extension.
 pub(super) const HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
-/// What it ends with.
+/// The end-of-data marker.
 pub(super) const TRAILER: &[u8] = b"\xff\xff";
 
 enum Values {
-    /// So many of the low bytes of each number.
+    /// This many low bytes of each number.
     Fixed(ScalarBuffer<i64>, usize),
     Bytes(BinaryViewArray),
 }
@@ -56,7 +56,7 @@ impl Values {
     }
 }
 
-/// The rows, or `None` if a column has to go as text.
+/// Encodes the rows; `None` if a column must be sent as text.
 pub(super) fn encode(target: &Target, rows: &RecordBatch) -> Option<Bytes> {
     let mut columns = Vec::new();
     for (field, column) in &target.columns {

@@ -1,4 +1,4 @@
-//! `CHECK` constraints that only set bounds to numbers, as `price > 0`. A batch meets them if its least and greatest values do.
+//! `CHECK` constraints that only bound numbers, like `price > 0`. A batch satisfies them if its extremes do.
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt64Array, make_comparator};
 use arrow::compute::{SortOptions, cast, take_record_batch};
@@ -7,10 +7,10 @@ use arrow::datatypes::{DataType, Float64Type};
 use super::target::Target;
 use crate::types::Builtin;
 
-/// Words of the types that the server casts a bound to.
+/// The words in the names of types that the server casts a bound to.
 const NUMBER_TYPES: [&str; 7] = ["smallint", "integer", "bigint", "numeric", "real", "double", "precision"];
 
-/// Whether a condition, as the server prints it, is nothing but `column < number` and the like, joined by `AND`.
+/// Whether a condition, as the server prints it, is only terms like `column < number` joined by `AND`.
 pub(super) fn are_bounds(condition: &str) -> bool {
     let plain = condition.replace(" IS NOT FALSE", "").replace(['(', ')', ':'], " ");
     plain.split(" AND ").all(|part| {
@@ -22,7 +22,7 @@ pub(super) fn are_bounds(condition: &str) -> bool {
     })
 }
 
-/// The rows with the least and the greatest value of each of the target's columns. `None` if the server may order one in another way.
+/// The rows with each target column's minimum and maximum. `None` if the server may order one differently.
 pub(super) fn extremes(target: &Target, rows: &RecordBatch) -> Option<RecordBatch> {
     use Builtin as B;
     let mut found = Vec::new();
@@ -42,7 +42,7 @@ pub(super) fn extremes(target: &Target, rows: &RecordBatch) -> Option<RecordBatc
     take_record_batch(rows, &places).ok().filter(|few| few.num_rows() > 0)
 }
 
-/// Arrow sorts a NaN by its sign, and PostgreSQL last.
+/// Arrow sorts NaN by its sign, while PostgreSQL sorts it last.
 fn are_numbers(values: &ArrayRef) -> bool {
     let no_nan = |floats: ArrayRef| !floats.as_primitive::<Float64Type>().iter().flatten().any(f64::is_nan);
     let kind = values.data_type();

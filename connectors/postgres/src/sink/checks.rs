@@ -1,6 +1,7 @@
-//! Asks the server whether a batch meets the table's `CHECK` constraints, without writing a row.
+//! Asks the server whether a batch satisfies the table's `CHECK` constraints, without writing a row.
 //!
-//! The columns that they use are copied towards a temporary table that takes nothing, through a filter that only offenders pass.
+//! Their columns are copied to a temporary table that accepts nothing, with a filter that only violations
+//! pass.
 
 use arrow::array::RecordBatch;
 use conveyor_model::Result;
@@ -11,7 +12,7 @@ use super::target::Target;
 use crate::connection::Connection;
 use crate::sql::TableName;
 
-/// The constraints of one state of the target, in one session.
+/// The constraints of one version of the target, in one session.
 pub(super) struct Checks {
     temporary: Target,
     offends: String,
@@ -34,12 +35,12 @@ impl Checks {
         Ok(Some(Self { temporary, offends: format!("NOT ({condition})"), are_bounds: are_bounds(condition) }))
     }
 
-    /// Whether all rows surely meet them. Called outside of a transaction.
+    /// Whether all rows certainly satisfy them. Call outside a transaction.
     pub(super) async fn hold(&self, connection: &Connection, rows: &RecordBatch) -> Result<bool> {
         let copy = Direct::new(connection, &self.temporary, Some(&self.offends));
         let few = self.are_bounds.then(|| extremes(&self.temporary, rows)).flatten();
         match copy.send_last(few.as_ref().unwrap_or(rows)).await {
-            // PostgreSQL 15 fails with an internal error where the filter of a `COPY` negates a comparison. A trial tells.
+            // PostgreSQL 15 has an internal error if a `COPY` filter negates a comparison. Use a dry run.
             Err(fault) if fault.state() == "XX000" => Ok(false),
             outcome => outcome.or_else(|fault| fault.of_rows().map(|_| false)),
         }

@@ -1,4 +1,4 @@
-//! Writes the rows of a committed epoch and its ledger entry in one transaction. After any failure the ledger says whether it took place.
+//! Writes an epoch's rows and ledger entry in one transaction. After a failure the ledger shows the outcome.
 
 use std::sync::Arc;
 
@@ -32,9 +32,9 @@ pub(super) struct Publisher {
     context: SinkContext,
     staging: Arc<dyn Staging>,
     ledger: Ledger,
-    /// Dropped after any failure, together with what it had begun.
+    /// Dropped after any failure, which rolls back its transaction.
     connection: Option<Connection>,
-    /// The statement that has made the connection's temporary table.
+    /// The statement that created the connection's temporary table.
     temporary: String,
     holder: Option<Holder>,
     /// The newest epoch that was seen in the ledger.
@@ -100,7 +100,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// Returns how many rows were set aside.
+    /// Returns how many rows were moved to the table of rejected rows.
     async fn write(&mut self, connection: &Connection, epoch: Epoch, staged: &[StagedRef]) -> Result<usize> {
         let target = match Target::open(connection, &self.settings, &self.context.schema).await {
             Err(error) if error.code() == "postgres-table-misfit" => {
@@ -126,7 +126,7 @@ impl Publisher {
         let (mut count, mut used) = (0, false);
         for part in staged {
             let batches = self.staging.get(part).await?;
-            // Rows that can be in each other's way are written as they were tried.
+            // Rows that can conflict are written in the same batches as in the dry run.
             for rows in
                 if target.as_ref().is_ok_and(Target::rows_interact) { batches } else { regrouped(batches)? }
             {
@@ -165,7 +165,7 @@ impl Publisher {
     }
 }
 
-/// Takes a copy back if it did not send all rows, or one was refused. Returns whether it stays.
+/// Rolls back a copy that did not send all rows, or had one rejected. Returns whether it was kept.
 async fn all_or_none(
     connection: &Connection,
     copy: impl Future<Output = Result<bool, Fault>>,
@@ -200,7 +200,7 @@ async fn merge(connection: &Connection, target: &Target, rows: &RecordBatch, use
     Ok(refused)
 }
 
-/// Joins small batches. Larger ones stay apart, and so do the spans of their keys.
+/// Concatenates small batches. Larger ones stay separate, and so do their key ranges.
 fn regrouped(batches: Vec<RecordBatch>) -> Result<Vec<RecordBatch>> {
     let mut rows = 0;
     let is_last = |batch: &RecordBatch| {

@@ -1,4 +1,4 @@
-//! `COPY` straight into a table: binary as far as the batches allow it.
+//! `COPY` directly into a table, in binary format where the batches allow it.
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ impl<'a> Direct<'a> {
         Self { connection, target, filter, open: None }
     }
 
-    /// As [`Direct::send`], and ends the statement.
+    /// Like [`Direct::send`], then ends the statement.
     pub(super) async fn send_last(mut self, rows: &RecordBatch) -> Result<bool, Fault> {
         let sent = self.send(rows).await?;
         self.finish().await.map(|()| sent)

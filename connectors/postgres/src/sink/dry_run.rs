@@ -1,7 +1,7 @@
-//! Asks the table which rows it refuses, by writing them and rolling back.
+//! Dry runs: finds the rows that the table rejects by writing them and rolling back.
 //!
-//! Rows that are staged and not yet published count as if they were in the table. Where rows can be in each other's way, the session
-//! keeps those in a temporary table, and a trial writes the ones that matter first.
+//! Staged, unpublished rows count as if they were in the table. If rows can conflict, the session keeps them
+//! in a temporary table, and a dry run writes the relevant ones first.
 
 use std::ops::Range;
 
@@ -21,7 +21,7 @@ use crate::sql::{joined, list, quoted};
 /// The unpublished rows, numbered in the order in which the sink took them.
 const STAGED: &str = "pg_temp.conveyor_staged";
 
-/// The temporary tables of one session, made for one state of the target.
+/// One session's temporary tables, created for one version of the target.
 pub(super) struct DryRun {
     pub(super) target: Target,
     pub(super) checks: Option<Checks>,
@@ -31,9 +31,9 @@ pub(super) struct DryRun {
     any_may_collide: bool,
     /// Staged rows before this number are deleted.
     forgotten: usize,
-    /// Their room is not free yet.
+    /// Their space has not been reclaimed yet.
     untidy: bool,
-    /// The keys of unpublished batches, each after the number that its rows end before.
+    /// The key spans of unpublished batches, each with its exclusive end row number.
     spans: Vec<(usize, KeyRange)>,
     /// Rows before this number may have passed by their span alone, and are not in the temporary table.
     untried: usize,
@@ -72,7 +72,7 @@ impl DryRun {
         })
     }
 
-    /// Lets rows pass without a trial if neither the table nor the `staged` rows have one of their keys.
+    /// Accepts rows without a dry run if none of their keys is in the table or the `staged` rows.
     pub(super) async fn pass(
         &mut self,
         connection: &Connection,
@@ -96,7 +96,7 @@ impl DryRun {
         self.untried <= published
     }
 
-    /// Which of the `rows` rows in [`BATCH`] the table refuses once it has the `staged` ones.
+    /// Which of the `rows` rows in [`BATCH`] the table would reject after the `staged` ones.
     pub(super) async fn run(
         &self,
         connection: &Connection,
@@ -105,7 +105,7 @@ impl DryRun {
     ) -> Result<Refused> {
         let target = &self.target;
         let matter = target.rows_interact() && !staged.is_empty();
-        // An appended row can only be in the way. Others can also make way, or be referred to.
+        // An appended row can only cause conflicts. Others can also resolve them, or be referenced.
         let can_help = matter && (target.mode != WriteMode::Append || target.rules.references_itself);
         let (mut all, mut some) = (matter && self.any_may_collide, String::new());
         if matter && !all && !self.collisions.is_empty() {
@@ -117,7 +117,7 @@ impl DryRun {
             connection.run("SAVEPOINT trial").await?;
             if all || !some.is_empty() {
                 let which = if all { "true".to_owned() } else { format!("conveyor_row IN ({some})") };
-                // Staged rows that are refused by now are the committer's concern.
+                // Staged rows that have since become invalid are left to the committer.
                 apply(connection, staged.clone(), |part| {
                     target.merge(STAGED, &format!("{part} AND {which}"))
                 })
@@ -135,7 +135,7 @@ impl DryRun {
         }
     }
 
-    /// Keeps the `rows` in [`BATCH`] that were not refused, numbered from `first` on.
+    /// Keeps the `rows` in [`BATCH`] that were not rejected, numbered from `first`.
     pub(super) async fn keep(
         &mut self,
         connection: &Connection,

@@ -1,6 +1,6 @@
-//! Batches whose keys are surely new, as in a first load or with serial numbers. They need neither a trial nor a merge.
+//! Detects batches whose keys are all new (initial loads, serial keys), which need no dry run or merge.
 //!
-//! A few looks into the index prove that for a whole batch: the table has no key in the ranges that its keys cover.
+//! A few index probes prove this for a whole batch: the table has no key in the ranges that the batch covers.
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::cast;
@@ -13,15 +13,15 @@ use crate::connection::Connection;
 use crate::sql::{joined, quoted};
 use crate::types::Builtin;
 
-/// Most ranges of a span.
+/// Maximum ranges per span.
 const RANGES: usize = 8;
 
-/// Where the keys of a batch lie.
+/// The key ranges that a batch covers.
 #[derive(Debug)]
 pub(super) struct KeyRange {
-    /// Least and greatest keys. A batch has several such ranges if it was joined of parts that different subtasks have read.
+    /// Minimum and maximum keys. A batch combined from several subtasks' parts has several ranges.
     ranges: Vec<(i64, i64)>,
-    /// No key comes twice.
+    /// Whether no key occurs twice.
     distinct: bool,
 }
 
@@ -47,7 +47,7 @@ impl KeyRange {
     pub(super) async fn is_new(&self, connection: &Connection, target: &Target) -> Result<bool> {
         let Some((_, column)) = integer_key(target).filter(|_| self.distinct) else { return Ok(false) };
         let (key, table) = (quoted(&column.name), target.table.only());
-        // With the order the planner takes the index, whatever its statistics say.
+        // The `ORDER BY` makes the planner use the index, whatever its statistics say.
         let empty = self.ranges.iter().map(|(least, greatest)| {
             format!("(SELECT {key} FROM {table} WHERE {key} BETWEEN {least} AND {greatest} ORDER BY 1 LIMIT 1) IS NULL")
         });
@@ -55,7 +55,7 @@ impl KeyRange {
     }
 }
 
-/// The written column and its field, if rows can be in each other's way by that one integer only.
+/// The written column and its field, if that one integer is the only way in which rows can conflict.
 fn integer_key(target: &Target) -> Option<&(usize, Column)> {
     let Target { rules, table, columns, .. } = target;
     let [index] = table.indexes.as_slice() else { return None };

@@ -1,4 +1,4 @@
-//! The sink's own tables in the database: the ledger, and the rows that were refused when it was too late for a dead letter.
+//! The sink's own tables in the database: the ledger, and rows rejected too late to become dead letters.
 
 use arrow::array::{Array, RecordBatch};
 use conveyor_connector_sdk::staged::Entry;
@@ -13,13 +13,13 @@ use crate::sql::{TableName, list, literal, nullable};
 use crate::types::{Builtin, Type, declaration};
 use crate::values::texts;
 
-/// The ledger's row of one sink.
+/// One sink's row in the ledger.
 pub(super) struct Ledger {
     pub(super) table: TableName,
     pub(super) refused: TableName,
     /// Target, pipeline and sink as values in SQL.
     key: String,
-    /// Number of the advisory lock that all sinks of the target share.
+    /// Key of the advisory lock shared by all sinks of the target.
     lock: i64,
 }
 
@@ -35,8 +35,8 @@ impl Ledger {
         }
     }
 
-    /// Begins a transaction next to which no trial and no commit of the target runs, and reads the entry. The lock also waits for a
-    /// commit whose client has lost its connection.
+    /// Begins a transaction that excludes other dry runs and commits on the target, and reads the entry. The
+    /// lock also waits for a commit whose client has lost its connection.
     pub(super) async fn begin(&self, connection: &Connection) -> Result<Entry> {
         connection
             .run(&format!(
@@ -47,7 +47,7 @@ impl Ledger {
         self.read(connection).await
     }
 
-    /// The entry as it is committed now.
+    /// The currently committed entry.
     pub(super) async fn read(&self, connection: &Connection) -> Result<Entry> {
         if !connection.is(&self.table.exists()).await? {
             return Ok(Entry::default());
@@ -59,7 +59,7 @@ impl Ledger {
             .unwrap_or_default())
     }
 
-    /// Creates the two tables, unless they are there. Only that needs the right to create.
+    /// Creates the two tables if missing. Only then is the permission to create required.
     pub(super) async fn create(&self, connection: &Connection) -> Result<()> {
         if connection.is(&format!("{} AND {}", self.table.exists(), self.refused.exists())).await? {
             return Ok(());
@@ -94,7 +94,7 @@ impl Ledger {
         Ok(connection.run(&upsert).await?)
     }
 
-    /// Statements that change nothing, and fail if the user may not write the tables.
+    /// No-op statements that fail if the user may not write to the tables.
     pub(super) fn try_rights(&self) -> String {
         let (ledger, refused) = (self.table.sql(), self.refused.sql());
         format!(
@@ -102,12 +102,12 @@ impl Ledger {
         )
     }
 
-    /// Tells people how to remove the entry.
+    /// Instructions for removing the entry.
     pub(super) fn release(&self) -> String {
         format!("run `DELETE {}`", self.ours(&self.table))
     }
 
-    /// Keeps refused rows as JSON objects of texts.
+    /// Stores rejected rows as JSON objects of strings.
     pub(super) async fn set_aside(
         &self,
         connection: &Connection,
@@ -135,7 +135,7 @@ impl Ledger {
         Ok(connection.run(&format!("INSERT INTO {} VALUES {values}", self.refused.sql())).await?)
     }
 
-    /// A few words about the rows that were set aside, if there are any.
+    /// A short summary of the stored rejected rows, if there are any.
     pub(super) async fn refused_so_far(&self, connection: &Connection) -> Result<Option<String>> {
         let count =
             connection.value(&format!("SELECT nullif(count(*), 0) {}", self.ours(&self.refused))).await?;

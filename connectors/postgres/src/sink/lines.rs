@@ -15,7 +15,7 @@ use crate::changes::TABLE;
 use crate::rows::broken;
 use crate::values::texts;
 
-/// What a row does to the table. The letters stand in the temporary tables.
+/// What a row does to the table. The letters are stored in the temporary tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Action {
@@ -28,7 +28,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// One for each row.
+    /// The action of each row.
     pub(super) fn of(target: &Target, rows: &RecordBatch) -> Result<Vec<Self>> {
         let Some(change) = target.change else { return Ok(vec![Self::Write; rows.num_rows()]) };
         let changes = cast(rows.column(change), &DataType::Utf8View).map_err(broken)?;
@@ -60,12 +60,12 @@ pub(super) struct Lines {
     pub(super) starts: Vec<usize>,
     /// The row of each line.
     pub(super) rows: Vec<usize>,
-    /// Rows that have no line because they are wrong.
+    /// Invalid rows, which have no line.
     pub(super) refused: Refused,
 }
 
 impl Lines {
-    /// `numbered` lines begin with the row's number and action, as the temporary tables do.
+    /// Encodes a batch. `numbered` lines start with the row's number and action, for the temporary tables.
     pub(super) fn new(target: &Target, batch: &RecordBatch, numbered: bool) -> Result<Self> {
         let mut columns = Vec::new();
         for (field, column) in &target.columns {

@@ -1,4 +1,4 @@
-//! From a batch into a temporary table, and from there into the target. What the server refuses is split until single rows are left.
+//! Loads a batch into a temporary table and merges it into the target, bisecting to find rejected rows.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use crate::connection::Connection;
 use crate::fault::{Fault, Refusal};
 use crate::sql::{joined, list, literal, names, quoted};
 
-/// The temporary table of the batch at hand. It is empty when a transaction begins.
+/// The temporary table for the current batch. It is empty when a transaction begins.
 pub(super) const BATCH: &str = "pg_temp.conveyor_batch";
 
 impl Target {
@@ -29,8 +29,8 @@ impl Target {
         )
     }
 
-    /// Applies the rows of a temporary table that meet a condition. Where a delete or a truncation concerns some other rows too, they are
-    /// applied in runs of one kind, in their order.
+    /// Applies the rows of a temporary table that match a condition. If a delete or truncation also affects
+    /// other rows, they are applied in order, in runs of one kind.
     pub(super) fn merge(&self, from: &str, condition: &str) -> String {
         let kind = match self.mode {
             WriteMode::Changes if self.rules.cascades => "conveyor_action",
@@ -53,7 +53,7 @@ impl Target {
         format!("DO {}", literal(&block))
     }
 
-    /// Whether its rows say which table of the source they are of.
+    /// Whether rows name the source table that they come from.
     fn names_tables(&self) -> bool {
         self.columns.iter().any(|(_, column)| column.name == TABLE)
     }
@@ -95,7 +95,7 @@ impl Target {
         )
     }
 
-    /// As [`Target::merge`] for [`BATCH`], but rows that a later one replaces are checked too: which rows share a batch must not matter.
+    /// Like [`Target::merge`] for [`BATCH`], but also checks superseded rows, so batching has no effect.
     pub(super) fn merge_each(&self, condition: &str) -> String {
         let (insert, key, merge) = (self.insert(), names(&self.key), self.merge(BATCH, condition));
         if self.mode == WriteMode::Append {
@@ -118,7 +118,7 @@ impl Target {
     }
 }
 
-/// Copies rows into [`BATCH`], and returns those that the types of its columns do not take.
+/// Copies rows into [`BATCH`], and returns those that its column types reject.
 pub(super) async fn load(connection: &Connection, target: &Target, rows: &RecordBatch) -> Result<Refused> {
     let Lines { text, starts, rows, mut refused } = Lines::new(target, rows, true)?;
     let copy = |lines: Range<usize>| {
@@ -136,7 +136,7 @@ pub(super) async fn load(connection: &Connection, target: &Target, rows: &Record
     Ok(refused)
 }
 
-/// Runs `statements` for the rows with these numbers, given as a condition, and returns the rows that the server refuses.
+/// Runs `statements` for these row numbers, passed as a condition, and returns the rejected rows.
 pub(super) async fn apply(
     connection: &Connection,
     rows: Range<usize>,
@@ -149,7 +149,7 @@ pub(super) async fn apply(
     bisect(connection, rows, run).await
 }
 
-/// Tries all items at once, then ever smaller parts of what fails, in their order. An attempt sets the savepoint `part` and releases it.
+/// Tries all items, then bisects failures in order. Each attempt sets and releases the savepoint `part`.
 async fn bisect<F: Future<Output = Result<(), Fault>>>(
     connection: &Connection,
     all: Range<usize>,

@@ -17,7 +17,7 @@ use crate::types::declaration;
 pub(super) struct Target {
     pub(super) table: Table,
     pub(super) mode: WriteMode,
-    /// The columns that are written, each after the number of its field.
+    /// The columns that are written, each with the index of its field.
     pub(super) columns: Vec<(usize, Column)>,
     /// Empty for `append`.
     pub(super) key: Vec<String>,
@@ -25,11 +25,11 @@ pub(super) struct Target {
     pub(super) change: Option<usize>,
     pub(super) missing: Option<usize>,
     pub(super) rules: Rules,
-    /// It was there before this look at it.
+    /// Whether the table already existed when it was opened.
     pub(super) existed: bool,
 }
 
-/// What else can make the table refuse a row, apart from its columns and unique indexes.
+/// What can make the table reject a row, apart from its column types and unique indexes.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 pub(super) struct Rules {
     /// Foreign keys, triggers, partitions, indexes of expressions, or an encoding that lacks characters.
@@ -62,7 +62,7 @@ const RULES: &str = "
     FROM pg_class c";
 
 impl Target {
-    /// The table as it is now, and stays until the caller's transaction ends.
+    /// The table's current definition, which stays valid until the caller's transaction ends.
     pub(super) async fn open(connection: &Connection, settings: &Settings, schema: &Schema) -> Result<Self> {
         let existed = connection.is(&settings.table.exists()).await?;
         if existed {
@@ -97,21 +97,21 @@ impl Target {
         names(self.columns.iter().map(|(_, column)| &column.name))
     }
 
-    /// The unique indexes that rows can violate: not that of the key, and none that the server fills by itself.
+    /// The unique indexes that rows can violate: not the key's, nor those that the server fills itself.
     pub(super) fn unique(&self) -> impl Iterator<Item = &Index> {
         let is_ours = |name: &String| self.columns.iter().any(|(_, column)| column.name == *name);
         let counts = move |key: &Vec<String>| !same(key, &self.key) && key.iter().any(is_ours);
         self.table.indexes.iter().filter(move |index| index.key.as_ref().is_none_or(counts))
     }
 
-    /// Whether its `CHECK` constraints use only columns that get the values of the rows.
+    /// Whether its `CHECK` constraints use only columns whose values come from the rows.
     pub(super) fn rows_decide_checks(&self) -> bool {
         let is_ours =
             |number: &i16| self.columns.iter().any(|(_, c)| c.number == *number && !c.always_identity);
         self.rules.checked.iter().all(is_ours)
     }
 
-    /// Whether it depends on other rows of the table if a row is taken.
+    /// Whether accepting a row depends on other rows in the table.
     pub(super) fn rows_interact(&self) -> bool {
         self.unique().next().is_some() || self.rules.exclusion || self.rules.references_itself
     }
@@ -145,7 +145,7 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
     for (number, field) in schema.fields().iter().enumerate() {
         let name = field.name();
         match table.column(name) {
-            // The server would store the letters of base64, and not the bytes that they stand for.
+            // The server would store the base64 text, not the bytes that it encodes.
             Some(column) if field.data_type().is_string() && column.base.arrow().is_binary() => {
                 let message = format!("the column `{name}` of `{of}` is bytea, and the rows have text");
                 return Err(Error::bad_input("postgres-table-misfit", message).help(format!(

@@ -1,4 +1,4 @@
-//! Whether the server has to be asked about a batch. Most tables take most rows for sure, and then no trial is needed.
+//! Decides how much server-side validation a batch needs. Most rows certainly fit, and need no dry run.
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::compute::{cast, max, min};
@@ -8,22 +8,22 @@ use super::lines::Action;
 use super::target::Target;
 use crate::types::{Builtin, Type};
 
-/// Bytes of a row's indexed values that fit into any index.
+/// Indexed values up to this many bytes per row fit in any index.
 const INDEXED_BYTES: usize = 2000;
 /// The years 1 to 9999, in days since 1970.
 const DAYS: (i64, i64) = (-719_162, 2_932_896);
 
-/// What may refuse a row.
+/// What might reject a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Validation {
     None,
     /// The types of the columns.
     Values,
-    /// The table too.
+    /// The column types or the table's constraints.
     Table,
 }
 
-/// Looks at a batch, a column at a time. Whether rows are in each other's way is not looked at, and `CHECK` constraints are left to `checks`.
+/// Examines a batch column by column. Conflicts between rows and `CHECK` constraints are handled elsewhere.
 pub(super) fn required(target: &Target, rows: &RecordBatch, actions: &[Action]) -> Validation {
     let Target { rules, table, .. } = target;
     if rules.needs_trial
@@ -99,7 +99,7 @@ pub(super) fn always_fits(array: &ArrayRef, to: Type) -> bool {
     }
 }
 
-/// Bytes of the longest value, or more.
+/// An upper bound on the size of the longest value.
 fn longest(array: &ArrayRef) -> usize {
     match array.data_type() {
         DataType::Utf8View => array.as_string_view().lengths().max().unwrap_or(0) as usize,

@@ -1,4 +1,4 @@
-//! The subtask of the sink: makes dead letters of the rows that the table would refuse, and stages the others.
+//! The sink's subtask: turns rows that the table would reject into dead letters, and stages the rest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::connection::Connection;
 use crate::rows::broken;
 use crate::server::Outage;
 
-/// How long the table's definition is trusted within an epoch.
+/// How long the table's definition is cached within an epoch.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// Rows are numbered in the order in which they are taken.
@@ -35,20 +35,21 @@ pub(super) struct Writer {
     schema: SchemaRef,
     ledger: Ledger,
     had_table: bool,
-    /// Dropped after any failure, together with what it had begun.
+    /// Dropped after any failure, which rolls back its transaction.
     session: Option<(Connection, DryRun)>,
     /// When the table's definition was read in this epoch.
     described: Option<Instant>,
     outage: Outage,
     staging: Arc<dyn Staging>,
     gathered: Gathered,
-    /// Staged bytes at which an epoch is next asked for.
+    /// Staged bytes at which the next early epoch is requested.
     epoch_at_bytes: u64,
-    /// Parts that are not known to be published, with the epoch that has prepared them.
+    /// Parts not known to be published, with the epoch that prepared them.
     parts: VecDeque<(Option<Epoch>, StagedRef)>,
     published: usize,
     taken: usize,
-    /// Rows had to be recalled for a trial. Until those before this number are published all are tried, so that none is recalled twice.
+    /// Set when rows had to be reloaded for a dry run. Until rows before this number are published, every
+    /// batch gets a dry run, so that none is reloaded twice.
     recalled: usize,
 }
 
@@ -79,7 +80,7 @@ impl Writer {
         Ok(writer)
     }
 
-    /// A session for the table as it is now.
+    /// A session for the table's current definition.
     async fn take_session(&mut self) -> Result<(Connection, DryRun)> {
         if let Some((connection, trial)) =
             self.session.take().filter(|(connection, _)| !connection.is_closed())
@@ -87,7 +88,7 @@ impl Writer {
             if self.described.is_some_and(|at| at.elapsed() < FRESH) {
                 return Ok((connection, trial));
             }
-            // Without the lock, so that rows are staged while the epoch before them is written.
+            // No lock is taken, so that rows can be staged while the previous epoch is written.
             if trial.target.is_current(&connection).await? {
                 self.note_published(self.ledger.read(&connection).await?.epoch);
                 self.described = Some(Instant::now());
@@ -109,7 +110,7 @@ impl Writer {
         Ok((connection, trial))
     }
 
-    /// Tells a new session of the unpublished rows.
+    /// Reloads the unpublished rows into a new session.
     async fn recall(&mut self, connection: &Connection, trial: &mut DryRun) -> Result<()> {
         self.stage().await?;
         let mut first = self.published;
@@ -137,7 +138,7 @@ impl Writer {
         }
     }
 
-    /// What may refuse these rows, and a session that can find out.
+    /// The validation that these rows need, and a session to run it in.
     async fn validation_for(&mut self, rows: &RecordBatch) -> Result<(Validation, Connection, DryRun)> {
         let (connection, mut trial) = self.take_session().await?;
         let mut doubt = validation::required(&trial.target, rows, &Action::of(&trial.target, rows)?);
@@ -192,7 +193,7 @@ impl Writer {
 
 #[async_trait]
 impl Sink for Writer {
-    /// A trial takes several round trips, however few rows it has.
+    /// A dry run takes several round trips, however few rows it has.
     fn gathers(&self) -> usize {
         1024
     }
@@ -212,7 +213,7 @@ impl Sink for Writer {
             rows = filter_record_batch(&rows, &BooleanArray::from(kept)).map_err(broken)?;
         }
         let count = rows.num_rows();
-        // The session counts these rows as staged. If they are not, they come again, and must not collide with themselves.
+        // The session counts these rows as staged. If that fails, their retry must not conflict with them.
         self.gathered.push(rows).await.inspect_err(|_| self.session = None)?;
         self.taken += count;
         Ok(refused)
@@ -233,7 +234,7 @@ impl Sink for Writer {
         self.gathered.bytes()
     }
 
-    /// The server would be idle for a whole interval at the start of a load. Epochs that double keep it busy, and are few.
+    /// At the start of a load the server would idle for an interval. A few doubling epochs keep it busy.
     fn wants_epoch(&mut self) -> bool {
         let is_due = self.bytes() >= self.epoch_at_bytes;
         if is_due {

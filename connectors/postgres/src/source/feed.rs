@@ -1,4 +1,4 @@
-//! The way from the task that reads the server to the source. Each batch travels with the position that follows it.
+//! The channel from the task that reads the server to the source. Each batch carries the position after it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -28,7 +28,7 @@ pub(super) struct Stored<T> {
 }
 
 impl<T: DeserializeOwned + Default> Stored<T> {
-    /// Reads a position; without one, the beginning.
+    /// Parses a position; `None` gives the beginning.
     pub(super) fn of(position: Option<&Position>) -> Result<Self> {
         let Some(Position(stored)) = position else { return Ok(Self::default()) };
         Self::deserialize(stored).ok().filter(|stored| stored.format == FORMAT).ok_or_else(|| {
@@ -42,15 +42,15 @@ impl<T: DeserializeOwned + Default> Stored<T> {
     }
 }
 
-/// What the task says.
+/// An event from the reading task.
 pub(super) enum Event {
     Rows(SourceRows, Position),
-    /// The server answers, and has nothing new.
+    /// The server is responsive and has nothing new.
     Quiet,
     Ended(Result<()>),
 }
 
-/// The task's end of the way.
+/// The reading task's end of the channel.
 pub(crate) struct Feed {
     pub(crate) server: Arc<Server>,
     pub(crate) context: Arc<SourceContext>,
@@ -64,12 +64,12 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    /// Rows to aim at in the next batch.
+    /// Target number of rows for the next batch.
     pub(crate) fn batch_rows(&self) -> usize {
         self.batch_rows.load(Relaxed).max(1)
     }
 
-    /// Hands over rows, or none, and where reading goes on after them.
+    /// Sends rows, possibly none, and the position to resume from after them.
     pub(crate) async fn send(&mut self, untyped: Untyped, at: &(impl Serialize + Sync)) -> Result<()> {
         let (start, len, bytes) = (self.rows, untyped.rows, untyped.bytes as u64);
         let Typed { rows, kept, rejected } = untyped.typed(&self.schema)?;
@@ -93,7 +93,7 @@ impl Feed {
         Ok(())
     }
 
-    /// Says that the server answers, which ends an outage.
+    /// Reports that the server is responsive, which ends an outage.
     pub(crate) async fn quiet(&self) {
         self.tell(Event::Quiet).await;
     }

@@ -29,11 +29,11 @@ pub(super) struct Reader {
     schema: SchemaRef,
     batch_rows: Arc<AtomicUsize>,
     state: Option<SplitState>,
-    /// The place in the server's log up to which everything is committed.
+    /// The LSN up to which everything is committed.
     confirmed: watch::Sender<u64>,
     task: Option<(AbortOnDrop, mpsc::Receiver<Event>)>,
     outage: Outage,
-    /// Before the next task begins.
+    /// Backoff before the next task starts.
     pause: Duration,
     ended: bool,
 }
@@ -134,7 +134,7 @@ impl Source for Reader {
             }
             Event::Ended(Err(error)) => {
                 self.task = None;
-                // A new task would first say `Idle`, which the engine takes for success: so no error that it would repeat may leave here.
+                // Handle retries here: a new task first reports `Idle`, which the engine takes as success.
                 self.pause = self.outage.pause(&self.server, error).map_err(given_up)?;
             }
         }

@@ -1,5 +1,5 @@
-//! What every sink must do: nothing is seen before its epoch is committed, and everything once after it, whatever is
-//! repeated and whoever repeats it.
+//! The sink contract: no row is visible before its epoch commits, and every row is visible exactly once
+//! afterwards, whichever steps are repeated and by whichever process.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,24 +15,24 @@ use serde_json::Value;
 
 use super::{TestClock, show};
 
-/// Takes the target away (true), and brings it back.
+/// Makes the target unavailable (`true`) or available again (`false`).
 type Outage = Arc<dyn Fn(bool) + Send + Sync>;
 
 type ReadBack = Arc<dyn Fn() -> BoxFuture<'static, Vec<String>> + Send + Sync>;
 
-/// A sink and how to look at its target.
+/// A sink under test, and a way to read its target back.
 pub struct SinkCase {
     connector: Arc<dyn SinkConnector>,
     config: Value,
     mode: Mode,
     rows: Vec<RecordBatch>,
-    /// `None` for a target that nobody can look at.
+    /// `None` if the target cannot be read back.
     read_back: Option<ReadBack>,
     outage: Option<Outage>,
     staging: Arc<Kept>,
 }
 
-/// Staged rows in memory, which outlive the sinks.
+/// In-memory staged rows that outlive the sinks.
 #[derive(Default)]
 struct Kept(Mutex<Vec<Vec<RecordBatch>>>);
 
@@ -54,8 +54,8 @@ impl Staging for Kept {
 }
 
 impl SinkCase {
-    /// A sink that writes to a fresh target. `rows` are at least six batches of one schema without equal rows;
-    /// `read_back` gives what a reader of the target sees now, in the words of [`show`].
+    /// A sink that writes to a fresh target. `rows` must be at least six batches of one schema with no
+    /// duplicates. `read_back` returns the rows currently visible in the target, formatted by [`show`].
     pub fn new(
         connector: Arc<dyn SinkConnector>,
         config: Value,
@@ -67,8 +67,8 @@ impl SinkCase {
         Self { read_back, ..Self::blind(connector, config, mode, rows) }
     }
 
-    /// A sink whose target cannot be looked at, as it keeps nothing. It must take part in epochs all the same; that is all
-    /// the suite can tell.
+    /// A sink that stores nothing and so cannot be read back. The suite only checks that it takes part in
+    /// epochs.
     pub fn blind(
         connector: Arc<dyn SinkConnector>,
         config: Value,
@@ -79,8 +79,8 @@ impl SinkCase {
         Self { connector, config, mode, rows, read_back: None, outage: None, staging: Arc::default() }
     }
 
-    /// How to take the target away, so that nothing can be written to it (`true`), and to bring it back. The suite then asks what
-    /// becomes of rows that were on their way.
+    /// Sets a hook that makes the target unwritable (`true`) or restores it (`false`). The suite then checks
+    /// what happens to rows in flight.
     #[must_use]
     pub fn outage(mut self, away: impl Fn(bool) + Send + Sync + 'static) -> Self {
         self.outage = Some(Arc::new(away));
@@ -163,8 +163,8 @@ pub async fn check_sink(case: &SinkCase) {
     }
 }
 
-/// The target is away while an epoch is prepared. Either a later one has all its rows, or the sink says that it is broken, so that
-/// its successor writes them again.
+/// The target is unavailable while an epoch is prepared. Either a later epoch contains all its rows, or the
+/// sink reports itself broken so that its successor writes them again.
 async fn check_outage(case: &SinkCase, away: &(dyn Fn(bool) + Send + Sync)) {
     let before = case.seen().await;
     let mut sink = case.sink(8, 0).await;
@@ -199,7 +199,7 @@ async fn check_outage(case: &SinkCase, away: &(dyn Fn(bool) + Send + Sync)) {
 }
 
 async fn check_exactly_once(case: &SinkCase) {
-    // One file appears only at the end: then nothing at all is seen before.
+    // A single output file appears only at the end, so nothing is visible earlier.
     let early = case.mode == Mode::Streaming;
     let visible = |batches: &[usize]| if early { case.shown(batches) } else { Vec::new() };
 
@@ -238,7 +238,7 @@ async fn check_exactly_once(case: &SinkCase) {
     commit(&mut *committer, 3, &third, false).await;
     assert_eq!(case.seen().await, visible(&[0, 1, 2, 3]), "an aborted epoch merges into the next");
 
-    // Epoch 4 is committed and not applied when its process dies; epoch 5 never is committed.
+    // The process dies with epoch 4 committed but not applied; epoch 5 is never committed.
     case.write(&mut *sink, 4).await;
     let fourth = prepare(&mut *sink, 4).await;
     case.write(&mut *sink, 5).await;
@@ -262,7 +262,7 @@ async fn check_exactly_once(case: &SinkCase) {
     assert_eq!(successor.ledger().await.expect("the ledger can be read"), Some(Epoch(6)));
 }
 
-/// A process of an old incarnation wakes up and tries to commit.
+/// A zombie process of an old incarnation tries to commit.
 async fn check_zombie(case: &SinkCase) {
     let mut zombie = case.committer(1).await;
     let ghost = StagedRef { staged: "nowhere".into(), publish: "nowhere".into(), rows: 1, bytes: 1 };
@@ -288,7 +288,7 @@ async fn check_at_least_once(case: &SinkCase) {
     assert_eq!(case.seen().await, case.shown(&all), "all rows are there");
 }
 
-/// Epochs that are committed, repeated, aborted and lost, in two subtasks, and a successor that goes on.
+/// Committed, repeated, aborted and lost epochs in two subtasks, and a successor that resumes.
 async fn check_blind(case: &SinkCase) {
     let checked = case.connector.check(&case.config, &case.rows[0].schema(), case.mode);
     checked.unwrap_or_else(|e| panic!("the settings are refused: {e}"));
@@ -299,7 +299,7 @@ async fn check_blind(case: &SinkCase) {
         for batch in 0..3 {
             case.write(&mut *sink, batch).await;
             case.write(&mut *other, batch + 3).await;
-            // Of every two epochs the first is aborted.
+            // Every other epoch is aborted, starting with the first.
             let epoch = incarnation * 10 + batch as u64 * 2;
             let mut staged = prepare(&mut *sink, epoch).await;
             staged.extend(prepare(&mut *other, epoch).await);

@@ -1,4 +1,4 @@
-//! What every source must do: each row once, at any parallelism and batch size, from any position on.
+//! The source contract: each row exactly once, at any parallelism and batch size, from any position.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use serde_json::Value;
 
 use super::{TestClock, show};
 
-/// Longest time that one read may take.
+/// Timeout for one read.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Longest time until an idle source says so.
+/// An idle source must report that it is idle within this time.
 const IDLE: Duration = Duration::from_secs(2);
-/// Boundaries between reads at which a restart is tried.
+/// Number of read boundaries at which a restart is tried.
 const RESTARTS: usize = 16;
 
 /// A source with data that does not change while the suite runs.
@@ -37,7 +37,7 @@ pub struct SourceCase {
     lay_out: Option<LayOut>,
 }
 
-/// Puts what there is to read from these positions on where the source will find it.
+/// Supplies the source with the input that follows these positions.
 type LayOut = Arc<dyn Fn(&Positions) + Send + Sync>;
 
 impl SourceCase {
@@ -55,28 +55,28 @@ impl SourceCase {
         }
     }
 
-    /// Columns that the manifest declares.
+    /// Sets the columns that the manifest declares.
     #[must_use]
     pub fn declare(mut self, fields: Vec<FieldRef>) -> Self {
         self.declared = fields;
         self
     }
 
-    /// How many rows there are.
+    /// Sets the expected number of rows.
     #[must_use]
     pub fn expect_rows(mut self, rows: usize) -> Self {
         self.rows = Some(rows);
         self
     }
 
-    /// How many records cannot become rows.
+    /// Sets the expected number of rejected records.
     #[must_use]
     pub fn expect_rejected(mut self, rejected: usize) -> Self {
         self.rejected = rejected;
         self
     }
 
-    /// Predicates to push.
+    /// Sets the predicates to push down.
     #[must_use]
     pub fn predicates(mut self, predicates: Vec<Predicate>) -> Self {
         self.predicates = predicates;
@@ -92,8 +92,8 @@ impl SourceCase {
 }
 
 impl SourceCase {
-    /// The source cannot go back by itself (a pipe). Before each opening `lay_out` is told the positions from which the
-    /// source will go on, and sees to it that it finds what comes behind them.
+    /// For a source that cannot rewind, such as a pipe. Before each open, `lay_out` is called with the
+    /// positions to resume from, and must supply the input that follows them.
     #[must_use]
     pub fn lay_out(mut self, lay_out: impl Fn(&Positions) + Send + Sync + 'static) -> Self {
         self.lay_out = Some(Arc::new(lay_out));
@@ -101,7 +101,7 @@ impl SourceCase {
     }
 }
 
-/// What was read: rows as text by their identity.
+/// The rows read, as text, keyed by row identity.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct Readout {
     pub(super) rows: BTreeMap<RowRef, String>,
@@ -126,7 +126,7 @@ impl Readout {
     }
 }
 
-/// How a source is opened.
+/// Parameters for opening a source.
 pub(super) struct Setting {
     mode: Mode,
     pub(super) parallelism: u32,
@@ -137,7 +137,7 @@ pub(super) struct Setting {
 }
 
 impl Setting {
-    /// A source that runs on, from these positions.
+    /// A streaming source that resumes from these positions.
     pub(super) fn streaming(found: &Discovered, parallelism: u32, restore: Positions) -> Self {
         Self { mode: Mode::Streaming, restore, ..Self::all(found, parallelism, 100) }
     }
@@ -249,11 +249,11 @@ pub async fn check_source(case: &SourceCase) {
     check_drain(case, &found).await;
 }
 
-/// Checks that a streaming source goes on from these positions, without reading anything: for a source whose rows come from
-/// others, so that [`check_source`] cannot tell what there is to read.
+/// Checks, without reading, that a streaming source resumes from these positions. Use it when clients push
+/// the rows, so that [`check_source`] cannot know the input.
 ///
 /// # Panics
-/// If a restored split is lost, or comes back in two subtasks.
+/// If a restored split is lost, or is assigned to two subtasks.
 pub async fn check_positions(case: &SourceCase, restore: &Positions) {
     let found = discover(case, Mode::Streaming).await;
     let opened = check_opened(case, &found, Mode::Streaming, restore).await;
@@ -261,8 +261,8 @@ pub async fn check_positions(case: &SourceCase, restore: &Positions) {
     assert!(lost.is_empty(), "restored splits that no subtask has among its positions: {lost:?}");
 }
 
-/// What subtasks say that have opened and read nothing is what the next epoch commits: all that was restored, each split once,
-/// at any parallelism. Returns it.
+/// The next epoch commits the positions of subtasks that have opened but read nothing, so these must cover
+/// each restored split exactly once, at any parallelism. Returns them.
 async fn check_opened(case: &SourceCase, found: &Discovered, mode: Mode, restore: &Positions) -> Positions {
     let places = |all: &Positions| -> Vec<_> {
         all.iter().map(|(split, state)| (split.clone(), state.position.clone())).collect()
@@ -299,16 +299,16 @@ async fn check_opened(case: &SourceCase, found: &Discovered, mode: Mode, restore
     known.unwrap_or_default()
 }
 
-/// From the positions at any boundary between reads, exactly the remaining rows come, at any parallelism.
+/// Restarting at any read boundary yields exactly the remaining rows, at any parallelism.
 async fn check_restarts(case: &SourceCase, found: &Discovered, all: &Readout) {
     let batch_rows = (all.rows.len() / RESTARTS).max(2);
     let setting = Setting::all(found, 1, batch_rows);
     let mut source = open(case, found, &setting, 0).await;
     let mut before = Readout::default();
     for boundary in 0.. {
-        // The engine may ask for other sizes at any time.
+        // The engine may change the batch size at any time.
         source.set_batch_rows(batch_rows - boundary % 2);
-        // Another start in between, which reads nothing, must not matter.
+        // An intermediate restart that reads nothing must make no difference.
         let restore = match source.positions_are_whole() {
             true => check_opened(case, found, Mode::Job, &source.positions()).await,
             false => source.positions(),
@@ -335,7 +335,7 @@ async fn check_restarts(case: &SourceCase, found: &Discovered, all: &Readout) {
         }
     }
     assert!(source.positions().values().all(|s| s.done), "at the end every split is done");
-    // Positions gathered from several subtasks restore too: nothing is left.
+    // Positions merged from several subtasks also restore, with nothing left to read.
     let (mut positions, mut whole) = (Positions::new(), true);
     for subtask in 0..2 {
         let setting = Setting::all(found, 2, 8192);
@@ -359,7 +359,7 @@ async fn check_projection(case: &SourceCase, found: &Discovered, all: &Readout) 
         let values: BTreeMap<&str, &str> = row.split('|').filter_map(|v| v.split_once('=')).collect();
         columns.iter().map(|c| format!("{c}={}", values[c.as_str()])).collect::<Vec<_>>().join("|")
     };
-    // A record that is only bad in a column that nobody wants is a row now: those of before must all be there.
+    // A record that is bad only in an unprojected column becomes a row; all earlier rows must remain.
     for (place, row) in all.rows.iter().filter(|(_, row)| !row.contains(['\n', '\\'])) {
         if row.matches('|').count() + 1 == found.schema.fields().len() {
             assert_eq!(seen.rows.get(place), Some(&wanted(row)), "the projection at {place:?}");
@@ -415,13 +415,13 @@ async fn check_drain(case: &SourceCase, found: &Discovered) {
     }
     let setting = Setting { mode: Mode::Streaming, ..Setting::all(found, 1, 8192) };
     let mut source = open(case, found, &setting, 0).await;
-    // New data may have to rest before it is read, so that rows follow after it was idle.
+    // New data may need to settle before it is read, so rows can follow an idle report.
     let mut idle = 0;
     while idle < 20 {
         match read(&mut *source, if idle == 0 { PATIENCE } else { IDLE }).await {
             Read::Rows(_) => idle = 0,
             Read::Idle => idle += 1,
-            // What is read has an end of its own, in streaming mode too.
+            // The input is finite, even in streaming mode.
             Read::End => return,
         }
     }

@@ -10,11 +10,11 @@ use super::source::{Readout, Setting, SourceCase, discover, open, read};
 
 /// Subtasks that run at the same time.
 const SUBTASKS: u32 = 3;
-/// Longest time until a new split is found.
+/// A new split must be discovered within this time.
 const FOUND_WITHIN: Duration = Duration::from_secs(60);
 
-/// Checks a streaming source that runs in several subtasks while `appear` makes new splits with so many `rows`: each row comes once,
-/// each split has one reader, and the next start, with another number of subtasks, goes on behind them.
+/// Runs a streaming source in several subtasks while `appear` creates splits with `rows` rows. Each row must
+/// arrive once, each split must have one reader, and a restart at another parallelism must resume after them.
 ///
 /// # Panics
 /// If the source breaks the contract.
@@ -50,7 +50,7 @@ pub async fn check_new_splits(case: &SourceCase, appear: impl FnOnce(), rows: us
     assert!(again.rows.is_empty(), "rows of new splits come again after a restart: {:?}", again.rows);
 }
 
-/// Positions of all subtasks. No two have the same split.
+/// Merges the positions of all subtasks, which must not share a split.
 fn positions(running: &[Box<dyn Source>]) -> Positions {
     let mut all = Positions::new();
     for (split, state) in running.iter().flat_map(|source| source.positions()) {
@@ -60,7 +60,7 @@ fn positions(running: &[Box<dyn Source>]) -> Positions {
     all
 }
 
-/// Reads in turn until all subtasks have had nothing a few times: new data may have to rest first.
+/// Reads round-robin until all subtasks have been idle a few times: new data may need to settle.
 async fn until_idle(running: &mut [Box<dyn Source>], seen: &mut Readout) {
     let mut idle = 0;
     while idle < 5 {

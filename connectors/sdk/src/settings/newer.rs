@@ -1,16 +1,16 @@
-//! What settings of the built-in connectors mean to a process of the first release.
+//! Finds settings of the built-in connectors that the first release does not support.
 //!
-//! That release passes over settings that it does not know, so that plans with such settings are kept from it.
+//! That release ignores unknown settings, so plans that use them must not be sent to it.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use serde_json::{Map, Value};
 
-/// What the first release knew: a line `role connector setting`, and the words that the setting takes where only some are known. It is final.
+/// The first release's settings, frozen: lines of `role connector setting` and any allowed values.
 const FIRST: &str = include_str!("newer/first-release.txt");
 
-/// Words of each setting, by `role connector` and setting; empty where any value is taken.
+/// Allowed values by `role connector` and setting; empty if any value is allowed.
 type Known = BTreeMap<String, BTreeMap<&'static str, Vec<&'static str>>>;
 
 static KNOWN: LazyLock<Known> = LazyLock::new(|| {
@@ -24,14 +24,14 @@ static KNOWN: LazyLock<Known> = LazyLock::new(|| {
     known
 });
 
-/// Settings that the first release would pass over or take for something else, each with its value where only that is new. `of` is the
-/// role and the connector: `source file`.
+/// Settings that the first release would ignore or misread, each with its value if only the value is new.
+/// `of` is the role and connector: `source file`.
 pub fn newer(of: &str, config: &Value) -> Vec<String> {
-    // A connector that the first release does not have is looked for by its name.
+    // A connector that the first release lacks is checked separately, by name.
     let (Some(known), Value::Object(config)) = (KNOWN.get(of), config) else { return Vec::new() };
     let role = of.split(' ').next().unwrap_or_default();
     let is_new = |(setting, value): (&String, &Value)| match (known.get(setting.as_str()), value) {
-        // It says of other settings that nobody has made them, and that release takes all as made.
+        // This only marks other settings as detected, and that release treats all as explicit.
         _ if setting == "found" => None,
         (None, _) => Some(setting.clone()),
         _ if is_wider(role, setting, config) => Some(setting.clone()),
@@ -43,17 +43,17 @@ pub fn newer(of: &str, config: &Value) -> Vec<String> {
     config.iter().filter_map(is_new).collect()
 }
 
-/// Whether a setting that the first release has means more here than it did there.
+/// Whether a setting that the first release knows is used in a way that it does not support.
 fn is_wider(role: &str, setting: &str, config: &Map<String, Value>) -> bool {
     let path = || config.get("path").or(config.get("paths")).map(Value::to_string).unwrap_or_default();
     match (role, setting) {
-        // Its JSON records had to stand on a line each.
+        // That release required one JSON record per line.
         ("source" | "lookup", "multiline") => {
             let json =
                 config.get("format").map_or_else(|| path().contains("json"), |format| format == "ndjson");
             json && config[setting] == true
         }
-        // It replaced single files alone.
+        // That release could only replace single files.
         ("sink", "existing") => {
             let name = path();
             let name = name.trim_end_matches(['"', '/']).rsplit('/').next().unwrap_or_default().to_owned();

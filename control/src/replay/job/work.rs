@@ -1,9 +1,9 @@
-//! A replay at work.
+//! Runs a replay, as a separate job pipeline in the log with its dead letters in a file.
 //!
-//! It is a job pipeline of its own in the log, with its letters in a file. Its way: letters written, plan registered, letters claimed where
-//! they lie, so that no other replay takes them, run to its last epoch, letters recorded as replayed, plan deleted. What has failed or
-//! died is made good by the next call. Rows that it has committed are published, and their letters are replayed. All others are free again:
-//! they are picked anew, under the manifest of then, since the one that a replay was begun with may be why it cannot go on.
+//! The steps: write the file, register the plan, claim the dead letters so that no other replay takes them,
+//! run to the last epoch, record them as replayed, delete the plan. The next call recovers from a failure or
+//! crash: committed rows are published and count as replayed. The rest are released, and selected again under
+//! the then current manifest, since the original one may be the cause of the failure.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::replay::plan::{Entry, derive};
 use crate::replay::source::{self, CONNECTOR, DeadLetterSource};
 
 impl Replay<'_> {
-    /// A name that no other replay has, and the file for its letters.
+    /// Creates a unique replay name, and the file for its dead letters.
     pub(super) fn begin(&self, era: &Era) -> Result<(PipelineId, Writer)> {
         let of = &self.plan.pipeline;
         let unique = uuid::Uuid::new_v4().simple().to_string();
@@ -36,7 +36,7 @@ impl Replay<'_> {
         Ok((id, file))
     }
 
-    /// Makes the letters durable and registers the plan that replays them.
+    /// Makes the dead letters durable and registers the plan that replays them.
     pub(super) async fn register(&self, entry: &Entry, id: &PipelineId, letters: Writer) -> Result<()> {
         letters.finish()?;
         let plan = derive(self.plan, entry, id.clone(), self.file(id).display().to_string(), self.registry)?;
@@ -44,7 +44,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Runs a registered replay to its end. One that fails before it has committed anything leaves its letters as they were.
+    /// Runs a registered replay to its end. If it fails before any commit, its dead letters are unchanged.
     pub(super) async fn finish(&self, reader: &DeadLetterReader, id: &PipelineId, era: &Era) -> Result<()> {
         let Err(error) = self.work(reader, id, era).await else { return Ok(()) };
         let (state, _) = self.node.current(id).await?;
@@ -56,8 +56,8 @@ impl Replay<'_> {
         Err(error)
     }
 
-    /// Ends the replays of this pipeline that an earlier process has begun. What keeps one from it is returned, once all were tried: it
-    /// keeps its letters, and the others are free.
+    /// Ends this pipeline's replays that an earlier process started. All are tried before an error is
+    /// returned; a stuck replay keeps its dead letters, and the others release theirs.
     pub(super) async fn recover_interrupted(&self, reader: &DeadLetterReader) -> Result<Option<Error>> {
         let mut stuck = None;
         for (id, state) in self.node.log.list().await? {
@@ -81,7 +81,7 @@ impl Replay<'_> {
         Ok(stuck)
     }
 
-    /// Ends a replay with the letters that it has committed.
+    /// Ends a replay early, with the dead letters that it has committed.
     async fn finish_committed(
         &self,
         reader: &DeadLetterReader,
@@ -104,12 +104,12 @@ impl Replay<'_> {
         self.work(reader, id, &era).await
     }
 
-    /// Runs a registered replay, records its letters, and forgets its plan.
+    /// Runs a registered replay, records its dead letters, and deletes its plan.
     async fn work(&self, reader: &DeadLetterReader, id: &PipelineId, era: &Era) -> Result<()> {
         let (state, plan) = self.node.current(id).await?;
         let Some(mut plan) = plan else { return Ok(()) };
         self.relocate_letters(&mut plan)?;
-        // What has committed something has had its letters before.
+        // A replay that has committed has already claimed its dead letters.
         if state.committed.is_none() {
             self.claim(reader, id, era).await?;
         }
@@ -147,12 +147,12 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// The letters of a replay, one batch in memory at a time.
+    /// A replay's dead letters, one batch in memory at a time.
     fn letters(&self, id: &PipelineId) -> Result<impl Iterator<Item = Result<RecordBatch>> + use<>> {
         Ok(letters_file::open(&self.file(id))?.map(|batch| batch.map_err(letters_file::unreadable)))
     }
 
-    /// The letters lie in the data directory, wherever that is by now.
+    /// The dead letters are in the data directory, which may have moved.
     fn relocate_letters(&self, plan: &mut Plan) -> Result<()> {
         let file = self.file(&plan.pipeline).display().to_string();
         for node in &mut plan.nodes {
@@ -187,7 +187,7 @@ impl Replay<'_> {
         }
     }
 
-    /// Makes the letters this replay's own. Two replays never take the same one: who says so second sees the first.
+    /// Claims the dead letters. Two replays never take the same one: the second claimant sees the first.
     async fn claim(&self, reader: &DeadLetterReader, id: &PipelineId, era: &Era) -> Result<()> {
         let of = &self.plan.pipeline;
         reader.claim(of, &id.name, era, self.letters(id)?).await?;
@@ -209,13 +209,13 @@ impl Replay<'_> {
             .help(format!("replay again: it takes what is left. If the other one was broken off, {FINISH}")))
     }
 
-    /// A replay that has changed nothing, or nothing that counts any more, has never been.
+    /// Undoes a replay that has had no lasting effect.
     async fn abort(&self, reader: &DeadLetterReader, id: &PipelineId) -> Result<()> {
         reader.withdraw(&self.plan.pipeline, &id.name).await?;
         self.forget(id).await
     }
 
-    /// The log knows the replay no more, and its letters' file is gone.
+    /// Removes the replay from the log and deletes its file of dead letters.
     async fn forget(&self, id: &PipelineId) -> Result<()> {
         let (state, _) = self.node.current(id).await?;
         let command =

@@ -1,4 +1,4 @@
-//! What a lookup knows of a table that is asked by key: the answers so far, within a limit.
+//! A bounded cache for lookup tables that are queried by key.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use super::key::KeyTypes;
 use crate::lookups::{IndexHandle, Keyed};
 use crate::operator::Fetch;
 
-/// Keys whose answers are kept. With one more all are forgotten, and asked for once more as they come.
+/// Maximum cached keys. Exceeding it clears the whole cache.
 const MOST_KEYS: usize = 1 << 16;
-/// Bytes of answers that are kept.
+/// Maximum bytes of cached rows.
 const MOST_BYTES: u64 = 64 << 20;
 
-/// Answers of one subtask.
+/// One subtask's cache.
 pub(super) struct ByKey {
     keyed: Keyed,
     lookup: LookupStep,
@@ -30,7 +30,7 @@ pub(super) struct ByKey {
     converter: RowConverter,
     /// The table's key columns.
     keys: SchemaRef,
-    /// Keys that were asked for, whether they have a row or not.
+    /// Keys already queried, with or without a match.
     asked: HashSet<Box<[u8]>>,
     since_us: u64,
     index: IndexHandle<Index>,
@@ -38,7 +38,7 @@ pub(super) struct ByKey {
 }
 
 impl ByKey {
-    /// Nothing is known yet. `table` has the table's columns and no rows.
+    /// Creates an empty cache. `table` has the table's columns and no rows.
     ///
     /// # Errors
     /// As for [`Index::build`].
@@ -66,12 +66,12 @@ impl ByKey {
         })
     }
 
-    /// The answers.
+    /// The index over the cached rows.
     pub(super) fn index(&self) -> &IndexHandle<Index> {
         &self.index
     }
 
-    /// Asks for the keys of these rows that nothing is known of. `keys` has the common types.
+    /// Queries the keys that are not cached. `keys` has the common types.
     ///
     /// # Errors
     /// If the keys have other types.
@@ -81,7 +81,7 @@ impl ByKey {
             self.forget()?;
         }
         let encoded = self.converter.convert_columns(keys).map_err(kernel)?;
-        // Null matches nothing, so it is not asked for.
+        // Null matches nothing, so it is not queried.
         let whole = |row: usize| keys.iter().all(|column| !column.is_null(row));
         let mut new = self.news(&encoded, whole);
         if new.is_empty() {
@@ -112,7 +112,7 @@ impl ByKey {
         })))
     }
 
-    /// Notes keys as asked for, and gives the rows where new ones stand first.
+    /// Marks keys as queried and returns the row of each new key's first occurrence.
     fn news(&mut self, encoded: &arrow_row::Rows, whole: impl Fn(usize) -> bool) -> Vec<u32> {
         let rows = encoded.iter().enumerate().filter(|(row, _)| whole(*row));
         let new =
@@ -120,7 +120,7 @@ impl ByKey {
         new.map(|(row, _)| row as u32).collect()
     }
 
-    /// Keys in the table's own types. One that does not fit is in no row of it.
+    /// Casts keys to the table's types. A key that does not fit cannot match.
     fn wanted(&self, keys: &[ArrayRef], rows: Vec<u32>) -> Result<RecordBatch> {
         let rows = UInt32Array::from(rows);
         let column = |(key, field): (&ArrayRef, &Arc<arrow::datatypes::Field>)| {
@@ -144,7 +144,7 @@ impl ByKey {
     }
 }
 
-/// The planned columns of an answer.
+/// Selects the planned columns from a query result.
 fn as_planned(part: &RecordBatch, schema: &SchemaRef, table: &str) -> Result<RecordBatch> {
     let column = |field: &Arc<arrow::datatypes::Field>| {
         let column =

@@ -1,7 +1,7 @@
-//! A hash index over the key columns of a table, and the columns that are gathered through it.
+//! A hash index over a table's key columns, with the columns selected through it.
 //!
-//! Integers close together are found by subtraction, other integers and short texts (whose view is the text itself) by a
-//! hash of a machine word or two, everything else by a hash of the row encoding.
+//! Dense integer keys use direct addressing. Other integers and short strings (inlined in their views) hash
+//! one or two machine words; all other keys hash their row encoding.
 
 use std::hash::Hash;
 
@@ -17,11 +17,11 @@ use hashbrown::HashMap;
 use super::super::layout::kernel;
 use super::key::{KeyTypes, describe};
 
-/// What a probe says of a key that the table does not have.
+/// The probe result for a missing key.
 pub(super) const MISS: u32 = u32::MAX;
-/// Slots per row up to which integers are found by subtraction.
+/// Maximum slots per row for direct addressing.
 const DENSE: u64 = 8;
-/// Texts up to this length stand whole within their view.
+/// Strings up to this length are inlined in their view.
 const INLINE: u32 = 12;
 
 /// An index over one version of a table.
@@ -76,7 +76,6 @@ impl Index {
         Ok(Self { map, columns, rows: table.num_rows() })
     }
 
-    /// Whether the table has no rows.
     pub(super) fn is_empty(&self) -> bool {
         self.rows == 0
     }
@@ -129,7 +128,7 @@ fn probe_text(
     keys.views().iter().enumerate().map(at).collect()
 }
 
-/// Null matches nothing, whatever lies below it.
+/// Null matches nothing, whatever value is stored under it.
 fn blank(found: &mut [u32], keys: &[ArrayRef]) {
     let Some(nulls) = key_nulls(keys) else { return };
     for row in (!nulls.inner()).set_indices() {
@@ -223,7 +222,7 @@ fn seeded() -> RandomState {
     )
 }
 
-/// Rows that are enriched share the table's texts: kept in few buffers, without what the loader read around them.
+/// Enriched rows share the table's string buffers, so compact them and drop the loader's unused bytes.
 fn compact(column: ArrayRef) -> ArrayRef {
     match column.as_string_view_opt() {
         Some(text) => std::sync::Arc::new(text.gc()),

@@ -1,4 +1,4 @@
-//! Keys of a lookup: the type in which the row's and the table's columns meet, and their text in messages.
+//! Lookup keys: the common type of the row's and the table's columns, and key formatting for messages.
 
 use arrow::array::{Array, ArrayRef};
 use arrow::compute::kernels::cmp::distinct;
@@ -19,7 +19,7 @@ const VALUE_TEXT: usize = 100;
 pub(super) struct KeyTypes(Vec<DataType>);
 
 impl KeyTypes {
-    /// The types in which rows and table meet.
+    /// Finds the common types.
     ///
     /// # Errors
     /// `lookup-column-missing`, or `lookup-key-type` if two columns can never be equal.
@@ -94,7 +94,7 @@ fn common(row: &DataType, table: &DataType) -> Option<DataType> {
     match (row, table) {
         (r, t) if text(r) && text(t) => Some(DataType::Utf8View),
         (DataType::Timestamp(u, a), DataType::Timestamp(v, b)) if a.is_some() == b.is_some() => {
-            // The finer unit: in the other one, times that differ would be equal.
+            // Use the finer unit: in the coarser one, different times could compare equal.
             Some(DataType::Timestamp(*u.max(v), a.clone()))
         }
         (r, t) if r == t && !r.is_nested() => Some(r.clone()),
@@ -102,7 +102,7 @@ fn common(row: &DataType, table: &DataType) -> Option<DataType> {
     }
 }
 
-/// Digits before and behind the point that values of an exact type have at most.
+/// Maximum digits before and after the decimal point for an exact numeric type.
 fn digits(data_type: &DataType) -> Option<(i16, i8)> {
     match data_type {
         DataType::Decimal32(precision, scale)

@@ -1,4 +1,4 @@
-//! Text columns that come out of a text, gathered row by row.
+//! Row-by-row builder for parsed text columns.
 
 use std::sync::Arc;
 
@@ -11,13 +11,11 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    /// Empty columns.
     pub(super) fn new(fields: usize, rows: usize) -> Self {
         let builders = (0..fields).map(|_| StringViewBuilder::with_capacity(rows)).collect();
         Self { builders, row: vec![None; fields] }
     }
 
-    /// Sets a field of the current row.
     pub(super) fn set(&mut self, field: usize, value: Option<impl Into<String>>) {
         self.row[field] = value.map(Into::into);
     }
@@ -27,7 +25,7 @@ impl Columns {
         self.row.fill(None);
     }
 
-    /// Goes on to the next row.
+    /// Finishes the current row.
     pub(super) fn end_row(&mut self) {
         for (builder, value) in self.builders.iter_mut().zip(&mut self.row) {
             builder.append_option(value.take());

@@ -1,4 +1,4 @@
-//! One CSV record (RFC 4180): fields by place. An empty field is null, a quoted empty one is an empty text.
+//! Parses a CSV record (RFC 4180) by position. An empty field is null; a quoted one is an empty text.
 
 use arrow::array::{Array, StringViewArray};
 use conveyor_model::dead_letter::RowError;
@@ -8,7 +8,6 @@ use conveyor_model::{Error, Result};
 use super::columns::Columns;
 use super::{Format, Parts};
 
-/// Takes CSV records apart.
 pub(super) struct Csv {
     column: String,
     delimiter: char,

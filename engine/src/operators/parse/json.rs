@@ -1,7 +1,7 @@
-//! JSON objects: fields by name, missing is null.
+//! Parses JSON objects by field name; missing fields are null.
 //!
-//! Scalars are read as the text that stands there and typed by the strict cast, because the JSON reader would make 1 of
-//! 1.5 in an integer column without a word; so are the numbers in lists and structs.
+//! Scalars, including numbers in lists and structs, are read as text and typed by the strict cast, because
+//! the JSON reader would silently truncate 1.5 to 1 in an integer column.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,17 +18,15 @@ use conveyor_model::nested::repeated_key;
 use super::super::layout::kernel;
 use super::{Format, Parts};
 
-/// Deepest nesting of a text: the reader follows deeper ones by recursion.
+/// Maximum nesting depth, because the reader is recursive.
 const MAX_DEPTH: usize = 128;
 
-/// Reads JSON objects.
 pub(super) struct Json {
     column: String,
     schema: SchemaRef,
 }
 
 impl Json {
-    /// A reader of these fields.
     pub(super) fn new(column: &str, fields: &[FieldRef]) -> Self {
         let read = |field: &FieldRef| {
             let of = if field.data_type().is_nested() {
@@ -42,10 +40,10 @@ impl Json {
         Self { column: column.to_owned(), schema }
     }
 
-    /// The objects of these rows in one go, or the first reason why that cannot be.
+    /// Parses these rows at once, or returns the first error.
     fn read(&self, texts: &StringViewArray, rows: Range<usize>) -> Result<RecordBatch, String> {
         let builder = ReaderBuilder::new(self.schema.clone()).with_coerce_primitive(true);
-        // One row more than there is, so that a text with two objects is seen and not left over.
+        // One spare row, so that a text with two objects is detected.
         let builder = builder.with_batch_size(rows.len() + 1);
         let mut decoder = builder.build_decoder().map_err(|e| e.to_string())?;
         for (count, row) in rows.clone().enumerate() {
@@ -75,7 +73,7 @@ impl Json {
         Ok(read.unwrap_or_else(|| RecordBatch::new_empty(self.schema.clone())))
     }
 
-    /// Reads a range; where it fails, its halves, down to the single text that is to blame.
+    /// Parses a range, bisecting on failure down to the offending text.
     fn search(&self, texts: &StringViewArray, rows: Range<usize>, found: &mut Found) {
         match self.read(texts, rows.clone()) {
             Ok(batch) => {

@@ -1,5 +1,5 @@
-//! `a=1 b="x y"`: fields by key. A missing key is null, of a repeated key the last counts, keys that are no field are
-//! passed over.
+//! Parses `a=1 b="x y"` by key. A missing key is null, the last of repeated keys wins, and unknown keys are
+//! ignored.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,6 @@ use conveyor_model::{Error, Result};
 use super::columns::Columns;
 use super::{Format, Parts};
 
-/// Takes pairs apart.
 pub(super) struct KeyValue {
     column: String,
     pair: String,

@@ -1,4 +1,4 @@
-//! Named groups of a regular expression. A group that took no part is null; a text without a match is a dead letter.
+//! Parses by named regex groups. An unmatched group is null; a text without a match becomes a dead letter.
 
 use arrow::array::{Array, StringViewArray};
 use arrow::datatypes::FieldRef;

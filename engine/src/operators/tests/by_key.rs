@@ -1,4 +1,4 @@
-//! Lookups in tables that are asked by key.
+//! Lookups in tables that are queried by key.
 
 use arrow::array::AsArray;
 use arrow::datatypes::Int64Type;
@@ -16,7 +16,7 @@ use super::*;
 struct Squares {
     /// Keys that were asked for, in order.
     asked: Arc<Mutex<Vec<i64>>>,
-    /// Answers that are still to fail as if the system were away.
+    /// Number of queries that will still fail as unavailable.
     away: Arc<Mutex<u32>>,
 }
 

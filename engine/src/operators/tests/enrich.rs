@@ -1,4 +1,4 @@
-//! Lookups: what is found, what is missing, and what a table may not be.
+//! Lookups: matches, misses and invalid tables.
 
 use arrow::array::{Decimal128Array, Int32Array, TimestampMillisecondArray, TimestampSecondArray};
 use conveyor_model::step::{LookupResult, LookupStep, OnMiss};

@@ -1,4 +1,4 @@
-//! Laws that hold for every operator whatever the rows and however they are cut.
+//! Properties that hold for every operator, for any rows and batch boundaries.
 
 use std::collections::BTreeSet;
 

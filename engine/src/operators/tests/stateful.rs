@@ -1,4 +1,4 @@
-//! Dedupe, merge by time and rate limit: what is kept between batches, and what a restart makes of it.
+//! Dedupe, merge by time and rate limit: state between batches and across restarts.
 
 use std::time::Duration;
 
@@ -124,7 +124,7 @@ fn a_part_of_version_2_is_read_for_ever() {
     assert_eq!(out.take_counts(), (2, 0), "`a` and `b` are remembered, `c` is not");
 }
 
-/// The released commit told minus zero from zero, and a NaN that was computed from one that was read: its state holds all four.
+/// The first release distinguished -0.0 from 0.0 and computed from parsed NaNs, so its state holds all four.
 #[test]
 fn equal_floats_are_one_key_also_those_that_were_stored_as_several() {
     let keyed = schema(&[("k", DataType::Float64), ("t", time_type())]);
@@ -264,7 +264,7 @@ fn restarted(
     operator
 }
 
-/// Feeds pieces with a watermark behind each, with a restart before the pieces named, every other one from parts.
+/// Feeds pieces, each followed by a watermark. Restarts before the listed ones, alternately from parts.
 fn feed(step: &Step, pieces: &[(Batch, i64)], restarts: &[usize]) -> Given {
     let mut operator = build_alone(step).unwrap();
     let (mut given, mut out, mut parts) = (Given::default(), Emitter::default(), Vec::new());

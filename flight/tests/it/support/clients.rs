@@ -1,4 +1,4 @@
-//! A process that offers something to clients: what they may watch and feed is in the hands of the test.
+//! A process that serves the public API, with edges and sources controlled by the test.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A line is read as a strict parser reads it, whatever lines came before and whichever columns are wanted.
+//! Lines are decoded as by a strict parser, regardless of earlier lines and of the projection.
 
 use super::*;
 use crate::ndjson::JsonSplitter;
@@ -35,7 +35,7 @@ fn no_part_of_a_broken_line_passes_for_a_row_or_is_dropped() {
         r#"{"amount":1,"name":"cut{"amount":7,"name":"b"}"#,
         r#"{"amount":1,"name":"a","x":"cut{"amount":7,"name":"b"}"#,
     ] {
-        // The second is read by what the first has taught, and the last with few bytes behind it.
+        // The second line uses the keys learned from the first, and the last has few bytes after it.
         let input = format!("{line}\n").repeat(3);
         for options in ways() {
             let found = decode(&JSON, options, input.as_bytes(), &[input.len()]);

@@ -5,7 +5,7 @@ use conveyor_model::types::type_name;
 
 use super::*;
 
-/// Lines with one key each, out of so many.
+/// Lines with one key each, out of `keys` distinct keys.
 fn keyed(lines: usize, keys: usize) -> String {
     (0..lines).map(|n| format!("{{\"o\":{{\"k{}\":{n}}}}}\n", n % keys)).collect()
 }

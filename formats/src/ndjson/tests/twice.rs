@@ -1,4 +1,4 @@
-//! Keys that stand twice in an object.
+//! Duplicate keys in an object.
 
 use super::*;
 
@@ -41,7 +41,7 @@ fn a_key_that_stands_there_twice_is_no_value() {
             ("name", DataType::Utf8View),
             ("list", DataType::List(list.clone())),
         ];
-        // So many that they are not searched for.
+        // Too many to be searched for individually.
         columns.extend(["m", "n", "o"].iter().take(more).map(|name| (*name, DataType::Int64)));
         schema(&columns)
     };

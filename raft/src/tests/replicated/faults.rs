@@ -59,7 +59,7 @@ async fn life(seed: u64) {
     for _ in 0..4 {
         inject_fault(&mut cluster, &mut rng).await;
         let nodes: Vec<Arc<ReplicatedLog>> = cluster.nodes.values().cloned().collect();
-        // Plans are told apart by their versions, so each client goes on where it was.
+        // Plans differ by version, so each client resumes where it was.
         let clients = versions
             .iter()
             .enumerate()
@@ -74,7 +74,7 @@ async fn life(seed: u64) {
     for (n, version) in versions.iter().enumerate() {
         let state = cluster.node(1).read(&pipeline(n as u8)).await.expect("read");
         let found = state.map_or(0, |s| s.version);
-        // One command may have been applied whose answer nobody got.
+        // One command may have been applied although its response was lost.
         assert!(
             found == *version || found == version + 1,
             "seed {seed}: {version} acknowledged, {found} applied"

@@ -27,7 +27,7 @@ fn names(dir: &Path) -> Vec<String> {
     RealDisk.list(dir).expect("listed").into_iter().filter(|name| name != "LOCK").collect()
 }
 
-/// A little life: a vote, eleven entries, three of them replaced, a snapshot, a purge.
+/// A short history: a vote, eleven entries, three of them replaced, a snapshot and a purge.
 async fn live(dir: &Path) {
     ReplicatedLog::create_dir(dir, &identity(1, "golden")).expect("created");
     let (_, mut store, mut machine) = real(dir).expect("opens");

@@ -1,4 +1,4 @@
-//! What a control plane sees of the log: who leads, and what has changed.
+//! The control plane's view of the log: leadership and change notifications.
 
 use std::collections::BTreeSet;
 

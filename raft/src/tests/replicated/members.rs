@@ -1,4 +1,4 @@
-//! Who takes part: learners, voters, removal, lost disks, strangers.
+//! Membership: learners, voters, removal, lost disks and nodes of other clusters.
 
 use conveyor_model::Kind;
 use conveyor_model::log::{Log, Outcome};
@@ -201,7 +201,7 @@ async fn a_change_of_members_that_was_left_halfway_is_ended_by_the_leader() {
     let wait = raft.wait(Some(PATIENCE));
     let both =
         |m: &openraft::RaftMetrics<_, _>| m.membership_config.membership().get_joint_config().len() == 2;
-    // Whoever makes the change is gone after its first entry.
+    // The initiator of the change goes away after its first entry.
     tokio::select! {
         biased;
         seen = wait.metrics(both, "both sets vote") => drop(seen.expect("in time")),

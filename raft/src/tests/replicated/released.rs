@@ -1,5 +1,5 @@
-//! Nodes of the first release and of today in one cluster. What a node of the first release gets is read with the `.proto` files of that release,
-//! which are kept in `testdata/released`: one field that they do not have would end it.
+//! Mixed clusters of first-release and current nodes. Messages to a first-release node are decoded with that
+//! release's `.proto` files in `testdata/released`, since one unknown field would halt it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A leader gets things agreed, or another one leads.
+//! A leader either commits or is replaced.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A disk that lies under the replicated log: votes and entries that were acknowledged are never lost.
+//! With a faulty disk under the replicated log, acknowledged votes and entries are never lost.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -94,7 +94,7 @@ fn is_allowed(found: &Model, durable: &Model, pending: &[Op]) -> bool {
     })
 }
 
-/// One life after the other, each ended by a crash at a random operation.
+/// Repeated runs, each ended by a crash at a random operation.
 fn crash_again_and_again(seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let disk = SimDisk::default();

@@ -1,4 +1,4 @@
-//! Backups of every version are read as what they are, and damage is told apart from what a later version has written.
+//! Backups of every version are readable, and corruption is distinguished from a newer format.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! What a restore will come to: the state machine of the log itself is asked, on a copy of what the log knows.
+//! A dry run of a restore, using the log's own state machine on a copy of its state.
 
 use std::collections::BTreeMap;
 
@@ -10,29 +10,29 @@ use super::Choice;
 use super::intent::Entry;
 use crate::control::backup::{Backup, Restored, SavedPipeline};
 
-/// A restore before it begins.
+/// The result of a dry run.
 #[derive(Debug)]
 pub(super) struct DryRun {
-    /// What has to be entered. Nothing that is there already, and nothing that the log would refuse.
+    /// The pipelines to add, excluding any that already exist or that the log would refuse.
     pub(super) entries: Vec<DryRunEntry>,
-    /// What the cluster will have then of what the backup has.
+    /// The expected result.
     pub(super) restored: Restored,
 }
 
-/// A pipeline that is to be entered.
+/// A pipeline to add.
 #[derive(Debug)]
 pub(super) struct DryRunEntry {
     pub(super) entry: Entry,
-    /// What the log will know of it then.
+    /// Its resulting state in the log.
     pub(super) after: PipelineState,
 }
 
 impl DryRun {
-    /// Finds out what becomes of each pipeline of a backup in a log that has these. `fit` does to a command what the log does to it.
+    /// Simulates restoring a backup into a log with these pipelines. `fit` adapts a command as the log would.
     ///
     /// # Errors
-    /// `cluster-not-empty` if the log has pipelines of its own and nothing of this backup; `name-taken` or `name-used` if another pipeline
-    /// has, or had, the name of one that is wanted.
+    /// `cluster-not-empty` if the log has pipelines but none from this backup; `name-taken` or `name-used` if
+    /// another pipeline has, or had, the name of a selected one.
     pub(super) fn new(
         known: Vec<(PipelineId, PipelineState)>,
         backup: Backup,
@@ -56,7 +56,8 @@ impl DryRun {
             }
             let there = known.get(&id);
             if let Some(there) = there.filter(|there| there.plan.is_some()) {
-                // What is there has gone on since. Of what is not wanted nothing is needed: its name has numbers.
+                // An existing pipeline may have advanced since. An excluded one needs nothing, as its name
+                // already has counters.
                 if wanted && !descends_from(there, &saved.state) {
                     taken.push(id.to_string());
                 }
@@ -73,7 +74,7 @@ impl DryRun {
                         entries.push(DryRunEntry { entry, after });
                     }
                 }
-                // Its name was used here and deleted: the numbers go on from there.
+                // Its name was used here and deleted, so numbering continues from there.
                 _ if !wanted => {}
                 _ => used.push(id.to_string()),
             }
@@ -83,7 +84,7 @@ impl DryRun {
     }
 }
 
-/// Whether a log can take pipelines of a backup: it has none, or has come from this one. Others would mix two histories.
+/// Whether a log is empty or was restored from this backup. Restoring into any other would mix two histories.
 fn accepts_backup(known: &BTreeMap<PipelineId, PipelineState>, backup: &str) -> Result<()> {
     let restored = |c: &Change| c.what == What::Restore && c.reason == backup;
     if known.values().any(|state| state.history.iter().any(restored)) {
@@ -100,7 +101,7 @@ fn accepts_backup(known: &BTreeMap<PipelineId, PipelineState>, backup: &str) -> 
     }
 }
 
-/// Whether a pipeline has gone on from what a backup has of it: another one that was applied under its name shares no plan with it.
+/// Whether a pipeline descends from its backed-up state. A mere namesake shares no plan with it.
 fn descends_from(there: &PipelineState, saved: &PipelineState) -> bool {
     there.plan == saved.plan || there.plans.iter().any(|version| saved.plans.contains(version))
 }
@@ -124,7 +125,8 @@ fn names_are_free(taken: &[String], used: &[String]) -> Result<()> {
 }
 
 impl Entry {
-    /// What is to be entered of a saved pipeline: all of it, or its numbers alone. `there` is what the log has under its name, without a plan.
+    /// What to restore of a pipeline: everything, or only its counters. `there` is the log's plan-less entry
+    /// for it.
     fn new(saved: SavedPipeline, wanted: bool, there: Option<&PipelineState>) -> Self {
         let state = if wanted { saved.state } else { numbers_of(&saved.state) };
         let over_deleted = there.map(|there| there.incarnation);
@@ -132,7 +134,7 @@ impl Entry {
     }
 }
 
-/// What is kept of a pipeline that is left out: its numbers, as of a deleted one.
+/// What is kept of an excluded pipeline: its counters, as for a deleted one.
 fn numbers_of(saved: &PipelineState) -> PipelineState {
     PipelineState {
         version: saved.version,

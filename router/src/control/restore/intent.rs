@@ -1,4 +1,4 @@
-//! A restore that is being carried out, as the cluster's store keeps it until it has ended: whoever leads can end it.
+//! The record of a restore in progress, kept in the cluster's store so that any leader can complete it.
 
 use conveyor_model::log::{Command, Log, Outcome, PipelineState};
 use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result};
@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use std::time::Duration;
 
-/// The only form that is known.
+/// The only supported format version.
 const FORMAT: u64 = 1;
-/// Pipelines that are entered at the same time.
+/// Pipelines restored concurrently.
 const AT_ONCE: usize = 32;
-/// Pause before a log that does not answer is asked again.
+/// Retry delay when the log is unavailable.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// A pipeline that is entered.
+/// A pipeline to restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Entry {
@@ -26,12 +26,12 @@ pub(super) struct Entry {
     pub(super) over_deleted: Option<Incarnation>,
 }
 
-/// All that is entered.
+/// All pipelines to restore.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct RestoreIntent {
     format: u64,
-    /// What histories call the backup.
+    /// The backup's name in pipeline histories.
     backup: String,
     at_us: i64,
     pipelines: Vec<Entry>,
@@ -42,7 +42,7 @@ impl Entry {
         PipelineId::new(&self.namespace, &self.name)
     }
 
-    /// What the log is asked.
+    /// The log command that restores it.
     pub(super) fn command(&self, backup: &str, at_us: i64) -> Command {
         Command::RestorePipeline {
             pipeline: self.id(),
@@ -69,10 +69,10 @@ impl RestoreIntent {
         if order.format == FORMAT { Ok(order) } else { Err(unreadable()) }
     }
 
-    /// Enters all pipelines, however long the log takes to answer. One that is there already changes nothing.
+    /// Restores all pipelines, retrying indefinitely while the log is unavailable. Idempotent.
     ///
     /// # Errors
-    /// `restore-overtaken` with the names that somebody else has taken since all was checked; the others are there.
+    /// `restore-overtaken`, listing names that were taken after the checks; the other pipelines are restored.
     pub(crate) async fn execute(&self, log: &dyn Log, entered: impl Fn()) -> Result<()> {
         let propose =
             |entry: &Entry| propose_with_retry(log, entry.id(), entry.command(&self.backup, self.at_us));
@@ -95,7 +95,7 @@ impl RestoreIntent {
     }
 }
 
-/// The log's answer, whenever there is somebody who can give it. The same command again changes nothing.
+/// Proposes an idempotent command, retrying until a leader responds.
 async fn propose_with_retry(
     log: &dyn Log,
     id: PipelineId,
@@ -112,10 +112,10 @@ async fn propose_with_retry(
     }
 }
 
-/// Ends the restores that others have begun, and could not end.
+/// Completes restores that other routers left unfinished.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub(crate) async fn finish_pending(log: &dyn Log, store: &Store) -> Result<()> {
     for (name, bytes) in store.open_restores().await? {
         let done = match RestoreIntent::read(&bytes) {

@@ -1,13 +1,13 @@
-//! What a backup knows of a pipeline, brought up to what the store has of it: the pipeline may have gone on for long after the backup was taken.
+//! Advances a backed-up pipeline to the newest epoch in the store, as it may have run on since.
 
 use conveyor_model::log::{Committed, PLANS, Phase, PipelineState, PlanVersion};
 use conveyor_model::{Epoch, PipelineId, Result};
 use conveyor_store::Store;
 
-/// Lets the state of a pipeline go on from the newest epoch in its store. False if it knows that one already.
+/// Advances a pipeline's state to the newest epoch in its store. Returns false if it is already there.
 ///
 /// # Errors
-/// If the store does not answer, or the newest epoch is damaged.
+/// If the store is unavailable or the newest epoch is damaged.
 pub async fn bring_up(store: &Store, id: &PipelineId, state: &mut PipelineState) -> Result<bool> {
     let Some((reference, manifest)) = store.newest(id).await? else { return Ok(false) };
     let known = state.newest_published();

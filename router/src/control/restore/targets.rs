@@ -1,4 +1,4 @@
-//! Whether restored pipelines can go on: all that they go on from is there, and no target has had more than the backup knows.
+//! Checks that restored pipelines can resume: their objects exist, and no target is ahead of the backup.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ const AT_ONCE: usize = 32;
 const ONE_WITHIN: Duration = Duration::from_secs(60);
 
 impl Control {
-    /// Whether each pipeline can go on, and what is to be entered of it. Targets that are ahead are all named at once, since a person can leave
-    /// them out.
+    /// Checks that each pipeline can resume and returns what to restore. Reports all targets that are ahead
+    /// at once, so that the user can exclude them.
     pub(super) async fn check_all(&self, all: Vec<DryRunEntry>, checked: impl Fn()) -> Result<Vec<Entry>> {
         let check = |one: DryRunEntry| {
             let control = self.clone();
@@ -68,7 +68,8 @@ impl Control {
         Ok(entry)
     }
 
-    /// Takes the life that the store knows: a backup that was taken before pipelines had one, or by a program that knows none, names none.
+    /// Adopts the life id from the store, for backups that predate life ids or were written by an older
+    /// version.
     async fn find_life(
         &self,
         id: &PipelineId,
@@ -77,7 +78,7 @@ impl Control {
     ) -> Result<()> {
         let Some(holder) = self.0.store.holder(id).await? else { return Ok(()) };
         let ahead = saved.incarnation.0.saturating_add(RESTORED_AHEAD);
-        // What names no life was written before the restore.
+        // Data without a life id was written before the restore.
         (saved.life, saved.life_began) = (holder.life, Incarnation(ahead.saturating_add(1)));
         if self.log().level() >= super::WHOLE {
             (after.life, after.life_began) = (saved.life.clone(), saved.life_began);
@@ -85,13 +86,13 @@ impl Control {
         Ok(())
     }
 
-    /// Whether all that the pipeline goes on from is there and whole, and no target is ahead of it.
+    /// Checks that the pipeline's objects exist and are intact, and that no target is ahead of it.
     async fn check_resumable(&self, id: &PipelineId, state: &PipelineState) -> Result<()> {
         let Some(plan) = self.current_plan(state).await? else { return Ok(()) };
         if plan.pipeline != *id {
             return Err(damaged("it names another pipeline's plan"));
         }
-        // The ledgers are asked first: a manifest is cleaned up once later epochs are committed, and that is the reason then.
+        // Check ledgers first: later commits cause a manifest to be cleaned up, and are then the real reason.
         if let Some(Ahead { sink, epoch, place }) = self.ahead(&plan, state).await? {
             let newest = state.newest_published().map_or("none".to_owned(), |e| e.to_string());
             let why = format!(

@@ -1,4 +1,4 @@
-//! A restore that goes on whether or not anybody waits for it, and can be asked about.
+//! Runs a restore in the background and reports its status.
 
 use std::time::Duration;
 
@@ -15,43 +15,43 @@ use crate::control::backup::{Backup, Restored};
 use crate::control::forward::Question;
 use crate::rest::Problem;
 
-/// How far a restore is.
+/// The progress of a restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreStatus {
     /// Name of the backup in the histories.
     pub backup: String,
-    /// Everything is checked, and nothing is changed.
+    /// The restore is only validated; nothing is changed.
     pub validate_only: bool,
     /// When it began, microseconds since 1970.
     pub began_at_us: i64,
-    /// What is being done.
+    /// The current phase.
     pub phase: RestorePhase,
-    /// Pipelines that have to be entered, deleted ones and such that are left out too.
+    /// Number of pipelines to restore, including deleted and excluded ones.
     pub pipelines: u64,
-    /// How many of them can go on, for all that is known.
+    /// Number of them that have passed the checks.
     pub checked: u64,
-    /// How many of them are entered.
+    /// Number of them that have been restored.
     pub entered: u64,
-    /// What came of it, once it is done.
+    /// The result, once it is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<Restored>,
-    /// Why it was refused or broken off.
+    /// Why it was refused or aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,
 }
 
-/// What a restore is doing.
+/// The phase of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RestorePhase {
-    /// Looking whether all can go on; nothing is changed yet.
+    /// Checking that all pipelines can resume; nothing has changed yet.
     Checking,
-    /// Entering one pipeline after the other. From here on it comes to its end whatever becomes of this router.
+    /// Restoring the pipelines. From here on the restore completes even if this router fails.
     Entering,
     /// Nothing more.
     Done,
-    /// Nothing more: it has not come to its end.
+    /// The restore did not complete.
     Failed,
 }
 
@@ -86,7 +86,7 @@ impl RestoreStatus {
     }
 }
 
-/// What was asked for.
+/// A restore request.
 #[derive(Debug, Clone, PartialEq)]
 struct Request {
     backup: String,
@@ -94,27 +94,26 @@ struct Request {
     validate_only: bool,
 }
 
-/// The last restore that this router was asked for.
+/// This router's most recent restore.
 #[derive(Default)]
 pub(crate) struct Restores(Mutex<Option<Last>>);
 
 struct Last {
     request: Request,
     status: watch::Receiver<RestoreStatus>,
-    /// Somebody has heard how it ended.
+    /// Its result has been reported to a client.
     told: bool,
 }
 
 impl Restores {
-    /// How far the last one is.
     pub(crate) fn status(&self) -> Option<RestoreStatus> {
         self.0.lock().as_ref().map(|last| last.status.borrow().clone())
     }
 
-    /// The one that was asked for before in the same words, if it goes on or nobody has heard of its end.
+    /// An earlier identical request, if it is still running or its result has not been reported.
     ///
     /// # Errors
-    /// `restore-busy` if another one goes on.
+    /// `restore-busy` if a different restore is running.
     fn same(&self, request: &Request) -> Result<Option<watch::Receiver<RestoreStatus>>> {
         let last = self.0.lock();
         let Some(last) = &*last else { return Ok(None) };
@@ -139,11 +138,11 @@ impl Restores {
 }
 
 impl Control {
-    /// Restores a backup, as [`Control::restore`] does, and waits for the end for some time. It goes on after that; who asks again in the same
-    /// words waits on, and hears how it has ended.
+    /// Like [`Control::restore`], but waits only for a limited time. The restore continues afterwards;
+    /// repeating the same request resumes waiting and returns the result.
     ///
     /// # Errors
-    /// `restore-busy` if another one goes on.
+    /// `restore-busy` if a different restore is running.
     pub(crate) async fn restore_within(
         &self,
         within: Duration,
@@ -167,7 +166,7 @@ impl Control {
                 status
             }
         };
-        // It may end with its router: then nobody tells any more.
+        // The sender is dropped if the router stops.
         drop(timeout(within, status.wait_for(RestoreStatus::is_over)).await);
         let status = status.borrow().clone();
         if status.is_over() {
@@ -176,7 +175,7 @@ impl Control {
         Ok(status)
     }
 
-    /// How far the newest restore is that any router knows of.
+    /// The status of the newest restore known to any router.
     pub async fn restore_status(&self) -> Option<RestoreStatus> {
         let here = self.0.leader_client.hub().restores.status();
         let others: Vec<Option<RestoreStatus>> = self.0.leader_client.ask_others(&Question::Restore).await;

@@ -17,10 +17,10 @@ use tempfile::TempDir;
 use crate::seeds;
 use crate::targets::{Answer, Depth, Target};
 
-/// Reads of one input at most; a file of a few kilobytes has far fewer.
+/// Maximum reads per input; a file of a few kilobytes needs far fewer.
 const MOST_READS: usize = 100_000;
 
-/// A clock that stands still: nothing here depends on time.
+/// A stopped clock: nothing here depends on time.
 struct Still;
 
 impl Clock for Still {
@@ -33,7 +33,7 @@ impl Clock for Still {
     }
 }
 
-/// One target a format.
+/// One target per format.
 ///
 /// # Errors
 /// When a corpus cannot be made.
@@ -87,7 +87,7 @@ async fn read_all(
     let compressed = path.extension().is_some_and(|extension| extension == "gz" || extension == "zst");
     let (schema, mut depth) = match connector.discover(&request).await {
         Ok(found) => (found.schema, Depth::Opened),
-        // A plan could know the columns from another file; then a damaged one is read as far as it goes.
+        // A plan may have its columns from another file; a corrupt one is then read as far as possible.
         Err(_) if compressed => {
             (Arc::new(Schema::new(vec![Field::new("a", DataType::Int64, true)])), Depth::Refused)
         }

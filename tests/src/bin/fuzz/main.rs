@@ -1,12 +1,12 @@
-//! Fuzzing by mutation, on stable Rust and without other tools:
+//! A mutation fuzzer for stable Rust that needs no other tools:
 //! `cargo run --release -p conveyor-tests --features fuzz --bin fuzz -- --seconds 60 --seed 1 [TARGET...]`.
 //!
-//! Each input is a seed of the target's corpus, changed in a few places. A panic, an answer that takes longer than a second, or
-//! memory that grows without bound ends the run; the input is kept in a file, and the seed repeats it. `--replay FILE TARGET`
-//! feeds one such file.
+//! Each input is a corpus entry with a few mutations. A panic, an input that takes over a second, or
+//! unbounded memory growth ends the run; the input is saved to a file, and the seed reproduces it. `--replay
+//! FILE TARGET` runs one such file.
 //!
-//! The table tells how deep the inputs went (past the header, as far as rows, to the end), and how often a decoder of
-//! another project panicked and was caught.
+//! The table shows how far inputs got (past the header, to rows, to the end), and how often a third-party
+//! decoder panicked and was caught.
 
 mod files;
 mod mutate;
@@ -29,7 +29,7 @@ use crate::watch::Watch;
 
 /// Longest time that one input may take.
 const SLOWEST: Duration = Duration::from_secs(1);
-/// Most memory of the whole process, in MiB.
+/// Memory limit for the whole process, in MiB.
 const MOST_MIB: u64 = 1024;
 
 fn main() -> Result<()> {
@@ -96,14 +96,14 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// What came of one target.
+/// The results for one target.
 struct Tally {
     inputs: u64,
     /// Inputs by [`Depth`].
     depths: [u64; 4],
 }
 
-/// Feeds one target for so long.
+/// Fuzzes one target for the given time.
 fn fuzz(target: &Target, time: Duration, seed: u64, watch: &Watch) -> Result<Tally> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let end = now() + time;
@@ -138,10 +138,10 @@ fn fuzz(target: &Target, time: Duration, seed: u64, watch: &Watch) -> Result<Tal
     Ok(tally)
 }
 
-/// One input: how deep it went, or what went wrong.
+/// Runs one input, returning how far it got or what went wrong.
 fn feed(target: &Target, input: &[u8], watch: &Watch) -> std::result::Result<Depth, String> {
     let mut took = Duration::MAX;
-    // Another process may have had the processor meanwhile: what is slow must be slow three times.
+    // Another process may have had the CPU, so an input must be slow three times to count.
     for _ in 0..3 {
         let began = now();
         watch.begin(target.name, input);

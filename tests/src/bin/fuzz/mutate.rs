@@ -1,14 +1,14 @@
-//! Changing an input in a few places, as damage and malice would.
+//! Mutates inputs, imitating corruption and attacks.
 
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-/// Bytes that formats give a meaning to.
+/// Bytes that are significant in some format.
 const TELLING: &[u8] = b"\0\x01\x7f\x80\xff\n\r\"'\\{}[]():,;&*!|<>#%@`-+.0123456789eE";
 /// Numbers at which lengths and counts go wrong.
 const NUMBERS: [u64; 9] = [0, 1, 0x7f, 0xff, 0x7fff, 0xffff, 0x7fff_ffff, 0xffff_ffff, u64::MAX];
 
-/// A corpus entry with one to eight changes. In a `binary` format, whose parts are found by offsets, most entries keep their
+/// A corpus entry with one to eight mutations. In a `binary` format, which uses offsets, most keep their
 /// length: otherwise hardly any would get past the header.
 pub(crate) fn mutated(corpus: &[Vec<u8>], binary: bool, random: &mut ChaCha8Rng) -> Vec<u8> {
     let mut bytes = corpus[random.random_range(0..corpus.len())].clone();
@@ -24,7 +24,7 @@ pub(crate) fn mutated(corpus: &[Vec<u8>], binary: bool, random: &mut ChaCha8Rng)
     bytes
 }
 
-/// Changes a place without moving what stands behind it.
+/// Overwrites bytes without shifting the rest.
 fn overwrite(bytes: &mut [u8], random: &mut ChaCha8Rng) {
     let at = random.random_range(0..bytes.len());
     match random.random_range(0..5) {

@@ -1,20 +1,20 @@
-//! Panics of decoders that the product catches: counted by place instead of printed.
+//! Counts caught decoder panics by location, instead of printing them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Panics so far, by place.
+/// Panics so far, by location.
 #[derive(Clone, Default)]
 pub(crate) struct Caught(Arc<Mutex<BTreeMap<String, u64>>>);
 
 impl Caught {
-    /// Those since the last call.
+    /// Takes the panics since the last call.
     pub(crate) fn take(&self) -> BTreeMap<String, u64> {
         std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// Counts from now on. A panic that is not caught still ends the run, with its input.
+/// Starts counting. An uncaught panic still ends the run and saves its input.
 pub(crate) fn count() -> Caught {
     let caught = Caught::default();
     let counts = caught.clone();

@@ -1,5 +1,5 @@
-//! Files to start from: real ones of each format, in several codecs and with nested columns, so that a change of a few bytes
-//! mostly damages what lies deep inside.
+//! The seed corpus: real files of each format, in several codecs and with nested columns, so that small
+//! mutations mostly hit deep structures.
 
 use std::io::Write as _;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The targets: everything that reads what a stranger wrote.
+//! The fuzz targets: everything that parses untrusted input.
 
 use std::sync::Arc;
 
@@ -11,24 +11,24 @@ use conveyor_planner::{Document, parse};
 
 use crate::files;
 
-/// How deep an input went.
+/// How far an input got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Refused at the door: a header, a syntax error.
+    /// Rejected immediately, for its header or syntax.
     Refused,
     /// Past the header or the syntax.
     Opened,
     /// Some rows came out.
     Rows,
-    /// Taken as a whole.
+    /// Accepted completely.
     Whole,
 }
 
-/// What came of an input.
+/// The result for one input.
 pub(crate) struct Answer {
-    /// How deep it went.
+    /// How far it got.
     pub(crate) depth: Depth,
-    /// Why not deeper.
+    /// The error that stopped it.
     pub(crate) error: Option<String>,
 }
 
@@ -38,7 +38,7 @@ impl From<Depth> for Answer {
     }
 }
 
-/// What takes an input.
+/// The function under test.
 pub(crate) type Run = Box<dyn Fn(&[u8]) -> Answer>;
 
 /// One target.
@@ -49,7 +49,7 @@ pub(crate) struct Target {
     pub(crate) corpus: Vec<Vec<u8>>,
     /// Whether parts of an input are found by offsets.
     pub(crate) binary: bool,
-    /// Takes an input; must neither panic nor hang. Errors are answers.
+    /// Runs an input; must neither panic nor hang. Errors are valid results.
     pub(crate) run: Run,
 }
 
@@ -73,7 +73,7 @@ fn manifest() -> Target {
     let run = move |input: &[u8]| {
         let text = String::from_utf8_lossy(input).into_owned();
         let parsed = parse(&[Document { name: "fuzz.yaml".into(), text }], &registry);
-        // Rendering walks back into the text, with positions that the parser made.
+        // Rendering indexes into the text with the parser's positions.
         for diagnostic in &parsed.diagnostics {
             assert!(!diagnostic.to_string().is_empty());
         }
@@ -128,7 +128,7 @@ fn expression() -> Target {
             depth = Depth::Whole;
         }
         if let Ok(select) = Select::compile(&sql, &schema) {
-            // An error is an answer.
+            // An error is a valid result.
             depth = if select.evaluate(&rows).is_ok() { Depth::Whole } else { Depth::Opened };
         }
         depth.into()

@@ -1,20 +1,20 @@
-//! Ends the process when an input takes for ever, which the loop that waits for it cannot.
+//! A watchdog that ends the process when an input hangs, which the blocked main loop cannot do.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use conveyor_tests::kill::now;
 
-/// After this an input hangs.
+/// An input counts as hung after this long.
 const FOR_EVER: Duration = Duration::from_secs(30);
 
 type Current = Arc<Mutex<Option<(Instant, &'static str, Vec<u8>)>>>;
 
-/// What is being fed, seen by a thread that looks every second.
+/// The current input, checked by a thread every second.
 pub(crate) struct Watch(Current);
 
 impl Watch {
-    /// Starts to look.
+    /// Starts the watchdog.
     pub(crate) fn start() -> Self {
         let current = Current::default();
         let seen = current.clone();
@@ -34,12 +34,12 @@ impl Watch {
         Self(current)
     }
 
-    /// An input is fed.
+    /// Records that an input has started.
     pub(crate) fn begin(&self, target: &'static str, input: &[u8]) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((now(), target, input.to_vec()));
     }
 
-    /// It was taken.
+    /// Records that the input has finished.
     pub(crate) fn end(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }

@@ -1,6 +1,6 @@
-//! The system's random numbers, replaced in this program: libraries seed their hash maps, schedulers and names with them.
+//! Replaces the OS random source, from which libraries seed their hash maps, schedulers and names.
 //!
-//! The linker takes this function before the C library's. Outside of a simulation it asks the kernel.
+//! The linker prefers this function to the C library's. Outside a simulation it calls the kernel.
 
 use conveyor_model::simulation;
 
@@ -13,7 +13,7 @@ use conveyor_model::simulation;
 #[allow(unsafe_code, reason = "there is no other way to give libraries a seed")]
 unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: u32) -> isize {
     if !simulation::on() {
-        // SAFETY: the arguments are passed on as they came.
+        // SAFETY: the arguments are passed on unchanged.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize };
     }
     for at in 0..length {

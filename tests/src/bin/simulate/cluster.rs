@@ -1,4 +1,4 @@
-//! What the machines run: routers and sidecars as they are.
+//! What the simulated machines run: unmodified routers and sidecars.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -121,7 +121,7 @@ pub(crate) async fn router(node: u64) {
     }
     record(&format!("router-{node} ends: {:?}", log.status().stopped));
     people.abort();
-    // It ends anyhow.
+    // It is ending anyway.
     drop(router.shutdown().await);
 }
 

@@ -1,4 +1,4 @@
-//! What goes wrong and when: chosen by the seed before anything runs.
+//! The fault schedule, chosen by the seed before anything runs.
 
 use std::time::Duration;
 
@@ -41,51 +41,51 @@ impl Host {
     }
 }
 
-/// Something that goes wrong.
+/// A fault, or the end of one.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Fault {
     /// The process ends as by `kill -9`.
     Kill(Host),
-    /// The machine loses its power: what was not fsynced may be gone.
+    /// The machine loses power: what was not fsynced may be gone.
     PowerLoss(Host),
-    /// The machine loses its power within the next operations of its disk.
+    /// The machine loses power within its next disk operations.
     PowerLossAt(u64, u64),
-    /// What had ended begins again.
+    /// A stopped process starts again.
     Start(Host),
-    /// The process does nothing, and knows nothing of it.
+    /// The process is suspended without noticing.
     Freeze(Host),
-    /// It goes on.
+    /// It resumes.
     Thaw(Host),
-    /// Messages between two sides wait: nothing is lost, everything comes late.
+    /// Messages between two sides are delayed, but not lost.
     Hold(Vec<Host>, Vec<Host>),
-    /// They go on.
+    /// Delayed messages are delivered.
     Release(Vec<Host>, Vec<Host>),
     /// Messages from one side to the other are lost; both ways with `true`.
     Cut(Vec<Host>, Vec<Host>, bool),
-    /// They arrive again.
+    /// A cut link is restored.
     Mend(Vec<Host>, Vec<Host>),
-    /// Connections break after some of their writes; share of a thousand.
+    /// Connections break after some of their writes, per thousand.
     Break(u64),
-    /// The object store refuses, is slow, or does its work without an answer; shares of a thousand.
+    /// Object store requests fail, are slow, or succeed without a response; each per thousand.
     Store { refused: u64, unanswered: u64, slowed: u64 },
-    /// An object store refuses everything, or does not any more.
+    /// An object store outage starts or ends.
     Outage(&'static str, bool),
-    /// The target fails requests; share of a thousand.
+    /// The target fails requests, per thousand.
     Target(u64),
-    /// Messages take up to so long.
+    /// Sets the maximum message latency.
     Latency(Duration),
 }
 
-/// What goes wrong in a simulation.
+/// The faults of one simulation.
 pub(crate) struct Schedule {
     /// Each with its time, in order.
     pub(crate) faults: Vec<(Duration, Fault)>,
-    /// Only one router at a time is disturbed, and nobody changes a pipeline: then nothing that runs has to begin anew.
+    /// Only one router at a time is disturbed and no pipeline is changed, so nothing should have to restart.
     pub(crate) routers_alone: bool,
 }
 
 impl Schedule {
-    /// As the seed wants it.
+    /// A schedule chosen by the seed.
     pub(crate) fn any() -> Self {
         let routers_alone = happens(120);
         let faults = if routers_alone { one_router_after_another() } else { whatever() };
@@ -98,7 +98,7 @@ fn whatever() -> Vec<(Duration, Fault)> {
     for _ in 0..2 + below(6) {
         let at = CALM + (LAST - CALM).mul_f64(below(1000) as f64 / 1000.0);
         let (fault, over) = one();
-        // Longer than leases and elections, and than anybody asks again.
+        // Longer than leases, elections and any retries.
         let longest = if matches!(fault, Fault::Freeze(_) | Fault::Outage(..)) { 6_000 } else { 2_400 };
         all.push((at, fault));
         all.push((at + Duration::from_millis(100 + below(longest)), over));

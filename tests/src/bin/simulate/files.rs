@@ -1,4 +1,4 @@
-//! A job from objects to objects, by the file connector as it is: read in pieces, and started again when more objects have come.
+//! An object store job with the real file connector: read in pieces, and rerun when more objects arrive.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -25,21 +25,21 @@ const NAME: &str = "file";
 /// The job.
 #[derive(Debug)]
 pub(crate) struct Files {
-    /// Rows of each object that has come in.
+    /// Row count of each input object.
     came: Vec<i64>,
-    /// How often more comes.
+    /// How many more times input arrives.
     more: u64,
 }
 
 impl Files {
-    /// One whose input the seed chooses.
+    /// A job whose input is chosen by the seed.
     pub(crate) fn any() -> Self {
         let mut files = Self { came: Vec::new(), more: 1 + below(3) };
         (0..1 + below(3)).for_each(|_| files.come());
         files
     }
 
-    /// An object comes in.
+    /// Adds an input object.
     fn come(&mut self) {
         let (file, rows) = (self.came.len() as i64, 20 + below(60) as i64);
         let mut text = String::new();
@@ -62,7 +62,7 @@ impl Tale for Files {
         let range = [200, 700, 1 << 20][below(3) as usize];
         let input = json!({"path": format!("sim://{STORE}/in"), "format": "ndjson", "rangeBytes": range});
         let output = json!({"path": format!("sim://{STORE}/out"), "format": "ndjson"});
-        // So slowly that the job is disturbed in the middle of an object.
+        // Slow enough that faults hit the job in the middle of an object.
         let pace = Op::RateLimit { rows_per_second: 60.0 + below(60) as f64, burst: 10 };
         let parts = vec![
             NodeDraft {
@@ -105,7 +105,7 @@ impl Tale for Files {
             if key.contains("/_conveyor/") {
                 continue;
             }
-            // `out/part-<epoch>-…`: what a pipeline of this name wrote before it was deleted stays.
+            // `out/part-<epoch>-…`: output of a deleted pipeline of the same name remains.
             let epoch = key.split('-').nth(1).and_then(|epoch| epoch.parse::<u64>().ok());
             if epoch.is_none_or(|epoch| epoch <= watch.forgotten().0) {
                 continue;

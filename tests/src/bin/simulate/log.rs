@@ -1,4 +1,4 @@
-//! What the processes log belongs to the record, and some of it must never be logged.
+//! Adds the processes' logs to the trace, and flags errors that must never be logged.
 
 use std::fmt::Debug;
 
@@ -87,13 +87,13 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recorder {
 
 struct Host(String);
 
-/// What others say is not made at all: it would take longer than all the rest.
+/// Other crates' logs are disabled, as they would take longer than everything else.
 fn is_ours(meta: &Metadata<'_>) -> bool {
     let says = meta.target().starts_with("conveyor") && *meta.level() <= Level::DEBUG;
     says || (meta.is_span() && meta.name() == NODE)
 }
 
-/// From here on this thread's log goes into the record.
+/// Sends this thread's log to the trace.
 pub(crate) fn install() -> tracing::subscriber::DefaultGuard {
     tracing::subscriber::set_default(tracing_subscriber::registry().with(Recorder))
 }

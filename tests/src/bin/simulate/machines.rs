@@ -1,7 +1,7 @@
-//! Machines: each runs one process at a time, on a runtime of its own whose time stands still unless it is told to go on.
+//! Simulated machines: each runs one process at a time, on its own runtime with a manually advanced clock.
 //!
-//! So a process can be ended at any moment, and frozen: it then does nothing at all, and finds itself at a later time when it goes
-//! on, as after `SIGSTOP` and `SIGCONT`.
+//! A process can therefore be killed at any moment, or frozen: it does nothing, and resumes at a later time,
+//! as after `SIGSTOP` and `SIGCONT`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -30,11 +30,11 @@ struct Machine {
 
 struct Process {
     runtime: Runtime,
-    /// Time of the runtime when it was made, and the simulation's then.
+    /// The runtime's time and the simulation's time when it was created.
     began: (Instant, Duration),
-    /// Its time runs by so much faster: two timers that always end together would be no accident.
+    /// Its clock's speed factor, so that timers on different machines do not always fire together.
     speed: f64,
-    /// So far it has come, in time of the simulation.
+    /// The simulation time that it has reached.
     reached: Duration,
     task: tokio::task::JoinHandle<()>,
 }
@@ -46,14 +46,14 @@ pub(crate) struct Machines {
     elapsed: Duration,
 }
 
-/// The time of the simulation: inside of a process as far as that has come in its step.
+/// The simulation time; within a process, as far as it has advanced in its step.
 pub(crate) fn now() -> Duration {
     let (before, since) = CLOCK.get();
     before + since.map_or(Duration::ZERO, |(since, speed)| since.elapsed().div_f64(speed))
 }
 
 thread_local! {
-    /// A time, and where a process runs, its own time then and how fast that runs.
+    /// The simulation time and, while a process runs, its own time and speed.
     static CLOCK: Cell<(Duration, Option<(Instant, f64)>)> = const { Cell::new((Duration::ZERO, None)) };
 }
 
@@ -72,7 +72,7 @@ impl Machines {
         self.all[&host].process.as_ref().is_some_and(|process| !process.task.is_finished())
     }
 
-    /// Starts the process anew, if none runs.
+    /// Starts the process, unless it is running.
     pub(crate) fn start(&mut self, host: Host) {
         if self.runs(host) {
             return;
@@ -83,7 +83,7 @@ impl Machines {
         machine.process = Some(Process::start(host, &machine.software, self.elapsed));
     }
 
-    /// Ends the process as `kill -9` does. If the machine does not live on, nobody hears of it.
+    /// Kills the process as `kill -9` does. If the machine dies too, its peers are not notified.
     pub(crate) fn end(&mut self, host: Host, machine_lives: bool) {
         net::ends(host, machine_lives);
         let machine = self.all.get_mut(&host).expect("all machines are there from the start");
@@ -93,12 +93,12 @@ impl Machines {
         }
     }
 
-    /// Lets the process do nothing until it is let go on.
+    /// Freezes or resumes the process.
     pub(crate) fn freeze(&mut self, host: Host, frozen: bool) {
         self.all.get_mut(&host).expect("all machines are there from the start").frozen = frozen;
     }
 
-    /// Lets all processes that are not frozen go on for a [`TICK`], in any order.
+    /// Advances all unfrozen processes by one [`TICK`], in random order.
     pub(crate) fn step(&mut self) {
         net::deliver(self.elapsed);
         let mut turns: Vec<Host> = self.all.keys().copied().collect();
@@ -128,7 +128,7 @@ impl Process {
             .build()
             .expect("a runtime without threads can be made");
         let began = runtime.block_on(async {
-            // Timers have milliseconds: from here on they hit steps exactly.
+            // Timers have millisecond resolution; this aligns them exactly with steps.
             tokio::time::sleep(Duration::from_millis(1)).await;
             Instant::now()
         });
@@ -139,7 +139,7 @@ impl Process {
         Self { runtime, began: (began, now), speed, reached: now, task }
     }
 
-    /// Runs until this time. What was missed has passed at once.
+    /// Runs the process until this time. Time missed while frozen passes at once.
     fn go_on(&mut self, host: Host, until: Duration) {
         let _at = net::at(host);
         let _span = tracing::info_span!("node", name = host.name()).entered();
@@ -159,15 +159,15 @@ impl Process {
     fn end(self, host: Host) {
         let _at = net::at(host);
         let _span = tracing::info_span!("node", name = host.name()).entered();
-        // What waits for a file is waited for: a system call is done whole or not at all.
+        // Wait for pending file operations: a system call completes fully or not at all.
         TURN.give();
         drop(self.runtime);
         TURN.take();
     }
 }
 
-/// Whose turn it is. Files are read and written on threads of their own; these run only while the simulation waits for them, so that
-/// what happens does not depend on which of them is faster.
+/// Serializes file I/O threads with the simulation: they run only while it waits for them, so that the
+/// outcome does not depend on which is faster.
 struct Turn {
     taken: Mutex<bool>,
     free: Condvar,

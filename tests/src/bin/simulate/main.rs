@@ -1,7 +1,7 @@
-//! Simulates clusters: `simulate --seeds 300 --from 0`, one process a seed, and `simulate --seed 7 --verbose` for one.
+//! Simulates clusters: `simulate --seeds 300 --from 0` (a process each), or `simulate --seed 7 --verbose`.
 //!
-//! A seed decides everything: the pipeline, the order of events, chance in all libraries, and what goes wrong when. A seed
-//! that fails fails again in the same way.
+//! The seed determines everything: the pipeline, the order of events, randomness in all libraries, and the
+//! faults. A failing seed always fails in the same way.
 
 mod chance;
 mod cluster;
@@ -28,7 +28,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::many::Wanted;
 
-/// What is asked for.
+/// The command line arguments.
 #[derive(Default)]
 struct Arguments {
     seed: Option<u64>,
@@ -70,7 +70,7 @@ fn main() -> Result<ExitCode> {
     many::run(&arguments.wanted)
 }
 
-/// Runs one seed in this process and prints how it went, as JSON.
+/// Runs one seed in this process and prints its report as JSON.
 fn one(seed: u64, arguments: &Arguments) -> Result<ExitCode> {
     if let Some(bug) = &arguments.wanted.bug
         && let Err(name) = conveyor_model::planted::plant(bug)

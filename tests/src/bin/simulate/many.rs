@@ -1,4 +1,4 @@
-//! Many seeds: each in a process of its own, so that nothing of one is left for the next.
+//! Runs many seeds, each in its own process so that no state carries over.
 
 use std::io::Write;
 use std::process::{Command, ExitCode, Stdio};
@@ -10,7 +10,7 @@ use conveyor_model::planted::BUGS;
 
 use crate::run::Report;
 
-/// Which seeds, and with which bug.
+/// The seeds to run, and the planted bug.
 #[derive(Debug, Clone)]
 pub(crate) struct Wanted {
     pub(crate) seeds: u64,
@@ -50,7 +50,7 @@ fn one(seed: u64, bug: Option<&str>) -> Result<Report> {
     }
 }
 
-/// Runs seeds, some at once; those that failed, by seed.
+/// Runs seeds in parallel; returns the failures, ordered by seed.
 fn all(wanted: &Wanted) -> Result<(u64, Vec<Report>)> {
     let (next, stop) = (AtomicU64::new(wanted.from), AtomicBool::new(false));
     let (end, failed, ran) = (wanted.from + wanted.seeds, Mutex::new(Vec::new()), AtomicU64::new(0));
@@ -77,7 +77,7 @@ fn all(wanted: &Wanted) -> Result<(u64, Vec<Report>)> {
     Ok((ran.into_inner(), failed))
 }
 
-/// Runs seeds and says which failed and how to see one again.
+/// Runs seeds, and prints which failed and how to reproduce one.
 pub(crate) fn run(wanted: &Wanted) -> Result<ExitCode> {
     let (ran, failed) = all(wanted)?;
     for report in &failed {

@@ -1,8 +1,8 @@
-//! The network between the machines, behind the seam of `conveyor-net`: connections as TCP makes them, over links that hold back or
-//! lose what is sent.
+//! The simulated network, plugged into `conveyor-net`: TCP-like connections over links that delay or drop
+//! data.
 //!
-//! A machine answers for its process: it takes connections and bytes also while that is frozen, and says so when it has ended.
-//! A machine without power says nothing, and when it is back it knows nothing of earlier connections.
+//! A machine acts for its process: it accepts connections and bytes while the process is frozen, and resets
+//! them when it has ended. A machine without power is silent, and forgets its connections when it is back.
 
 mod line;
 
@@ -22,9 +22,9 @@ use crate::faults::Host;
 use crate::machines::now;
 use line::{Line, Side, Stream};
 
-/// Bytes that are sent and not taken by whom they are for.
+/// Maximum bytes sent but not yet read by the receiver.
 const ROOM: usize = 1 << 14;
-/// Pause before a connection is asked for again that nobody has answered; each one after it is twice as long.
+/// Delay before retrying an unanswered connection request; it doubles each time.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// A machine, as others see it.
@@ -32,19 +32,19 @@ const AGAIN: Duration = Duration::from_secs(1);
 struct Machine {
     /// It has power.
     up: bool,
-    /// Starts of its process: what was for one of before is for nobody.
+    /// Counts starts of its process; packets for an earlier one are not delivered.
     life: u64,
     ports: BTreeMap<u16, Queue>,
 }
 
-/// Connections that were made at a port and not taken by its process.
+/// A port's connections that its process has not accepted yet.
 #[derive(Default)]
 struct Queue {
     made: VecDeque<Side>,
     waker: Option<Waker>,
 }
 
-/// What travels.
+/// A packet's content.
 #[derive(Debug)]
 enum What {
     Open(u16),
@@ -55,12 +55,12 @@ enum What {
     End,
     /// The connection is gone.
     Reset,
-    /// So many bytes were taken.
+    /// This many bytes were read.
     Taken(usize),
 }
 
 struct Parcel {
-    /// Whom it is for.
+    /// The recipient.
     to: Side,
     what: What,
 }
@@ -70,20 +70,20 @@ struct Net {
     machines: BTreeMap<Host, Machine>,
     lines: BTreeMap<u64, Line>,
     next_line: u64,
-    /// What is on its way, by the time of its arrival.
+    /// Packets in flight, by arrival time.
     sent: BTreeMap<(Duration, u64), Parcel>,
     number: u64,
-    /// What waits for a link, in order.
+    /// Packets waiting on a held link, in order.
     held: VecDeque<Parcel>,
-    /// Links that hold back, from whom and to whom.
+    /// Links that hold packets, as (from, to).
     holding: BTreeSet<(Host, Host)>,
-    /// Links that lose.
+    /// Links that drop packets.
     cut: BTreeSet<(Host, Host)>,
-    /// Longest time for a parcel.
+    /// Maximum packet latency.
     latency: Duration,
-    /// Writes after which a connection is gone, of a thousand.
+    /// Writes that break their connection, per thousand.
     breaking: u64,
-    /// Whose process runs now.
+    /// The machine whose process is running.
     here: Option<Host>,
 }
 
@@ -103,17 +103,17 @@ thread_local! {
     }) };
 }
 
-/// Longest time for a parcel where nothing is wrong.
+/// Maximum packet latency without faults.
 pub(crate) const CALM: Duration = Duration::from_millis(8);
 
 fn with<T>(what: impl FnOnce(&mut Net) -> T) -> T {
     NET.with_borrow_mut(what)
 }
 
-/// While it lives, this machine's process runs.
+/// A guard that marks a machine's process as the running one.
 pub(crate) struct At(());
 
-/// From here on this machine's process runs.
+/// Marks this machine's process as the running one.
 pub(crate) fn at(host: Host) -> At {
     with(|net| net.here = Some(host));
     At(())
@@ -125,7 +125,7 @@ impl Drop for At {
     }
 }
 
-/// The machine has a new process.
+/// Records that the machine has started a new process.
 pub(crate) fn starts(host: Host) {
     with(|net| {
         let machine = net.machines.entry(host).or_default();
@@ -135,7 +135,7 @@ pub(crate) fn starts(host: Host) {
     });
 }
 
-/// The process has ended. If the machine lives, it tells everybody who was connected.
+/// Records that the process has ended. If the machine is alive, it notifies all connected peers.
 pub(crate) fn ends(host: Host, machine_lives: bool) {
     with(|net| {
         let machine = net.machines.entry(host).or_default();
@@ -152,7 +152,7 @@ pub(crate) fn ends(host: Host, machine_lives: bool) {
     });
 }
 
-/// Links in both directions between the two sides hold back what is sent, or let it go on.
+/// Holds or releases packets in both directions between the two sides.
 pub(crate) fn hold(a: &[Host], b: &[Host], holds: bool) {
     with(|net| {
         for pair in pairs(a, b).chain(pairs(b, a)) {
@@ -168,7 +168,7 @@ pub(crate) fn hold(a: &[Host], b: &[Host], holds: bool) {
     });
 }
 
-/// Links from one side to the other lose what is sent, or do not any more.
+/// Starts or stops dropping packets from one side to the other.
 pub(crate) fn cut(from: &[Host], to: &[Host], cuts: bool) {
     with(|net| {
         for pair in pairs(from, to) {
@@ -181,12 +181,12 @@ pub(crate) fn cut(from: &[Host], to: &[Host], cuts: bool) {
     });
 }
 
-/// Connections break after some of their writes, of a thousand.
+/// Sets how many writes per thousand break their connection.
 pub(crate) fn break_lines(share: u64) {
     with(|net| net.breaking = share);
 }
 
-/// Parcels take up to so long.
+/// Sets the maximum packet latency.
 pub(crate) fn set_latency(longest: Duration) {
     with(|net| net.latency = longest);
 }
@@ -195,13 +195,13 @@ fn pairs(a: &[Host], b: &[Host]) -> impl Iterator<Item = (Host, Host)> {
     a.iter().flat_map(|a| b.iter().map(move |b| (*a, *b)))
 }
 
-/// Brings what has arrived by now.
+/// Delivers the packets that are due.
 pub(crate) fn deliver(now: Duration) {
     while let Some(parcel) = with(|net| {
         let first = net.sent.first_entry().filter(|first| first.key().0 <= now)?;
         Some(first.remove())
     }) {
-        // Whoever is woken may look at the network at once.
+        // A woken task may access the network immediately.
         let woken = with(|net| net.arrive(parcel));
         woken.into_iter().flatten().for_each(Waker::wake);
     }
@@ -212,7 +212,7 @@ impl Net {
         self.lines.get(&side.line).map(|line| line.ends[side.end].host)
     }
 
-    /// Sends to a side of a line, from the other one.
+    /// Sends to one end of a connection, from the other.
     fn send(&mut self, to: Side, what: What) {
         self.route(Parcel { to, what });
     }
@@ -228,7 +228,7 @@ impl Net {
         let cut = self.cut.contains(&(from, to));
         let Some(line) = self.lines.get_mut(&parcel.to.line) else { return };
         let end = &mut line.ends[parcel.to.end];
-        // Behind a gap nothing arrives any more; a connection that is still asked for is asked for anew.
+        // Nothing arrives after a lost packet, except that connection requests are retried.
         end.gap |= cut && !matches!(parcel.what, What::Open(_) | What::Opened | What::Refused);
         if cut || end.gap {
             return;
@@ -236,13 +236,13 @@ impl Net {
         let shortest = Duration::from_millis(1);
         let spread = self.latency.saturating_sub(shortest).as_micros() as u64;
         let takes = shortest + Duration::from_micros(simulation::below(spread.max(1)));
-        // What follows on a line does not overtake.
+        // Packets on a connection stay in order.
         end.due = end.due.max(now() + takes);
         self.number += 1;
         self.sent.insert((end.due, self.number), parcel);
     }
 
-    /// A parcel arrives. Returns whom to wake.
+    /// Handles an arriving packet. Returns the wakers to wake.
     fn arrive(&mut self, parcel: Parcel) -> [Option<Waker>; 2] {
         let Parcel { to, what } = parcel;
         let Some(host) = self.host(to) else { return [None, None] };
@@ -265,7 +265,7 @@ impl Net {
         end.take(what)
     }
 
-    /// Somebody wants to connect. The machine answers, whatever its process does.
+    /// Handles a connection request. The machine responds, whatever its process is doing.
     fn open(&mut self, to: Side, life: u64, port: u16) -> [Option<Waker>; 2] {
         let Some(host) = self.host(to) else { return [None, None] };
         let queue = self.machines.get_mut(&host).and_then(|machine| machine.ports.get_mut(&port));
@@ -286,7 +286,7 @@ impl Net {
         [woken, None]
     }
 
-    /// A side is not used any more.
+    /// Releases one end of a connection.
     fn forget(&mut self, side: Side) {
         let Some(line) = self.lines.get_mut(&side.line) else { return };
         line.ends[side.end].gone = true;
@@ -304,7 +304,7 @@ fn ip(host: Host) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, kind, number as u8))
 }
 
-/// The network of the process that asks.
+/// The network as seen by the calling process.
 pub(crate) struct Simulated;
 
 impl Network for Simulated {
@@ -370,7 +370,7 @@ impl Accept for Port {
     }
 }
 
-/// From here on this thread has this network.
+/// Installs this network for the current thread.
 pub(crate) fn install() {
     conveyor_net::simulation::install(Arc::new(Simulated));
 }

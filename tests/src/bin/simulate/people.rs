@@ -1,4 +1,4 @@
-//! People who change pipelines while things go wrong. They ask any router, and ask again where no answer comes.
+//! Simulated users who change pipelines during faults. They call any router, and retry without a response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,40 +14,40 @@ use conveyor_router::control::Accept;
 use crate::machines::now;
 use crate::world::{record, violation, with};
 
-/// After so long another router is asked: the first one has ended, or stands still.
+/// Timeout after which another router is tried, because the first has ended or is frozen.
 const PATIENCE: Duration = Duration::from_secs(25);
-/// Pause between two looks of a router whether somebody asks it.
+/// Interval at which a router polls for user requests.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// What somebody wants of a pipeline.
+/// A user's request for a pipeline.
 #[derive(Debug, Clone)]
 pub(crate) enum Wish {
-    /// It runs this plan.
+    /// Run this plan.
     Apply(Arc<Plan>),
-    /// It stops for a while.
+    /// Pause it.
     Pause,
-    /// It goes on.
+    /// It resumes.
     Resume,
-    /// It is forgotten.
+    /// Delete it.
     Delete,
 }
 
-/// A wish that is not fulfilled yet.
+/// A pending request.
 struct Open {
     wish: Wish,
-    /// Since when a router works on it.
+    /// Since when a router has been handling it.
     asked: Option<Duration>,
     number: u64,
 }
 
-/// All open wishes: one a pipeline.
+/// All pending requests, one per pipeline.
 #[derive(Default)]
 pub(crate) struct Wishes {
     open: BTreeMap<PipelineId, Open>,
     number: u64,
 }
 
-/// Wishes something of a pipeline of which nothing else is wished now.
+/// Submits a request for a pipeline that has none pending.
 pub(crate) fn wish(id: &PipelineId, wish: Wish) {
     record(&format!("somebody wants of {id}: {}", said(&wish)));
     with(|world| {
@@ -57,7 +57,7 @@ pub(crate) fn wish(id: &PipelineId, wish: Wish) {
     });
 }
 
-/// Whether everything that was wished of a pipeline is done.
+/// Whether a pipeline has no pending request.
 pub(crate) fn is_content(id: &PipelineId) -> bool {
     with(|world| !world.wishes.open.contains_key(id))
 }
@@ -72,7 +72,7 @@ fn said(wish: &Wish) -> String {
     }
 }
 
-/// Does what people ask a router for, as long as it lives.
+/// Serves user requests for as long as the router lives.
 pub(crate) async fn serve(control: Control, log: Arc<ReplicatedLog>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -99,7 +99,7 @@ pub(crate) async fn serve(control: Control, log: Arc<ReplicatedLog>) {
     }
 }
 
-/// A wish that no router works on.
+/// Takes a request that no router is handling.
 fn take() -> Option<(PipelineId, u64, Wish)> {
     let now = now();
     with(|world| {
@@ -135,7 +135,7 @@ async fn ask(
     }
 }
 
-/// Whether the refusal says that there is nothing to do any more.
+/// Whether the error means that there is nothing left to do.
 fn is_pointless(wish: &Wish, code: &str) -> bool {
     match wish {
         Wish::Apply(_) => false,

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::target;
 
-/// How often what lies outside is asked again.
+/// The retry policy for external systems.
 pub(crate) const PATIENT: Retry = Retry { max_retries: 20, base_ms: 20, max_ms: 200 };
 
 /// The pipeline of this name.
@@ -77,7 +77,7 @@ pub(crate) struct NodeDraft {
     pub(crate) output: NodeOutput,
 }
 
-/// A plan of nodes, and of edges between their places. The seed chooses the rest.
+/// Builds a plan from nodes, and edges between their indices. The seed chooses the rest.
 pub(crate) fn plan(
     name: &str,
     mode: Mode,
@@ -132,7 +132,7 @@ pub(crate) fn plan(
     plan
 }
 
-/// Changes what makes no difference to the output: the time between epochs, windows, and who runs what.
+/// Varies what must not affect the output: checkpoint interval, windows and placement.
 pub(crate) fn vary(plan: &mut Plan) {
     plan.checkpoint_interval_ms = 150 + simulation::below(450);
     plan.placement.spread = simulation::happens(850);

@@ -1,4 +1,4 @@
-//! A job over rows that lie there: a stage with a rule and a memory, and a table. And what its output has to be.
+//! A job over fixed input, with a validating, deduplicating stage and a table sink, and its expected output.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const FOR_EVER_MS: u64 = 3_600_000;
 pub(crate) struct Rows(Input);
 
 impl Rows {
-    /// One whose size the seed chooses.
+    /// A job whose size is chosen by the seed.
     pub(crate) fn any() -> Self {
         Self(Input {
             splits: 2 + simulation::below(3) as i64,

@@ -1,4 +1,4 @@
-//! A simulation from its start to its end: machines, what goes wrong, and what must hold meanwhile and afterwards.
+//! Runs one simulation: machines, faults, and the invariants checked during and after it.
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ use crate::tale::{Play, Tale};
 use crate::world::{record, violation, with};
 use crate::{files, net};
 
-/// After the last fault the pipelines have so long to finish. Connections whose bytes were lost are noticed after twice 10 s.
+/// Time for pipelines to finish after the last fault. Detecting a connection that lost data takes twice 10 s.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How a simulation went.
+/// The result of a simulation.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Report {
     pub(crate) seed: u64,
     pub(crate) violations: Vec<String>,
-    /// Of the record of everything that happened.
+    /// Hash of the trace of all events.
     pub(crate) hash: u64,
     pub(crate) events: u64,
     /// Simulated time at the end.
@@ -35,7 +35,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Of a simulation that did not get to its end.
+    /// The report for a simulation that did not finish.
     pub(crate) fn broken(seed: u64, why: String) -> Self {
         Self { seed, violations: vec![why], hash: 0, events: 0, seconds: 0.0, commits: 0, incarnations: 0 }
     }
@@ -47,7 +47,7 @@ struct Running {
     plays: Vec<Play>,
 }
 
-/// Runs a seed to its end. The thread is in the simulation of that seed.
+/// Runs a seed to its end. The thread must already be in that seed's simulation.
 pub(crate) fn run(seed: u64, verbose: bool) -> Report {
     with(|world| (world.verbose, world.clocks) = (verbose, (seed, 0)));
     net::install();
@@ -83,7 +83,7 @@ pub(crate) fn run(seed: u64, verbose: bool) -> Report {
     })
 }
 
-/// One pipeline, or some beside each other.
+/// One pipeline, or several side by side.
 fn plays(alone: bool) -> Vec<Play> {
     let mut kinds = vec![0, 1, 2];
     let n = [1, 1, 1, 1, 2, 3][below(6) as usize];
@@ -129,7 +129,7 @@ impl Running {
         }
     }
 
-    /// A machine whose disk has died goes with it.
+    /// A machine whose disk has died dies too.
     fn note_deaths(&mut self) {
         for node in 1..=ROUTERS {
             if disks::has_died(&data_dir(node)) {
@@ -175,7 +175,7 @@ impl Running {
         }
     }
 
-    /// Nothing goes wrong any more, and everything runs.
+    /// Ends all faults and starts all processes.
     fn heal(&mut self) {
         for node in 1..=ROUTERS {
             disks::calm(&data_dir(node));

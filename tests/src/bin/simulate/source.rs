@@ -21,7 +21,7 @@ pub(crate) const NAME: &str = "rows";
 
 static SPEC: ConnectorSpec = ConnectorSpec { name: NAME, doc: "Rows of a simulation.", fields: &[] };
 
-/// What the source has: its settings.
+/// The source's settings, which define its rows.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Input {
     pub(crate) splits: i64,
@@ -31,16 +31,16 @@ pub(crate) struct Input {
     pub(crate) pace: Duration,
 }
 
-/// What becomes of a row in a faultless world.
+/// A row's expected outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// Into the output.
     Written,
-    /// To the dead letters, of the source.
+    /// A dead letter of the source.
     Broken,
-    /// To the dead letters, of the rule.
+    /// A dead letter of the validation rule.
     Invalid,
-    /// Filtered: its key was there before.
+    /// Filtered as a duplicate.
     Repeated,
 }
 

@@ -1,8 +1,8 @@
-//! A pipeline that does not end: two sources, some of whose splits are silent for long, merged in event-time order, and a memory
-//! that has to forget.
+//! A streaming pipeline: two sources with long-idle splits, merged in event-time order, and deduplication
+//! state that must expire.
 //!
-//! Rows come in bursts, the next one once the last one is in a committed epoch. So the pipeline decides how fast the world goes, and what
-//! is to come of it does not depend on what went wrong meanwhile.
+//! Rows arrive in bursts, each after the previous one is committed. The pipeline thus paces its input, and
+//! the expected output does not depend on the faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,13 +32,13 @@ const SPLITS: i64 = 2;
 const BURST_MS: i64 = 1_000;
 /// Rows of a split in a burst. The last one repeats the key of the one before it.
 const ROWS: i64 = 8;
-/// Pause between rows that only say that time goes on.
+/// Interval between heartbeat rows, which only advance event time.
 const BEAT: Duration = Duration::from_millis(200);
 
 static SPEC: ConnectorSpec =
     ConnectorSpec { name: NAME, doc: "Rows of a simulation that come by and by.", fields: &[] };
 
-/// What has come in so far: event times in milliseconds, by split.
+/// The input so far: event times in milliseconds, by split.
 pub(crate) type Feed = BTreeMap<i64, Vec<i64>>;
 
 /// The pipeline.
@@ -47,21 +47,21 @@ pub(crate) struct Streams {
     /// Bursts that are to come, each with the splits that have rows in it.
     bursts: Vec<Vec<i64>>,
     begun: usize,
-    /// A source that is silent for so long does not hold back the others.
+    /// A source that is idle this long does not hold back the others.
     idle_timeout_ms: Option<u64>,
-    /// Rows are put in order, or go on as they come.
+    /// Whether rows are merged in order, or passed on as they arrive.
     merges: bool,
-    /// When more may come in.
+    /// When the next burst may arrive.
     next: Duration,
     /// The last epoch before the pipeline was deleted.
     forgotten: Epoch,
 }
 
 impl Streams {
-    /// One whose silences the seed chooses.
+    /// A pipeline whose idle periods are chosen by the seed.
     pub(crate) fn any() -> Self {
         let all: Vec<i64> = (0..2 * SPLITS).collect();
-        // Where nobody says how long silence is, all have something to say.
+        // Without an idle timeout, every split must have rows.
         let idle_timeout_ms = happens(800).then(|| 100 + below(150));
         let silent = below(2 * SPLITS as u64) as i64;
         let speaks = |split: &i64| idle_timeout_ms.is_none() || (*split != silent && happens(700));
@@ -80,12 +80,12 @@ impl Streams {
         (self.bursts.len() as i64 + 1) * BURST_MS
     }
 
-    /// Rows of a split, without those that only say that time goes on.
+    /// A split's row count, excluding heartbeats.
     fn rows_of(&self, split: i64) -> i64 {
         self.bursts.iter().filter(|splits| splits.contains(&split)).count() as i64 * ROWS
     }
 
-    /// Rows that have to come out, in order.
+    /// The expected output rows, in order.
     fn expected(&self) -> Vec<Row> {
         let mut all = Vec::new();
         let mut next: BTreeMap<i64, i64> = BTreeMap::new();
@@ -105,7 +105,7 @@ fn time_ms(burst: i64, row: i64, split: i64) -> i64 {
     burst * BURST_MS + row * 50 + split
 }
 
-/// Whether all that has come in is in a committed epoch.
+/// Whether all input so far is in a committed epoch.
 fn is_read(watch: &Watch) -> bool {
     let read =
         |split: &i64| watch.positions().get(&name(*split)).and_then(|s| s.position.0.as_u64()).unwrap_or(0);
@@ -131,7 +131,7 @@ impl Tale for Streams {
             keys: vec!["key".into()],
             event_time: "t".into(),
             within_ms: BURST_MS as u64,
-            // Of four bursts: less than there are in all.
+            // Four bursts' worth, which is less than the total.
             max_keys: (4 * 2 * SPLITS * (ROWS - 1)) as u64,
         };
         let merge = Op::MergeByTime { column: "t".into(), max_bytes: 1 << 26 };
@@ -166,7 +166,7 @@ impl Tale for Streams {
 
     fn go_on(&mut self, now: Duration, watch: &Watch) {
         if watch.forgotten() > self.forgotten {
-            // Whoever begins anew begins with the first burst, and not with all at once.
+            // A recreated pipeline starts from the first burst, not with all at once.
             self.forgotten = watch.forgotten();
             self.begun = 0;
             with(|world| world.feed.clear());
@@ -176,13 +176,13 @@ impl Tale for Streams {
         }
         if self.begun == self.bursts.len() {
             self.next = now + BEAT;
-            // Where silence means nothing, all have to say that time goes on.
+            // Without an idle timeout, every split must send heartbeats.
             let speak = if self.idle_timeout_ms.is_some() { 1 } else { 2 * SPLITS };
             with(|world| {
                 (0..speak).for_each(|split| world.feed.entry(split).or_default().push(self.end_ms()))
             });
         } else if is_read(watch) {
-            // Who is silent is known to be by then.
+            // By then, silent splits are known to be idle.
             self.next = now + Duration::from_millis(2 * self.idle_timeout_ms.unwrap_or(100));
             with(|world| {
                 for split in &self.bursts[self.begun] {
@@ -201,13 +201,13 @@ impl Tale for Streams {
 
     fn judge(&self, watch: &Watch) {
         let (mut found, wanted) = (watch.table(), self.expected());
-        // Rows that only say that time goes on may come out or not.
+        // Heartbeat rows may or may not be output.
         found.retain(|(split, id)| *id < self.rows_of(*split));
         compare("the output of the streams", &found, &wanted);
         if !self.merges {
             return;
         }
-        // A drain writes what is held back, so the order begins again behind it.
+        // A drain flushes held rows, so the order restarts after it.
         for run in watch.runs() {
             let places: Vec<usize> =
                 run.iter().filter_map(|row| wanted.iter().position(|one| one == row)).collect();
@@ -288,7 +288,7 @@ impl Source for Reader {
             let text: std::sync::Arc<str> = name(*split).into();
             let feed = with(|world| world.feed[split].clone());
             let key = |id: i64| {
-                // Rows that only say that time goes on share a time and a key: however long they come, they stay within `max_keys`.
+                // Heartbeats share a time and a key, so any number of them stays within `max_keys`.
                 let id = feed.partition_point(|time| *time < feed[id as usize]) as i64;
                 // The last row of a burst repeats the key of the one before it.
                 split * 1_000_000 + if id % ROWS == ROWS - 1 { id - 1 } else { id }

@@ -1,4 +1,4 @@
-//! A pipeline of a simulation, what people do with it, and whether it comes to what it should.
+//! A simulation scenario: a pipeline, what users do to it, and the check of its result.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::plan;
 use crate::watch::Watch;
 use crate::world::violation;
 
-/// A kind of pipeline: its input, and what has to come of it.
+/// A kind of pipeline: its input and its expected output.
 pub(crate) trait Tale {
     /// Its first plan.
     fn plan(&self) -> Plan;
@@ -23,24 +23,24 @@ pub(crate) trait Tale {
     /// Changes how many subtasks its nodes have.
     fn scale(&self, plan: &mut Plan);
 
-    /// The world goes on; the pipeline has committed what `watch` knows.
+    /// Advances the input, given the commits that `watch` has seen.
     fn go_on(&mut self, _now: Duration, _watch: &Watch) {}
 
-    /// A job has finished, and nothing goes wrong any more: whether more has come in, for which it is started again.
+    /// Called when a job has finished and faults have ended: whether more input arrived, so that it is rerun.
     fn comes_more(&mut self) -> bool {
         false
     }
 
-    /// Whether a pipeline that does not end by itself has done all that is to come.
+    /// Whether a streaming pipeline has processed all its input.
     fn is_done(&self, _watch: &Watch) -> bool {
         true
     }
 
-    /// Says what is wrong with what the pipeline has made.
+    /// Reports any violations in the pipeline's output.
     fn judge(&self, watch: &Watch);
 }
 
-/// What people do with a pipeline.
+/// A user action on a pipeline.
 #[derive(Debug, Clone, Copy)]
 enum Act {
     Apply,
@@ -50,21 +50,21 @@ enum Act {
     Delete,
 }
 
-/// A pipeline in the hands of people.
+/// A pipeline and its scripted user actions.
 pub(crate) struct Play {
     id: PipelineId,
     tale: Box<dyn Tale>,
     pub(crate) watch: Watch,
     plan: Plan,
     script: VecDeque<(Duration, Act)>,
-    /// Nobody changes it, and nothing under it is disturbed.
+    /// No user changes it, and nothing that it runs on is disturbed.
     alone: bool,
-    /// It does not end by itself, and was asked to.
+    /// It is a streaming pipeline that was asked to end.
     ending: bool,
 }
 
 impl Play {
-    /// A pipeline that people leave alone or not, as the seed wants it.
+    /// A pipeline that users change or leave alone, as the seed chooses.
     pub(crate) fn new(tale: Box<dyn Tale>, alone: bool) -> Self {
         let plan = tale.plan();
         let id = plan.pipeline.clone();
@@ -72,7 +72,7 @@ impl Play {
         Self { watch: Watch::new(id.clone()), id, tale, plan, script, alone, ending: false }
     }
 
-    /// Looks at it, and lets people do what they want. True once it has come to its end.
+    /// Observes the pipeline and performs the user actions that are due. True once it has ended.
     pub(crate) fn go_on(&mut self, now: Duration) -> bool {
         self.watch.look();
         self.tale.go_on(now, &self.watch);
@@ -99,7 +99,7 @@ impl Play {
                 return !more;
             }
             (Mode::Streaming, Phase::Paused) if self.ending => return self.watch.is_settled(),
-            // Who has asked for a pause may have been heard long after it was over.
+            // A pause request may take effect long after the pause should have ended.
             (_, Phase::Paused) => people::wish(&self.id, Wish::Resume),
             (Mode::Streaming, _) if !self.ending && self.tale.is_done(&self.watch) => {
                 self.ending = true;
@@ -110,7 +110,7 @@ impl Play {
         false
     }
 
-    /// Says what is wrong in the end.
+    /// Reports any violations at the end.
     pub(crate) fn judge(&self) {
         self.tale.judge(&self.watch);
         let starts = self.watch.incarnations();
@@ -135,7 +135,7 @@ impl Play {
     }
 }
 
-/// What people do and when, in order.
+/// The timed user actions, in order.
 fn script() -> VecDeque<(Duration, Act)> {
     let mut all = VecDeque::from([(Duration::ZERO, Act::Apply)]);
     let mut at = CALM;

@@ -1,6 +1,6 @@
-//! The system that a pipeline writes to: staged rows, a table, and a ledger that fences by incarnation.
+//! The simulated target system: staged rows, a table, and a ledger that fences by incarnation.
 //!
-//! It is outside of all processes. Any request may be refused, and a transaction may be done though its answer is lost.
+//! It outlives all processes. Any request may fail, and a transaction may commit but lose its response.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,9 +28,9 @@ pub(crate) type Row = (i64, i64);
 #[derive(Default)]
 pub(crate) struct Target {
     tables: BTreeMap<String, Table>,
-    /// Requests that fail, of a thousand.
+    /// Requests that fail, per thousand.
     pub(crate) unkind: u64,
-    /// Requests are refused, whatever they want.
+    /// An outage: all requests fail.
     pub(crate) away: bool,
     objects: u64,
 }
@@ -40,9 +40,9 @@ pub(crate) struct Target {
 pub(crate) struct Table {
     /// Objects that are not visible.
     staged: BTreeMap<String, Vec<Row>>,
-    /// The rows in their order, each with the epoch that has brought it.
+    /// The rows in order, each with the epoch that wrote it.
     pub(crate) rows: Vec<(Epoch, Row)>,
-    /// Who wrote last, and which epoch.
+    /// The incarnation and epoch of the last write.
     pub(crate) ledger: Option<(Incarnation, Epoch)>,
 }
 
@@ -108,7 +108,7 @@ impl SinkConnector for Tables {
     }
 }
 
-/// A request to the system: takes a moment, may be refused, may do its work and not answer.
+/// A request to the system: it takes time, may fail, or may succeed without a response.
 async fn request<T>(what: impl FnOnce(&mut Target) -> Result<T>) -> Result<T> {
     let down = |why: &str| Error::new(Kind::Unavailable, "target-down", why.to_owned());
     tokio::time::sleep(Duration::from_millis(simulation::below(8))).await;

@@ -1,4 +1,4 @@
-//! Looks at the routers after every step, and at the end at what the target and the dead letters hold.
+//! Checks the routers after every step, and the target and dead letters at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
@@ -18,7 +18,7 @@ use crate::world::{record, violation, with};
 pub(crate) struct Watch {
     id: PipelineId,
     leaders: BTreeMap<u64, u64>,
-    /// Index of the newest entry whose state was looked at, and that state.
+    /// Index and state of the newest log entry checked.
     newest: Option<(u64, PipelineState)>,
     commits: BTreeMap<Epoch, Committed>,
     /// Epochs that were pending, and with which incarnation.
@@ -26,12 +26,12 @@ pub(crate) struct Watch {
     over: BTreeSet<Epoch>,
     /// Epochs that were the newest during a drain.
     drains: BTreeSet<Epoch>,
-    /// Where the sources go on, by split, as the newest manifest says.
+    /// The sources' positions by split, from the newest manifest.
     positions: Positions,
 }
 
 impl Watch {
-    /// Of a pipeline that nobody has seen.
+    /// Starts watching a pipeline.
     pub(crate) fn new(id: PipelineId) -> Self {
         Self {
             id,
@@ -45,7 +45,7 @@ impl Watch {
         }
     }
 
-    /// Looks at all routers.
+    /// Checks all routers.
     pub(crate) fn look(&mut self) {
         let logs: Vec<_> = with(|w| w.logs.values().filter_map(Weak::upgrade).collect());
         for log in logs {
@@ -61,7 +61,7 @@ impl Watch {
         }
     }
 
-    /// How the pipeline stands.
+    /// The pipeline's phase.
     pub(crate) fn phase(&self) -> Phase {
         self.newest.as_ref().map_or(Phase::Pending, |(_, state)| state.phase)
     }
@@ -76,7 +76,7 @@ impl Watch {
         self.newest.as_ref().and_then(|(_, state)| state.watermark)
     }
 
-    /// Where the sources go on, by split, as it was committed last.
+    /// The sources' last committed positions, by split.
     pub(crate) fn positions(&self) -> &Positions {
         &self.positions
     }
@@ -91,7 +91,7 @@ impl Watch {
         self.newest.as_ref().map_or(0, |(_, state)| state.incarnation.0)
     }
 
-    /// The state that was agreed last, for people.
+    /// The last agreed state, for messages.
     pub(crate) fn story(&self) -> String {
         let Some((index, s)) = &self.newest else { return "nothing was agreed".to_owned() };
         format!(
@@ -158,7 +158,7 @@ impl Watch {
                 let all = manifest.tasks.into_iter().flat_map(|task| task.ack.positions);
                 self.positions = all.collect();
                 let parent = manifest.parent.map(|(epoch, of)| (epoch, of.sha256));
-                // A pipeline that was deleted and made again has no parent.
+                // A pipeline that was deleted and recreated has no parent.
                 let before = before.filter(|b| b.epoch > forgotten);
                 let wanted = before.map(|b| (b.epoch, b.manifest.sha256));
                 if parent != wanted {
@@ -169,9 +169,9 @@ impl Watch {
         }
     }
 
-    /// What is agreed never goes back.
+    /// Checks that the agreed state never regresses.
     fn follows(&self, before: PipelineState, now: &PipelineState) {
-        // A pipeline that is deleted forgets what it has committed, and no number that it has given.
+        // A deleted pipeline forgets its commits, but never reuses a number.
         let kept = now.forgotten == before.forgotten;
         let epoch = |s: &PipelineState| s.committed.as_ref().map(|c| c.epoch);
         for (what, back) in [
@@ -186,12 +186,12 @@ impl Watch {
         }
     }
 
-    /// The newest epoch from before the pipeline was deleted and made anew, 0 for none.
+    /// The newest epoch from before the pipeline was deleted and recreated, 0 for none.
     pub(crate) fn forgotten(&self) -> Epoch {
         self.newest.as_ref().and_then(|(_, state)| state.forgotten).unwrap_or(Epoch(0))
     }
 
-    /// Rows in the table since the pipeline was made last, in their order.
+    /// Rows in the table since the pipeline was last created, in order.
     pub(crate) fn table(&self) -> Vec<Row> {
         self.runs().concat()
     }
@@ -207,7 +207,7 @@ impl Watch {
         runs
     }
 
-    /// The table has exactly these rows, each once, and its ledger is at the last commit.
+    /// Checks that the table has exactly these rows, each once, and that its ledger is at the last commit.
     pub(crate) fn compare_table(&self, wanted: &[Row]) {
         compare("the output", &self.table(), wanted);
         let committed = self.commits.last_key_value().map(|(epoch, _)| *epoch);
@@ -217,7 +217,7 @@ impl Watch {
         }
     }
 
-    /// The dead letters are of exactly these rows, each once.
+    /// Checks that the dead letters are exactly these rows, each once.
     pub(crate) fn compare_dead_letters(&self, wanted: &[Row]) {
         match alone(dead_letters(&self.id, self.forgotten())) {
             Ok(found) => compare("the dead letters", &found, wanted),
@@ -232,7 +232,7 @@ pub(crate) fn alone<T>(what: impl Future<Output = T>) -> T {
     runtime.expect("a runtime without threads can be made").block_on(what)
 }
 
-/// Says which rows are missing, are there more than once, or should not be there.
+/// Reports rows that are missing, duplicated or unexpected.
 pub(crate) fn compare(what: &str, found: &[Row], wanted: &[Row]) {
     let mut times: BTreeMap<&Row, u32> = BTreeMap::new();
     found.iter().for_each(|row| *times.entry(row).or_default() += 1);

@@ -1,4 +1,4 @@
-//! What lies outside of the simulated processes and outlives them: time, the record of what happened, the target.
+//! State outside the simulated processes that outlives them: time, the event trace and the target.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ const START_US: i64 = 1_893_456_000_000_000;
 /// All that outlives the processes.
 #[derive(Default)]
 pub(crate) struct World {
-    /// What must not happen, and did.
+    /// Invariant violations so far.
     pub(crate) violations: Vec<String>,
     /// FNV-1a of everything that was recorded.
     pub(crate) hash: u64,
@@ -27,15 +27,15 @@ pub(crate) struct World {
     pub(crate) events: u64,
     /// The logs of the routers that run, by node.
     pub(crate) logs: BTreeMap<u64, std::sync::Weak<ReplicatedLog>>,
-    /// Rows that have come in for those who wait for them.
+    /// The input of the streaming sources.
     pub(crate) feed: Feed,
-    /// What people want of pipelines.
+    /// Pending user requests.
     pub(crate) wishes: Wishes,
     /// The system that pipelines write to.
     pub(crate) target: Target,
-    /// Shows what is recorded.
+    /// Whether to print recorded events.
     pub(crate) verbose: bool,
-    /// What clocks are made of: the seed, and how many there were.
+    /// Inputs for creating clocks: the seed, and the number created so far.
     pub(crate) clocks: (u64, u64),
 }
 
@@ -43,12 +43,12 @@ thread_local! {
     static WORLD: RefCell<World> = RefCell::default();
 }
 
-/// Looks at or changes the world.
+/// Accesses the world.
 pub(crate) fn with<T>(what: impl FnOnce(&mut World) -> T) -> T {
     WORLD.with_borrow_mut(what)
 }
 
-/// Records that something happened. The record of two runs of a seed is the same.
+/// Records an event. Two runs of one seed have the same trace.
 pub(crate) fn record(what: &str) {
     let now_us = now_us();
     with(|world| {
@@ -64,7 +64,7 @@ pub(crate) fn record(what: &str) {
     });
 }
 
-/// Records that something happened that must not.
+/// Records an invariant violation.
 pub(crate) fn violation(what: String) {
     record(&format!("VIOLATION {what}"));
     with(|world| {
@@ -74,22 +74,22 @@ pub(crate) fn violation(what: String) {
     });
 }
 
-/// The most that a process's calendar is wrong.
+/// Maximum error of a process's wall clock.
 const WRONG_US: u64 = 24 * 3_600 * 1_000_000;
 
-/// The clock of a process, from one start to the next: it has a date of its own and runs too fast or too slow. Within a step of
-/// the simulation it goes on as far as the process has come.
+/// A process's clock for one start, with its own offset and drift. Within a simulation step it advances as
+/// far as the process has run.
 pub(crate) struct SimClock {
-    /// Before or after the right date.
+    /// Offset from the correct time.
     wrong_us: i64,
-    /// Milliseconds that it shows a second.
+    /// Milliseconds that it advances per second.
     speed: u64,
 }
 
 impl SimClock {
     /// The clock of a process that starts now.
     pub(crate) fn shared() -> Arc<dyn Clock> {
-        // Not by the chance that all share: what else happens in a seed does not depend on how clocks are made.
+        // Not the shared random source, so that the rest of a seed does not depend on how clocks are created.
         let mut chance = DefaultHasher::new();
         with(|world| {
             world.clocks.1 += 1;
@@ -118,7 +118,7 @@ impl Clock for SimClock {
     }
 }
 
-/// A panic in any task is a bug. It may come while the world is looked at.
+/// A panic in any task is a bug. It may occur while the world is borrowed.
 pub(crate) fn panicked(what: &str) {
     WORLD.with(|world| {
         if let Ok(mut world) = world.try_borrow_mut() {

@@ -1,4 +1,4 @@
-//! The other side, in plain HTTP/1.1 over sockets: a server that a test scripts, and clients.
+//! The remote side, in plain HTTP/1.1 over sockets: a scriptable server, and clients.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::systems::rig::{PATIENCE, Rig};
 
-/// A request or an answer.
+/// A request or a response.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Message {
     first_line: String,
@@ -73,7 +73,7 @@ impl Message {
         serde_json::from_slice(&self.body).expect("a body of JSON")
     }
 
-    /// Sends a request; `None` if no whole answer comes.
+    /// Sends a request; `None` if no complete response arrives.
     pub(super) fn send(&self, to: SocketAddr) -> Option<Self> {
         let stream = TcpStream::connect(to).ok()?;
         self.write(&stream)?;
@@ -107,7 +107,7 @@ impl Message {
 /// Answers a request, or hangs up.
 type Script<S> = fn(&mut S, &Message) -> Option<Message>;
 
-/// A server with a state that outlives its restarts. It answers nothing while a test holds the state.
+/// A server whose state survives its restarts. It does not respond while a test holds the state.
 pub(super) struct Api<S> {
     pub(super) address: SocketAddr,
     state: Arc<Mutex<S>>,
@@ -164,7 +164,7 @@ impl<S> Drop for Api<S> {
     }
 }
 
-/// Clients that post rows, each those of its keys in their order, and repeat a request under its idempotency key until it gets 200.
+/// Clients that post rows in order per key, retrying each request under its idempotency key until a 200.
 pub(crate) struct Feeder {
     clients: Vec<mpsc::Sender<Vec<u64>>>,
     /// Rows that are not acknowledged. The clients end when it is dropped.
@@ -181,7 +181,7 @@ impl Feeder {
             thread::spawn(move || {
                 for ids in requests {
                     let request = Message::rows(ids.iter().copied()).with("idempotency-key", ids[0]);
-                    // Every first answer counts as lost.
+                    // Treat every first response as lost.
                     request.send(to);
                     while open.strong_count() > 0
                         && request.send(to).is_none_or(|answer| answer.status() != 200)
@@ -197,7 +197,7 @@ impl Feeder {
         Self { clients: (0..Self::CLIENTS).map(client).collect(), open }
     }
 
-    /// Has the rows `{"id": N, "key": N % 16}` posted, and does not wait for it.
+    /// Starts posting the rows `{"id": N, "key": N % 16}`, without waiting.
     pub(crate) fn feed(&self, ids: Range<u64>) {
         self.open.fetch_add(ids.end - ids.start, SeqCst);
         for (number, client) in (0..).zip(&self.clients) {

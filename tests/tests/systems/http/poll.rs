@@ -1,4 +1,4 @@
-//! The source that polls, alone and with the sink behind it.
+//! The polling source, alone and with the HTTP sink.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -129,7 +129,7 @@ fn settings_that_do_not_fit_the_server_are_named() {
     }
 }
 
-/// Polled rows go to files, where each is once, and to a server, which can tell those that come again.
+/// Polled rows go to files, exactly once, and to a server that can detect duplicates.
 fn under_kills(form: Form) {
     let (sizes, mut rig) = (Sizes::from_env(), Rig::new(form, &[]));
     let (mut api, mut target) = (Table { rows: 0, page: 200, bad: None }.start(), Target::default().start());

@@ -1,4 +1,4 @@
-//! The sink, against servers that are away, slow, overloaded or choosy.
+//! The sink, against servers that are down, slow, overloaded, or reject rows.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(super) struct Target {
     pub(super) rows: Vec<Value>,
     keys: HashSet<String>,
     requests: u64,
-    /// What it answers in place of its work.
+    /// The status to return instead of processing a request.
     trouble: Option<u16>,
     /// Some requests get 429 or 503, and the answer to some that were carried out is lost.
     flaky: bool,
@@ -101,7 +101,7 @@ fn the_sink_conforms() {
     )));
 }
 
-/// `SYSTEMS_OUTAGE` keeps the server down for so many more seconds.
+/// `SYSTEMS_OUTAGE` keeps the server down for this many more seconds.
 #[test]
 fn it_catches_up_in_order_after_a_server_that_is_slow_down_and_overloaded() {
     let mut api = Target { trouble: Some(429), flaky: true, ..Target::default() }.start();
@@ -204,7 +204,7 @@ fn results_by_row_take_put_off_and_refuse_single_rows() {
         let results: Value = request.json().as_array()?.iter().map(id).map(result).collect();
         Some(Message::answer(207, json!({"items": results})))
     });
-    // JSON has no form for the second row, which must not shift the results of those behind it.
+    // JSON cannot represent the second row, which must not shift the results of later rows.
     let rows =
         format!("{{\"id\":0,\"key\":0,\"x\":0.5}}\n{{\"id\":1,\"key\":7,\"x\":NaN}}\n{}", lines(2..200));
     let rig = job(&api, &rows, "key: [key], results: {list: items, status: /result/code}");

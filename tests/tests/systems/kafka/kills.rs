@@ -1,4 +1,4 @@
-//! Kafka to Kafka while the engine is killed and brokers come and go.
+//! Kafka to Kafka while the engine is killed and brokers restart.
 
 use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::json;
@@ -51,7 +51,7 @@ fn kill_engine(rig: &mut Rig, peer: &Peer, topic: &str, first: u64, sizes: Sizes
 fn a_run_and_its_only_broker_are_killed() {
     let ((mut broker, peer), sizes) = (broker(), Sizes::from_env());
     let mut rig = start(Form::Run, &peer, "once", "exactly_once");
-    // A run that is just starting reports an absent broker and ends. So the broker is killed between storms, when rows flow.
+    // A starting run exits if a broker is down, so kill the broker between storms, while rows flow.
     let rounds = sizes.restarts.max(1);
     let share = sizes.rows / rounds;
     for round in 0..rounds {

@@ -1,4 +1,4 @@
-//! SASL, TLS and rights, on a broker that has a listener for each and denies what is not granted.
+//! SASL, TLS and permissions, on a broker that has a listener for each and denies by default.
 
 use base64::Engine as _;
 use conveyor_tests::servers::free_address;
@@ -124,7 +124,7 @@ fn the_documented_rights_are_enough(guarded @ Guarded { peer, .. }: &Guarded) {
     allow("TOPIC", "granted-out", &["WRITE"]);
     allow("TOPIC", "conveyor-ledger", &["CREATE", "READ", "WRITE"]);
     allow("TRANSACTIONAL_ID", "conveyor/", &["WRITE"]);
-    // Once the broker has a later topic, it has these rights.
+    // Once the broker has a later topic, it also has these permissions.
     peer.create("later", 1);
     peer.feed("granted", 0..3);
     rig.ok(&["doctor", MANIFEST]);

@@ -1,4 +1,4 @@
-//! The sink: what its records are, what it refuses, and its ledger.
+//! The sink: the records that it writes, the rows that it rejects, and its ledger.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -185,7 +185,7 @@ fn a_topic_belongs_to_one_data_directory(peer: &Peer) {
 pub(super) struct Driven {
     config: Value,
     parts: Mutex<Vec<Vec<RecordBatch>>>,
-    /// The part whose next reader says `stopped` and waits for `resumed`.
+    /// The part whose next reader signals `stopped` and waits for `resumed`.
     stop_at: Mutex<Option<usize>>,
     stopped: Notify,
     resumed: Notify,
@@ -235,7 +235,7 @@ impl Driven {
         }
     }
 
-    /// Stages so many parts of a hundred rows.
+    /// Stages this many parts of a hundred rows.
     pub(super) async fn stage(self: &Arc<Self>, parts: i64) -> Vec<StagedRef> {
         let (mut sink, mut staged) =
             (connector().open_staged(self.context(1), self.clone()).await.unwrap(), Vec::new());
@@ -306,7 +306,7 @@ fn the_ledger_outlasts_compaction_and_the_transactions_of_others(peer: &Peer) {
             (peer.records("kept-ledger").iter().filter(|record| record["key"] == key).count() == 1).then_some(())
         });
         peer.call(json!(["produce", "kept-ledger", [{"key": "other", "value": "open"}], {"transactional.id": "other"}]));
-        // What a committer leaves that is killed right before its commit.
+        // The state left by a committer that is killed right before its commit.
         let uncommitted = json!({"format": 1, "life": "life", "incarnation": 1, "start": "1", "epoch": 2, "topicId": ""});
         peer.call(json!(["produce", "kept-ledger", [{"key": key, "value": uncommitted.to_string()}], {"transactional.id": key}]));
         for incarnation in [2, 3] {

@@ -1,4 +1,4 @@
-//! The source: where it begins and ends, what it leaves out, and topics that change under it.
+//! The source: start and end offsets, skipped records, and topics that change while it reads.
 
 use conveyor_connectors::conformance::{SourceCase, check_new_splits, check_source};
 use serde_json::{Value, json};
@@ -185,7 +185,7 @@ fn poison_rows_are_letters_until_they_are_replayed(peer: &Peer) {
     assert_eq!(codes(&rig), ["json-syntax"; 2]);
 }
 
-/// Each partition has the same hours, and is fetched alone. Keys that a watermark had passed too early would be forgotten, and come twice.
+/// Partitions have the same hours and are fetched alone. An early watermark would let duplicate keys through.
 fn a_partition_that_is_behind_is_not_late(peer: &Peer) {
     peer.create("times", 20);
     let one = |at: u64| json!({"value": json!({"n": at / 20}).to_string(), "partition": at % 20, "timestamp": 1 + at / 20 * 3_600_000});

@@ -1,4 +1,4 @@
-//! Rights, passwords, TLS, and a server that is away or full.
+//! Permissions, passwords, TLS, and a server that is down or full.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What the source of changes delivers, and when it refuses to go on.
+//! What the CDC source delivers, and when it refuses to continue.
 
 use std::sync::Arc;
 

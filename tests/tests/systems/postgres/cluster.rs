@@ -1,4 +1,4 @@
-//! A person repairs and edits a pipeline that a cluster runs.
+//! A user repairs and edits a pipeline that runs in a cluster.
 
 use std::time::Duration;
 

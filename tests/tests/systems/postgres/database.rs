@@ -1,4 +1,4 @@
-//! A PostgreSQL server of a test's own, and SQL for it.
+//! A dedicated PostgreSQL server for a test, and SQL helpers.
 
 use conveyor_tests::servers::service::{Kind, PASSWORD, Service};
 use serde_json::{Value, json};
@@ -10,14 +10,14 @@ use crate::systems::rig::Rig;
 /// The first lines of a pipeline that commits often and is not paused by dead letters.
 pub(crate) const QUICK: &str = "checkpoint: {interval: 200ms}\ndlq: {maxRatio: 1}";
 
-/// A connection that blocks.
+/// A blocking connection.
 pub(crate) struct Session {
     client: Client,
     runtime: Runtime,
 }
 
 impl Session {
-    /// Runs statements, and gives their rows with `|` between the values.
+    /// Runs statements, and returns their rows with `|` between the values.
     pub(crate) fn try_rows(&self, sql: &str) -> Result<Vec<String>, tokio_postgres::Error> {
         let line = |message: &SimpleQueryMessage| match message {
             SimpleQueryMessage::Row(row) => {
@@ -78,7 +78,7 @@ impl Database {
         self.session = self.session();
     }
 
-    /// A connector's settings: these, and the way to the server. As text they can stand in a manifest.
+    /// Adds the connection settings to these. The result can be used as text in a manifest.
     pub(crate) fn settings(&self, mut settings: Value) -> Value {
         let all = settings.as_object_mut().expect("a mapping");
         all.entry("url").or_insert(self.service.url().into());

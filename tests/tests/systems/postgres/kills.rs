@@ -41,7 +41,7 @@ fn published(folder: &Path, column: &str) -> Vec<u64> {
     all
 }
 
-/// Waits for a sign of life from the source. Only a pipeline that has started waits for a server that is away.
+/// Waits for a sign of life from the source. Only a pipeline that has started waits out a server outage.
 fn await_stream(db: &Database) {
     let (since, began) = (db.sql("SELECT now()").remove(0), now());
     while db
@@ -177,7 +177,7 @@ sinks: [{{name: copy, postgres: {copy}}}, {{name: log, postgres: {log}}}]"
     }
 }
 
-/// `SYSTEMS_TRANSACTION` sets its rows. Together they have 400 MB, however many they are.
+/// `SYSTEMS_TRANSACTION` sets its row count. The rows always total 400 MB.
 #[test]
 fn a_transaction_larger_than_the_memory_passes() {
     let rows = number("SYSTEMS_TRANSACTION", 40_000);

@@ -29,7 +29,7 @@ fn ties_and_late_commits_are_read_once() {
     slow.sql("INSERT INTO t VALUES (3); COMMIT");
     assert_eq!(reading.rest(), ["3", "4"]);
 
-    // More rows of one value than a position names.
+    // More rows with one value than a position lists.
     db.sql("INSERT INTO t SELECT generate_series(0, 12999)");
     let mut rows = reading.take(11_000).unwrap();
     reading.interrupt();

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 
 use crate::systems::rig::PATIENCE;
 
-/// A runtime whose tasks go on while the test does something else.
+/// A runtime whose tasks keep running while the test does something else.
 pub(super) fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime")
 }
@@ -53,7 +53,7 @@ impl Reading {
         reading
     }
 
-    /// Looks at the tables again, as a new plan does.
+    /// Discovers the tables again, as a new plan does.
     pub(super) fn plan(&mut self, columns: &[&str]) {
         let request = DiscoverRequest {
             name: "in".into(),
@@ -86,7 +86,7 @@ impl Reading {
         Ok(Some(show(rows.batch.rows()).iter().map(values).collect()))
     }
 
-    /// Reads until there are so many rows, or to the end.
+    /// Reads `count` rows, or to the end.
     pub(super) fn take(&mut self, count: usize) -> Result<Vec<String>> {
         let (mut all, began) = (Vec::new(), now());
         while all.len() < count {
@@ -117,7 +117,7 @@ impl Reading {
         self.take(usize::MAX).expect_err("an error").code()
     }
 
-    /// The rows that a replay makes of the rejected records.
+    /// The rows produced by replaying the rejected records.
     pub(super) fn replayed(&mut self) -> Vec<String> {
         let mut reader = PostgresSource.rereader(&self.context, "changes").expect("a reader");
         self.rejected

@@ -1,4 +1,4 @@
-//! The sink: its contract, the rows that a table refuses, and its ledger.
+//! The sink: its contract, the rows that a table rejects, and its ledger.
 
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
@@ -78,7 +78,7 @@ impl Writing {
         Self { sink, committer, epoch: Epoch(0), staged: Vec::new(), runtime }
     }
 
-    /// Writes rows, and expects that exactly these are refused, with reasons that have these words.
+    /// Writes rows, and expects exactly these to be rejected, with reasons that contain these words.
     #[track_caller]
     fn write(&mut self, text: &str, expected: &[(usize, &str)]) {
         let rows = rows(text);
@@ -181,7 +181,7 @@ fn rows_that_meet_the_checks_need_no_trial_and_all_others_are_found() {
         sink.commit().unwrap();
         sink.write("insert 0 a", &[(0, "division by zero")]);
         sink.commit().unwrap();
-        // Of the rows alone, of a column that the server fills, of the whole row, of nothing.
+        // Checks on the rows alone, on a column that the server fills, on the whole row, and on nothing.
         for check in ["id < 50", "id < most", "t::text !~ '60'", "false"] {
             db.sql(&format!(
                 "ALTER TABLE t DROP CONSTRAINT IF EXISTS late, ADD CONSTRAINT late CHECK ({check}) NOT VALID"

@@ -1,7 +1,7 @@
-//! Old entries of a ledger, many in one file: a pipeline may run for years.
+//! Ledger compaction: merges old entries into larger files, since a pipeline may run for years.
 //!
-//! The newest entries stay files of their own, which is all that starts and earlier versions look at. A joined file is written before what it was made of is
-//! deleted, so that an entry may stand in two files and never in none; an epoch counts once.
+//! The newest entries stay in their own files, which is all that starts and earlier versions read. Inputs are
+//! deleted after the merged file is written, so an entry may be duplicated (it counts once) but never lost.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use serde::{Deserialize, Serialize};
 
 use super::{Entry, FORMAT, Ledger};
 
-/// Files that are joined into one, and files of each kind that stay at least.
+/// Files per compaction, and the minimum number of files kept at each level.
 const MANY: usize = 64;
-/// Kinds of joined files: of so many entries, and of so many times so many.
+/// Compaction levels: files of `MANY` entries, and of `MANY` times that.
 const LEVELS: u32 = 2;
 /// Files that are read or deleted at the same time.
 const AT_ONCE: usize = 16;
 
-/// A joined file.
+/// A compacted file.
 #[derive(Serialize, Deserialize)]
 struct Compacted {
     format: u32,
     entries: Vec<Entry>,
 }
 
-/// The name of a joined file: its first epoch, its last one, and how often its entries were joined.
+/// The name of a compacted file: first epoch, last epoch and compaction level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Name {
     first: Epoch,
@@ -49,7 +49,7 @@ impl Ledger {
     /// `Corrupt` if one cannot be read.
     pub(crate) async fn entries(&self, until: Option<Epoch>) -> Result<Vec<Entry>> {
         let wanted = |epoch: Epoch| until.is_none_or(|until| epoch <= until);
-        // Looked at in this order, an entry that is joined meanwhile is seen once at least.
+        // Listing in this order sees a concurrently compacted entry at least once.
         let mut epochs = self.epochs().await?;
         epochs.retain(|epoch| wanted(*epoch));
         let entries = self.read_all(epochs).await?.into_iter();
@@ -64,7 +64,7 @@ impl Ledger {
     async fn read_all(&self, epochs: Vec<Epoch>) -> Result<Vec<Entry>> {
         let read = epochs.into_iter().map(|epoch| async move {
             match self.entry(epoch).await {
-                // It was joined since the folder was listed.
+                // It was compacted after the folder was listed.
                 Err(e) if e.code() == "file-not-found" => Ok(None),
                 entry => entry.map(Some),
             }
@@ -77,7 +77,7 @@ impl Ledger {
         format!("{}/{first}-{last}-{level}.json", self.layout.joined_manifests())
     }
 
-    /// Joined files, the oldest first.
+    /// Compacted files, oldest first.
     async fn compacted_files(&self) -> Result<Vec<Name>> {
         let names = self.target.names(&self.layout.joined_manifests()).await?;
         let mut names: Vec<Name> = names.iter().filter_map(|name| Name::parse(name)).collect();
@@ -90,16 +90,16 @@ impl Ledger {
         match self.read::<Compacted>(&place).await {
             Ok(joined) if joined.format == FORMAT => Ok(joined.entries),
             Ok(joined) => Err(self.unreadable(&place).because(format!("its format is {}", joined.format))),
-            // It was joined with others since the folder was listed: they stand in that file, which an older one may share.
+            // Compacted again since the listing, into a file that may overlap an older one.
             Err(e) if e.code() == "file-not-found" => Ok(Vec::new()),
             Err(e) => Err(e),
         }
     }
 
-    /// Joins old entries where there are many. Called once an entry was written, by whoever may write.
+    /// Compacts old entries if there are many. Called by the current writer after writing an entry.
     ///
     /// # Errors
-    /// When the target cannot be read or written. The ledger is whole nevertheless.
+    /// When the target cannot be read or written. The ledger stays intact.
     pub(crate) async fn compact_if_due(&mut self) -> Result<()> {
         let files = match self.files {
             Some(files) => files + 1,
@@ -133,13 +133,13 @@ impl Ledger {
         Ok(())
     }
 
-    /// Writes entries into one file, then deletes those that they stood in.
+    /// Writes entries into one file, then deletes the files they came from.
     async fn join(&self, entries: Vec<Entry>, level: u32, places: Vec<String>) -> Result<()> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         let place = self.place_of(Name { first: first.epoch, last: last.epoch, level });
         let joined = super::compact(&Compacted { format: FORMAT, entries })?;
         fail::fail_point!("ledger-join-before");
-        // What is there already was written by one that died before it had deleted the others.
+        // An existing file is from a process that died before deleting the inputs.
         self.target.put_new(&place, joined).await?;
         fail::fail_point!("ledger-join-after");
         let deleted = places.into_iter().map(|place| async move { self.target.delete(&place).await });
@@ -217,7 +217,7 @@ mod tests {
         assert!((64..=128).contains(&epochs.len()) && epochs.last() == Some(&Epoch(9000)));
         let joined = ledger.compacted_files().await.unwrap().len();
         assert!(joined <= 130, "{joined} joined files of 9,000 entries");
-        // What a process leaves that died before it had deleted all that it had joined.
+        // Leftovers of a process that died before deleting all the files it had compacted.
         for epoch in [3, 4200, 8000] {
             write(&ledger, epoch).await;
         }

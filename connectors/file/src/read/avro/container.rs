@@ -1,5 +1,5 @@
-//! The frame of an Avro object container file: its header, and blocks of records between markers. Every length is checked
-//! before anything of that length is read, and what a block decompresses to is limited.
+//! Framing of an Avro object container file: a header, then blocks of records between sync markers. Every
+//! length is checked before reading, and the decompressed size of a block is limited.
 
 use std::io::{BufRead, Read};
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use conveyor_model::{Error, Result};
 use crate::base::decompress::{Limits, Total};
 use crate::read::parquet::not_a;
 
-/// Longest header: it holds the schema.
+/// Maximum size of the header, which contains the schema.
 const MAX_HEADER: u64 = 16 << 20;
-/// Most bytes of one block, as written and decompressed. Writers end a block after a few kilobytes or megabytes.
+/// Maximum block size, compressed or decompressed. Writers normally use a few kilobytes to megabytes.
 pub(super) const MAX_BLOCK: u64 = 64 << 20;
 /// Bytes that are decompressed at a time.
 const PIECE: u64 = 1 << 20;
-/// Largest window of a zstd frame, as a power of two.
+/// Maximum zstd window size, as a power of two.
 const ZSTD_WINDOW_LOG: u32 = 27;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -29,7 +29,7 @@ enum Codec {
     Zstd,
 }
 
-/// A file of which the header was read.
+/// A file whose header has been read.
 pub(super) struct Container<R> {
     from: R,
     url: Arc<str>,
@@ -43,11 +43,11 @@ pub(super) struct Container<R> {
     pub(super) schema: Vec<u8>,
 }
 
-/// A block: so many records, still compressed.
+/// A block of records, still compressed.
 pub(super) struct Block {
-    /// How many records it says to hold.
+    /// The declared record count.
     pub(super) records: u64,
-    /// First byte of it in the file.
+    /// Offset of the block in the file.
     pub(super) at: u64,
     bytes: Vec<u8>,
 }
@@ -56,7 +56,7 @@ impl<R: BufRead> Container<R> {
     /// Reads the header of a file of `size` bytes.
     ///
     /// # Errors
-    /// `file-corrupt`, or `avro-codec` for one that is not known here.
+    /// `file-corrupt`, or `avro-codec` for an unsupported codec.
     pub(super) fn open(from: R, url: &Arc<str>, size: u64, limits: Limits) -> Result<Self> {
         let mut this = Self {
             from,
@@ -81,7 +81,7 @@ impl<R: BufRead> Container<R> {
             if entries < 0 {
                 this.long()?;
             }
-            // Each entry takes two bytes at least, so that this ends with the file or at the limit.
+            // Each entry takes at least two bytes, so the loop ends at the end of the file or at the limit.
             for _ in 0..entries.unsigned_abs() {
                 let key = this.sized("header", MAX_HEADER - this.at.min(MAX_HEADER))?;
                 let value = this.sized("header", MAX_HEADER - this.at.min(MAX_HEADER))?;
@@ -139,7 +139,7 @@ impl<R: BufRead> Container<R> {
         Err(self.damaged("a number of the Avro file's frame is too long"))
     }
 
-    /// A length and as many bytes.
+    /// Reads length-prefixed bytes.
     fn sized(&mut self, what: &str, most: u64) -> Result<Vec<u8>> {
         let length = self.long()?;
         let length = u64::try_from(length)
@@ -151,7 +151,7 @@ impl<R: BufRead> Container<R> {
             )));
         }
         let mut bytes = Vec::new();
-        // Not made at once: the length is only a claim.
+        // Do not preallocate: the length is untrusted.
         let read = (&mut self.from).take(length).read_to_end(&mut bytes);
         let read = read.map_err(|e| self.damaged("the Avro file is cut off").because(e))? as u64;
         self.at += read;
@@ -164,7 +164,7 @@ impl<R: BufRead> Container<R> {
     /// The next block; `None` at the end of the file.
     ///
     /// # Errors
-    /// `file-corrupt` if it is not whole.
+    /// `file-corrupt` if the block is truncated.
     pub(super) fn block(&mut self) -> Result<Option<Block>> {
         let ended = self.from.fill_buf().map(<[u8]>::is_empty);
         if ended.map_err(|e| self.damaged("the Avro file cannot be read on").because(e))? {
@@ -184,7 +184,7 @@ impl<R: BufRead> Container<R> {
     /// The encoded records of a block.
     ///
     /// # Errors
-    /// `file-corrupt` if it cannot be decompressed, `decompression-limit` if it becomes too much.
+    /// `file-corrupt` if it cannot be decompressed, `decompression-limit` if it is too large.
     pub(super) fn records(&mut self, block: Block) -> Result<Vec<u8>> {
         let broken = |why: String| {
             corrupt(&self.url, "a block of the Avro file cannot be decompressed")
@@ -223,8 +223,8 @@ impl<R: BufRead> Container<R> {
     }
 }
 
-/// All that comes out, or `None` if it is more than a block may hold. In pieces at first: one buffer that grows by doubling
-/// would leave twice as much behind before it is too much.
+/// Reads to the end, or returns `None` if the block size limit is exceeded. Reads in pieces, because a
+/// doubling buffer would waste twice the limit before reaching it.
 fn limited(mut from: impl Read) -> std::io::Result<Option<Vec<u8>>> {
     let mut pieces: Vec<Vec<u8>> = Vec::new();
     for _ in 0..=MAX_BLOCK / PIECE {

@@ -1,4 +1,4 @@
-//! The types in which Parquet's columns are decoded, where Arrow's first choice would lose something or cost a copy.
+//! Overrides the Arrow types used to decode Parquet columns, where the default is lossy or needs a copy.
 
 use std::sync::Arc;
 
@@ -26,13 +26,13 @@ fn hinted(field: &Field, column: &Type) -> Field {
         return field;
     }
     let kind = match (field.data_type(), column.is_primitive()) {
-        // Text as views from the start, instead of a copy afterwards.
+        // Decode text directly to views, avoiding a copy.
         (DataType::Utf8 | DataType::LargeUtf8, true) => DataType::Utf8View,
-        // The names of an enumeration are text.
+        // Enum values are text.
         (DataType::Binary | DataType::LargeBinary | DataType::BinaryView, true) if is_enum(column) => {
             DataType::Utf8View
         }
-        // Points in time of Spark, Hive and Impala; as nanoseconds those beyond 2262 would wrap round.
+        // Spark, Hive and Impala timestamps: as nanoseconds they would overflow after 2262.
         (DataType::Timestamp(..), true) if column.get_physical_type() == Physical::INT96 => {
             DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
         }
@@ -49,7 +49,7 @@ fn hinted(field: &Field, column: &Type) -> Field {
     field.clone().with_data_type(kind)
 }
 
-/// The element of a list as its specification has it: a repeated group with one field.
+/// A list's element as the specification defines it: a repeated group with one field.
 fn element(column: &Type) -> Option<&Type> {
     let [repeated] = column.get_fields() else { return None };
     match repeated.is_group().then(|| repeated.get_fields()) {

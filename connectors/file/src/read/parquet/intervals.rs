@@ -1,5 +1,5 @@
-//! Intervals of Parquet: months, days and milliseconds in twelve bytes. Its library reads and writes only some of the three, so their
-//! columns are handled as the bytes that they are.
+//! Parquet intervals: months, days and milliseconds in twelve bytes. The library supports only some of the
+//! three, so these columns are handled as raw bytes.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn has_any(node: &Type) -> bool {
     is_interval(node) || node.is_group() && node.get_fields().iter().any(|part| has_any(part))
 }
 
-/// A column of twelve bytes, which are an interval or nothing but bytes.
+/// A twelve-byte column, annotated as an interval or not.
 fn bytes(column: &Type, kind: ConvertedType) -> Result<TypePtr> {
     let info = column.get_basic_info();
     let built = Type::primitive_type_builder(column.name(), column.get_physical_type())
@@ -75,7 +75,7 @@ pub(super) fn as_bytes(footer: &Arc<ParquetMetaData>) -> Result<Arc<ParquetMetaD
     Ok(Arc::new(built.build()))
 }
 
-/// The schema of a file to be written, if columns of it mean intervals.
+/// The Parquet schema to write, if any column is an interval.
 ///
 /// # Errors
 /// If Parquet lacks a type.

@@ -1,13 +1,13 @@
-//! What the headers of Parquet pages claim, read before the pages are decompressed: the decoder makes room for whatever
-//! a header says, and unpacks gzip to its end.
+//! Validates Parquet page headers before decompression: the decoder allocates whatever a header declares, and
+//! inflates gzip without a limit.
 
 use std::io::Read;
 
 use super::PAGE_BYTES;
 
-/// Output of deflate for each byte of input, at most.
+/// Maximum expansion ratio of deflate.
 const DEFLATE_RATIO: u64 = 1032;
-/// Deepest nesting of structures in a header; the format has three levels.
+/// Maximum struct nesting in a header; the format uses three levels.
 const MAX_DEPTH: u32 = 8;
 
 /// The sizes that a page's header gives.
@@ -17,10 +17,10 @@ struct Page {
     compressed: Option<i64>,
 }
 
-/// Checks the pages in `bytes`, which begin with a header. What cannot be read is left to the decoder's own error.
+/// Checks the pages in `bytes`, which start at a header. Unparsable ones are left for the decoder to report.
 ///
 /// # Errors
-/// How large a page would become that is larger than [`PAGE_BYTES`].
+/// The decompressed size of a page that exceeds [`PAGE_BYTES`].
 pub(super) fn check(bytes: &[u8], gzip: bool) -> Result<(), u64> {
     check_up_to(PAGE_BYTES, bytes, gzip)
 }
@@ -52,7 +52,7 @@ fn check_up_to(most: u64, mut bytes: &[u8], gzip: bool) -> Result<(), u64> {
     Ok(())
 }
 
-/// The compact form of Thrift, as far as headers need it. `None` means that this is no header.
+/// The subset of Thrift's compact protocol that headers use. `None` means not a valid header.
 struct Thrift<'a>(&'a [u8]);
 
 impl Thrift<'_> {
@@ -84,7 +84,7 @@ impl Thrift<'_> {
 
     fn skip(&mut self, kind: u8, depth: u32) -> Option<()> {
         match kind {
-            // True and false stand in the type.
+            // Booleans are encoded in the field type.
             1 | 2 => {}
             3 => self.take(1)?,
             4..=6 => self.long().map(drop)?,
@@ -152,7 +152,7 @@ mod tests {
 
     use super::*;
 
-    /// A page of the format's first version: type, sizes, an inner header, the body.
+    /// A version 1 data page: type, sizes, inner header, body.
     fn page(uncompressed: u64, body: &[u8]) -> Vec<u8> {
         let mut out = vec![0x15, 0, 0x15];
         let number = |out: &mut Vec<u8>, value: u64| {

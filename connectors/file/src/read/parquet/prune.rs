@@ -1,7 +1,7 @@
-//! Which row groups and pages of a Parquet file cannot hold a row that is wanted, by their statistics.
+//! Prunes Parquet row groups and pages whose statistics rule out a matching row.
 //!
-//! Only what is certain is left out: statistics that are missing, and those of floats under an order (they leave NaN
-//! out, which Arrow sorts beyond all numbers), keep their rows.
+//! Pruning is conservative. Rows are kept if statistics are missing, and for ordering comparisons on floats
+//! (statistics omit NaN, which Arrow sorts above all numbers).
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use conveyor_model::predicate::{Comparison, Condition, Literal, Predicate};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 
-/// Least and greatest values, nulls and rows of some containers.
+/// Minimum, maximum, null count and row count of some containers.
 struct Statistics {
     min: ArrayRef,
     max: ArrayRef,
@@ -68,12 +68,12 @@ fn certain(mask: &BooleanArray, i: usize) -> bool {
     mask.is_valid(i) && mask.value(i)
 }
 
-/// The conditions whose columns the file has in a type that means the same as the planned one.
+/// The conditions on columns whose type in the file is equivalent to the planned one.
 fn usable<'a>(predicate: &'a Predicate, file: &'a SchemaRef) -> impl Iterator<Item = &'a Condition> {
     predicate.all.iter().filter(|c| file.field_with_name(c.column()).is_ok())
 }
 
-/// Of `groups`, those that may hold wanted rows.
+/// The `groups` that may contain matching rows.
 pub(crate) fn groups(
     metadata: &ArrowReaderMetadata,
     predicate: &Predicate,
@@ -115,8 +115,8 @@ fn in_canonical_types(
     Some(Statistics { min: cast(&min, &kind).ok()?, max: cast(&max, &kind).ok()?, nulls, rows })
 }
 
-/// Whether the pages of a row group follow each other as its index says, in every column: the decoder believes the index,
-/// and would leave out rows, or count them wrongly.
+/// Whether a row group's page index is consistent in every column. The decoder trusts the index, and would
+/// otherwise skip or miscount rows.
 pub(crate) fn index_in_order(metadata: &ArrowReaderMetadata, group: usize) -> bool {
     let Some(columns) = metadata.metadata().offset_index().and_then(|groups| groups.get(group)) else {
         return true;
@@ -130,7 +130,7 @@ pub(crate) fn index_in_order(metadata: &ArrowReaderMetadata, group: usize) -> bo
     })
 }
 
-/// The rows of one row group (numbered from 0 in it) that lie in pages that may hold wanted rows.
+/// The rows of one row group (numbered from 0) in pages that may contain matching rows.
 pub(crate) fn pages(metadata: &ArrowReaderMetadata, predicate: &Predicate, group: usize) -> Vec<Range<u64>> {
     let rows = u64::try_from(metadata.metadata().row_group(group).num_rows()).unwrap_or(0);
     let whole = std::iter::once(0..rows).collect();
@@ -145,7 +145,7 @@ fn pages_of(metadata: &ArrowReaderMetadata, condition: &Condition, group: usize)
     let (columns, offsets) = (metadata.metadata().column_index()?, metadata.metadata().offset_index()?);
     let file = metadata.schema();
     let converter = StatisticsConverter::try_new(condition.column(), file, metadata.parquet_schema()).ok()?;
-    // Statistics of pages are there for each group and column, or for none.
+    // Page statistics exist for every group and column, or for none.
     let index = converter.parquet_column_index()?;
     if offsets.get(group)?.get(index)?.page_locations().is_empty() || columns.get(group)?.get(index).is_none()
     {
@@ -170,7 +170,7 @@ fn pages_of(metadata: &ArrowReaderMetadata, condition: &Condition, group: usize)
     Some(kept)
 }
 
-/// What two ascending lists of ranges have in common.
+/// The intersection of two sorted lists of ranges.
 pub(crate) fn intersect(a: &[Range<u64>], b: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut out = Vec::new();
     let (mut i, mut j) = (0, 0);

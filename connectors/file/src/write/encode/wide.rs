@@ -1,7 +1,7 @@
-//! Parquet with thousands of columns: rows wait as they are, and a row group is encoded a few columns at a time.
+//! Parquet with thousands of columns: buffers rows as is, and encodes a row group a few columns at a time.
 //!
-//! The writer of a column takes some 100 KiB for its compression. With one open for every column, each batch would walk through far
-//! more memory than it has data.
+//! Each column writer needs about 100 KiB for compression. With one open per column, each batch would touch
+//! far more memory than it has data.
 
 use std::sync::Arc;
 
@@ -24,9 +24,9 @@ use super::parking::Shared;
 
 /// Columns whose writers are open at once.
 const BAND: usize = 4;
-/// What an array takes apart from its buffers, about.
+/// Approximate overhead of an array, excluding its buffers.
 const ARRAY_BYTES: usize = 160;
-/// Small batches are joined when there are so many.
+/// Small batches are concatenated once there are this many.
 const LOOSE: usize = 8;
 
 pub(super) struct WideEncoder {
@@ -51,7 +51,7 @@ impl WideEncoder {
         let (file, _) = writer.into_serialized_writer()?;
         let (root, mut bands) = (file.schema_descr().root_schema(), Vec::new());
         for (types, fields) in root.get_fields().chunks(BAND).zip(fit.schema().fields().chunks(BAND)) {
-            // The library makes writers for all columns of a file only, so each band poses as one.
+            // The library only creates writers for all columns of a file, so each band poses as a file.
             let band = Type::group_type_builder(root.name()).with_fields(types.to_vec()).build()?;
             let band = SerializedFileWriter::new(std::io::sink(), Arc::new(band), file.properties().clone())?;
             bands.push(ArrowRowGroupWriterFactory::new(&band, Arc::new(Schema::new(fields))));
@@ -79,7 +79,7 @@ impl WideEncoder {
     fn hold(&mut self, rows: RecordBatch) -> Result<(), ParquetError> {
         let small = rows.num_columns() * ARRAY_BYTES;
         self.held.push(weighed(rows)?);
-        // Rows that come one by one would fill the row group with the heads of their arrays.
+        // Rows that arrive one by one would fill the row group with array overhead.
         if self.held.iter().rev().take_while(|(_, bytes)| *bytes < small).count() >= LOOSE {
             let loose = self.held.split_off(self.held.len() - LOOSE);
             let joined = concat_batches(loose[0].0.schema_ref(), loose.iter().map(|(rows, _)| rows))?;
@@ -110,7 +110,7 @@ impl WideEncoder {
     }
 }
 
-/// Rows with their bytes. They are copied if they keep more than twice that in memory.
+/// Rows and their size. They are copied if they retain more than twice that much memory.
 fn weighed(rows: RecordBatch) -> Result<(RecordBatch, usize), ParquetError> {
     let bytes = usize::try_from(credit::cost(&rows)).unwrap_or(usize::MAX);
     let kept: usize = rows.columns().iter().map(|column| column.get_buffer_memory_size()).sum();
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
     use crate::write::config::Codec;
 
-    /// Columns of one leaf and of two, and no whole number of bands.
+    /// Columns with one and two leaves, and a partial last band.
     fn rows(count: i64) -> RecordBatch {
         let column = |at: i64| {
             let values = (0..count).map(|row| (row % 7 != 0).then_some(row * 1000 + at));
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(row_groups(250, 250, 100), [100, 100, 50]);
         assert_eq!(row_groups(200, 40, 100), [100, 100]);
         assert_eq!(row_groups(300, 1, 1000), [300]);
-        // Some 3 MB.
+        // About 3 MB.
         let groups = row_groups(3000, 100, 10_000);
         assert!((3..=6).contains(&groups.len()), "{groups:?}");
     }

@@ -1,4 +1,4 @@
-//! Restores into clusters that have lived: each ends well, or is refused before anything has changed.
+//! Restores into used clusters either succeed or are refused before anything changes.
 
 use std::collections::BTreeSet;
 

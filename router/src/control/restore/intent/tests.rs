@@ -1,4 +1,4 @@
-//! What the store keeps of a restore is read again, and carried out once.
+//! A stored restore record can be read back, and takes effect once.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A connection: what each of its two ends has got and may send.
+//! A simulated connection: what each end has received and may send.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::{ROOM, What, with};
 use crate::faults::Host;
 
-/// An end of a line: 0 is whoever has connected.
+/// One end of a connection; 0 is the initiator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Side {
     pub(super) line: u64,
@@ -39,11 +39,11 @@ pub(super) struct End {
     pub(super) host: Host,
     /// The process that it belongs to; 0 for none yet.
     pub(super) life: u64,
-    /// When the last parcel for it arrives.
+    /// When its last packet arrives.
     pub(super) due: Duration,
-    /// A parcel for it was lost.
+    /// A packet for it was lost.
     pub(super) gap: bool,
-    /// Nobody uses it any more.
+    /// It is no longer in use.
     pub(super) gone: bool,
     /// Whether the other end has answered, and how.
     answer: Option<io::ErrorKind>,
@@ -82,7 +82,7 @@ impl Line {
 }
 
 impl End {
-    /// Takes note of what has arrived. Returns whom to wake.
+    /// Handles an arriving packet. Returns the wakers to wake.
     pub(super) fn take(&mut self, what: What) -> [Option<Waker>; 2] {
         match what {
             What::Open(_) => return [None, None],
@@ -105,7 +105,7 @@ impl End {
     }
 }
 
-/// Waits for the answer to a wish to connect.
+/// Waits for the response to a connection request.
 pub(super) async fn opened(side: Side) -> io::Result<()> {
     std::future::poll_fn(|cx| {
         with(|net| match net.lines.get_mut(&side.line) {
@@ -116,8 +116,8 @@ pub(super) async fn opened(side: Side) -> io::Result<()> {
     .await
 }
 
-/// A connection in the hands of a process. While connections break, any write may be its last: what was written arrives, what comes
-/// back is lost. Half of the time all others between the two hosts end with it, as if a box between them had forgotten them.
+/// A process's connection. While connections break, any write may be its last: it arrives, but the reply is
+/// lost. Half of the time all others between the two hosts break too, as if a middlebox had lost its state.
 pub(super) struct Stream(Side);
 
 impl Stream {
@@ -203,7 +203,7 @@ impl Drop for Stream {
 }
 
 impl super::Net {
-    /// Ends a connection under the hands of both processes, or all between their machines.
+    /// Breaks one connection, or all between its two machines.
     fn break_off(&mut self, side: Side) -> Vec<Waker> {
         let all = simulation::happens(500);
         let hosts = |line: &Line| {
@@ -217,7 +217,7 @@ impl super::Net {
             if *number != side.line && !(all && Some(hosts(line)) == between) {
                 continue;
             }
-            // The end that has written hears of it at once, the other one behind what was written.
+            // The writing end learns at once, and the other after the data written.
             let here = if *number == side.line { side.end } else { 0 };
             let end = &mut line.ends[here];
             end.broken = true;

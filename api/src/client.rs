@@ -98,7 +98,7 @@ impl Client {
                 .ok_or_else(|| invalid_endpoint(endpoint))?
                 == 1;
             if address.contains('@') {
-                let why = "an endpoint has a name or a password in it, which is not shown here";
+                let why = "an endpoint contains a user name or password, which is not shown here";
                 return Err(Error::bad_input("endpoint-credentials", why)
                     .help("give `https://host:port`, and a token with --token-file"));
             }
@@ -110,16 +110,13 @@ impl Client {
         }
         let tls = match (secure, &target.ca) {
             (None, _) => {
-                return Err(Error::bad_input("no-endpoint", "no router is named").help("give --endpoint"));
+                return Err(Error::bad_input("no-endpoint", "no router is specified").help("give --endpoint"));
             }
             (Some(false), _) => None,
             (Some(true), Some(ca)) => Some(Arc::new(Tls::anonymous(ca)?)),
             (Some(true), None) => {
-                return Err(Error::bad_input(
-                    "no-authority",
-                    "TLS needs the certificate of the cluster's authority",
-                )
-                .help("give it with --ca or CONVEYOR_CA"));
+                return Err(Error::bad_input("no-authority", "TLS requires the cluster's CA certificate")
+                    .help("give it with --ca or CONVEYOR_CA"));
             }
         };
         let token = match &target.token_file {
@@ -166,7 +163,7 @@ impl Client {
             let mut answer = self.get(&page).await?;
             match answer["items"].take() {
                 Value::Array(some) => items.extend(some),
-                _ => return Err(Error::runtime("answer-strange", format!("{path} answered with no list"))),
+                _ => return Err(Error::runtime("answer-strange", format!("{path} did not return a list"))),
             }
             match answer["nextPageToken"].as_str().filter(|t| !t.is_empty()) {
                 Some(token) => {
@@ -176,7 +173,7 @@ impl Client {
                 None => return Ok(items),
             }
         }
-        Err(Error::runtime("answer-strange", format!("the list {path} has no end")))
+        Err(Error::runtime("answer-strange", format!("the list {path} does not end")))
     }
 
     /// Sends a request to the first reachable router. A mutating request is retried on another router only if
@@ -258,9 +255,8 @@ impl Client {
         if self.dialer.is_tls() || error.code() != NOT_HTTP || !self.answers_in_tls(endpoint).await {
             return error;
         }
-        Error::bad_input("endpoint-tls", format!("{endpoint} speaks TLS, and http:// was asked for")).help(
-            "write https://, and give the certificate of the cluster's authority with --ca or CONVEYOR_CA",
-        )
+        Error::bad_input("endpoint-tls", format!("{endpoint} uses TLS, but http:// was given"))
+            .help("write https://, and give the cluster's CA certificate with --ca or CONVEYOR_CA")
     }
 
     /// Whether a process responds to plaintext with a TLS alert.
@@ -295,7 +291,7 @@ impl Client {
         }
         if stand.contains(&Some(true)) {
             let passing = || {
-                let why = format!("the cluster has not answered, although {here} can serve now");
+                let why = format!("the cluster did not answer, although {here} can serve requests now");
                 Error::new(Kind::Unavailable, "cluster-unanswered", why).help("try again")
             };
             return refused.or(last.map(Rejection::from)).unwrap_or_else(|| passing().into());
@@ -307,8 +303,8 @@ impl Client {
         let away = if away.is_empty() { "none".to_owned() } else { away };
         let why = format!("the cluster has no leader; routers that answer: {here}; that do not: {away}");
         Error::new(Kind::Unavailable, "no-leader", why).help(
-            "start the routers that do not answer: more than half of them must run and reach each other. If their disks are lost, \
-             `backup restore` brings the pipelines into a new cluster",
+            "start the routers that do not answer: a majority must be running and able to reach each other. If \
+             their disks are lost, `backup restore` restores the pipelines into a new cluster",
         )
         .into()
     }
@@ -353,7 +349,7 @@ impl Client {
         };
         request
             .body(Full::new(bytes))
-            .map_err(|e| Error::bad_input("request", format!("`{path}` cannot be asked for")).because(e))
+            .map_err(|e| Error::bad_input("request", format!("`{path}` cannot be requested")).because(e))
     }
 }
 
@@ -363,7 +359,7 @@ async fn exchange(
 ) -> Result<(StatusCode, Option<u64>, Value)> {
     let broken = |e: hyper::Error| {
         let (code, why) = match e.is_parse() {
-            true => (NOT_HTTP, "the answer is not HTTP"),
+            true => (NOT_HTTP, "the response is not HTTP"),
             false => ("router-broke-off", "the connection to the router broke"),
         };
         Error::new(Kind::Unavailable, code, why).because(e)
@@ -376,7 +372,7 @@ async fn exchange(
     let etag = answer.headers().get(ETAG).and_then(|v| v.to_str().ok());
     let version = etag.and_then(|v| v.trim_start_matches("W/").trim_matches('"').parse().ok());
     let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await.map_err(|e| {
-        Error::new(Kind::Unavailable, "router-broke-off", "the router's answer is not whole").because(e)
+        Error::new(Kind::Unavailable, "router-broke-off", "the router's response is incomplete").because(e)
     })?;
     driving.abort();
     let bytes = body.to_bytes();
@@ -455,7 +451,7 @@ fn outcome_unknown(error: Error) -> Error {
 
 fn invalid_endpoint(endpoint: &str) -> Error {
     Error::bad_input("endpoint", format!("`{endpoint}` is not an endpoint of a cluster"))
-        .help("write https://host:port or http://host:port, all of one kind; ports go up to 65535")
+        .help("write https://host:port or http://host:port, all with the same scheme; ports go up to 65535")
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ def death(binary, victim):
 def busy(cluster):
     """A sidecar that runs a part of the pipeline."""
     for name in sorted(cluster.pids):
-        if "runs a part of a pipeline" in (cluster.base / f"{name}.log").read_text():
+        if "running part of a pipeline" in (cluster.base / f"{name}.log").read_text():
             return name
     raise SystemExit("no sidecar runs a part of the pipeline")
 

@@ -11,8 +11,8 @@ const ORDINARY_BYTES: usize = 512 << 20;
 #[cfg(target_os = "linux")]
 const LARGE_BYTES: usize = 8 << 20;
 /// A constant, because nothing can be allocated to format it.
-const SHORT: &str = "error: there is too little memory: the system gives no more [memory-short]; raise `ulimit -d` or `ulimit -v`, or lower \
-                     `--parallelism`; a pipeline goes on from its last committed epoch when it is run again\n";
+const SHORT: &str = "error: out of memory: the system refused an allocation [memory-short]; raise `ulimit -d` or `ulimit -v`, or \
+ lower `--parallelism`; a pipeline resumes from its last committed epoch when it is run again\n";
 
 pub(crate) struct Allocator;
 

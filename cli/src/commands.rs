@@ -83,14 +83,15 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
 /// A client for the selected cluster.
 fn client(args: &ClusterArgs) -> Result<Client> {
     let target = contexts::target(args)?.ok_or_else(|| {
-        Error::bad_input("no-cluster", "no cluster is named")
+        Error::bad_input("no-cluster", "no cluster is specified")
             .help("give --endpoint or --context, or choose one with `conveyorctl context use`")
     })?;
     Client::new(&target)
 }
 
 /// The hint on how to accept a loss of state.
-const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name; else --accept-state-loss goes on without that, and --reset starts from the beginning";
+const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name; otherwise --accept-state-loss continues without that state, and \
+ --reset starts from the beginning";
 
 /// Adds the relevant flags to an error in which a router asks for consent.
 fn with_flags(error: Error) -> Error {
@@ -118,7 +119,7 @@ fn schema(registry: &Registry, pages: Option<&Path>) -> Result<(), Failure> {
         let path = folder.join(page.name).with_extension("md");
         let parent = path.parent().unwrap_or(folder);
         std::fs::create_dir_all(parent).and_then(|()| std::fs::write(&path, page.text)).map_err(|e| {
-            Error::bad_input("unwritable-page", "a page of the manual cannot be written")
+            Error::bad_input("unwritable-page", "a reference page cannot be written")
                 .in_split(path.display())
                 .because(e)
         })?;

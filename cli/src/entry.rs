@@ -16,7 +16,7 @@ pub fn main(registry: Registry) -> ExitCode {
     std::panic::set_hook(Box::new(move |panic| {
         // A panic is the runtime's only way to report that it cannot start a thread.
         if panic.to_string().contains("can't spawn") {
-            let error = machine::no_thread(&Machine::here(), "the runtime cannot start one more", 0, 0);
+            let error = machine::no_thread(&Machine::here(), "the runtime cannot start another one", 0, 0);
             std::process::exit(i32::from(exit::report(&error)));
         }
         if !conveyor_connectors::decoder_running() {

@@ -32,7 +32,7 @@ impl PassedOver {
         reader.passing_over(Arc::new(move |error| {
             let text = error.to_string();
             if named.lock().insert(text.clone()) {
-                talk(format_args!("error: passed over: {text}"));
+                talk(format_args!("error: skipped: {text}"));
             }
         }))
     }
@@ -46,10 +46,10 @@ impl PassedOver {
             0 => Ok(()),
             count => {
                 let why = format!(
-                    "{count} of the files of dead letters cannot be read; they are named above, and the others are complete"
+                    "{count} of the dead-letter files cannot be read; they are listed above, and the others are complete"
                 );
                 Err(Error::new(Kind::Corrupt, "dead-letters-unread", why)
-                    .help("restore them from a backup, or delete them if nothing of them is needed"))
+                    .help("restore them from a backup, or delete them if they are not needed"))
             }
         }
     }
@@ -78,9 +78,9 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
     if let Some(path) = &args.path {
         let local = path.strip_prefix("file://").unwrap_or(path);
         if !local.contains("://") && !Path::new(local).is_dir() {
-            return Err(Error::bad_input("no-dead-letters", "there is no folder of dead letters")
+            return Err(Error::bad_input("no-dead-letters", "there is no dead-letter folder")
                 .in_split(path)
-                .help("give the `dlq.path` of the pipeline; without --path the place is found by itself"));
+                .help("give the `dlq.path` of the pipeline; without --path the location is detected automatically"));
         }
         let reader = passed.watch(DeadLetterReader::open_existing(path)?);
         return Ok(vec![Place { pipeline: wanted, namespace, lives, reader, own: None }]);
@@ -91,7 +91,7 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
     let unknown = || {
         Error::bad_input("no-data-dir", "there is no data directory with a log")
             .in_split(args.data.data_dir.display())
-            .help("give the run's with --data-dir, or the dead letters' place with --path")
+            .help("give the run's data directory with --data-dir, or the location of the dead letters with --path")
     };
     let mut places = Vec::new();
     for (id, state, plan) in Node::plans(&args.data).await?.ok_or_else(unknown)? {
@@ -101,7 +101,7 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
                 Err(e) => {
                     let usual = Node::usual_dlq_place(&args.data)?;
                     talk(format_args!(
-                        "warning: {e}\nits dead letters are looked for in {usual}; --path names another place"
+                        "warning: {e}\nlooking for its dead letters in {usual}; --path sets another location"
                     ));
                     usual
                 }
@@ -114,8 +114,8 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
     }
     match wanted {
         Some(id) if places.is_empty() => {
-            Err(Error::bad_input("unknown-pipeline", format!("the log knows no pipeline {id}"))
-                .help("`conveyorctl get` lists those it knows"))
+            Err(Error::bad_input("unknown-pipeline", format!("the log has no pipeline {id}"))
+                .help("`conveyorctl get` lists its pipelines"))
         }
         _ => Ok(places),
     }
@@ -137,7 +137,7 @@ async fn of_cluster(
     for id in ids {
         let storage = match ClusterStorage::of(client, &id).await {
             Err(e) if !only && e.kind() != Kind::Unavailable => {
-                talk(format_args!("warning: {id} is left out: {e}"));
+                talk(format_args!("warning: {id} is skipped: {e}"));
                 continue;
             }
             storage => storage?,

@@ -156,8 +156,8 @@ pub fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
     };
     let pipelines: BTreeMap<_, _> = checked.pipelines.into_iter().filter(|(id, _)| meant(id)).collect();
     if pipelines.is_empty() {
-        return Err(Error::bad_input("no-pipeline", "the manifests hold no such pipeline")
-            .help("give the file or folder that holds it with -f")
+        return Err(Error::bad_input("no-pipeline", "the manifests contain no such pipeline")
+            .help("give the file or folder that contains it with -f")
             .into());
     }
     Ok(Checked { pipelines, ..checked })
@@ -186,9 +186,9 @@ fn read_documents(files: &[PathBuf]) -> Result<Vec<Document>> {
             let before = documents.len();
             read_folder(file, &mut documents)?;
             if documents.len() == before {
-                return Err(Error::bad_input("no-manifests", "the folder holds no .yaml or .yml file")
+                return Err(Error::bad_input("no-manifests", "the folder contains no .yaml or .yml file")
                     .in_split(file.display())
-                    .help("give the manifest, or the folder that holds it, with -f"));
+                    .help("give the manifest, or the folder that contains it, with -f"));
             }
         } else {
             documents.push(read_file(file)?);
@@ -202,7 +202,7 @@ fn read_folder(folder: &Path, documents: &mut Vec<Document>) -> Result<()> {
         Error::bad_input("unreadable-folder", "a folder of manifests cannot be read")
             .in_split(folder.display())
             .because(e)
-            .help("check its rights, or give single manifests with -f")
+            .help("check its permissions, or give single manifests with -f")
     };
     let mut entries = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(unreadable)? {

@@ -37,7 +37,7 @@ async fn serve(address: SocketAddr, insecure: bool, pipelines: Pipelines) -> Res
             "metrics-not-loopback",
             format!("--metrics {address} is reachable from other machines, without TLS or token"),
         )
-        .help("use 127.0.0.1, or say --insecure"));
+        .help("use 127.0.0.1, or pass --insecure"));
     }
     let exposure = Exposure { what: "--metrics", address, callers: Callers::Rest, tokens: false, insecure };
     let listener = Listener::bind(&exposure, None).await.map_err(|e| {

@@ -141,7 +141,7 @@ impl View {
         let mut line = format!("{} epoch {} ({:.1} s ago)", self.id, epoch.committed, epoch.age_seconds);
         line.push_str(&format!(", dead letters {}", now.discarded_unintentional));
         if epoch.failures > 0 {
-            line.push_str(&format!(", epochs given up {}", epoch.failures));
+            line.push_str(&format!(", epochs aborted {}", epoch.failures));
         }
         if let Some((edge, share)) = slowest_edge(now, before, seconds) {
             line.push_str(&format!(", held up by {edge} ({:.0} % of the time)", share * 100.0));
@@ -189,7 +189,7 @@ fn node_line(node: &NodeSnapshot, before: Option<&NodeSnapshot>, seconds: f64) -
     }
     line.push_str(&format!(" {:>9}B", human(c.bytes as f64)));
     if let Some(wait) = &node.waits {
-        line.push_str(&format!(" waits for {:.0} s: {}", wait.seconds, wait.why));
+        line.push_str(&format!(" waiting for {:.0} s: {}", wait.seconds, wait.why));
     }
     line
 }

@@ -125,7 +125,7 @@ fn read(path: &Path) -> Result<String, Error> {
     };
     let size = std::fs::metadata(path).map_err(unreadable)?.len();
     if size > MAX_BYTES {
-        let why = format!("the settings file has {size} bytes; at most {MAX_BYTES} are read");
+        let why = format!("the settings file has {size} bytes; the limit is {MAX_BYTES}");
         return Err(Error::bad_input("settings-file", why).in_split(path.display()));
     }
     std::fs::read_to_string(path).map_err(unreadable)
@@ -157,7 +157,7 @@ fn check_value(option: &Arg, setting: &Setting) -> Result<(), String> {
     let name = &setting.name;
     if matches!(option.get_action(), ArgAction::SetTrue) {
         let truth = matches!(setting.values.as_slice(), [value] if value == "true" || value == "false");
-        return if truth { Ok(()) } else { Err(format!("`{name}` is true or false")) };
+        return if truth { Ok(()) } else { Err(format!("`{name}` must be true or false")) };
     }
     if setting.values.len() != 1 && option.get_value_delimiter().is_none() {
         return Err(format!("`{name}` takes one value"));

@@ -56,7 +56,7 @@ pub fn shutdown() -> CancellationToken {
                 std::process::exit(1);
             });
         }
-        Err(error) => tracing::warn!("{error}; Ctrl-C ends the process at once"),
+        Err(error) => tracing::warn!("{error}; Ctrl-C ends the process immediately"),
     }
     token
 }

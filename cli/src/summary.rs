@@ -94,7 +94,8 @@ pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
         100.0 * max_ratio
     );
     Some(Error::runtime("dlq-ratio", message).help(
-        "the other rows are written. Look at the dead letters (`conveyorctl dlq show`), fix the manifest and replay them, or raise dlq.maxRatio",
+        "the other rows were written. Inspect the dead letters (`conveyorctl dlq show`), fix the manifest and \
+         replay them, or raise dlq.maxRatio",
     ))
 }
 

@@ -242,7 +242,8 @@ impl ClusterStorage {
     /// `unknown-pipeline`, or if no router answers.
     pub async fn of(client: &Client, id: &PipelineId) -> Result<Self> {
         serde_json::from_value(client.plan(id).await?.json).map_err(|e| {
-            Error::runtime("answer-strange", "the cluster does not say where its objects lie").because(e)
+            Error::runtime("answer-strange", "the cluster does not report where its objects are stored")
+                .because(e)
         })
     }
 }
@@ -298,5 +299,5 @@ impl Condition {
 pub fn filtered(letters: &RecordBatch, mask: &BooleanArray) -> Result<RecordBatch> {
     debug_assert_eq!(mask.len(), letters.num_rows());
     filter_record_batch(letters, mask)
-        .map_err(|e| Error::runtime("filter-letters", "dead letters cannot be picked").because(e))
+        .map_err(|e| Error::runtime("filter-letters", "dead letters cannot be selected").because(e))
 }

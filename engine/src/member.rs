@@ -139,7 +139,10 @@ struct Member {
 impl Member {
     async fn work(mut self) -> Result<()> {
         if !(FORMAT..=NEWEST).contains(&self.part.plan.format) {
-            let message = format!("the plan has form {}, this engine knows {NEWEST}", self.part.plan.format);
+            let message = format!(
+                "the plan has format version {}, but this engine supports {NEWEST}",
+                self.part.plan.format
+            );
             return Err(Error::bad_input("plan-format", message).help("compile the manifest again"));
         }
         let refresh = CancellationToken::new();

@@ -111,5 +111,5 @@ fn compile_error(step: &Step, error: ExprError) -> Error {
 
 /// The error for a plan that this operator cannot execute.
 fn plan_error(step: &Step, message: impl Into<String>) -> Error {
-    Error::runtime("plan-mismatch", message).at(&step.name).help("make the plan again with this version")
+    Error::runtime("plan-mismatch", message).at(&step.name).help("compile the plan again with this version")
 }

@@ -177,14 +177,14 @@ impl Publisher {
                 let error = Error::new(
                     Kind::Fenced,
                     "ledger-ahead",
-                    format!("the target's ledger says that epoch {theirs} is applied, but ours is {ours}"),
+                    format!("the target's ledger is at epoch {theirs}, but this pipeline is at {ours}"),
                 )
                 .at(&target.name)
                 .help(
-                    "this data directory is older than the target (a restored backup, an emptied one, or another one's \
-                     target): use the right data directory, or give the sink a new target; to write the target again, move \
-                     it away together with its ledger. Where only the log is old, and the store is not, `run --restored` goes on \
-                     from the store",
+                    "this data directory is older than the target (it was restored from a backup or emptied, or \
+                     the target belongs to another one): use the right data directory, or give the sink a new \
+                     target; to write the target again, move it away together with its ledger. If only the log is \
+                     old, and the store is not, `run --restored` resumes from the store",
                 );
                 return Err(match target.committer.place() {
                     Some(place) => error.in_split(place),
@@ -246,7 +246,7 @@ impl Publisher {
         if let Some(dlq) = self.dlq.as_ref().filter(|_| self.joins && !dead.is_empty())
             && let Err(error) = dlq.join(&manifest.pipeline, self.since, epoch, &dead).await
         {
-            tracing::warn!(%error, "files of dead letters could not be joined; a later epoch tries again");
+            tracing::warn!(%error, "dead-letter files could not be compacted; a later epoch will retry");
         }
         pass(failpoints::PUBLISHED)
     }
@@ -262,7 +262,7 @@ impl Publisher {
         self.swept = true;
         let current = Incarnation(self.incarnation.0 + u64::from(manifest.finished));
         if let Err(error) = dlq.sweep(&manifest.pipeline, &self.life, current).await {
-            tracing::warn!(%error, "staged dead letters of earlier runs could not be deleted; the next run will");
+            tracing::warn!(%error, "staged dead letters of earlier runs could not be deleted; the next run will retry");
         }
     }
 }

@@ -119,7 +119,7 @@ impl StartState {
             let heads = task.ack.state.keys().filter(|key| parse_part(key).is_none() && !is_rows(key));
             for step in heads.filter(|step| !forget.steps.contains(*step)) {
                 if !plan.nodes.iter().flat_map(|n| &n.steps).any(|s| s.id == *step) {
-                    tracing::warn!(%step, "the plan no longer has this step; its state is left behind");
+                    tracing::warn!(%step, "the plan no longer has this step; its state is not restored");
                     continue;
                 }
                 if !steps_here(part).any(|s| s.id == *step) {

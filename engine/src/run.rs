@@ -100,7 +100,7 @@ impl Run {
         let end = shutdown.stop.run_until_cancelled(watched).await;
         stop.cancel();
         if let Err(error) = member.await {
-            tracing::error!(%error, "the tasks' keeper ended in a panic");
+            tracing::error!(%error, "the task supervisor ended in a panic");
         }
         self.conclude(&driver, end, started_us).await
     }

@@ -66,7 +66,7 @@ impl Tasks {
         self.cancel.cancel();
         let all = async { while self.set.join_next().await.is_some() {} };
         if tokio::time::timeout(GRACE, all).await.is_err() {
-            tracing::warn!("a task is busy and did not end in time; it is left behind");
+            tracing::warn!("a task is busy and did not stop in time; it is abandoned");
             self.set.abort_all();
         }
     }
@@ -96,7 +96,8 @@ impl Tasks {
             Err(join) if join.is_cancelled() => None,
             Err(join) => {
                 let name = self.name(join.id());
-                let error = Error::runtime("task-panicked", "a task ended in a panic: this is a bug of ours");
+                let error =
+                    Error::runtime("task-panicked", "a task ended in a panic: this is a bug in Conveyor");
                 Some(error.because(join).at(name).help("report it with the manifest and the message above"))
             }
         }

@@ -37,7 +37,7 @@ pub(crate) async fn publish(
     match attempt(&before.plan).await {
         Ok(()) => Ok(()),
         Err(error) => {
-            tracing::warn!(%error, "an epoch cannot be published with the settings that it was committed under; the current ones are tried");
+            tracing::warn!(%error, "an epoch cannot be published with the settings that it was committed under; trying the current ones");
             attempt(&renewed).await
         }
     }
@@ -63,7 +63,7 @@ pub(crate) async fn note(
         publisher.claim_known(&part.holder()).await
     };
     if let Err(error) = noted.await {
-        tracing::warn!(%error, "a target of the plan before does not answer; nothing is owed to it");
+        tracing::warn!(%error, "a target of the previous plan does not answer; nothing remains to be published to it");
     }
 }
 

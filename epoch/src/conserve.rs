@@ -44,5 +44,5 @@ fn holds_rows(node: &Node) -> bool {
 fn broken(node: &Node, what: String) -> Error {
     Error::runtime("rows-not-conserved", format!("rows do not add up, so the epoch is not committed: {what}"))
         .at(&node.name)
-        .help("this is a bug of ours; report it with the manifest. Nothing was lost: the rows are read again")
+        .help("this is a bug in Conveyor; report it with the manifest. Nothing was lost: the rows are read again")
 }

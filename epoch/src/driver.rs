@@ -380,7 +380,7 @@ impl Driver {
     }
 
     async fn abort(&mut self, epoch: Epoch, why: &str) -> Result<()> {
-        tracing::warn!(%epoch, %why, "epoch given up; its rows go into the next one");
+        tracing::warn!(%epoch, %why, "epoch aborted; its rows go into the next one");
         self.metrics.failed();
         self.state.changed = true;
         let command = Command::AbortEpoch {
@@ -391,7 +391,7 @@ impl Driver {
         };
         match self.propose(command).await? {
             Outcome::Done | Outcome::Refused(Refusal::NotPending { .. }) => {}
-            other => return Err(refused("giving up an epoch", &other)),
+            other => return Err(refused("aborting an epoch", &other)),
         }
         self.progress.send_modify(|p| p.aborted = epoch);
         Ok(())
@@ -435,7 +435,7 @@ impl Driver {
         let keep = self.settings.keep_manifests.max(1);
         let done = self.components.manifests.clean_up(&self.plan.pipeline, &committed.manifest, keep).await;
         if let Err(error) = done.and_then(|()| pass(failpoints::CLEANED_UP)) {
-            tracing::warn!(%error, "old manifests could not be cleaned up; the next time will");
+            tracing::warn!(%error, "old manifests could not be cleaned up; will retry later");
         }
     }
 }

@@ -55,12 +55,14 @@ fn taken(manifests: &dyn Manifests, pipeline: &PipelineId, holder: &Holder, stat
     let folder = place.clone().unwrap_or_else(|| "its folder in the store".to_owned());
     let error = if holder.life == state.life {
         let why = format!(
-            "another copy of this log has started the pipeline: as incarnation {}, while ours is at {} (both are of life {})",
+            "another copy of this log has started the pipeline as incarnation {}, while this one is at {} (both \
+             have life id {})",
             holder.incarnation, state.incarnation, holder.life
         );
         Error::new(Kind::Fenced, TAKEN, why).help(format!(
-            "a data directory was copied, or brought back from a copy: go on with the one that has run last, and give the other a store \
-             and targets of its own. If that one is gone for good, `run --restored` goes on where it stopped, as far as {folder} has it"
+            "a data directory was copied, or restored from a copy: continue with the one that ran last, and give \
+             the other its own store and targets. If that one is permanently lost, `run --restored` resumes where \
+             it stopped, as far as {folder} has recorded it"
         ))
     } else {
         let ours = if state.life.is_empty() { "has not begun" } else { &state.life };
@@ -70,8 +72,9 @@ fn taken(manifests: &dyn Manifests, pipeline: &PipelineId, holder: &Holder, stat
             if state.life.is_empty() { "" } else { "is " }
         );
         Error::new(Kind::Fenced, TAKEN, why).help(format!(
-            "go on with the data directory or cluster that it was begun with, or give this one another store (`--store`) or the pipeline \
-             another name; if that log is gone for good, `run --restored` goes on from the store, or delete {folder} and start again"
+            "continue with the data directory or cluster that started it, or give this one another store \
+             (`--store`) or the pipeline another name; if that log is permanently lost, `run --restored` resumes \
+             from the store, or delete {folder} and start again"
         ))
     };
     match place {

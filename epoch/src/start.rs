@@ -114,8 +114,7 @@ impl Start {
 /// `BadInput` if the log does not know the pipeline.
 pub async fn read(log: &dyn Log, pipeline: &PipelineId) -> Result<PipelineState> {
     log.read(pipeline).await?.ok_or_else(|| {
-        Error::bad_input("unknown-pipeline", "the log knows no such pipeline")
-            .help("apply its manifest first")
+        Error::bad_input("unknown-pipeline", "the log has no such pipeline").help("apply its manifest first")
     })
 }
 
@@ -153,9 +152,9 @@ async fn new_incarnation(
             Ok(incarnation)
         }
         Outcome::Refused(why) => {
-            Err(Error::new(Kind::Fenced, "start-refused", "another start came in between")
+            Err(Error::new(Kind::Fenced, "start-refused", "the pipeline was started concurrently")
                 .because(why)
-                .help("look who else runs this pipeline"))
+                .help("check whether another process runs this pipeline"))
         }
         other => {
             Err(Error::runtime("log-answer", format!("the log answered {other:?} to a new incarnation")))
@@ -173,7 +172,7 @@ async fn load(plan: &Plan, state: &PipelineState, components: &EpochComponents) 
             Kind::Corrupt,
             "manifest-mismatch",
             format!(
-                "the manifest says format {} epoch {} of {}, the log epoch {}",
+                "the manifest has format {} epoch {} of {}, but the log has epoch {}",
                 found.format, found.epoch, found.pipeline, committed.epoch
             ),
         )

@@ -125,7 +125,7 @@ fn spend(name: &str, call: &ScalarFunctionArgs) -> Result<()> {
     budget.spent = bytes.iter().fold(budget.spent, |sum, bytes| sum.saturating_add(*bytes));
     if budget.spent > MAX_TOGETHER {
         return refuse(if budget.alone {
-            Oversize::Value(format!("the values made for the row come to more than {MAX_TOGETHER} bytes"))
+            Oversize::Value(format!("the values computed for the row total more than {MAX_TOGETHER} bytes"))
         } else {
             Oversize::Together
         });

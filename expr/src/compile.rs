@@ -90,18 +90,24 @@ fn check(logical: Logical, sql: &str) -> Result<Logical, ExprError> {
     let walked = logical.apply(|node| {
         let found = match node {
             Logical::ScalarFunction(call) => check_stable(&call.func, sql).err(),
-            Logical::AggregateFunction(_) | Logical::WindowFunction(_) | Logical::GroupingSet(_) => Some(
-                ExprError::new("aggregate", "aggregates and window functions are no part of row expressions"),
-            ),
+            Logical::AggregateFunction(_) | Logical::WindowFunction(_) | Logical::GroupingSet(_) => {
+                Some(ExprError::new(
+                    "aggregate",
+                    "aggregates and window functions cannot be used in row expressions",
+                ))
+            }
             Logical::ScalarSubquery(_)
             | Logical::Exists(_)
             | Logical::InSubquery(_)
             | Logical::SetComparison(_) => {
-                Some(ExprError::new("subquery", "an expression looks at one row and cannot hold a query"))
+                Some(ExprError::new("subquery", "an expression works on one row and cannot contain a query"))
             }
             Logical::Unnest(_) => Some(
-                ExprError::new("unnest", "UNNEST makes many rows of one and is not part of a row expression")
-                    .help("use a `flatten` step, or UNNEST as a whole column of a `sql` step"),
+                ExprError::new(
+                    "unnest",
+                    "UNNEST turns one row into many and cannot be used in a row expression",
+                )
+                .help("use a `flatten` step, or UNNEST as a whole column of a `sql` step"),
             ),
             Logical::ScalarVariable(..) | Logical::OuterReferenceColumn(..) => {
                 Some(ExprError::new("unsupported", "variables are not supported"))
@@ -154,10 +160,10 @@ pub(crate) fn finish(
     if boolean && found != DataType::Boolean {
         return Err(ExprError::new(
             "not-boolean",
-            format!("a condition must be true or false, this is {}", type_name(&found)),
+            format!("a condition must be true or false, but this is {}", type_name(&found)),
         )
         .help(if sql.contains("||") {
-            "`||` joins text: write OR between conditions"
+            "`||` concatenates text: write OR between conditions"
         } else {
             "compare it with something"
         }));

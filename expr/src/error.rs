@@ -84,7 +84,7 @@ impl ExprError {
                     return error.help(help);
                 }
                 if sql.contains("||") {
-                    return error.help("`||` joins text: write OR between conditions");
+                    return error.help("`||` concatenates text: write OR between conditions");
                 }
                 error
             }
@@ -109,7 +109,7 @@ fn plain(text: &str) -> String {
         .expect("a pattern that is written here")
     });
     let text = SIGNATURE.replace(text, "`$1` does not take $2");
-    let text = COMMON.replace(&text, "the values of `$1` have no type in common; cast them to one");
+    let text = COMMON.replace(&text, "the arguments of `$1` have no common type; cast them to one");
     // A printed syntax tree.
     let end = text.find(" { ").filter(|_| text.contains("Span(")).unwrap_or(text.len());
     with_types(&text[..end])
@@ -180,7 +180,7 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
 pub(crate) fn unknown_column(name: &str, sql: &str, input: &Schema) -> ExprError {
     let names = || input.fields().iter().map(|f| f.name().as_str());
     let quotes =
-        if is_quoted(sql, name) { format!("text has single quotes: '{name}'; ") } else { String::new() };
+        if is_quoted(sql, name) { format!("text needs single quotes: '{name}'; ") } else { String::new() };
     let help = match nearest(name, names()) {
         Some(near) => format!("did you mean `{near}`?"),
         None if input.fields().is_empty() => "there are no columns here".to_owned(),

@@ -88,9 +88,13 @@ impl Functions {
         let name = self.unknown.lock().ok()?.take()?;
         let at = offset_of_word(sql, &name);
         if OVER_ROWS.contains(&name) {
-            let error =
-                ExprError::new("aggregate", format!("`{name}` looks at many rows, an expression at one"));
-            return Some(error.at(at).help("aggregates and window functions are no part of row expressions"));
+            let error = ExprError::new(
+                "aggregate",
+                format!("`{name}` works on many rows, but an expression works on one"),
+            );
+            return Some(
+                error.at(at).help("aggregates and window functions cannot be used in row expressions"),
+            );
         }
         // Some SQL keywords are function calls without parentheses.
         let behind = at.and_then(|at| sql.get(at + name.len()..)).unwrap_or_default();
@@ -98,7 +102,7 @@ impl Functions {
             && let Some(column) = self.input.fields().iter().find(|f| f.name().eq_ignore_ascii_case(&name))
         {
             let column = column.name();
-            let why = format!("`{name}` is a function of SQL here, and not the column `{column}`");
+            let why = format!("`{name}` is read as an SQL function here, not as the column `{column}`");
             return Some(
                 ExprError::new("unknown-function", why)
                     .at(at)
@@ -130,7 +134,7 @@ pub(crate) fn check_stable(function: &ScalarUDF, sql: &str) -> Result<(), ExprEr
     let at = [name].into_iter().chain(aliases).find_map(|name| offset_of_word(sql, name));
     Err(ExprError::new(
         "not-deterministic",
-        format!("`{name}` would give another result when the row is read again"),
+        format!("`{name}` would give a different result when the row is read again"),
     )
     .at(at)
     .help("results must be the same after a restart and in a replay: take the value from the data"))

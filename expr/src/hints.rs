@@ -11,20 +11,23 @@ const HINTS: &[(&str, &str)] = &[
     (r";\s*$", "leave out the semicolon"),
     (r"=>", "write >= for greater or equal"),
     (r"=<", "write <= for less or equal"),
-    (r"=!", "write <> for unequal"),
+    (r"=!", "write <> for not equal"),
     (r"(?i)\b(contains|includes)\b", "write LIKE '%part%'"),
     (r"(?i)\b(starts|begins) with\b", "write LIKE 'part%'"),
     (r"(?i)\bends with\b", "write LIKE '%part'"),
     (
         r"(?i)\blike\s+[^'\s]",
-        "write the pattern in single quotes, where `%` stands for any letters: LIKE '%part%'",
+        "write the pattern in single quotes, where `%` matches any characters: LIKE '%part%'",
     ),
     (r"(?i)\bbetween\s+\S+\s+(to|-|\.\.)\s", "write BETWEEN 1 AND 2"),
-    (r"(?i)\b(and|or)\s*(<|>|=)", "name the column again behind AND and OR: distance > 1 AND distance < 5"),
+    (r"(?i)\b(and|or)\s*(<|>|=)", "repeat the column after AND and OR: distance > 1 AND distance < 5"),
     (r"(?i)\bis\s+(not\s+)?[\d']", "IS is for NULL, TRUE and FALSE: write = or <>"),
     (r"(?i)\b(is|are)\s+(equal|greater|less|bigger|smaller)\b", "write =, > or <"),
-    (r"\d,\d", "a decimal point is a dot: 1.5"),
-    (r"(?i)\b(and|or|not|=|<|>|\+|-|\*|/)\s*$|[=<>+*/-]\s*$", "something must follow the last word"),
+    (r"\d,\d", "use a dot as the decimal point: 1.5"),
+    (
+        r"(?i)\b(and|or|not|=|<|>|\+|-|\*|/)\s*$|[=<>+*/-]\s*$",
+        "the expression is incomplete after its last word",
+    ),
 ];
 
 /// A suggested correction for invalid SQL, if one is known.
@@ -37,7 +40,7 @@ pub(crate) fn advice(sql: &str) -> Option<String> {
     });
     if sql.matches('\'').count() % 2 == 1 {
         return Some(
-            "a single quote within text is written twice: 'it''s'; and text ends with one".to_owned(),
+            "double a single quote inside text: 'it''s'; and close the text with a quote".to_owned(),
         );
     }
     // Ignore quoted text.
@@ -46,7 +49,7 @@ pub(crate) fn advice(sql: &str) -> Option<String> {
     let bare = bare.join("'");
     let within = |list: &str| bare.contains(list) && bare.matches('(').count() != bare.matches(')').count();
     if within("(") || within(")") {
-        return Some("each ( needs its )".to_owned());
+        return Some("each ( needs a matching )".to_owned());
     }
     KNOWN.iter().find(|(pattern, _)| pattern.is_match(&bare)).map(|(_, help)| (*help).to_owned())
 }
@@ -72,9 +75,9 @@ mod tests {
             ("note starts with 'x'", "LIKE 'part%'"),
             ("note like *x*", "single quotes"),
             ("id between 1 to 2", "BETWEEN 1 AND 2"),
-            ("id > 1 and < 5", "the column again"),
+            ("id > 1 and < 5", "repeat the column"),
             ("id is not 1", "= or <>"),
-            ("id > 1 AND", "must follow"),
+            ("id > 1 AND", "is incomplete"),
             ("id in (1, 2", "its )"),
             ("note = 'it's'", "'it''s'"),
         ] {

@@ -48,7 +48,7 @@ pub(crate) fn check(node: &Logical, schema: &DFSchema) -> Result<(), ExprError> 
     Err(ExprError::new(
         "type-mismatch",
         format!(
-            "{} is compared with {date}, which is a subtraction without its quotes",
+            "{} is compared with {date}, which is a subtraction unless it is quoted",
             called(time, "a time")
         ),
     )

@@ -32,8 +32,7 @@ const PLANNING_STACK: usize = 64 * 1024 * 1024;
 pub(crate) fn planning<T: Send>(plan: impl FnOnce() -> Result<T, ExprError> + Send) -> Result<T, ExprError> {
     let guarded = || {
         catch_unwind(AssertUnwindSafe(plan)).unwrap_or_else(|_| {
-            Err(ExprError::new("internal", "the expression brought the SQL planner to a halt")
-                .help("rephrase it"))
+            Err(ExprError::new("internal", "the SQL planner crashed on the expression").help("rephrase it"))
         })
     };
     std::thread::scope(|scope| {
@@ -44,9 +43,9 @@ pub(crate) fn planning<T: Send>(plan: impl FnOnce() -> Result<T, ExprError> + Se
         match thread {
             Ok(thread) => thread.join().expect("a panic was caught inside"),
             Err(error) => {
-                let why = format!("there is no room for the thread that plans expressions: {error}");
+                let why = format!("the thread that plans expressions cannot be started: {error}");
                 let help = format!(
-                    "it takes {} MiB of address space: raise `ulimit -v`, `ulimit -d` or `ulimit -u`",
+                    "it needs {} MiB of address space: raise `ulimit -v`, `ulimit -d` or `ulimit -u`",
                     PLANNING_STACK >> 20
                 );
                 Err(ExprError::new("threads-short", why).help(help))
@@ -59,7 +58,7 @@ pub(crate) fn planning<T: Send>(plan: impl FnOnce() -> Result<T, ExprError> + Se
 pub(crate) fn expression(sql: &str) -> Result<ast::Expr, ExprError> {
     let tokens = tokens(sql)?;
     if let Some(at) = tokens.iter().find(|t| is_keyword(t, &[Keyword::SELECT, Keyword::WITH])) {
-        return Err(ExprError::new("subquery", "an expression looks at one row and cannot hold a query")
+        return Err(ExprError::new("subquery", "an expression works on one row and cannot contain a query")
             .at(offset(sql, at))
             .help(crate::hints::advice(sql).unwrap_or_else(|| "use a lookup for other tables".to_owned())));
     }
@@ -68,9 +67,9 @@ pub(crate) fn expression(sql: &str) -> Result<ast::Expr, ExprError> {
     let parsed = parsed.map_err(|e| ExprError::planning(&e, sql, &Schema::empty()))?;
     match parsed.alias {
         Some(alias) => {
-            Err(ExprError::new("syntax", format!("`AS {}` has no place in an expression", alias.value))
+            Err(ExprError::new("syntax", format!("`AS {}` is not allowed in an expression", alias.value))
                 .at(offset_of_word(sql, &alias.value))
-                .help("the column's name stands before the expression"))
+                .help("the column name goes before the expression"))
         }
         None => Ok(parsed.expr),
     }
@@ -116,7 +115,7 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
     let mut before = 1;
     for token in &tokens {
         if let Some((sign, word)) = foreign(&token.token) {
-            return Err(ExprError::new("syntax", format!("`{sign}` is not an operator of SQL"))
+            return Err(ExprError::new("syntax", format!("`{sign}` is not an SQL operator"))
                 .at(offset(sql, token))
                 .help(format!("write {word}")));
         }
@@ -132,7 +131,7 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
         if opened.iter().fold(1, |all: u64, ways| all.saturating_mul(*ways)) > MAX_WAYS {
             return Err(ExprError::new(
                 "too-deep",
-                format!("calls such as CAST(…) stand within each other in more than {MAX_WAYS} ways"),
+                format!("calls such as CAST(…) are nested too deeply: there are more than {MAX_WAYS} ways to parse them"),
             )
             .at(offset(sql, token))
             .help("split the expression over several columns"));

@@ -30,7 +30,7 @@ pub(crate) fn check(node: &Logical, sql: &str) -> Result<(), ExprError> {
     }
     let why = error.to_string();
     let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
-    Err(ExprError::new("invalid-pattern", format!("'{text}' is not a regular expression: {why}"))
+    Err(ExprError::new("invalid-pattern", format!("'{text}' is not a valid regular expression: {why}"))
         .at(sql.find(&format!("'{}'", text.replace('\'', "''"))))
-        .help("a character that means something in patterns is written with a backslash: `\\(`"))
+        .help("escape special characters with a backslash: `\\(`"))
 }

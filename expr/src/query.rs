@@ -76,7 +76,7 @@ pub async fn query(
         let made = planning(error);
         if made.message.contains("not supported: ") || made.message.contains("not allowed") {
             return ExprError::new("read-only", made.message)
-                .help("only queries that read are possible here");
+                .help("only read-only queries are possible here");
         }
         made
     })?;
@@ -106,8 +106,7 @@ fn running(error: DataFusionError, memory: usize) -> Error {
         },
         DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => running(*inner, memory),
         other if matches!(other.find_root(), DataFusionError::ResourcesExhausted(_)) => {
-            let why =
-                format!("the query needs more than the {} MiB of memory that it may take", memory >> 20);
+            let why = format!("the query exceeds its memory limit of {} MiB", memory >> 20);
             Error::new(Kind::Exhausted, "memory-exhausted", why)
                 .because(other)
                 .help("select fewer columns, or add a condition or a LIMIT")
@@ -139,7 +138,9 @@ impl PartitionStream for Once {
         let name = self.name.clone();
         let rows = rows.unwrap_or_else(|| {
             let twice = Error::bad_input("table-read-twice", format!("the query reads table `{name}` twice"))
-                .help("a table is a stream here: read it once, with CASE or window functions instead of a self-join");
+                .help(
+                    "a table can be read only once here: use CASE or window functions instead of a self-join",
+                );
             stream::once(async move { Err(twice) }).boxed()
         });
         let rows = rows.map(|batch| batch.map_err(|e| DataFusionError::External(Box::new(e))));

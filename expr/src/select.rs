@@ -349,9 +349,10 @@ fn element(list: &DataType) -> Result<DataType, ExprError> {
         | DataType::ListView(field)
         | DataType::LargeListView(field)
         | DataType::FixedSizeList(field, _) => Ok(field.data_type().clone()),
-        other => {
-            Err(ExprError::new("type-mismatch", format!("UNNEST takes a list, this is {}", type_name(other))))
-        }
+        other => Err(ExprError::new(
+            "type-mismatch",
+            format!("UNNEST takes a list, but this is {}", type_name(other)),
+        )),
     }
 }
 
@@ -379,7 +380,7 @@ fn unique(fields: &[FieldRef]) -> Result<(), ExprError> {
 
 fn refused(what: &str) -> ExprError {
     ExprError::new("not-stateless", format!("{what} is not possible in a `sql` step"))
-        .help("a `sql` step looks at one row at a time: SELECT … FROM input WHERE …")
+        .help("a `sql` step works on one row at a time: SELECT … FROM input WHERE …")
 }
 
 fn too_many() -> conveyor_model::Error {
@@ -392,6 +393,6 @@ fn too_many() -> conveyor_model::Error {
 }
 
 fn internal(error: arrow_schema::ArrowError) -> conveyor_model::Error {
-    conveyor_model::Error::runtime("select-failed", "the rows of a SELECT cannot be put together")
+    conveyor_model::Error::runtime("select-failed", "the result of a SELECT cannot be assembled")
         .because(error)
 }

@@ -53,9 +53,8 @@ impl Client {
     /// `BadInput` if the token is malformed.
     pub fn new(channel: Channel, token: Option<&str>) -> Result<Self> {
         let value = |token: &str| {
-            MetadataValue::from_str(&format!("Bearer {token}")).map_err(|_| {
-                Error::bad_input("token-unreadable", "the token has characters that no token has")
-            })
+            MetadataValue::from_str(&format!("Bearer {token}"))
+                .map_err(|_| Error::bad_input("token-unreadable", "the token contains invalid characters"))
         };
         let inner = FlightServiceClient::new(channel).max_decoding_message_size(MOST_MESSAGE);
         Ok(Self { inner, token: token.map(value).transpose()? })

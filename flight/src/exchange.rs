@@ -130,7 +130,7 @@ fn check_address(peer: &str) -> Result<()> {
     let parts = peer.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     match parts.and_then(|(_, port)| port.parse::<u16>().ok()) {
         Some(port) if port > 0 => Ok(()),
-        _ => Err(Error::bad_input("edge-address", format!("`{peer}` is not an address of a process"))
+        _ => Err(Error::bad_input("edge-address", format!("`{peer}` is not a valid process address"))
             .help("write host:port")),
     }
 }

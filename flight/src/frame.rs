@@ -129,7 +129,7 @@ impl FrameReader {
 /// # Errors
 /// A description of the problem.
 pub(crate) fn header_of(app_metadata: &Bytes) -> Result<v1::EdgeFrame, String> {
-    v1::EdgeFrame::decode(app_metadata.clone()).map_err(|e| format!("no frame: {e}"))
+    v1::EdgeFrame::decode(app_metadata.clone()).map_err(|e| format!("invalid frame: {e}"))
 }
 
 /// The sender's abort reason, if the frame has one.

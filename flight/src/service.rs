@@ -76,7 +76,7 @@ struct Calls {
 
 impl Calls {
     fn public(&self) -> Result<&Public, Status> {
-        self.public.as_ref().ok_or_else(|| Status::unimplemented("this process offers nothing to clients"))
+        self.public.as_ref().ok_or_else(|| Status::unimplemented("this process does not serve clients"))
     }
 
     async fn describe(&self, descriptor: &FlightDescriptor) -> Result<Flight, Status> {
@@ -88,7 +88,7 @@ type Answer<T> = Result<Response<T>, Status>;
 type Items<T> = BoxStream<'static, Result<T, Status>>;
 
 fn unknown<T>() -> Answer<T> {
-    Err(Status::unimplemented("conveyor does not offer this call"))
+    Err(Status::unimplemented("conveyor does not support this call"))
 }
 
 #[tonic::async_trait]

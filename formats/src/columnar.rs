@@ -191,7 +191,7 @@ impl Columns {
             keep.set_bit(row, false);
             let field = &self.needed[index];
             let message = format!(
-                "the value of column `{}` cannot become {} without losing anything",
+                "the value of column `{}` cannot be converted to {} without loss",
                 field.name(),
                 type_name(field.data_type())
             );

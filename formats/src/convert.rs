@@ -69,7 +69,7 @@ pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayR
     }
     let impossible = |e: ArrowError| {
         let message = format!(
-            "column `{}` is {} in the file and cannot become {}",
+            "column `{}` is {} in the file and cannot be converted to {}",
             field.name(),
             type_name(from),
             type_name(to)

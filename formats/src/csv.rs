@@ -131,7 +131,7 @@ impl Malformed {
     pub(crate) fn message(self) -> &'static str {
         match self {
             Malformed::Open => "a quoted value is not closed in its record",
-            Malformed::Behind => "something stands between a closing quote and the next delimiter",
+            Malformed::Behind => "there is text between a closing quote and the next delimiter",
         }
     }
 }

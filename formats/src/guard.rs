@@ -72,7 +72,7 @@ fn panicked(url: &str, panic: &(dyn Any + Send)) -> Error {
         .map(|s| (*s).to_owned())
         .or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "unknown".to_owned());
-    corrupt(url, "the decoder could not go on").because(text)
+    corrupt(url, "the decoder could not continue").because(text)
 }
 
 /// The error for bytes that are not valid in the file's format.

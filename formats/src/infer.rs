@@ -100,20 +100,21 @@ impl Outliers {
         let wanted = type_name(&others);
         if nothing {
             return Some(format!(
-                "`{name}` is text because record {record} has {value}; all others are {wanted}. Set `nullValues: [\"{word}\"]` if that \
-                 means that there is no value, or say `schema: {{{name}: {wanted}}}`, and such records become dead letters"
+                "`{name}` is text because record {record} has {value}; all others are {wanted}. Set `nullValues: \
+                 [\"{word}\"]` if that means null, or set `schema: {{{name}: {wanted}}}`, and such records become \
+                 dead letters"
             ));
         }
         if number_end(word.as_bytes(), 0) == Some(word.len()) {
             let exact = exact_type(word.as_bytes());
             return Some(format!(
-                "`{name}` is text because record {record} has {value}, which {wanted} would round; say `schema: {{{name}: {exact}}}` to keep all \
-                 digits"
+                "`{name}` is text because record {record} has {value}, which {wanted} would round; set `schema: \
+                 {{{name}: {exact}}}` to keep all digits"
             ));
         }
         Some(format!(
-            "`{name}` is text because record {record} has {value}; the {} others are {wanted}. Say `schema: {{{name}: {wanted}}}`, \
-             and records such as this one become dead letters",
+            "`{name}` is text because record {record} has {value}; the {} others are {wanted}. Set `schema: \
+             {{{name}: {wanted}}}`, and records such as this one become dead letters",
             self.fits
         ))
     }
@@ -346,7 +347,7 @@ fn notes(records: usize, skipped: usize, complete: bool) -> Vec<String> {
     let which = if complete { "" } else { "the first " };
     let mut notes = vec![format!("schema inferred from {which}{records} records")];
     if skipped > 0 {
-        notes.push(format!("{skipped} of the sampled records cannot be read and were left out"));
+        notes.push(format!("{skipped} of the sampled records cannot be read and were skipped"));
     }
     notes
 }

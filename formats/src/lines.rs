@@ -130,7 +130,7 @@ impl super::Encoder for Encoder {
         for row in 0..lines.len() {
             let line = if lines.is_null(row) { "" } else { lines.value(row) };
             if line.contains('\n') || line.ends_with('\r') {
-                let message = format!("column `{}`: the text has a line end in it", self.name);
+                let message = format!("column `{}`: the text contains a line break", self.name);
                 refused.push((row, RowError::new("line-break", message).column(&self.name)));
                 continue;
             }

@@ -134,18 +134,21 @@ impl PortableCast {
         if let Some(field) = deep {
             let (name, found) = (field.name(), levels(field.data_type()));
             let why = format!(
-                "`{name}` nests lists and objects {found} levels deep; an Avro file can have {AVRO_LEVELS}"
+                "`{name}` nests lists and objects {found} levels deep; the limit for an Avro file is \
+                 {AVRO_LEVELS}"
             );
             return Err(
-                Error::bad_input("too-deep", why).help("write another format, or take the column apart")
+                Error::bad_input("too-deep", why).help("write another format, or split the column up")
             );
         }
         check_types(form.name(), rows, |kind| form.takes(kind, true))?;
         for field in rows.fields().iter().filter(|_| form == Form::Avro) {
             if let Some(member) = unnamable(field.data_type()) {
-                let why = format!("`{}` has a member `{member}`, and Avro has no such names", field.name());
+                let why =
+                    format!("`{}` has a field `{member}`, which is not a valid Avro name", field.name());
                 return Err(Error::bad_input("format-type", why).help(
-                    "name it with Latin letters, digits and `_` alone (`flatten`, or `named_struct` in `compute`), or write another format",
+                    "rename it using only Latin letters, digits and `_` (`flatten`, or `named_struct` in \
+                     `compute`), or write another format",
                 ));
             }
         }
@@ -200,7 +203,7 @@ impl PortableCast {
     fn refusal(&self, column: &ArrayRef, row: usize, field: &Field) -> RowError {
         let value = array_value_to_string(column, row).unwrap_or_default();
         let (name, format) = (field.name(), self.form.name());
-        let message = format!("column `{name}`: {format} has no place for {value} without losing anything");
+        let message = format!("column `{name}`: {format} cannot store {value} without loss");
         RowError::new("format-value", message).column(name)
     }
 
@@ -335,7 +338,7 @@ mod tests {
     fn what_avro_cannot_hold_within_a_value_is_named() {
         let member = DataType::Struct(vec![Field::new("first name", DataType::Int64, true)].into());
         let error = fit(member, Form::Avro).err().map(|e| e.to_string()).unwrap_or_default();
-        assert!(error.contains("`v` has a member `first name`"), "{error}");
+        assert!(error.contains("`v` has a field `first name`"), "{error}");
         let lists = [1, u64::MAX, 2].map(|n| Some([Some(0), Some(n)]));
         let lists: ArrayRef =
             Arc::new(arrow::array::ListArray::from_iter_primitive::<UInt64Type, _, _>(lists));

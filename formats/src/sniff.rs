@@ -270,7 +270,7 @@ pub fn csv(
         shape.warnings.extend(empty_end(&csv, &rows_now).map(|why| ("", why)));
         let alone = rows_now.len() > 1 && usual(&rows_now) == (1, 1_000);
         if alone && (sample.ends_with(b"\n\n") || sample.ends_with(b"\n\r\n")) {
-            let why = "the last line is empty; where there is one column, that is a row with null: remove the line if it is none";
+            let why = "the last line is empty; with one column, that is a row with null: remove the line if it is not a row";
             shape.warnings.push(("", why.to_owned()));
         }
     }
@@ -281,8 +281,8 @@ pub fn csv(
 fn likely(title: &Row, lines: usize) -> String {
     let text = String::from_utf8_lossy(&title.values[0].0);
     format!(
-        "the first line holds only `{text}`, and is taken for a title above the names of the columns: set `skipLines: 0` if it is the header, \
-         `skipLines: {lines}` if it is a title"
+        "the first line holds only `{text}`, and is treated as a title above the header: set `skipLines: 0` if it \
+         is the header, `skipLines: {lines}` if it is a title"
     )
 }
 
@@ -290,7 +290,7 @@ fn likely(title: &Row, lines: usize) -> String {
 fn remark(rows: &[Row]) -> Option<String> {
     let below = rows.get(Some(title::remarks(rows)).filter(|remarks| *remarks > 0)?)?;
     below.is_header().then(|| {
-        format!("the first line begins with `#`, and is taken for the names of the columns: set `skipLines: {}` if it is a comment", below.line)
+        format!("the first line begins with `#`, and is treated as the header: set `skipLines: {}` if it is a comment", below.line)
     })
 }
 
@@ -307,7 +307,7 @@ fn unsure(rows: &[Row], header: usize, delimiter: u8) -> Error {
     );
     let free = ['|', ';', '^'].into_iter().find(|c| !rows.iter().any(|row| text(row).contains(*c)));
     Error::bad_input("csv-title", message).help(format!(
-        "set `skipLines: {}` if it is a title above the names of the columns, or `delimiter: \"{}\"` if it names one column of texts",
+        "set `skipLines: {}` if it is a title above the header, or `delimiter: \"{}\"` if it names a single text column",
         rows[header].line,
         free.unwrap_or('~')
     ))
@@ -332,10 +332,14 @@ fn one_column(fit: &Score) -> Option<String> {
 fn empty_end(csv: &CsvOptions, rows: &[Row]) -> Option<String> {
     let empty = rows.iter().rev().take_while(|row| row.filled() == 0).count();
     (empty > 0 && rows.len() > empty).then(|| {
-        let name = rows[0].values.first().filter(|_| csv.header).map_or("column1".into(), |(name, _)| String::from_utf8_lossy(name));
+        let name = rows[0]
+            .values
+            .first()
+            .filter(|_| csv.header)
+            .map_or("column1".into(), |(name, _)| String::from_utf8_lossy(name));
         format!(
-            "the last {empty} records hold nothing but delimiters and become rows of nulls: leave them out with \
-             `filter: {name} IS NOT NULL` if a spreadsheet has written them below its table"
+            "the last {empty} records hold only delimiters and become rows of nulls: drop them with `filter: \
+             {name} IS NOT NULL` if a spreadsheet wrote them below its table"
         )
     })
 }

@@ -48,10 +48,10 @@ impl UnplannedWarner {
         }
         let told = all.entry(self.0).or_default();
         if told.len() < MOST && !told.contains(&name) {
-            let more = if told.len() + 1 == MOST { ". Further names are not told" } else { "" };
+            let more = if told.len() + 1 == MOST { ". Further names are not reported" } else { "" };
             let shown = name.escape_debug();
             tracing::warn!(
-                "`{shown}` is in the data but not in the plan, so its values are left out; to keep them, {cure}{more}"
+                "`{shown}` is in the data but not in the plan, so its values are ignored; to keep them, {cure}{more}"
             );
             told.push(name);
         }

@@ -203,7 +203,7 @@ pub enum Outcome {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// No such pipeline.
-    #[error("the log knows no such pipeline")]
+    #[error("the log has no such pipeline")]
     UnknownPipeline,
     /// Another incarnation is current.
     #[error("incarnation {got} is fenced: {current} is current")]
@@ -214,7 +214,7 @@ pub enum Refusal {
         current: Incarnation,
     },
     /// An epoch is pending already.
-    #[error("epoch {0} is pending already")]
+    #[error("epoch {0} is already pending")]
     EpochPending(Epoch),
     /// The epoch is not the pending one.
     #[error("epoch {got} is not pending (pending: {pending:?})")]
@@ -241,7 +241,7 @@ pub enum Refusal {
         current: u64,
     },
     /// The pipeline is in another phase.
-    #[error("the phase is {current:?} by now, not {got:?}")]
+    #[error("the phase is now {current:?}, not {got:?}")]
     OtherPhase {
         /// The caller's.
         got: Phase,

@@ -48,7 +48,9 @@ pub fn levels(kind: &DataType) -> usize {
 pub fn too_deep(schema: &Schema) -> Option<String> {
     let deep = schema.fields().iter().map(|f| (f.name(), levels(f.data_type())));
     let (name, found) = deep.into_iter().find(|(_, levels)| *levels > MAX_LEVELS)?;
-    Some(format!("`{name}` nests lists and objects {found} levels deep; a column may have {MAX_LEVELS}"))
+    Some(format!(
+        "`{name}` nests lists and objects {found} levels deep; the limit for a column is {MAX_LEVELS}"
+    ))
 }
 
 /// Serializes a value so that [`from_json`] can read it.
@@ -60,7 +62,8 @@ pub fn to_json(what: &str, value: &impl Serialize) -> Result<Vec<u8>> {
         .map_err(|e| Error::runtime("not-json", format!("a {what} cannot be written as JSON")).because(e))?;
     match brackets(&bytes) {
         deep if deep > MAX_BRACKETS => {
-            let why = format!("a {what} would nest {deep} levels of JSON; {MAX_BRACKETS} can be read again");
+            let why =
+                format!("a {what} would nest {deep} levels of JSON; at most {MAX_BRACKETS} can be read back");
             Err(Error::bad_input("too-deep", why).help("nest lists, objects and conditions less deeply"))
         }
         _ => Ok(bytes),
@@ -75,7 +78,7 @@ pub fn from_json<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T, JsonErro
     match brackets(bytes) {
         ..=LIBRARY => serde_json::from_slice(bytes),
         deep if deep > MAX_BRACKETS => {
-            let why = format!("it nests {deep} levels deep; {MAX_BRACKETS} can be read");
+            let why = format!("it nests {deep} levels deep; at most {MAX_BRACKETS} can be read");
             Err(JsonError::custom(why))
         }
         _ => std::thread::scope(|scope| {
@@ -192,7 +195,7 @@ fn tree(bytes: &[u8]) -> Result<Value, JsonError> {
             b'}' | b']' => match (open.pop(), byte) {
                 (Some(Open::List(items)), b']') => Value::Array(items),
                 (Some(Open::Object(members, None)), b'}') => Value::Object(members),
-                _ => return Err(JsonError::custom(format!("a bracket at byte {start} has no partner"))),
+                _ => return Err(JsonError::custom(format!("unmatched bracket at byte {start}"))),
             },
             b',' | b':' | b' ' | b'\t' | b'\r' | b'\n' => continue,
             b'"' => {
@@ -210,7 +213,7 @@ fn tree(bytes: &[u8]) -> Result<Value, JsonError> {
         match open.last_mut() {
             Some(around) => around.take(whole)?,
             None if bytes[at..].trim_ascii().is_empty() => return Ok(whole),
-            None => return Err(JsonError::custom(format!("something stands behind it at byte {at}"))),
+            None => return Err(JsonError::custom(format!("trailing data at byte {at}"))),
         }
     }
     Err(JsonError::custom("it ends too soon"))
@@ -276,7 +279,7 @@ mod tests {
         let error = to_json("value", &nest(MAX_BRACKETS - 1)).unwrap_err();
         assert_eq!(
             (error.code(), error.message()),
-            ("too-deep", "a value would nest 1025 levels of JSON; 1024 can be read again")
+            ("too-deep", "a value would nest 1025 levels of JSON; at most 1024 can be read back")
         );
         let error = from_json::<Value>(&serde_json::to_vec(&nest(MAX_BRACKETS - 1)).unwrap()).unwrap_err();
         assert!(error.to_string().contains("1024 can be read"), "{error}");

@@ -158,11 +158,11 @@ pub struct NoStaging;
 #[async_trait]
 impl Staging for NoStaging {
     async fn put(&self, _rows: &[RecordBatch]) -> Result<StagedRef> {
-        Err(Error::runtime("no-staging", "this process only looks at the target"))
+        Err(Error::runtime("no-staging", "this process only inspects the target"))
     }
 
     async fn get(&self, _staged: &StagedRef) -> Result<Vec<RecordBatch>> {
-        Err(Error::runtime("no-staging", "this process only looks at the target"))
+        Err(Error::runtime("no-staging", "this process only inspects the target"))
     }
 }
 
@@ -380,7 +380,7 @@ pub trait SinkConnector: Send + Sync {
 
 fn not_opened(spec: &ConnectorSpec, context: &SinkContext) -> Error {
     let why = format!(
-        "the sink connector `{}` has neither `open` nor `open_staged`, or no committer to it",
+        "the sink connector `{}` implements neither `open` nor `open_staged`, or has no matching committer",
         spec.name
     );
     Error::runtime("sink-not-opened", why).at(&context.name)

@@ -390,8 +390,8 @@ pub trait SourceConnector: Send + Sync {
 }
 
 pub(crate) fn no_rereader(name: &str, context: &SourceContext) -> Error {
-    let why = format!("the connector `{name}` cannot read rejected records once more");
+    let why = format!("the connector `{name}` cannot replay rejected records");
     Error::bad_input("no-rereader", why)
         .at(&context.name)
-        .help("correct them at their origin, where they are read again")
+        .help("correct them at their origin, so that they are read again")
 }

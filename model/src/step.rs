@@ -272,7 +272,7 @@ impl Extension {
         T::deserialize(&self.settings).map_err(|error| {
             Error::runtime("plan-mismatch", format!("the settings of `{}` cannot be read", self.keyword))
                 .because(error)
-                .help("make the plan again with this version")
+                .help("compile the plan again with this version")
         })
     }
 }

@@ -109,7 +109,7 @@ fn leaves(certs: &Certs) -> Result<Vec<Leaf>> {
     ] {
         if ids.len() > MAX_EACH {
             return Err(Error::bad_input("certs-many", format!("{} certificates for a {role}", ids.len()))
-                .help(format!("{MAX_EACH} are the most")));
+                .help(format!("the limit is {MAX_EACH}")));
         }
         for id in ids {
             leaves.push(Leaf { file: format!("{prefix}{id}"), name: PeerName::new(role, id)? });
@@ -121,9 +121,9 @@ fn leaves(certs: &Certs) -> Result<Vec<Leaf>> {
         if leaf.file.starts_with('.') || !names.insert(&leaf.file) {
             return Err(Error::bad_input(
                 "certs-name",
-                format!("`{}` cannot name a certificate's file", leaf.file),
+                format!("`{}` cannot be used as a certificate's file name", leaf.file),
             )
-            .help("give each process a name of its own, other than `ca` and without a dot at the start"));
+            .help("give each process its own name, other than `ca` and without a leading dot"));
         }
     }
     Ok(leaves)
@@ -143,14 +143,14 @@ fn new_authority(now: u64) -> Result<(Issuer<'static, KeyPair>, String, String)>
 fn read_authority(crt: &Path, key: &Path) -> Result<Issuer<'static, KeyPair>> {
     let read = |path: &Path| {
         fs::read_to_string(path).map_err(|e| {
-            Error::bad_input("certs-no-ca", "the authority to renew under is not there")
+            Error::bad_input("certs-no-ca", "there is no CA to renew the certificates with")
                 .in_split(path.display())
                 .because(e)
-                .help("make one: leave --renew away")
+                .help("create one: leave out --renew")
         })
     };
     let wrong = |path: &Path, e: rcgen::Error| {
-        Error::bad_input("certs-bad-ca", "the authority cannot be used").in_split(path.display()).because(e)
+        Error::bad_input("certs-bad-ca", "the CA cannot be used").in_split(path.display()).because(e)
     };
     let pair = KeyPair::from_pem(&read(key)?).map_err(|e| wrong(key, e))?;
     Issuer::from_ca_cert_pem(&read(crt)?, pair).map_err(|e| wrong(crt, e))
@@ -207,7 +207,7 @@ fn tokens(certs: &Certs) -> Result<Vec<Out>> {
         provider()
             .secure_random
             .fill(&mut random)
-            .map_err(|_| Error::runtime("certs-random", "the system gives no random bytes"))?;
+            .map_err(|_| Error::runtime("certs-random", "the system's random number generator failed"))?;
         // The prefix lets secret scanners recognize a token.
         let token = format!("cnvr_{}", hex(&random));
         lines.push_str(&format!("{access} {access} {}\n", hash_token(&token)));
@@ -221,11 +221,9 @@ fn tokens(certs: &Certs) -> Result<Vec<Out>> {
 fn refuse_overwriting(files: &[Out]) -> Result<()> {
     match files.iter().find(|file| file.path.symlink_metadata().is_ok()) {
         None => Ok(()),
-        Some(file) => Err(Error::bad_input("certs-exist", "the file is there already")
+        Some(file) => Err(Error::bad_input("certs-exist", "the file already exists")
             .in_split(file.path.display())
-            .help(
-                "use --renew to keep the authority and make the certificates again, or --force to start over",
-            )),
+            .help("use --renew to keep the CA and reissue the certificates, or --force to start over")),
     }
 }
 
@@ -251,5 +249,5 @@ fn unwritable(path: &Path, e: std::io::Error) -> Error {
 }
 
 fn failed(e: rcgen::Error) -> Error {
-    Error::runtime("certs-make", "a certificate cannot be made").because(e)
+    Error::runtime("certs-make", "a certificate cannot be created").because(e)
 }

@@ -112,7 +112,7 @@ impl AsyncRead for Connection {
         let Some(first_bytes) = &mut this.first_bytes else { return read };
         if read.is_pending() {
             return first_bytes.until.as_mut().poll(cx).map(|()| {
-                let what = format!("the caller said nothing within {FIRST_BYTES_TIMEOUT:?}");
+                let what = format!("the client sent nothing within {FIRST_BYTES_TIMEOUT:?}");
                 Err(io::Error::new(io::ErrorKind::TimedOut, what))
             });
         }

@@ -152,13 +152,14 @@ async fn handshake(
         .map_err(|e| Error::bad_input("peer-address", format!("`{host}` is not a host name")).because(e))?;
     let stream = TlsConnector::from(tls.client())
         .with_alpn(vec![protocol.alpn().to_vec()]).connect(server, buffered(stream)).await.map_err(|e| {
-        Error::new(Kind::Unavailable, "peer-tls", format!("no TLS with {host} ({address})")).because(e).help(
-            "check that both sides have certificates of the same authority, that they hold today and name the host",
+        Error::new(Kind::Unavailable, "peer-tls", format!("TLS handshake with {host} ({address}) failed")).because(e).help(
+            "check that both sides have certificates from the same CA, and that they are currently valid and name \
+             the host",
         )
     })?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let Some(certificate) = certificate else {
-        return Err(Error::bad_input("peer-nameless", format!("{address} showed no certificate")));
+        return Err(Error::bad_input("peer-nameless", format!("{address} presented no certificate")));
     };
     let name = PeerName::of_certificate(certificate)?;
     let expected = match expect {
@@ -205,7 +206,7 @@ fn parts(uri: &Uri) -> Result<(&str, u16)> {
 
 fn no_address(address: &str) -> Error {
     Error::bad_input("peer-address", format!("`{}` is not an address", address.escape_debug()))
-        .help("write host:port, as 127.0.0.1:7070, [::1]:7070 or router-1.example:7070")
+        .help("write host:port, such as 127.0.0.1:7070, [::1]:7070 or router-1.example:7070")
 }
 
 /// Finds our own error among the causes of tonic's, which would repeat it once per layer.

@@ -44,7 +44,7 @@ pub fn check_exposure(exposure: &Exposure<'_>, tls: bool) -> Result<()> {
         return Ok(());
     }
     Err(Error::bad_input("listen-exposed", sentence).help(format!(
-        "listen at 127.0.0.1, or give it {lacks} (`conveyorctl certs` makes both), or say --insecure"
+        "listen on 127.0.0.1, or give it {lacks} (`conveyorctl certs` creates both), or pass --insecure"
     )))
 }
 

@@ -94,7 +94,7 @@ impl Guard {
         }
         let name = info
             .and_then(|info| info.name.clone())
-            .ok_or(Denied::Unauthenticated("this service is for processes of the cluster, by certificate"))?;
+            .ok_or(Denied::Unauthenticated("this service requires the certificate of a cluster process"))?;
         if roles.contains(&name.role()) {
             return Ok(Some(name));
         }
@@ -118,7 +118,7 @@ impl Guard {
         let Some(tokens) = &self.tokens else {
             return Ok(Principal { name: "local".into(), access: Access::Admin });
         };
-        let header = header.ok_or(Denied::Unauthenticated("a bearer token is needed"))?;
+        let header = header.ok_or(Denied::Unauthenticated("a bearer token is required"))?;
         let (scheme, token) = header.split_once(' ').unwrap_or((header, ""));
         if !scheme.eq_ignore_ascii_case("bearer") {
             return Err(Denied::Unauthenticated("the authorization must be `Bearer <token>`"));
@@ -127,7 +127,7 @@ impl Guard {
             tokens.find(token.trim()).ok_or(Denied::Unauthenticated("the bearer token is not known"))?;
         if access < needed {
             return Err(Denied::Forbidden(format!(
-                "{name} has the role {access}; this needs the role {needed}"
+                "{name} has the role {access}; this requires the role {needed}"
             )));
         }
         Ok(Principal { name, access })

@@ -76,7 +76,7 @@ impl Slots {
         let taken = kept.or_else(|| slot(&self.open));
         if taken.is_none() && !self.full {
             tracing::warn!(
-                "there are {MAX_CONNECTIONS} connections, or too many without a certificate: {address} and others are turned away"
+                "there are {MAX_CONNECTIONS} connections, or too many without a certificate: {address} and others are rejected"
             );
         }
         self.full = taken.is_none();
@@ -101,9 +101,9 @@ impl Listener {
             tls.server(exposure.callers)?;
         }
         let port = Port::bind(address).await.map_err(|e| {
-            Error::bad_input("listen-bind", format!("{} cannot listen at {address}", exposure.what))
+            Error::bad_input("listen-bind", format!("{} cannot listen on {address}", exposure.what))
                 .because(e)
-                .help("choose another address or port, or end the process that has it")
+                .help("choose another address or port, or stop the process that uses it")
         })?;
         Ok(Self {
             port,
@@ -164,7 +164,7 @@ impl Listener {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!("a connection could not be taken: {error}");
+                    tracing::warn!("a connection could not be accepted: {error}");
                     self.pause = Some(Box::pin(sleep(ACCEPT_PAUSE)));
                 }
             }
@@ -174,7 +174,7 @@ impl Listener {
     /// A plain connection is ready; one with TLS begins its handshake.
     fn take(&mut self, stream: Wire, address: SocketAddr) -> Option<Connection> {
         if let Err(error) = stream.prepare() {
-            tracing::debug!("{address} left at once: {error}");
+            tracing::debug!("{address} disconnected immediately: {error}");
             return None;
         }
         let Some(tls) = &self.tls else { return self.admit(Connection::plain(stream, address)) };
@@ -186,7 +186,7 @@ impl Listener {
             Ok(config) => {
                 self.handshakes.spawn(handshake(stream, address, config));
             }
-            Err(error) => tracing::error!("{address} was turned away: {error}"),
+            Err(error) => tracing::error!("{address} was rejected: {error}"),
         }
         None
     }
@@ -213,11 +213,11 @@ async fn handshake(stream: Wire, address: SocketAddr, config: Arc<ServerConfig>)
     let stream = match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(buffered(stream))).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
-            tracing::info!("no TLS with {address}: {error}");
+            tracing::info!("TLS handshake with {address} failed: {error}");
             return None;
         }
         Err(_) => {
-            tracing::info!("no TLS with {address}: its handshake took over {HANDSHAKE_TIMEOUT:?}");
+            tracing::info!("TLS handshake with {address} failed: it took over {HANDSHAKE_TIMEOUT:?}");
             return None;
         }
     };
@@ -225,7 +225,7 @@ async fn handshake(stream: Wire, address: SocketAddr, config: Arc<ServerConfig>)
     let name = match certificate.map(PeerName::of_certificate).transpose() {
         Ok(name) => name,
         Err(error) => {
-            tracing::info!("{address} was turned away: {error}");
+            tracing::info!("{address} was rejected: {error}");
             return None;
         }
     };

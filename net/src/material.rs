@@ -64,7 +64,7 @@ impl Files {
             Some((cert, key)) => Some((read(cert, "certificate")?, read(key, "private key")?)),
             None => None,
         };
-        Ok(Self { ca: read(&paths.ca, "authority's certificate")?, identity })
+        Ok(Self { ca: read(&paths.ca, "CA certificate")?, identity })
     }
 
     /// Changes when any of the files does.
@@ -118,9 +118,9 @@ impl Identity {
                 return Err(wrong(
                     key_path,
                     "tls-key-mismatch",
-                    "the private key is not that of the certificate",
+                    "the private key does not match the certificate",
                 )
-                .help(format!("take the key that was made together with {}", cert_path.display())));
+                .help(format!("use the key that was created together with {}", cert_path.display())));
             }
         }
         // Checked last, so that this error implies that everything else is valid.
@@ -134,7 +134,7 @@ fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore> {
     for certificate in certificates(pem, path)? {
         roots
             .add(certificate)
-            .map_err(|e| wrong(path, "tls-ca", "the authority's certificate cannot be used").because(e))?;
+            .map_err(|e| wrong(path, "tls-ca", "the CA certificate cannot be used").because(e))?;
     }
     Ok(roots)
 }
@@ -158,9 +158,10 @@ fn check_dates(leaf: &CertificateDer<'_>, path: &Path, now: i64) -> Result<()> {
     if (dates.not_before.timestamp()..=dates.not_after.timestamp()).contains(&now) {
         return Ok(());
     }
-    let sentence = format!("the certificate holds from {} to {}, not now", dates.not_before, dates.not_after);
+    let sentence =
+        format!("the certificate is valid from {} to {}, not now", dates.not_before, dates.not_after);
     Err(wrong(path, OUTSIDE_VALIDITY, sentence)
-        .help("make a new one (`conveyorctl certs --renew`), and check the clock"))
+        .help("create a new one (`conveyorctl certs --renew`), and check the clock"))
 }
 
 fn read(path: &Path, what: &str) -> Result<Vec<u8>> {
@@ -171,7 +172,7 @@ fn read(path: &Path, what: &str) -> Result<Vec<u8>> {
     };
     let length = std::fs::metadata(path).map_err(failed)?.len();
     if length > MAX_IDENTITY_FILE {
-        let sentence = format!("the {what} has {length} bytes; {MAX_IDENTITY_FILE} are the most");
+        let sentence = format!("the {what} has {length} bytes; the limit is {MAX_IDENTITY_FILE}");
         return Err(wrong(path, "tls-file", sentence));
     }
     std::fs::read(path).map_err(failed)

@@ -110,15 +110,17 @@ impl PeerName {
             });
         match (ours.next(), ours.next()) {
             (Some(uri), None) => Self::parse(uri),
-            (None, _) => {
-                Err(Error::bad_input("peer-nameless", "the certificate has no name `conveyor://role/id`")
-                    .help(
-                        "make certificates with `conveyorctl certs`, or add the URI to the alternative names",
-                    ))
-            }
+            (None, _) => Err(Error::bad_input(
+                "peer-nameless",
+                "the certificate has no name `conveyor://role/id`",
+            )
+            .help(
+                "create certificates with `conveyorctl certs`, or add the URI to the subject alternative \
+                         names",
+            )),
             (Some(_), Some(_)) => {
                 Err(Error::bad_input("peer-names", "the certificate has several names `conveyor://role/id`")
-                    .help("give each process a certificate of its own"))
+                    .help("give each process its own certificate"))
             }
         }
     }

@@ -52,7 +52,7 @@ pub async fn watch(all: Vec<Arc<dyn Reload>>, period: Duration, stop: Cancellati
                     }
                     *said = Some(text);
                 }
-                Err(error) => tracing::error!("looking at the files of the {what} failed: {error}"),
+                Err(error) => tracing::error!("checking the files of the {what} failed: {error}"),
             }
         }
     }

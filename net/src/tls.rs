@@ -85,7 +85,7 @@ impl Tls {
         let Some(name) = self.name().filter(|name| (name.role(), name.id()) != (role, id)) else {
             return Ok(());
         };
-        let why = format!("the certificate is that of {name}, but this is {role} {id}");
+        let why = format!("the certificate belongs to {name}, but this is {role} {id}");
         Err(Error::bad_input("identity-mismatch", why)
             .help(format!("give the {role}'s own certificate, or the id that its certificate has")))
     }
@@ -175,7 +175,7 @@ fn server(material: &Material, callers: Callers) -> Result<Option<Arc<ServerConf
         Callers::Grpc | Callers::Rest => verifier.allow_unauthenticated(),
     };
     let verifier = verifier.build().map_err(|e| {
-        Error::bad_input("tls-ca", "the authority's certificates cannot be used to check others").because(e)
+        Error::bad_input("tls-ca", "the CA certificates cannot be used to verify peers").because(e)
     })?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])

@@ -106,7 +106,7 @@ impl Tokens {
 
 impl Reload for Tokens {
     fn what(&self) -> &'static str {
-        "file of tokens"
+        "tokens file"
     }
 
     fn reload(&self) -> Result<bool> {
@@ -128,7 +128,7 @@ fn same(a: &[u8; 32], b: &[u8; 32]) -> bool {
 }
 
 fn parse(bytes: &[u8], path: &Path) -> Result<Vec<Entry>> {
-    let text = std::str::from_utf8(bytes).map_err(|_| wrong(path, "the file of tokens is not text"))?;
+    let text = std::str::from_utf8(bytes).map_err(|_| wrong(path, "the tokens file is not text"))?;
     let (mut entries, mut names) = (Vec::new(), BTreeSet::new());
     for (number, line) in text.lines().enumerate() {
         let line = line.trim();
@@ -156,7 +156,9 @@ fn entry(line: &str) -> std::result::Result<Entry, &'static str> {
     let printable =
         name.len() <= 64 && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-@".contains(&b));
     if !printable {
-        return Err("the name has other characters than letters, digits, `.`, `_`, `-` and `@`, or over 64");
+        return Err(
+            "the name has characters other than letters, digits, `.`, `_`, `-` and `@`, or more than 64",
+        );
     }
     Ok(Entry {
         access,
@@ -177,12 +179,12 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
-    let failed = |e: std::io::Error| wrong(path, "the file of tokens cannot be read").because(e);
+    let failed = |e: std::io::Error| wrong(path, "the tokens file cannot be read").because(e);
     let length = std::fs::metadata(path).map_err(failed)?.len();
     if length > MAX_TOKEN_FILE {
         return Err(wrong(
             path,
-            format!("the file of tokens has {length} bytes; {MAX_TOKEN_FILE} are the most"),
+            format!("the tokens file has {length} bytes; the limit is {MAX_TOKEN_FILE}"),
         ));
     }
     std::fs::read(path).map_err(failed)

@@ -300,8 +300,8 @@ impl<'a> Client<'a> {
     /// The client's own message may quote a key: only its settings are named.
     fn refused(&self, _: object_store::Error) -> Error {
         let store = format!("{}://{}", self.url.scheme(), self.host());
-        Error::bad_input("store-settings", format!("the settings do not make a client for `{store}`")).help(
-            "check `endpoint`, `region`, `accessKeyId` and `secretAccessKey`, or the environment variables in their place",
+        Error::bad_input("store-settings", format!("a client for `{store}` cannot be created from the settings")).help(
+            "check `endpoint`, `region`, `accessKeyId` and `secretAccessKey`, or the corresponding environment variables",
         )
     }
 }

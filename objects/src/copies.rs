@@ -45,7 +45,7 @@ pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Re
                 if error.code() != "store-refused" {
                     return Err(error);
                 }
-                tracing::debug!(%error, "the store does not copy the object; it is copied piece by piece");
+                tracing::debug!(%error, "the store cannot copy the object; it is copied in parts");
                 CopyOutcome::Never
             }
         };
@@ -86,10 +86,10 @@ async fn await_copy(store: &Store, to: &Path, size: u64) -> Result<CopyOutcome> 
     if !store.copies_later() {
         return Ok(CopyOutcome::Never);
     }
-    let message = "the store has begun to copy an object and does not end";
+    let message = "the store started copying an object and has not finished";
     Err(Error::new(Kind::Unavailable, "copy-unfinished", message)
         .in_split(store.url(to))
-        .help("the original is kept; start again, and the copy is looked at once more"))
+        .help("the original is kept; start again, and the copy is checked again"))
 }
 
 /// Streams an object into an upload.

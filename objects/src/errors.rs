@@ -15,7 +15,7 @@ pub fn store_error(error: object_store::Error, url: &str) -> Error {
             format!("the path {path:?} contains characters that are not allowed in a file name"),
         )
         .in_split(url)
-        .help("rename the file, or move it out of the folder: with it the folder cannot be listed"),
+        .help("rename the file, or move it out of the folder: it prevents the folder from being listed"),
         E::Generic { store: "LocalFileSystem", source } => local_error(source, url),
         // A failed listing gives the reason only in its response body.
         _ if !url.starts_with("file:") && names_a_bucket(&error) => {
@@ -33,7 +33,8 @@ pub fn store_error(error: object_store::Error, url: &str) -> Error {
 pub fn not_found(url: &str) -> Error {
     Error::bad_input("file-not-found", "the file or folder does not exist")
         .in_split(url)
-        .help("check the path; a relative one starts at the folder in which the process runs that uses it: `conveyorctl run`, or the routers and sidecars of a cluster")
+        .help("check the path; a relative one is resolved against the working directory of the process that uses it: \
+         `conveyorctl run`, or the routers and sidecars of a cluster")
 }
 
 fn remote_error(error: &object_store::Error, url: &str) -> Error {
@@ -45,25 +46,26 @@ fn remote_error(error: &object_store::Error, url: &str) -> Error {
     let told = match error {
         E::PermissionDenied { .. } | E::Unauthenticated { .. } => {
             Error::bad_input("store-denied", "the server does not allow this with these credentials").help(
-                "check `accessKeyId` and `secretAccessKey` (or the cloud's environment variables) and the rights they have",
+                "check `accessKeyId` and `secretAccessKey` (or the cloud's environment variables) and their permissions",
             )
         }
         E::NotSupported { .. } => {
-            Error::bad_input("store-not-able", "the server cannot do what is needed here").help(
+            Error::bad_input("store-not-able", "the server does not support a required operation").help(
                 "files are read in ranges: a server of https:// files must answer requests with a `Range`",
             )
         }
         _ if cause::shown(error).contains("certificate") => {
             Error::bad_input("store-untrusted", "the server's certificate is not trusted").help(
-                "if it is the right server, name a PEM file with its authority's certificate as `caCert`, or in SSL_CERT_FILE",
+                "if it is the right server, set `caCert` or SSL_CERT_FILE to a PEM file with its CA certificate",
             )
         }
         _ if status.is_some_and(|s| (300..500).contains(&s) && !matches!(s, 408 | 429)) => {
             Error::bad_input("store-refused", "the server refuses the request")
                 .help("check the path, `endpoint` and `region`")
         }
-        _ => Error::new(Kind::Unavailable, "store-unavailable", "the server does not answer as it should").help(
-            "check that it runs and that `endpoint` is right, then start again: the run goes on from the last committed epoch",
+        _ => Error::new(Kind::Unavailable, "store-unavailable", "the server does not respond correctly").help(
+            "check that it is running and that `endpoint` is right, then start again: the run resumes from the \
+             last committed epoch",
         ),
     };
     told.because(cause::shown(error)).in_split(url)
@@ -88,11 +90,11 @@ fn no_credentials(missing: Missing, url: &str) -> Error {
     let (error, identity) = match missing {
         Missing::NotAsked => (
             Error::bad_input("store-credentials", message),
-            "`machineIdentity: true` lets a machine of the cloud use its own role",
+            "`machineIdentity: true` lets a cloud machine use its own role",
         ),
         Missing::Silent => (
             Error::new(Kind::Unavailable, "store-credentials", message),
-            "the cloud was asked for this machine's own role, and gave none",
+            "the cloud returned no role for this machine",
         ),
     };
     error.help(format!(
@@ -117,8 +119,8 @@ pub fn io_error(error: std::io::Error, url: &str) -> Error {
     let e = match error.kind() {
         K::NotFound => not_found(url),
         K::PermissionDenied | K::ReadOnlyFilesystem => {
-            Error::bad_input("file-not-accessible", "the file or folder may not be accessed")
-                .help("check the rights of the user that runs the pipeline")
+            Error::bad_input("file-not-accessible", "access to the file or folder is denied")
+                .help("check the permissions of the user that runs the pipeline")
         }
         K::NotADirectory | K::IsADirectory => Error::bad_input(
             "path-invalid",
@@ -126,12 +128,12 @@ pub fn io_error(error: std::io::Error, url: &str) -> Error {
         )
         .help("check the path: a part of it is a file, or the whole is a folder"),
         K::StorageFull | K::QuotaExceeded | K::FileTooLarge => {
-            Error::new(Kind::Exhausted, "disk-full", "there is no room left to write")
+            Error::new(Kind::Exhausted, "disk-full", "there is no space left to write")
                 .help("free space and start again: nothing half-written is visible")
         }
         // EMFILE
         _ if error.raw_os_error() == Some(24) => {
-            Error::runtime("io-failed", "the process may open no more files")
+            Error::runtime("io-failed", "the process has too many open files")
                 .help("raise `ulimit -n`, or lower `parallelism`")
         }
         _ => Error::runtime("io-failed", "a local file could not be read or written")

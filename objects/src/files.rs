@@ -24,7 +24,9 @@ pub async fn aside<T: Send + 'static>(
     let name = path.display().to_string();
     match tokio::task::spawn_blocking(move || work(&path)).await {
         Ok(result) => result.map_err(|e| io_error(e, &name)),
-        Err(e) => Err(Error::runtime("write-stopped", "file work was stopped").because(e).in_split(name)),
+        Err(e) => {
+            Err(Error::runtime("write-stopped", "a file operation was cancelled").because(e).in_split(name))
+        }
     }
 }
 

@@ -23,12 +23,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// There are no credentials, and querying the metadata service is not allowed.
 #[derive(Debug, thiserror::Error)]
-#[error("no credentials are set, and this is not a machine of that cloud as far as it can tell")]
+#[error("no credentials are set, and this machine does not appear to be in that cloud")]
 struct NotAsked;
 
 /// The metadata service did not respond.
 #[derive(Debug, thiserror::Error)]
-#[error("no credentials are set, and the cloud's metadata service does not say who this machine is")]
+#[error("no credentials are set, and the cloud's metadata service returns no identity for this machine")]
 struct Silent;
 
 /// Whether the metadata service may be queried: decided by the setting, then variables, then the machine.
@@ -63,7 +63,7 @@ pub(crate) fn refused() -> HttpError {
 pub(crate) async fn ask(client: &HttpClient, request: HttpRequest) -> Result<HttpResponse, HttpError> {
     tracing::info!(
         host = request.uri().host(),
-        "no credentials are set: the cloud is asked who this machine is"
+        "no credentials are set: requesting this machine's identity from the cloud"
     );
     for _ in 0..TRIES {
         match timeout(RESPONSE_TIMEOUT, client.execute(request.clone())).await {

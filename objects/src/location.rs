@@ -108,8 +108,7 @@ fn client(
             .help("use a local path, file://, s3://, gs://, az:// or (to read) https://"));
     };
     let url = Url::parse(base).map_err(|e| {
-        Error::bad_input("path-invalid", format!("`{path}` is not a path and not a URL that can be used"))
-            .because(e)
+        Error::bad_input("path-invalid", format!("`{path}` is not a usable path or URL")).because(e)
     })?;
     Client::new(&url, options, secrets, &Environment::of_process())?.build(kind)
 }
@@ -162,10 +161,9 @@ pub fn no_secret(path: &str) -> Result<()> {
     if scheme == "file" || of_azure && !user.contains(':') {
         return Ok(());
     }
-    let message = format!("the URL `{scheme}://…@{host}` holds a user name or a password");
-    Err(Error::bad_input("url-with-credentials", message).help(
-        "take it out; keys are given as `accessKeyId` and `secretAccessKey`, each `{secret: {env: NAME}}`",
-    ))
+    let message = format!("the URL `{scheme}://…@{host}` contains a user name or a password");
+    Err(Error::bad_input("url-with-credentials", message)
+        .help("remove it; give keys as `accessKeyId` and `secretAccessKey`, each `{secret: {env: NAME}}`"))
 }
 
 /// A local path, made absolute.
@@ -174,8 +172,7 @@ pub fn no_secret(path: &str) -> Result<()> {
 /// `BadInput` if it is not UTF-8 or empty.
 pub fn local(path: &FsPath) -> Result<Location> {
     let absolute = std::path::absolute(path).map_err(|e| {
-        Error::bad_input("path-invalid", format!("`{}` is not a path that can be used", path.display()))
-            .because(e)
+        Error::bad_input("path-invalid", format!("`{}` is not a usable path", path.display())).because(e)
     })?;
     let mut parts: Vec<&str> = Vec::new();
     for part in absolute.components() {

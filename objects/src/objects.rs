@@ -119,7 +119,7 @@ impl Store {
                 Ok(Some(_)) => return Ok(Some(Created::Exists)),
                 Ok(None) if taken && tries < TRIES => tokio::time::sleep(RETRY_DELAY * tries).await,
                 Ok(None) if taken => {
-                    let message = "the store has refused to create an object, time and again: others write the same name";
+                    let message = "the store repeatedly refused to create an object: other processes are writing the same name";
                     return Err(Error::new(Kind::Unavailable, "store-conflict", message)
                         .because(cause::shown(&error))
                         .in_split(self.url(path)));

@@ -34,7 +34,7 @@ fn read_file(path: &str) -> Result<Vec<u8>> {
     if length > MAX_SECRET_BYTES {
         return Err(Error::bad_input(
             "secret-too-long",
-            format!("the secret file `{path}` has {length} bytes; at most {MAX_SECRET_BYTES} are read"),
+            format!("the secret file `{path}` has {length} bytes; the limit is {MAX_SECRET_BYTES}"),
         ));
     }
     let mut value = std::fs::read(path).map_err(unreadable)?;

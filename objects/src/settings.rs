@@ -66,7 +66,7 @@ pub(crate) fn keys(
 pub(crate) fn certificates(options: &StoreOptions, bundle: Option<&str>) -> Result<Vec<Certificate>> {
     let Some(path) = options.ca_cert.as_deref().or(bundle).map(Path::new) else { return Ok(Vec::new()) };
     let unusable = || {
-        Error::bad_input("ca-cert-unusable", "the file of `caCert` holds no certificate that can be used")
+        Error::bad_input("ca-cert-unusable", "the `caCert` file contains no usable certificate")
             .in_split(path.display())
             .help("name a file of PEM certificates")
     };

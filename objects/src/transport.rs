@@ -155,7 +155,7 @@ impl Body for IdleTimeoutBody {
         }
         while this.silence.as_mut().poll(context).is_ready() {
             if !std::mem::take(&mut this.flows) {
-                return Poll::Ready(Some(Err(late("the server's answer has stopped in the middle"))));
+                return Poll::Ready(Some(Err(late("the server's response stalled"))));
             }
             this.silence.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
         }

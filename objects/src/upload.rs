@@ -134,11 +134,11 @@ impl Upload {
             Error::new(
                 Kind::Unavailable,
                 "upload-lost",
-                "the store knows nothing of an upload that was begun",
+                "the store has no record of an upload that was started",
             )
             .because(cause::shown(&e))
             .in_split(&*url)
-            .help("start again: the run goes on from the last committed epoch")
+            .help("start again: the run resumes from the last committed epoch")
         })
     }
 }

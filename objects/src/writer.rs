@@ -83,7 +83,7 @@ async fn settle(
 ) -> Result<Vec<u8>> {
     let Some(running) = pending.take() else { return Ok(Vec::new()) };
     let (handle, mut buffer, result) = running.await.map_err(|e| {
-        Error::runtime("write-stopped", "a write was stopped").because(e).in_split(path.display())
+        Error::runtime("write-stopped", "a write was cancelled").because(e).in_split(path.display())
     })?;
     result.map_err(|e| io_error(e, &path.display().to_string()))?;
     *file = Some(handle);

@@ -108,10 +108,10 @@ pub fn compile(
                 "unsound-plan",
                 &At::default(),
                 format!(
-                    "the plan does not fit together after columns were left out: {} [{}]",
+                    "the plan is inconsistent after unused columns were removed: {} [{}]",
                     error.message, error.code
                 ),
-                "this is a fault of the planner: please report it with the manifest".to_owned(),
+                "this is a bug in the planner: please report it with the manifest".to_owned(),
             );
             Err(diags.finish())
         }

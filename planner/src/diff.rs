@@ -390,12 +390,12 @@ fn positions(before: &SourcePlan, after: Option<&SourcePlan>, registry: &Registr
     let Some(after) = after else {
         return (
             StateVerdict::Drop,
-            "the source is gone; should it come back, it is read from the start".into(),
+            "the source was removed; if it is added back, it is read from the start".into(),
         );
     };
     if after.connector != before.connector {
         let reason = format!(
-            "{} knows no positions of {}; it is read from the start",
+            "{} cannot use the positions of {}; it is read from the start",
             after.connector, before.connector
         );
         return (StateVerdict::Drop, reason);
@@ -404,7 +404,7 @@ fn positions(before: &SourcePlan, after: Option<&SourcePlan>, registry: &Registr
         _ if after.config == before.config => Survival::Whole,
         Some(connector) => connector.positions_after(&before.config, &after.config),
         None => Survival::Lost(format!(
-            "this process has no connector {} that could take them up",
+            "this process has no connector {} that could resume from them",
             before.connector
         )),
     };
@@ -419,8 +419,9 @@ fn positions(before: &SourcePlan, after: Option<&SourcePlan>, registry: &Registr
 fn unfinished(place: Option<&str>) -> String {
     let place = place.unwrap_or("where they are");
     format!(
-        "the job has not ended, and the rows committed so far do not fit what its end is to make of them: they would stay {place}, and the \
-         output would get those after them; let the job end under the plan of before first"
+        "the job has not finished, and the rows committed so far cannot be combined into the new output: they \
+         would stay {place}, and the output would get only later rows; let the job finish under the previous plan \
+         first"
     )
 }
 
@@ -437,15 +438,16 @@ fn ledger(
 ) -> (StateVerdict, String) {
     let parts = parts.map(|place| format!(", {place}")).unwrap_or_default();
     match after {
-        None => {
-            (StateVerdict::Drop, format!("the sink is gone; rows committed so far stay in its target{parts}"))
-        }
+        None => (
+            StateVerdict::Drop,
+            format!("the sink was removed; rows committed so far stay in its target{parts}"),
+        ),
         Some(after) if !registry.same_target(after, before) => (
             StateVerdict::Rebuild,
-            format!("rows committed so far stay in the old target{parts}; the new one gets those after them"),
+            format!("rows committed so far stay in the old target{parts}; the new one gets only later rows"),
         ),
         Some(after) if after.config != before.config => {
-            (StateVerdict::Migrate, "the new settings hold for what is written from now on".into())
+            (StateVerdict::Migrate, "the new settings apply to what is written from now on".into())
         }
         Some(_) => (StateVerdict::Keep, String::new()),
     }

@@ -79,7 +79,7 @@ fn sources(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
         let changed =
             settings(&old.config, &new.config, |setting| connector.is_none_or(|c| c.alters_rows(setting)));
         if !changed.is_empty() {
-            found.push(format!("the source {name} has another {}", changed.join(", ")));
+            found.push(format!("the source {name} has a different {}", changed.join(", ")));
         }
         let columns = Columns::of(&new.full_schema);
         for field in old.full_schema.fields() {
@@ -99,7 +99,7 @@ fn lookups(old: &Plan, new: &Plan) -> Vec<String> {
         .lookups
         .iter()
         .filter(|(name, before)| new.lookups.get(*name).is_some_and(|after| after.config != before.config));
-    changed.map(|(name, _)| format!("the lookup {name} has other settings")).collect()
+    changed.map(|(name, _)| format!("the lookup {name} has different settings")).collect()
 }
 
 /// A sink's condition on each input, and its settings.
@@ -120,14 +120,14 @@ fn sinks(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
     let mut found = Vec::new();
     for (name, (when, sink)) in &before {
         match after.get(name) {
-            Some((now, _)) if now != when => found.push(format!("the sink {name} takes other rows")),
+            Some((now, _)) if now != when => found.push(format!("the sink {name} receives different rows")),
             Some((_, now)) => {
                 let connector = registry.sinks.get(now.connector.as_str());
                 let changed = settings(&sink.config, &now.config, |setting| {
                     connector.is_none_or(|c| c.alters_rows(setting))
                 });
                 if !changed.is_empty() {
-                    found.push(format!("the sink {name} has another {}", changed.join(", ")));
+                    found.push(format!("the sink {name} has a different {}", changed.join(", ")));
                 }
             }
             None => found.push(format!("the sink {name} was removed")),

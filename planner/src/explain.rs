@@ -75,7 +75,7 @@ fn write_plan(out: &mut String, plan: &Plan, schemas: Schemas) -> std::fmt::Resu
     }
     for (name, lookup) in &plan.lookups {
         let refresh = match lookup.refresh_ms {
-            Some(ms) => format!("loaded again every {}", show_duration(ms)),
+            Some(ms) => format!("reloaded every {}", show_duration(ms)),
             None => "loaded once".to_owned(),
         };
         let all = lookup.schema.fields().len();
@@ -106,7 +106,7 @@ fn write_plan(out: &mut String, plan: &Plan, schemas: Schemas) -> std::fmt::Resu
         }
         writeln!(out, "    {how}")?;
     }
-    writeln!(out, "  credits may take {} in all", show_size(total))?;
+    writeln!(out, "  credits may use {} in total", show_size(total))?;
     writeln!(out, "\n{}", dead_letters(plan))
 }
 
@@ -151,7 +151,11 @@ fn write_node(out: &mut String, plan: &Plan, node: &Node, schemas: Schemas) -> s
     if let NodeOutput::Sink(sink) = &node.output {
         write!(out, "  sink {}: {}", sink.connector, delivery(sink.delivery))?;
         if sink.delivery < plan.delivery {
-            write!(out, " ({} was asked for: this connector cannot)", delivery(plan.delivery))?;
+            write!(
+                out,
+                " ({} was requested, but this connector does not support it)",
+                delivery(plan.delivery)
+            )?;
         }
         writeln!(out)?;
     }
@@ -211,7 +215,9 @@ fn dead_letters(plan: &Plan) -> String {
     let place =
         plan.dlq.path.as_ref().map_or("next to the state of the pipeline".into(), |p| format!("to {p}"));
     let percent = plan.dlq.max_ratio * 100.0;
-    format!("dead letters: {place}; more than {percent} % of the rows of a minute stop the pipeline")
+    format!(
+        "dead letters: {place}; the pipeline stops if more than {percent} % of the rows fail within a minute"
+    )
 }
 
 pub(crate) fn channels(plan: &Plan, edge: &Edge) -> u64 {

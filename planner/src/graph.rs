@@ -217,7 +217,7 @@ impl Resolver<'_> {
         if let Some((_, first)) = self.names.get(&full) {
             let message = format!("the name `{}` is taken", name.value);
             let help = format!(
-                "it is given in line {} too; sources and steps of a pipeline need different names",
+                "it is also used in line {}; sources and steps of a pipeline need different names",
                 first.line
             );
             self.diags.error_help("duplicate-name", &name.at, message, help);
@@ -313,7 +313,7 @@ impl Resolver<'_> {
             let (code, message) = match self.using.contains(&name.value) {
                 true => (
                     "transform-cycle",
-                    format!("Transforms use each other in a circle: {way} -> {}", name.value),
+                    format!("Transforms use each other in a cycle: {way} -> {}", name.value),
                 ),
                 false => (
                     "too-deep",
@@ -388,12 +388,7 @@ impl Resolver<'_> {
             let Some(sink) = self.with_reference(sink) else { continue };
             if all.iter().any(|(s, _)| s.def.name.value == sink.name.value) {
                 let message = format!("two sinks are called `{}`", sink.name.value);
-                self.diags.error_help(
-                    "duplicate-name",
-                    &at,
-                    message,
-                    "give each a `name:` of its own".to_owned(),
-                );
+                self.diags.error_help("duplicate-name", &at, message, "give each its own `name:`".to_owned());
                 continue;
             }
             let after_split = self.pending.last().is_some_and(is_split);
@@ -437,7 +432,7 @@ impl Resolver<'_> {
         let when = match (&object.when, &sink.when) {
             (Some(a), Some(b)) => {
                 let message = "both the Sink object and this use of it have a `when`";
-                let help = format!("put both into one: ({}) AND ({})", a.value, b.value);
+                let help = format!("combine them into one: ({}) AND ({})", a.value, b.value);
                 self.diags.error_help("conflicting-keys", &b.at, message, help);
                 None
             }

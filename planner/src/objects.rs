@@ -229,7 +229,7 @@ impl Reader<'_> {
             let table = if key == "name" { &tables::METADATA } else { &tables::PIPELINE };
             let parent = if key == "name" { "metadata" } else { "spec" };
             let found = table.fields.iter().any(|field| field.name == key);
-            found.then(|| format!("it belongs below `{parent}:`, two blanks further in: `  {key}: …`"))
+            found.then(|| format!("it belongs under `{parent}:`, indented by two more spaces: `  {key}: …`"))
         };
         for entry in root.entries().iter().filter(|e| !KEYS.contains(&e.key.as_str())) {
             let help = below(&entry.key).or_else(|| did_you_mean(&entry.key, KEYS));
@@ -257,7 +257,8 @@ impl Reader<'_> {
             return;
         };
         if kind == "Pipeline" && name.value.contains(REPLAY) {
-            let message = format!("`{}` is called like a replay of dead letters", shown(&name.value));
+            let message =
+                format!("the name `{}` is reserved for replays of dead letters", shown(&name.value));
             let help = format!("leave out `{REPLAY}`");
             self.diags.error_help("reserved-name", &name.at, message, help);
         }
@@ -324,7 +325,7 @@ impl Reader<'_> {
             Some(node) if node.text() == Some(API_VERSION) => {}
             Some(node) => {
                 let message =
-                    format!("`{}` is not an apiVersion of ours", shown(node.scalar().unwrap_or_default()));
+                    format!("`{}` is not a supported apiVersion", shown(node.scalar().unwrap_or_default()));
                 self.diags.error_help(
                     "unknown-api-version",
                     &node.at,

@@ -81,8 +81,9 @@ fn pin_types(before: &SourcePlan, found: &mut Examined) {
             let (name, kept, other) =
                 (field.name(), type_name(field.data_type()), type_name(today.data_type()));
             found.warnings.push(format!(
-                "`{name}` stays {kept}, as the pipeline began with it; by its files of today it would be {other}. Values that do not fit are \
-                 dead letters. Say `schema: {{{name}: {other}}}` to change it"
+                "`{name}` stays {kept}, the type that the pipeline started with; its current files suggest \
+                 {other}. Values that do not fit become dead letters. Set `schema: {{{name}: {other}}}` to change \
+                 it"
             ));
         }
     }

@@ -81,7 +81,7 @@ pub fn window_bytes(plan: &Plan, node: NodeId) -> u64 {
 /// The eligible sites for each node.
 fn eligible<'a>(plan: &Plan, sites: &[&'a Site], wishes: &Wishes) -> Result<Vec<Vec<&'a Site>>, Unplaced> {
     if sites.is_empty() {
-        return Err(Unplaced(vec!["no sidecar is attached that takes tasks".to_owned()]));
+        return Err(Unplaced(vec!["no attached sidecar accepts tasks".to_owned()]));
     }
     let labelled = |s: &&&Site| wishes.labels.iter().all(|(k, v)| s.labels.get(k) == Some(v));
     let labelled: Vec<&Site> = sites.iter().filter(labelled).copied().collect();

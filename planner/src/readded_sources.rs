@@ -25,8 +25,8 @@ impl PlanDiff {
                 name: o.name.clone(),
                 what: format!("positions of the source {}", o.name),
                 verdict: StateVerdict::Drop,
-                reason: "an earlier version has read it, and they were given up when it went; it is read from the start, and its rows are written \
-                         once more"
+                reason: "an earlier version read it, and its positions were discarded when it was removed; it is read \
+                 from the start, and its rows are written again"
                     .to_owned(),
             })
             .collect();

@@ -22,9 +22,10 @@ pub struct Page {
 pub fn reference(registry: &Registry) -> Vec<Page> {
     let mut pages = vec![objects(), stores()];
     let mut list = String::from(
-        "# Reference\n\nPrinted from the tables that manifests are checked with. `conveyorctl schema --pages FOLDER` prints these pages with \
-         the connectors of your own program.\n\n- [objects](objects.md): the keys of pipelines, sources, sinks, lookups and transforms\n\
-         - [object-stores](object-stores.md): how an object store is reached\n",
+        "# Reference\n\nGenerated from the tables that manifests are validated against. `conveyorctl schema \
+         --pages FOLDER` generates these pages with the connectors of your own program.\n\n- \
+         [objects](objects.md): the keys of pipelines, sources, sinks, lookups and transforms\n- \
+         [object-stores](object-stores.md): object store settings\n",
     );
     for (title, found) in [("Connectors", connectors(registry)), ("Steps", steps())] {
         write!(list, "\n## {title}\n\n").expect(WRITES);
@@ -55,9 +56,7 @@ fn connectors(registry: &Registry) -> Vec<(String, Page)> {
             spec.fields.iter().filter(own).for_each(|field| rows.setting("", field));
             text.push_str(&rows.table());
             if stored {
-                text.push_str(
-                    "\nFurther settings say [how an object store is reached](../object-stores.md).\n",
-                );
+                text.push_str("\nIt also accepts the [object store settings](../object-stores.md).\n");
             }
         }
         let words: Vec<&str> = roles.iter().map(|(word, _)| *word).collect();
@@ -73,7 +72,7 @@ fn steps() -> Vec<(String, Page)> {
         rows.nested("", &key.shape);
         let mut text = format!("# {}\n\n{}\n", key.name, key.doc);
         if !matches!(key.shape, Shape::Object(_)) {
-            write!(text, "\n`{}:` takes: {}.\n", key.name, shape_words(&key.shape)).expect(WRITES);
+            write!(text, "\nValue of `{}`: {}.\n", key.name, shape_words(&key.shape)).expect(WRITES);
         }
         text.push_str(&rows.table());
         text.push_str("\nEach step may also have `name` and `from`.\n");
@@ -96,7 +95,7 @@ fn objects() -> Page {
         rows.keys("", table);
         write!(text, "\n## {title}\n{}", rows.table()).expect(WRITES);
         if table.connector.is_some() {
-            text.push_str("\nAnd one [connector](README.md#connectors) with its settings.\n");
+            text.push_str("\nPlus one [connector](README.md#connectors) with its settings.\n");
         }
     }
     Page { name: "objects".to_owned(), text }
@@ -106,7 +105,7 @@ fn stores() -> Page {
     let mut rows = Rows::default();
     STORE_FIELDS.iter().for_each(|field| rows.setting("", field));
     let text = format!(
-        "# How an object store is reached\n\nSettings of sources, sinks and lookups with a URL, of `dlq`, and of the store of a process.\n{}",
+        "# Object store settings\n\nThey apply to sources, sinks and lookups with a URL, to `dlq`, and to the store of a process.\n{}",
         rows.table()
     );
     Page { name: "object-stores".to_owned(), text }
@@ -120,7 +119,7 @@ impl Rows {
     fn setting(&mut self, parent: &str, field: &FieldSpec) {
         let name = format!("{parent}{}", field.name);
         let default = match (field.required, field.default) {
-            (true, _) => "needed".to_owned(),
+            (true, _) => "required".to_owned(),
             (false, Some(default)) => format!("`{default}`"),
             (false, None) => String::new(),
         };
@@ -136,12 +135,12 @@ impl Rows {
 
     fn keys(&mut self, parent: &str, table: &Table) {
         if let Some(first) = table.fields.iter().find(|key| matches!(key.shape, Shape::Setting(_))) {
-            let link = "and others: [how an object store is reached](object-stores.md)";
+            let link = "and the other [object store settings](object-stores.md)";
             self.0.push([format!("{parent}{}", first.name), String::new(), String::new(), link.to_owned()]);
         }
         for key in table.fields.iter().filter(|key| !matches!(key.shape, Shape::Setting(_))) {
             let name = format!("{parent}{}", key.name);
-            let needed = if key.required { "needed".to_owned() } else { String::new() };
+            let needed = if key.required { "required".to_owned() } else { String::new() };
             self.0.push([name.clone(), shape_words(&key.shape), needed, key.doc.to_owned()]);
             self.nested(&format!("{name}."), &key.shape);
         }
@@ -163,7 +162,7 @@ impl Rows {
         if self.0.is_empty() {
             return String::new();
         }
-        let mut out = String::from("\n| key | takes | default | meaning |\n|---|---|---|---|\n");
+        let mut out = String::from("\n| key | type | default | description |\n|---|---|---|---|\n");
         for [name, takes, default, doc] in &self.0 {
             let cells = [&format!("`{name}`"), takes, default, doc].map(|cell| cell.replace('|', "\\|"));
             writeln!(out, "| {} |", cells.join(" | ").replace("  ", " ")).expect(WRITES);
@@ -200,7 +199,7 @@ fn kind_words(kind: &FieldKind) -> String {
         FieldKind::Size => "size".to_owned(),
         FieldKind::OneOf(words) => one_of(words),
         FieldKind::List(item) => format!("list of {}", kind_words(item)),
-        FieldKind::Map(item) => format!("mapping from name to {}", kind_words(item)),
+        FieldKind::Map(item) => format!("map of names to {}", kind_words(item)),
         FieldKind::Object(_) => "mapping".to_owned(),
         FieldKind::Secret => "secret".to_owned(),
     }
@@ -219,7 +218,7 @@ fn shape_words(shape: &Shape) -> String {
         Shape::Size => "size".to_owned(),
         Shape::OneOf(words) => one_of(words),
         Shape::List(item) => format!("list of {}", shape_words(item)),
-        Shape::Map(item) => format!("mapping from name to {}", shape_words(item)),
+        Shape::Map(item) => format!("map of names to {}", shape_words(item)),
         Shape::Object(table) if std::ptr::eq(*table, &tables::STEP) => "[step](README.md#steps)".to_owned(),
         Shape::Object(table) if std::ptr::eq(*table, &tables::SOURCE_ALL) => "[source](#source)".to_owned(),
         Shape::Object(table) if std::ptr::eq(*table, &tables::SINK_ALL) => "[sink](#sink)".to_owned(),
@@ -242,9 +241,9 @@ mod tests {
     fn keys_within_values_have_rows_of_their_own() {
         let pages = reference(&Registry::default());
         let page = |name: &str| &pages.iter().find(|page| page.name == name).expect(name).text;
-        assert!(page("steps/filter").contains("`filter:` takes: SQL expression."));
+        assert!(page("steps/filter").contains("Value of `filter`: SQL expression."));
         let validate = page("steps/validate");
-        assert!(validate.contains("| `rules.rule` | SQL expression | needed |"), "{validate}");
+        assert!(validate.contains("| `rules.rule` | SQL expression | required |"), "{validate}");
         let objects = page("objects");
         assert!(objects.contains("| `checkpoint.interval` | duration | |"), "{objects}");
         assert!(page("object-stores").contains("| `retryTimeout` | duration | `1m` |"));

@@ -28,11 +28,11 @@ pub fn settings(
     let roots = parse(0, &document.text, &mut diags);
     let mut all = Vec::new();
     if let Some(second) = roots.get(1) {
-        diags.error("settings-two-documents", &second.at, "a settings file is one document");
+        diags.error("settings-two-documents", &second.at, "a settings file must be a single document");
     }
     for root in roots.iter().take(1) {
         if !matches!(root.value, Value::Map(_) | Value::Null) {
-            let message = format!("settings are a mapping of names to values, not {}", root.kind());
+            let message = format!("settings must be a mapping of names to values, not {}", root.kind());
             diags.error("settings-form", &root.at, message);
         }
         for entry in root.entries() {

@@ -31,7 +31,7 @@ impl PlanDiff {
                         if keyword(new, &state.name).is_none_or(|s| Some(s) == keyword(old, &state.name)) =>
                     {
                         (state.verdict, state.reason) =
-                            (StateVerdict::Migrate, "no rows are held".to_owned());
+                            (StateVerdict::Migrate, "no rows are buffered".to_owned());
                     }
                     Some(0) | None => {}
                     Some(rows) => state.reason = format!("{rows} {}", state.reason),
@@ -67,8 +67,9 @@ fn reread_reason(
     };
     let mut come = after.iter().filter(|(name, _)| !before.contains_key(*name));
     let (name, _) = come.find(|(_, source)| same(source))?;
-    let called = format!("it is called `{name}` here, which makes it another source, read from the start");
-    Some(format!("{called}: {twice}; call it `{}` again, and it is read on", lost.name))
+    let called =
+        format!("it is called `{name}` here, which makes it a new source that is read from the start");
+    Some(format!("{called}: {twice}; rename it back to `{}` to resume it", lost.name))
 }
 
 fn keyword<'p>(plan: &'p Plan, id: &str) -> Option<&'p str> {

@@ -108,7 +108,8 @@ impl<'a> Reader<'a> {
                 Ok(DataType::Decimal128(p, s))
             }
             _ => Err(format!(
-                "decimal(p, s) takes a precision of 1 to {DECIMAL128_MAX_PRECISION} and a scale of 0 to that"
+                "decimal(p, s) takes a precision of 1 to {DECIMAL128_MAX_PRECISION} and a scale of 0 to the \
+                 precision"
             )),
         }
     }
@@ -116,7 +117,7 @@ impl<'a> Reader<'a> {
     fn map(&mut self, depth: usize) -> Result<DataType, String> {
         self.expect('<')?;
         if self.any(depth + 1)? != DataType::Utf8View {
-            return Err("the keys of a map are text: write `map<string, T>`".to_owned());
+            return Err("the keys of a map must be text: write `map<string, T>`".to_owned());
         }
         self.expect(',')?;
         let values = self.any(depth + 1)?;

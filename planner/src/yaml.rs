@@ -90,7 +90,7 @@ impl Node {
     pub(crate) fn kind(&self) -> &'static str {
         match self.value {
             Value::Null => "nothing",
-            Value::Bool(..) => "a truth value",
+            Value::Bool(..) => "a boolean",
             Value::Int(..) => "an integer",
             Value::Float(..) => "a number",
             Value::Text(_) => "text",
@@ -123,7 +123,7 @@ struct Builder<'a> {
 pub(crate) fn parse(file: usize, text: &str, diags: &mut Diagnostics) -> Vec<Node> {
     let start = At { file, line: 1, column: 1, length: 1, path: Path::default() };
     if text.len() > MAX_BYTES {
-        let message = format!("the document has {} bytes; at most {MAX_BYTES} are read", text.len());
+        let message = format!("the document has {} bytes; the limit is {MAX_BYTES}", text.len());
         diags.error_help("document-too-large", &start, message, "split it into several files".to_owned());
         return Vec::new();
     }
@@ -143,9 +143,9 @@ pub(crate) fn parse(file: usize, text: &str, diags: &mut Diagnostics) -> Vec<Nod
                 // The scanner has its own limit on input that has not yet become an event.
                 let (code, what) = match error.info() {
                     info if info.contains("recursion limit") => {
-                        ("yaml-too-deep", "nested too deep to be read")
+                        ("yaml-too-deep", "nested too deeply to be read")
                     }
-                    _ => ("yaml-syntax", "this is not YAML"),
+                    _ => ("yaml-syntax", "this is not valid YAML"),
                 };
                 let line = builder.lines.get(at.line.saturating_sub(1)).copied().unwrap_or_default();
                 let mended = fixes::suggest_fix(text, at.line).filter(|_| code == "yaml-syntax");
@@ -214,7 +214,7 @@ impl Builder<'_> {
             let has_tag = |line: &usize| self.lines.get(line - 1).is_some_and(|line| line.contains('!'));
             let line = (1..=at.line).rev().take(8).find(has_tag).unwrap_or(at.line);
             let at = if line == at.line { at } else { At { line, column: 1, length: usize::MAX, ..at } };
-            let help = "remove the `!tag`; quotes make text of a number, and a condition is negated with NOT"
+            let help = "remove the `!tag`; use quotes to make a number text, and NOT to negate a condition"
                 .to_owned();
             self.diags.error_help("yaml-tag", &at, "tags are not allowed in manifests", help);
         }
@@ -247,7 +247,7 @@ impl Builder<'_> {
                 self.diags.error_help(
                     "yaml-dash",
                     &at,
-                    "a blank is missing after the dash that begins an element",
+                    "a space is missing after the dash that begins an element",
                     help,
                 );
                 (name, at.path) = (&text[1..], map.path.key(&text[1..]));
@@ -274,7 +274,7 @@ impl Builder<'_> {
         let line = self.lines.get(at.line.checked_sub(1)?)?;
         let (begin, _) = line.char_indices().nth(at.column.checked_sub(1)?)?;
         let whole = fixes::cut_by_comment(&line[begin..], text)?;
-        let message = format!("` #` begins a comment, so that the value ends with `{}`", shown(text));
+        let message = format!("` #` begins a comment, so the value ends with `{}`", shown(text));
         let help = format!("write `{}{}`", shown(line[..begin].trim_start()), shown(&quoted(whole)));
         self.diags.error_help("yaml-comment", at, message, help);
         Some(Value::Text(whole.to_owned()))

@@ -12,7 +12,7 @@ use crate::v1::{self, task_report::Report as R};
 /// The error for a peer's message that lacks a required field.
 fn broken(what: &str, why: &str) -> Error {
     Error::runtime("peer-malformed", format!("a {what} of another process {why}"))
-        .help("do both processes run versions of conveyor that go together?")
+        .help("do both processes run compatible versions of conveyor?")
 }
 
 impl From<TaskId> for v1::TaskId {
@@ -208,7 +208,10 @@ impl v1::TaskReport {
     /// `peer-malformed` if a required field is missing.
     pub fn read(self) -> Result<(PipelineId, Incarnation, Report)> {
         let pipeline = pipeline_from_wire("report", self.pipeline)?;
-        let report = match self.report.ok_or_else(|| broken("report", "says nothing that is known here"))? {
+        let report = match self
+            .report
+            .ok_or_else(|| broken("report", "has no content that this version understands"))?
+        {
             R::Recovered(v1::MemberId { member }) => Report::Recovered { member },
             R::Running(v1::MemberId { member }) => Report::Running { member },
             R::Ack(ack) => read_ack(ack)?,

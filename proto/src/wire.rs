@@ -86,8 +86,8 @@ pub fn decode<M: Message + Default>(what: &str, bytes: &[u8]) -> Result<M> {
 /// # Errors
 /// `Corrupt` with code `proto-malformed` if it is not such a message.
 pub fn decode_known<M: Message + Default>(what: &str, bytes: &[u8]) -> Result<(M, Option<Error>)> {
-    let message =
-        M::decode(bytes).map_err(|cause| malformed(what, "is not protobuf of its kind").because(cause))?;
+    let message = M::decode(bytes)
+        .map_err(|cause| malformed(what, "is not valid protobuf of its type").because(cause))?;
     let whole = message.encode_to_vec() == bytes;
     let strange = || unknown(what, "holds a field that this version of conveyor does not know");
     Ok((message, (!whole).then(strange)))

@@ -142,7 +142,7 @@ fn locked(dir: &Path, file: &mut File) -> Error {
     Error::new(Kind::Runtime, "data-dir-locked", format!("the data directory is in use by {by}"))
         .in_split(dir.display())
         .help(
-            "stop that process (Ctrl-C drains a run), or give this one a data directory of its own; `get`, `plan` and \
+            "stop that process (Ctrl-C drains a run), or give this one its own data directory; `get`, `plan` and \
              `dlq ls|show|query|purge` work meanwhile",
         )
 }

@@ -14,7 +14,7 @@ pub(crate) fn io(what: &str, path: &Path, cause: io::Error) -> Error {
             .help("free some space and start again: nothing that was acknowledged is lost"),
         K::PermissionDenied | K::ReadOnlyFilesystem | K::NotADirectory | K::AlreadyExists => {
             Error::bad_input("data-dir-unusable", why)
-                .help("give this user the right to write there, or another directory with --data-dir")
+                .help("give this user permission to write there, or choose another directory with --data-dir")
         }
         _ => Error::runtime("log-io", why).help("check the disk that the data directory is on"),
     };
@@ -31,8 +31,8 @@ pub(crate) fn corrupt(path: &Path, offset: u64, why: impl Into<String>) -> Error
 
 /// Advice for a cluster node that has lost acknowledged data. An older copy of its directory lacks votes and
 /// entries that the others rely on.
-pub(crate) const REPLACE_NODE: &str = "`conveyorctl cluster remove` its number, and `cluster add` a router with a new number and an empty data directory; \
-     never start one on an older copy of its directory. Where no majority is left, restore a backup into a new cluster";
+pub(crate) const REPLACE_NODE: &str = "`conveyorctl cluster remove` its id, and `cluster add` a router with a new id and an empty data directory; never \
+ start one on an older copy of its directory. If no majority is left, restore a backup into a new cluster";
 
 /// The same error for a node of a cluster.
 pub(crate) fn of_node(error: Error) -> Error {

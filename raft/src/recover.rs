@@ -112,10 +112,10 @@ fn needed(dir: &Path, names: &[String], newest: Option<u64>) -> Result<Vec<u64>>
 }
 
 fn cut_torn_tail(disk: &dyn Disk, path: &Path, end: &Scan) -> Result<Box<dyn DiskFile>> {
-    let failed = |e| error::io("cut off its torn tail", path, e);
+    let failed = |e| error::io("truncate its torn tail", path, e);
     let mut file = disk.open(path).map_err(failed)?;
     if end.torn > 0 {
-        tracing::warn!(file = %path.display(), at = end.good, bytes = end.torn, "cutting off a write that was never acknowledged");
+        tracing::warn!(file = %path.display(), at = end.good, bytes = end.torn, "truncating a write that was never acknowledged");
         file.truncate(end.good).map_err(failed)?;
     }
     // These entries may never have been fsynced, and must be durable before they are applied.

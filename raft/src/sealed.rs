@@ -40,7 +40,7 @@ pub(crate) fn seal(form: Form, payload: &[u8]) -> Vec<u8> {
 /// `log-corrupt` if any byte differs from what was written, `log-version` if a newer version wrote it.
 pub(crate) fn open<'a>(form: Form, path: &Path, bytes: &'a [u8]) -> Result<&'a [u8]> {
     let Some(header) = bytes.get(..HEADER).filter(|h| &h[..7] == form.magic) else {
-        return Err(error::corrupt(path, 0, format!("{} does not start as one", form.what)));
+        return Err(error::corrupt(path, 0, format!("{} has an invalid header", form.what)));
     };
     if header[7] != form.version {
         return Err(error::version(path, header[7]));
@@ -48,7 +48,7 @@ pub(crate) fn open<'a>(form: Form, path: &Path, bytes: &'a [u8]) -> Result<&'a [
     let payload = &bytes[HEADER..];
     let (length, crc) = (u64::from_le_bytes(field(header, 8)), u32::from_le_bytes(field(header, 16)));
     if payload.len() as u64 != length || crc32fast::hash(payload) != crc {
-        let why = format!("the checksum of {} does not hold", form.what);
+        let why = format!("the checksum of {} does not match", form.what);
         return Err(error::corrupt(path, HEADER as u64, why));
     }
     Ok(payload)

@@ -61,16 +61,16 @@ pub(crate) fn check_header(path: &Path, bytes: &[u8], version: u8, number: u64) 
         return Err(error::corrupt(path, bytes.len() as u64, "a segment ends within its header"));
     };
     if &header[..7] != MAGIC {
-        return Err(error::corrupt(path, 0, "a segment does not start as one"));
+        return Err(error::corrupt(path, 0, "a segment has an invalid header"));
     }
     if header[7] != version {
         return Err(error::version(path, header[7]));
     }
     if crc32fast::hash(&header[..16]) != u32::from_le_bytes(field(header, 16)) {
-        return Err(error::corrupt(path, 0, "the checksum of a segment's header does not hold"));
+        return Err(error::corrupt(path, 0, "the checksum of a segment's header does not match"));
     }
     if u64::from_le_bytes(field(header, 8)) != number {
-        return Err(error::corrupt(path, 8, "a segment was given another one's name"));
+        return Err(error::corrupt(path, 8, "a segment has the file name of another segment"));
     }
     Ok(())
 }

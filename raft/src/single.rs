@@ -113,5 +113,5 @@ fn stopped() -> Error {
         "log-stopped",
         "the log's writer has stopped; the command may or may not have been applied",
     )
-    .help("read the log's messages for the reason, then start again")
+    .help("check the log output for the reason, then start again")
 }

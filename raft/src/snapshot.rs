@@ -37,7 +37,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path, index: u64) -> Result<Snapshot> 
     let payload = sealed::open(FORM, &path, &bytes)?;
     let snapshot = decode_snapshot(payload).map_err(|e| e.in_split(path.display()))?;
     if snapshot.last_index != index {
-        return Err(error::corrupt(&path, HEADER as u64, "a snapshot was given another one's name"));
+        return Err(error::corrupt(&path, HEADER as u64, "a snapshot has the file name of another snapshot"));
     }
     Ok(snapshot)
 }

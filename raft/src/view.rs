@@ -47,7 +47,7 @@ impl LogView {
 #[async_trait]
 impl Log for LogView {
     async fn propose(&self, _: Command) -> Result<Outcome> {
-        Err(Error::runtime("log-read-only", "this log was opened to be looked at, and takes no commands"))
+        Err(Error::runtime("log-read-only", "this log was opened read-only, and accepts no commands"))
     }
 
     async fn read(&self, pipeline: &PipelineId) -> Result<Option<PipelineState>> {

@@ -122,8 +122,10 @@ impl Writer {
         if let Err(cause) = self.file.sync() {
             // After a failed fsync the kernel may drop the pages and clear the error, so a retry could
             // falsely succeed. Only a restart, which rereads the file, can recover.
-            let broken =
-                (cause.kind(), format!("fsync failed ({cause}); the log takes nothing more until a restart"));
+            let broken = (
+                cause.kind(),
+                format!("fsync failed ({cause}); the log accepts no more writes until a restart"),
+            );
             self.broken = Some(broken.clone());
             return Err(broken);
         }
@@ -151,7 +153,7 @@ impl Writer {
     fn undo(&mut self) {
         if let Err(cause) = self.file.truncate(self.end) {
             let why = format!(
-                "a failed write cannot be undone ({cause}); the log takes nothing more until a restart"
+                "a failed write cannot be undone ({cause}); the log accepts no more writes until a restart"
             );
             self.broken = Some((cause.kind(), why));
         }
@@ -163,7 +165,7 @@ impl Writer {
         fail::fail_point!("raft-before-snapshot");
         let state = self.state.read().clone();
         if let Err(cause) = snapshot::write(self.disk.as_ref(), &self.dir, self.last, TERM, &state) {
-            tracing::warn!(%cause, "no snapshot of the log; it is tried again later");
+            tracing::warn!(%cause, "a snapshot of the log failed; will retry later");
             return;
         }
         fail::fail_point!("raft-after-snapshot");
@@ -175,7 +177,7 @@ impl Writer {
                 // both.
                 self.broken = Some((
                     io::ErrorKind::Other,
-                    format!("{cause}; the log takes nothing more until a restart"),
+                    format!("{cause}; the log accepts no more writes until a restart"),
                 ));
                 return;
             }

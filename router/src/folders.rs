@@ -17,7 +17,7 @@ pub(crate) fn warning(objects: &Objects, plan: &Plan, registry: &Registry) -> Op
     let more =
         if paths.len() > 1 { format!(" and {} more paths are", paths.len() - 1) } else { " is".to_owned() };
     let message = format!("`{first}`{more} relative, {}", taken_from(&here));
-    let help = "write whole paths of a folder that all of them see, or URLs of an object store";
+    let help = "use absolute paths in a folder that all of them can access, or object store URLs";
     objects.warning(&plan.pipeline, CODE, message, help.to_owned())
 }
 

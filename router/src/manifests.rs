@@ -114,8 +114,8 @@ fn choose(objects: &Objects, selection: &Selection, clean: bool) -> Result<Vec<P
     let all = objects.pipelines();
     let Some(name) = &selection.pipeline else {
         if all.is_empty() && clean {
-            return Err(Error::bad_input("no-pipeline", "the manifests hold no object of kind Pipeline")
-                .help("give the file or folder that holds it with -f"));
+            return Err(Error::bad_input("no-pipeline", "the manifests contain no object of kind Pipeline")
+                .help("give the file or folder that contains it with -f"));
         }
         let Some(namespace) = &selection.namespace else { return Ok(all) };
         let of: Vec<_> = all.iter().filter(|id| id.namespace == *namespace).cloned().collect();
@@ -137,8 +137,8 @@ fn choose(objects: &Objects, selection: &Selection, clean: bool) -> Result<Vec<P
 
 fn unknown(what: &str, all: &[PipelineId]) -> Error {
     let names: Vec<_> = all.iter().map(PipelineId::to_string).collect();
-    Error::bad_input("unknown-pipeline", format!("the manifests hold {what}"))
-        .help(format!("they hold: {}", names.join(", ")))
+    Error::bad_input("unknown-pipeline", format!("the manifests contain {what}"))
+        .help(format!("they contain: {}", names.join(", ")))
 }
 
 /// Discovers one pipeline's schemas. Failures are kept for the planner to report at the object's location.

@@ -33,7 +33,7 @@ pub(crate) async fn open(config: &Config, net: Net, disk_name: &str) -> Result<A
         log.shutdown().await;
         return Err(Error::bad_input("node-id-differs", why)
             .in_split(config.data_dir.display())
-            .help("give the id and the cluster that it was made with, or another directory"));
+            .help("give the id and the cluster that it was created with, or another directory"));
     }
     // The leader raises this once it has heard from the sidecars.
     log.set_readers(FIRST);
@@ -65,11 +65,11 @@ pub(crate) async fn bootstrap(log: Arc<ReplicatedLog>, peers: Vec<NodeAddress>, 
         }
         match log.bootstrap(&peers).await {
             Ok(()) => {
-                tracing::info!(routers = peers.len(), "the cluster is made");
+                tracing::info!(routers = peers.len(), "the cluster was created");
                 return;
             }
             Err(error) if error.code() == "cluster-exists" => return,
-            Err(error) => tracing::info!(%error, "waiting for all routers, to make the cluster"),
+            Err(error) => tracing::info!(%error, "waiting for all routers, to create the cluster"),
         }
         if stop.run_until_cancelled(tokio::time::sleep(TRY_AGAIN)).await.is_none() {
             return;

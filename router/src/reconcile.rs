@@ -91,7 +91,7 @@ pub(crate) fn decide(s: &Situation<'_>) -> Decision {
 
 fn with_runner(s: &Situation<'_>, runner: &Runner<'_>) -> Decision {
     if !wants_run(s.state) {
-        return Decision::Stop("it is not to run".into());
+        return Decision::Stop("it should not be running".into());
     }
     if runner.version != s.state.version {
         return Decision::Stop(format!("plan version {} is current", s.state.version));
@@ -106,7 +106,7 @@ fn with_runner(s: &Situation<'_>, runner: &Runner<'_>) -> Decision {
     for member in runner.members {
         match s.fleet.get(&member.sidecar) {
             Some(alive) if alive.hello.boot != member.boot => {
-                return Decision::GiveUp(format!("sidecar {} has started again", member.sidecar));
+                return Decision::GiveUp(format!("sidecar {} has restarted", member.sidecar));
             }
             Some(alive) if alive.draining => {
                 return Decision::Stop(format!("sidecar {} is being drained", member.sidecar));

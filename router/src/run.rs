@@ -126,7 +126,7 @@ impl Router {
             *failed.lock() = followed.err();
             ended.cancel();
         });
-        tracing::info!(node = config.node, %address, ?http, "the router serves");
+        tracing::info!(node = config.node, %address, ?http, "the router is serving");
         Ok(Self { log, hub, control, tasks, stop, address, http, failure })
     }
 

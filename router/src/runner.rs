@@ -186,7 +186,8 @@ fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Opt
     (failed as f64 > plan.dlq.max_ratio * read as f64).then(|| {
         let allowed = 100.0 * plan.dlq.max_ratio;
         Error::runtime("dlq-ratio", format!("at least {failed} of {read} rows failed, and dlq.maxRatio allows {allowed:.1} %"))
-            .help("the other rows are written. Look at the dead letters (`conveyorctl dlq show`), fix the manifest and replay them, or raise dlq.maxRatio")
+            .help("the other rows were written. Inspect the dead letters (`conveyorctl dlq show`), fix the manifest and \
+             replay them, or raise dlq.maxRatio")
     })
 }
 
@@ -197,5 +198,5 @@ fn start_timeout(within: Duration) -> Error {
         "start-late",
         format!("not all of its tasks have recovered within {within:?}"),
     )
-    .help("see the sidecars' messages; it is started again, and has twice as long then")
+    .help("see the sidecars' logs; it is restarted with twice the timeout")
 }

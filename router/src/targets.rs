@@ -82,8 +82,7 @@ impl Targets<'_> {
         match self.ahead(plan, &after).await {
             Ok(Some(Ahead { sink, epoch, place })) => {
                 let ours = after.forgotten.map_or("none".to_owned(), |epoch| epoch.to_string());
-                let why =
-                    format!("the target's ledger says that epoch {epoch} is applied, but ours is {ours}");
+                let why = format!("the target's ledger is at epoch {epoch}, but this pipeline is at {ours}");
                 let error = Error::new(Kind::Fenced, "ledger-ahead", why).at(sink).help(
                     "nothing was reset: another data directory or cluster has written there; give the sink another target, or move \
                      this one away together with its ledger",
@@ -144,7 +143,9 @@ impl Targets<'_> {
             };
             match asked.await {
                 Ok(held) => all.extend(held.map(|held| (node.name.clone(), held))),
-                Err(error) => tracing::debug!(%error, sink = %sink.name, "a target does not say what it has"),
+                Err(error) => {
+                    tracing::debug!(%error, sink = %sink.name, "the contents of a target cannot be checked")
+                }
             }
         }
         all
@@ -170,8 +171,8 @@ impl Targets<'_> {
             let is_renamed = !there.is_empty() && there.iter().all(|(name, _)| *name != node);
             if let Some(why) = stays(&Holdings { replaced: false, ..held }).filter(|_| is_renamed) {
                 let help = format!(
-                    "the sink was called `{node}` then, and `existing: replace` takes away only what a sink of the same name has written: \
-                     move the older files away"
+                    "the sink was called `{node}` then, and `existing: replace` deletes only what a sink of the \
+                     same name has written: move the older files away"
                 );
                 all.push((why, help));
             }
@@ -199,13 +200,14 @@ fn stays(held: &Holdings) -> Option<String> {
 
 /// The remedy for that.
 const REPLACE: &str =
-    "`existing: replace` on the sink lets the old ones go once the new ones are there; or move them away";
+    "`existing: replace` on the sink deletes the old ones once the new ones are written; or move them away";
 
 /// A warning, with a remedy, about rows read before an edit; none if there are none or they are unaffected.
 pub fn edited(pipeline: &PipelineId, rows: u64, edits: &[String]) -> Option<(String, String)> {
     (rows > 0 && !edits.is_empty()).then(|| {
         let message = format!(
-            "{pipeline} has changed since it read {rows} rows: {}; what it wrote of them stays as it is, and this version takes what is new",
+            "{pipeline} has changed since it read {rows} rows: {}; the output for those rows stays as it is, and \
+             this version processes only new rows",
             edits.join("; ")
         );
         (message, "`--reset` reads all rows again".to_owned())

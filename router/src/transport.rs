@@ -91,7 +91,7 @@ fn unreachable(to: &NodeAddress, status: &Status) -> Error {
     let why = format!("router {} at {} does not answer", to.id, to.address);
     Error::new(Kind::Unavailable, "router-unreachable", why)
         .because(status.message().to_owned())
-        .help("does it run, is that its gRPC port (GRPC_PORT), and do both sides use TLS?")
+        .help("is it running, is that its gRPC port (GRPC_PORT), and do both sides use TLS?")
 }
 
 /// The receiving end.

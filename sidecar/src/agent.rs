@@ -80,8 +80,8 @@ impl Agent {
         let ended = tokio::select! {
             () = self.serve(&drain) => Ok(()),
             () = stop.cancelled() => Ok(()),
-            () = late => Err(Error::new(Kind::Unavailable, "drain-timeout", "the routers did not let this sidecar go in time")
-                .help("what ran here begins again elsewhere; look at `conveyorctl cluster status`")),
+            () = late => Err(Error::new(Kind::Unavailable, "drain-timeout", "the routers did not release this sidecar in time")
+                .help("its tasks restart elsewhere; check `conveyorctl cluster status`")),
         };
         self.members.stop_all().await;
         ended
@@ -99,7 +99,7 @@ impl Agent {
             match over {
                 SessionEnd::Drained => return,
                 SessionEnd::Lost(error) => {
-                    tracing::warn!(%error, "lost the router; looking for the one that leads");
+                    tracing::warn!(%error, "lost the router; looking for the leader");
                     lost = Some(router);
                 }
             }
@@ -201,9 +201,9 @@ async fn store_id(host: &Host) -> Option<String> {
 }
 
 fn alone(reasons: &str) -> Error {
-    let what = format!("no router takes this sidecar ({reasons})");
+    let what = format!("no router accepts this sidecar ({reasons})");
     Error::new(Kind::Unavailable, "no-router", what)
-        .help("it goes on trying; are the routers up, is CLUSTER_ENDPOINT right, and do both sides use TLS?")
+        .help("it keeps retrying; are the routers up, is CLUSTER_ENDPOINT right, and do both sides use TLS?")
 }
 
 fn client(channel: Channel) -> ControlClient<Channel> {
@@ -226,8 +226,9 @@ impl From<Error> for Refused {
 impl From<tonic::Status> for Refused {
     fn from(status: tonic::Status) -> Self {
         let leader = status.metadata().get(LEADER).and_then(|v| v.to_str().ok()).map(str::to_owned);
-        let error = Error::new(Kind::Unavailable, "router-refused", "the router does not take this sidecar")
-            .because(status.message().to_owned());
+        let error =
+            Error::new(Kind::Unavailable, "router-refused", "the router does not accept this sidecar")
+                .because(status.message().to_owned());
         Self { error, leader }
     }
 }

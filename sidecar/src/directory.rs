@@ -68,8 +68,11 @@ impl RouterDirectory {
                 }
             }
         }
-        let error =
-            Error::new(Kind::Unavailable, "cluster-unreachable", "no router says what runs in the cluster");
+        let error = Error::new(
+            Kind::Unavailable,
+            "cluster-unreachable",
+            "no router reports what is running in the cluster",
+        );
         Err(match last {
             Some(cause) => error.because(cause),
             None => error,

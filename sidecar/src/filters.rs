@@ -36,7 +36,7 @@ impl Filters for SqlFilters {
             // A row for which the predicate raises an error does not match.
             let holds = expr.evaluate(rows).values;
             filter_record_batch(rows, holds.as_boolean()).map_err(|e| {
-                Error::runtime("predicate-failed", "rows cannot be picked for a viewer").because(e)
+                Error::runtime("predicate-failed", "rows cannot be selected for a viewer").because(e)
             })
         }))
     }

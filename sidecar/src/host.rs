@@ -71,7 +71,7 @@ impl Host {
         if plan.pipeline != *id {
             return Err(Error::runtime(
                 "plan-foreign",
-                format!("the plan is of the pipeline {}", plan.pipeline),
+                format!("the plan belongs to the pipeline {}", plan.pipeline),
             ));
         }
         let mut tasks = BTreeSet::new();

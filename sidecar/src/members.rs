@@ -94,7 +94,7 @@ impl Members {
             Some(_) => self.running.remove(id),
             None => None,
         };
-        tracing::info!(pipeline = %id, %incarnation, "runs a part of a pipeline");
+        tracing::info!(pipeline = %id, %incarnation, "running part of a pipeline");
         self.host.exchange.fence(id, incarnation);
         let (progress, watched) = watch::channel(told);
         let (metrics, metrics_seen) = watch::channel(None);
@@ -168,7 +168,7 @@ impl Members {
         let wire = match v1::TaskReport::of(id, incarnation, report) {
             Ok(wire) => wire,
             Err(error) => {
-                tracing::error!(pipeline = %id, %error, "a report cannot be told");
+                tracing::error!(pipeline = %id, %error, "a report cannot be sent");
                 return None;
             }
         };

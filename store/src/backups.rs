@@ -43,9 +43,9 @@ impl Backups {
         objects::create_same(self.objects.as_ref(), &key, bytes.clone()).await.map_err(|e| {
             match e.kind() {
                 Kind::Fenced => {
-                    Error::new(Kind::Fenced, "backup-exists", format!("there is another backup {name}"))
+                    Error::new(Kind::Fenced, "backup-exists", format!("a backup named {name} already exists"))
                         .in_split(self.place(name))
-                        .help("give this one another name, or none: then its time is its name")
+                        .help("give this one another name, or none to name it by its time")
                 }
                 _ => e,
             }
@@ -53,7 +53,7 @@ impl Backups {
         if self.objects.get(&key).await?.as_ref() == Some(&bytes) {
             return Ok(());
         }
-        Err(Error::runtime("backup-unwritten", "the backup is not there as it was written")
+        Err(Error::runtime("backup-unwritten", "the stored backup differs from what was written")
             .in_split(self.place(name)))
     }
 
@@ -67,7 +67,7 @@ impl Backups {
         if all.is_empty() {
             return Err(Error::bad_input("no-backups", "there are no backups")
                 .in_split(self.objects.location())
-                .help("check the place; `backup create` keeps the first one"));
+                .help("check the location; `backup create` makes the first one"));
         }
         Ok(all.into_iter().filter_map(|(key, size)| Some((paths::backup_name(&key)?, size))).collect())
     }
@@ -80,7 +80,7 @@ impl Backups {
         self.objects.get(&paths::backup(name)).await?.ok_or_else(|| {
             Error::bad_input("unknown-backup", format!("there is no backup {name}"))
                 .in_split(self.place(name))
-                .help("`conveyorctl backup list` shows what there is")
+                .help("`conveyorctl backup list` lists the backups")
         })
     }
 

@@ -113,8 +113,8 @@ impl Store {
     pub async fn get_plan(&self, reference: &ManifestRef) -> Result<Plan> {
         let bytes = self.verified("plan", &reference.key, &reference.sha256, None).await.map_err(|e| match e.kind() {
             Kind::Corrupt => e.help(
-                "apply the pipeline's manifest again, which writes the plan again; if the manifest has changed since, only a reset \
-                 (`apply --reset`) can go on without it",
+                "apply the pipeline's manifest again, which rewrites the plan; if the manifest has changed since, \
+                 only a reset (`apply --reset`) can continue without it",
             ),
             _ => e,
         })?;
@@ -167,7 +167,11 @@ impl Store {
         };
         let checksum = if hash.starts_with(CRC32) { crc32 } else { sha256 };
         if length.is_some_and(|l| l != bytes.len() as u64) || checksum(&bytes) != hash {
-            return Err(self.corrupt("hash-mismatch", key, format!("a {what} is not what was written")));
+            return Err(self.corrupt(
+                "hash-mismatch",
+                key,
+                format!("a {what} differs from what was written"),
+            ));
         }
         Ok(bytes)
     }
@@ -195,9 +199,9 @@ impl Store {
     }
 
     fn corrupt(&self, code: &'static str, key: &str, why: String) -> Error {
-        Error::new(Kind::Corrupt, code, why)
-            .in_split(format!("{}/{key}", self.objects.location()))
-            .help("restore the object from a backup, or reset the pipeline on purpose: there is no silent fall-back")
+        Error::new(Kind::Corrupt, code, why).in_split(format!("{}/{key}", self.objects.location())).help(
+            "restore the object from a backup, or reset the pipeline explicitly: there is no silent fallback",
+        )
     }
 }
 
@@ -218,7 +222,7 @@ impl Manifests for Store {
             let manifest: Manifest =
                 self.parse("manifest", &reference.key, &bytes, conveyor_model::manifest::FORMAT)?;
             if manifest.pipeline != *pipeline {
-                let why = format!("a manifest is of the pipeline {}", manifest.pipeline);
+                let why = format!("a manifest belongs to the pipeline {}", manifest.pipeline);
                 return Err(self.corrupt("manifest-foreign", &reference.key, why));
             }
             Ok(manifest)

@@ -191,7 +191,7 @@ def refuse():
     for do, said in [
         (lambda: put(client, [(1, batch(900, narrow))], operator, schema=narrow), ["missing-column", "`name`"]),
         (lambda: put(client, [(1, texts)], operator, schema=words), ["column-type", "`id`"]),
-        (lambda: put(client, [(7, rows)], operator, "late"), ["sequence-gap", "1 is the next"]),
+        (lambda: put(client, [(7, rows)], operator, "late"), ["sequence-gap", "expected batch 1"]),
         (lambda: put(client, [(0, rows)], operator, "late"), ["sequence-wrong"]),
         (lambda: put(client, [(1, rows)], operator, "a name"), ["producer-name"]),
         (lambda: put(client, [(1, rows)], operator, "late", "later"), ["descriptor-unreadable"]),

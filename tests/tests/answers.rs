@@ -99,7 +99,7 @@ fn a_sidecar_keeps_nothing_of_a_deleted_pipeline_and_its_name_to_itself() {
     let to = || std::fs::File::options().create(true).append(true).open(&log).expect("a log");
     let mut second = second.stdout(to()).stderr(to()).spawn().expect("it starts");
     let told = |_: &Cluster| {
-        std::fs::read_to_string(&log).ok()?.contains("is called sidecar-1 already").then_some(())
+        std::fs::read_to_string(&log).ok()?.contains("is already called sidecar-1").then_some(())
     };
     let refused = cluster.wait("a refusal", told);
     second.kill().and_then(|()| second.wait()).expect("it ends");
@@ -215,7 +215,7 @@ fn whoever_taps_what_nobody_runs_is_told_why_nothing_comes() {
     let mut tap = tap.stderr(to).spawn().expect("it starts");
     let told = cluster.wait("a word of it", |_| {
         let said = std::fs::read_to_string(&said).ok()?;
-        (said.contains("runs on no sidecar now") && said.contains("zone")).then_some(())
+        (said.contains("is not running on any sidecar") && said.contains("zone")).then_some(())
     });
     tap.kill().and_then(|()| tap.wait()).expect("it ends");
     told.expect("it does not wait in silence");
@@ -275,7 +275,10 @@ fn rows_that_failed_in_a_cluster_are_replayed_beside_it_and_purged() {
     assert!(!broken.status.success(), "it was to break off");
     let said = cluster.run(&replay[..6]).expect("what is left is replayed").stderr;
     let said = String::from_utf8_lossy(&said);
-    assert!(said.contains("1 dead letters re-enter") && said.contains("are left to it"), "{said}");
+    assert!(
+        said.contains("1 dead letters re-enter") && said.contains("the dead letters claimed by"),
+        "{said}"
+    );
     let said = cluster.run(&other).expect("it goes on").stderr;
     assert_eq!(written(at), [1, 2, 3, 4, 5], "each once: {}", String::from_utf8_lossy(&said));
 
@@ -419,7 +422,7 @@ fn a_sidecar_with_somebody_elses_store_is_not_taken_and_a_store_that_goes_away_i
     cluster.sidecars[0].kill().expect("it ends");
     let other = at.join("other").display().to_string();
     cluster.sidecars[0].start_with(&[("CONVEYOR_STORE", &other)]).expect("it starts");
-    let refused = |c: &Cluster| c.sidecars[0].log().contains("object store is another one").then_some(());
+    let refused = |c: &Cluster| c.sidecars[0].log().contains("object store differs").then_some(());
     cluster.wait("the refusal", refused).expect("it is told why");
     cluster.sidecars[0].kill().expect("it ends");
     cluster.sidecars[0].start_with(&[("CONVEYOR_STORE", &store)]).expect("it starts");

@@ -24,7 +24,7 @@ fn the_flights_pipeline_spread_over_four_sidecars_makes_the_rows_that_duckdb_say
     cluster.wait_phase("late-flights", "finished").expect("the job ends");
     let data = workspace::root().join("examples").join("flights").join("data");
     oracle::judge("flights.py", &[&data, out.path()]).expect("the same rows");
-    let ran = |s: &&conveyor_tests::cluster::Process| s.log().contains("runs a part of a pipeline");
+    let ran = |s: &&conveyor_tests::cluster::Process| s.log().contains("running part of a pipeline");
     assert_eq!(
         cluster.sidecars.iter().filter(ran).count(),
         4,

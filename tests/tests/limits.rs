@@ -90,7 +90,7 @@ fn a_deeper_record_is_refused_with_the_limit_or_is_one_dead_letter() {
         case.pipeline("deep", "file: {path: $/in.ndjson}", "sink: {blackhole: {}}");
         let refused = case.conveyorctl(&["run"], Some("deep"));
         assert_eq!(refused.code, Some(2), "{}", refused.stderr);
-        let said = format!("{levels} levels deep; a column may have 64");
+        let said = format!("{levels} levels deep; the limit for a column is 64");
         assert!(refused.stderr.contains(&said), "{levels}: {}", refused.stderr);
         // Among other records, it does not affect the inferred columns.
         case.write(
@@ -114,7 +114,7 @@ fn steps_nest_no_deeper_than_what_can_be_read_again() {
     let refused = case.conveyorctl(&["run"], Some("more"));
     assert_eq!(refused.code, Some(2), "{}", refused.stderr);
     assert!(
-        refused.stderr.contains("`b` nests lists and objects 65 levels deep; a column may have 64"),
+        refused.stderr.contains("`b` nests lists and objects 65 levels deep; the limit for a column is 64"),
         "{}",
         refused.stderr
     );

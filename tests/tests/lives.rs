@@ -172,10 +172,10 @@ fn a_log_from_a_backup_goes_on_from_its_store_with_each_row_once() {
     assert!(said.contains("--restored"), "{said}");
     place.input("8", 8..9);
     let said = place.ok("run -f p.yaml --data-dir d --store s --restored");
-    assert!(said.contains("goes on from epoch"), "{said}");
+    assert!(said.contains("resumes from epoch"), "{said}");
     assert_eq!(place.ids("a"), (0..9).collect::<Vec<_>>());
     // There is nothing left to catch up with.
-    assert!(!place.ok("run -f p.yaml --data-dir d --store s --restored").contains("goes on from epoch"));
+    assert!(!place.ok("run -f p.yaml --data-dir d --store s --restored").contains("resumes from epoch"));
     // Even a log that is lost altogether.
     fs::remove_dir_all(place.path("d")).expect("it is lost");
     place.input("9", 9..10);
@@ -287,7 +287,7 @@ fn what_the_first_release_has_stored_goes_on() {
     let listed = letters.as_array().expect("a list");
     assert!(listed.len() == 1 && listed[0]["rows"] == 6 && listed[0]["life"].is_string(), "{letters}");
     let said = place.ok("dlq replay -f repaired.yaml --data-dir data");
-    assert!(said.contains("taken back"), "a replay was stuck under a manifest that could not work: {said}");
+    assert!(said.contains("rolled back"), "a replay was stuck under a manifest that could not work: {said}");
     assert_eq!(place.ids("out"), (0..60).collect::<Vec<_>>());
     assert!(place.ok("dlq replay -f repaired.yaml --data-dir data").contains("no dead letter to replay"));
 }

@@ -98,7 +98,11 @@ fn rows_of_the_old_plan_stand_in_no_file_of_the_new_one() {
 fn the_plan_of_before_ends_the_job_with_all_rows() {
     let job = Job::begun(COLUMNS, "out/x.parquet");
     let refused = job.run("{compute: {w: id + 1}}, {select: [id, user_id, w]}", "out/x.parquet", &[]);
-    assert!(said(&refused).contains("let the job end under the plan of before first"), "{}", said(&refused));
+    assert!(
+        said(&refused).contains("let the job finish under the previous plan first"),
+        "{}",
+        said(&refused)
+    );
     let done = job.run(COLUMNS, "out/x.parquet", &[]);
     assert!(done.status.success(), "{}", said(&done));
     // Once it has ended there is nothing to lose, and the mismatch with the file is reported.

@@ -68,7 +68,7 @@ fn the_page_about_repair_works_as_it_stands() {
     // The same dead letters no longer await replay.
     let again = shell(here, "conveyorctl dlq replay -f orders.yaml --from letters.ndjson");
     assert!(
-        again.contains("no dead letter to replay") && again.contains("1 of the corrected letters"),
+        again.contains("no dead letter to replay") && again.contains("1 of the corrected dead letters"),
         "{again}"
     );
     shell(here, manifest);
@@ -95,7 +95,7 @@ fn a_correction_that_does_not_fit_is_named_and_a_letter_that_fails_again_stays_o
     let (ok, said) = replay(letters.replace("12.0", "\\\"dear\\\""));
     assert!(!ok && said.contains("correction-unfit") && said.contains("letter"), "{said}");
     let (ok, said) = replay("{\"raw\": 1}\n".to_owned());
-    assert!(!ok && said.contains("does not say which one it is"), "{said}");
+    assert!(!ok && said.contains("lacks the fields that identify it"), "{said}");
     let (ok, said) = replay("{".to_owned());
     assert!(!ok && said.contains("JSON (in letters.ndjson)"), "{said}");
     assert_eq!(rows(here).len(), 2, "nothing was replayed");

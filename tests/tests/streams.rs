@@ -180,7 +180,7 @@ fn a_namespace_without_a_pipeline_means_all_of_it() {
     assert_eq!(names, ["other/b"]);
     let unknown = case.run(&["run", "-n", "third"], Some(&two));
     assert_eq!(unknown.status.code(), Some(2));
-    assert!(said(&unknown).contains("they hold: default/a, other/b"), "{}", said(&unknown));
+    assert!(said(&unknown).contains("they contain: default/a, other/b"), "{}", said(&unknown));
     case.run(&["run"], Some(&two));
     let path = case.path("dlq").display().to_string();
     for place in [&[][..], &["--path", &path]] {

@@ -326,7 +326,7 @@ pub(super) fn parse_address(text: &str) -> Result<String, String> {
 /// A duration that is not zero.
 fn parse_pause(text: &str) -> Result<Duration, String> {
     let pause = parse_duration(text)?;
-    if pause.is_zero() { Err("it must be longer than nothing".to_owned()) } else { Ok(pause) }
+    if pause.is_zero() { Err("it must be greater than zero".to_owned()) } else { Ok(pause) }
 }
 
 /// `cluster remove`.

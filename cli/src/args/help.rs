@@ -69,8 +69,9 @@ pub fn command() -> Command {
         verbs.push('\n');
     }
     let template = format!(
-        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{verbs}{header}Options:{header:#}\n{{options}}\n\n`conveyorctl COMMAND --help` \
-         has the options of a command."
+        "{{about-with-newline}}\n{{usage-heading}} \
+         {{usage}}\n\n{verbs}{header}Options:{header:#}\n{{options}}\n\n`conveyorctl COMMAND --help` shows the \
+         options of a command."
     );
     command.help_template(StyledStr::from(template))
 }

@@ -31,8 +31,11 @@ impl TlsArgs {
             (Some(ca), Some(cert), Some(key)) => {
                 Ok(Some(TlsSettings { ca: ca.clone(), cert: cert.clone(), key: key.clone() }))
             }
-            _ => Err(Error::bad_input("tls-incomplete", "TLS needs an authority, a certificate and a key")
-                .help("give all of --tls-ca, --tls-cert and --tls-key, or none of them")),
+            _ => Err(Error::bad_input(
+                "tls-incomplete",
+                "TLS requires a CA certificate, a certificate and a key",
+            )
+            .help("give all of --tls-ca, --tls-cert and --tls-key, or none of them")),
         }
     }
 }

@@ -92,7 +92,7 @@ fn parse_ports(text: &str) -> Result<RangeInclusive<u16>, String> {
     });
     match parsed {
         Some((first, last)) if 0 < first && first <= last => Ok(first..=last),
-        _ => Err(format!("`{text}` is not a range of ports; write first-last, as 8000-8100")),
+        _ => Err(format!("`{text}` is not a range of ports; write first-last, such as 8000-8100")),
     }
 }
 

@@ -25,13 +25,13 @@ pub(super) fn parse_store_setting(text: &str) -> Result<StoreSetting, String> {
     let Some(field) = STORE_FIELDS.iter().find(|field| field.name == key) else {
         let known: Vec<_> = STORE_FIELDS.iter().map(|field| field.name).collect();
         return Err(format!(
-            "there is no setting `{key}` of an object store; these are: {}",
+            "there is no object store setting `{key}`; the settings are: {}",
             known.join(", ")
         ));
     };
     let value = match field.kind {
         FieldKind::Bool => {
-            value.parse::<bool>().map(Value::from).map_err(|_| format!("`{key}` is true or false"))?
+            value.parse::<bool>().map(Value::from).map_err(|_| format!("`{key}` must be true or false"))?
         }
         FieldKind::Duration => {
             let time = parse_duration(value)?;
@@ -54,7 +54,7 @@ pub(super) fn parse_store_setting(text: &str) -> Result<StoreSetting, String> {
 pub fn place(location: String, settings: &[StoreSetting]) -> Result<Place, Error> {
     if let Some(secret) = settings.iter().find(|s| s.value.is_null()) {
         let key = secret.key;
-        let message = format!("`{key}` among the store's settings is not a reference to a secret");
+        let message = format!("the store setting `{key}` is not a reference to a secret");
         let help = format!("write `{key}=env:NAME` or `{key}=file:PATH`");
         return Err(Error::bad_input("bad-secret", message).help(help));
     }

@@ -67,7 +67,9 @@ impl Contexts {
             Err(e) => return Err(unusable(&path, "read").because(e)),
         };
         serde_json::from_slice(&bytes).map_err(|e| {
-            unusable(&path, "understood").because(e).help("fix it, or move it away and make contexts again")
+            unusable(&path, "understood")
+                .because(e)
+                .help("fix it, or move it away and create the contexts again")
         })
     }
 
@@ -100,8 +102,7 @@ impl Contexts {
 }
 
 fn unusable(path: &Path, how: &str) -> Error {
-    Error::bad_input("contexts-file", format!("the file of contexts cannot be {how}"))
-        .in_split(path.display())
+    Error::bad_input("contexts-file", format!("the contexts file cannot be {how}")).in_split(path.display())
 }
 
 /// Whether a flag names the cluster.
@@ -149,7 +150,7 @@ fn named(name: Option<&str>) -> Result<Option<Target>> {
             let known: Vec<_> = all.contexts.into_keys().collect();
             let error = Error::bad_input("unknown-context", format!("there is no context {name}"));
             Err(if known.is_empty() {
-                error.help("`conveyorctl context set NAME --endpoint URL` makes one")
+                error.help("`conveyorctl context set NAME --endpoint URL` creates one")
             } else {
                 error.help(format!("there are: {}", known.join(", ")))
             })

@@ -20,10 +20,10 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
     let wanted = match args.named.as_slice() {
         [path] if args.files.files.is_empty() && ApplySet::is_in(path) => {
             if args.files.pipeline.is_some() || args.files.namespace.is_some() {
-                let why = "a plan is applied whole, so `--pipeline` and `--namespace` do not go with it";
+                let why = "a saved plan is applied as a whole, so `--pipeline` and `--namespace` cannot be used with it";
                 return Err(Error::bad_input("apply-flags", why)
                     .in_split(path.display())
-                    .help("plan that pipeline alone")
+                    .help("plan only that pipeline")
                     .into());
             }
             ApplySet::read(path, registry)?

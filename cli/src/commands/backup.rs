@@ -46,7 +46,7 @@ fn pipeline_ids(names: &[String]) -> Result<Vec<PipelineId>> {
     let ids: Vec<_> = names.iter().map(|name| pipeline_id(name, NAMESPACE)).collect();
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '/';
     if let Some(wrong) = ids.iter().map(ToString::to_string).find(|id| !id.chars().all(plain)) {
-        let why = format!("`{}` is not the name of a pipeline", wrong.escape_debug());
+        let why = format!("`{}` is not a valid pipeline name", wrong.escape_debug());
         return Err(Error::bad_input("name-invalid", why).help("write `name` or `namespace/name`"));
     }
     Ok(ids)

@@ -31,7 +31,8 @@ pub(super) fn run(global: &Global, args: CertsArgs) -> Result<(), Failure> {
     }
     if !global.quiet {
         talk(format_args!(
-            "keep `ca.key` and `*.token` secret; a process needs `ca.crt`, its own `.crt` and `.key`, a router also `tokens`"
+            "keep `ca.key` and `*.token` secret; a process needs `ca.crt` and its own `.crt` and `.key`; a router \
+             also needs `tokens`"
         ));
     }
     Ok(())

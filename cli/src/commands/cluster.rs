@@ -55,7 +55,8 @@ fn remarks(cluster: &Typed<ClusterStatus>, sidecars: &[Typed<SidecarStatus>]) ->
     let behind: Vec<String> = behind.into_iter().flatten().collect();
     if newest > now && !behind.is_empty() {
         all.push(format!(
-            "an upgrade is under way: the log has version {now}, and version {newest} once {} can read that, too",
+            "an upgrade is in progress: the log is at version {now}, and moves to version {newest} once {} can \
+             read it",
             behind.join(" and ")
         ));
     }
@@ -64,20 +65,21 @@ fn remarks(cluster: &Typed<ClusterStatus>, sidecars: &[Typed<SidecarStatus>]) ->
     let leaving: Vec<&str> = leaving.map(|s| s.id.as_str()).collect();
     if cluster.is_of_first_release() && !leaving.is_empty() {
         all.push(format!(
-            "sidecar {} is draining: while a router of 0.1.0 leads, that may take a minute and end with `drain-timeout`; its pipelines have moved, \
-             and nothing is lost",
+            "sidecar {} is draining: while a 0.1.0 router leads, that may take a minute and end with \
+             `drain-timeout`; its pipelines have moved, and nothing is lost",
             leaving.join(", ")
         ));
     }
     if let Some(next) = &cluster.next_voters {
         let next: Vec<String> = next.iter().map(ToString::to_string).collect();
         all.push(format!(
-            "a change of members is under way: until it is made, a majority of the routers {} is needed as well",
+            "a membership change is in progress: until it completes, a majority of the routers {} is also \
+             required",
             next.join(", ")
         ));
     }
     if let Some(since) = cluster.standstill_seconds {
-        all.push(format!("the leader has got nothing agreed for {}", output::span(since as f64)));
+        all.push(format!("the leader has committed nothing for {}", output::span(since as f64)));
     }
     all
 }
@@ -139,7 +141,7 @@ mod tests {
         assert_eq!(
             remarks(&cluster(1, [Some(2), Some(1), None]), &[]),
             [
-                "an upgrade is under way: the log has version 1, and version 2 once router 2, 3 can read that, too"
+                "an upgrade is in progress: the log is at version 1, and moves to version 2 once router 2, 3 can read it"
             ]
         );
         let sidecars =
@@ -147,7 +149,7 @@ mod tests {
         assert_eq!(
             remarks(&cluster(1, [Some(2), Some(2), Some(1)]), &sidecars),
             [
-                "an upgrade is under way: the log has version 1, and version 2 once router 3 and sidecar a, c can read that, too"
+                "an upgrade is in progress: the log is at version 1, and moves to version 2 once router 3 and sidecar a, c can read it"
             ]
         );
         let slow = remarks(&json!({"routers": [{"id": 1}]}), &[json!({"id": "a", "draining": true})]);
@@ -158,8 +160,8 @@ mod tests {
         assert_eq!(
             remarks(&halfway, &[]),
             [
-                "a change of members is under way: until it is made, a majority of the routers 1, 3 is needed as well",
-                "the leader has got nothing agreed for 7.0 s"
+                "a membership change is in progress: until it completes, a majority of the routers 1, 3 is also required",
+                "the leader has committed nothing for 7.0 s"
             ]
         );
     }

@@ -73,7 +73,7 @@ fn facts(status: &PipelineStatus) -> Vec<(&'static str, String)> {
     }
     // After a permanent failure, the reason already includes it.
     if let Some(last) = live.last_failure.as_ref().filter(|_| live.last_failure != summary.reason) {
-        let healed = if in_a_row == 0 { "; it has gone on since" } else { "" };
+        let healed = if in_a_row == 0 { "; it has recovered since" } else { "" };
         all.push(("last failure", format!("{last}{healed}")));
     }
     if let Some(watermark) = summary.watermark_us.map(Watermark) {
@@ -83,7 +83,7 @@ fn facts(status: &PipelineStatus) -> Vec<(&'static str, String)> {
     }
     all.extend(last_commit(status).map(|when| ("last commit", when)));
     if status.tasks.is_empty() && !live.nodes.is_empty() {
-        all.push(("rows below", "of all committed epochs: nothing runs now".to_owned()));
+        all.push(("rows below", "totals of all committed epochs: nothing is running now".to_owned()));
     }
     all
 }
@@ -128,7 +128,7 @@ mod tests {
                 "phase: running",
                 "plan version: 1",
                 "incarnation: 1",
-                "last failure: a is gone; it has gone on since"
+                "last failure: a is gone; it has recovered since"
             ]
         );
         assert_eq!(

@@ -58,7 +58,8 @@ async fn show(args: &DlqArgs, filter: Option<&str>, all: bool, limit: Option<usi
     }
     if more {
         talk(format_args!(
-            "these are {most}, and there are more: `--limit` sets how many are shown, `dlq ls` counts them"
+            "showing the first {most}, and there are more: `--limit` sets how many are shown, `dlq ls` counts \
+             them"
         ));
     }
     passed.end()
@@ -151,12 +152,12 @@ fn confirmed(rows: u64, files: usize) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
         return Err(Error::bad_input(
             "not-confirmed",
-            format!("{rows} dead letters in {files} files would be deleted for good"),
+            format!("{rows} dead letters in {files} files would be deleted permanently"),
         )
-        .help("say --yes"));
+        .help("pass --yes"));
     }
     let mut terminal = std::io::stderr();
-    let question = format!("delete {rows} dead letters in {files} files for good? [y/N] ");
+    let question = format!("permanently delete {rows} dead letters in {files} files? [y/N] ");
     let asked = terminal.write_all(question.as_bytes()).and_then(|()| terminal.flush()).and_then(|()| {
         let mut answer = String::new();
         std::io::stdin().lock().read_line(&mut answer).map(|_| answer)

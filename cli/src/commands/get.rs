@@ -65,7 +65,7 @@ async fn parts(args: &GetArgs, kind: ObjectKind, client: Option<&Client>) -> Res
         None => {
             let plans = Node::plans(&args.data).await?.unwrap_or_default();
             let readable = plans.iter().filter_map(|(_, _, plan)| {
-                plan.as_ref().inspect_err(|e| talk(format_args!("warning: left out: {e}"))).ok()
+                plan.as_ref().inspect_err(|e| talk(format_args!("warning: skipped: {e}"))).ok()
             });
             objects::of_plans(readable, kind)
         }

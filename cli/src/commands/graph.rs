@@ -43,7 +43,7 @@ fn means_manifest(args: &GraphArgs, word: &str) -> bool {
 async fn of_cluster(args: &GraphArgs, name: &str) -> Result<Plan, Failure> {
     if args.files.pipeline.is_some() || args.parallelism.is_some() {
         let why = format!(
-            "`--pipeline` and `--parallelism` are for manifests, and {name} is a pipeline of a cluster"
+            "`--pipeline` and `--parallelism` apply to manifests, but {name} is a pipeline in a cluster"
         );
         return Err(Error::bad_input("graph-flags", why)
             .help("leave them out, or give the manifest with -f")

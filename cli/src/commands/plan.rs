@@ -50,9 +50,9 @@ async fn check(args: &PlanArgs, registry: &Registry) -> Result<(), Failure> {
 /// What a cluster would change.
 async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
     if args.files.parallelism.is_some() {
-        let why = "--parallelism is for pipelines that run in this process: a cluster's routers have a setting of their own";
+        let why = "--parallelism applies to pipelines that run in this process: a cluster's routers have their own setting";
         return Err(Error::bad_input("plan-parallelism", why)
-            .help("leave it out, or write `parallelism` into the manifest")
+            .help("leave it out, or set `parallelism` in the manifest")
             .into());
     }
     let checked = manifests::checked(&args.files, registry)?;
@@ -114,7 +114,7 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
         return remote(&Client::new(&target)?, args, registry).await;
     }
     if args.out.is_some() {
-        return Err(Error::bad_input("plan-out", "--out needs a cluster that the plan is for")
+        return Err(Error::bad_input("plan-out", "--out requires a cluster to plan for")
             .help("give --endpoint or --context")
             .into());
     }

@@ -75,7 +75,7 @@ impl ApplySet {
             Error::bad_input("plan-file", "the plan cannot be read").in_split(path.display()).because(e)
         })?;
         let no_plan = || {
-            Error::bad_input("plan-file", "the file is not a plan of `conveyorctl plan --out`")
+            Error::bad_input("plan-file", "the file is not a plan from `conveyorctl plan --out`")
                 .in_split(path.display())
                 .help("manifests are given with -f")
         };
@@ -83,7 +83,9 @@ impl ApplySet {
         match value["format"].as_u64() {
             Some(FORMAT) => {}
             Some(_) => {
-                return Err(no_plan().help("another version of conveyorctl has made it: plan again").into());
+                return Err(no_plan()
+                    .help("it was made by another version of conveyorctl: plan again")
+                    .into());
             }
             None => return Err(no_plan().into()),
         }

@@ -94,15 +94,16 @@ fn check_folder(storage: &ClusterStorage, plan: &Plan, registry: &Registry) -> R
         return Ok(());
     };
     let Some(path) = relative_outputs(plan, registry).into_iter().next() else { return Ok(()) };
-    let why = format!("`{path}` is relative, and the cluster takes it from {}", there.display());
-    Err(Error::bad_input("replay-folder", why)
-        .help("nothing was replayed: run the command in that folder, or give it a manifest with whole paths"))
+    let why = format!("`{path}` is relative, and the cluster resolves it against {}", there.display());
+    Err(Error::bad_input("replay-folder", why).help(
+        "nothing was replayed: run the command in that folder, or give it a manifest with absolute paths",
+    ))
 }
 
 fn nothing_to_replay(data: &DataDir) -> Error {
     Error::bad_input("no-data-dir", "there is no data directory with a log")
         .in_split(data.data_dir.display())
-        .help("give the run's with --data-dir")
+        .help("give the run's data directory with --data-dir")
 }
 
 /// A replay runs sinks and commits epochs, which only one process at a time may do.
@@ -112,7 +113,8 @@ fn explain_lock(error: Error) -> Error {
             Error::new(error.kind(), "data-dir-locked", "a replay cannot run while another process uses its data directory")
                 .because(error.message().to_owned())
                 .in_split(error.place().split.clone().unwrap_or_default())
-                .help("wait if it is another replay; else drain that run (Ctrl-C or SIGTERM), replay, and start it again: it goes on where it was; `--dry-run` works meanwhile")
+                .help("wait if it is another replay; otherwise drain that run (Ctrl-C or SIGTERM), replay, and start it \
+                 again: it resumes where it stopped; `--dry-run` works meanwhile")
         }
         _ => error,
     }

@@ -31,14 +31,14 @@ fn config(args: &RouterArgs) -> Result<Config> {
     if own.is_none() && !args.peers.is_empty() {
         let why = format!("--peers has no router {}", args.node_id);
         return Err(Error::bad_input("peers-without-self", why).help(
-            "name this router with its own address too, or leave --peers out to be added to a cluster",
+            "list this router with its own address too, or omit --peers if it is to be added to a cluster",
         ));
     }
     if let Some((id, _)) =
         args.peers.iter().enumerate().find_map(|(i, p)| args.peers[..i].iter().find(|q| q.0 == p.0))
     {
         return Err(Error::bad_input("peers-twice", format!("--peers names router {id} twice"))
-            .help("give each router an id of its own"));
+            .help("give each router its own id"));
     }
     let settings = Settings {
         heartbeat: args.heartbeat,

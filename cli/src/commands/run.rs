@@ -162,7 +162,7 @@ fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Resul
     if let Some((id, name)) = reader.filter(|_| manifest) {
         return Err(Error::bad_input(
             "stdin-taken",
-            "standard input has the manifest, so no source can read it",
+            "the manifest is read from standard input, so no source can read from it",
         )
         .in_pipeline(id)
         .at(name)
@@ -177,11 +177,11 @@ fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Resul
     match writer.filter(|_| args.output != Format::Text) {
         Some((id, name)) => Err(Error::bad_input(
             "stdout-taken",
-            "standard output has a sink's rows, so no summary can go there",
+            "a sink writes to standard output, so the summary cannot go there",
         )
         .in_pipeline(id)
         .at(name)
-        .help("leave out -o: the summary for people goes to standard error")),
+        .help("leave out -o: the human-readable summary goes to standard error")),
         None => Ok(()),
     }
 }
@@ -215,9 +215,9 @@ fn conclude(
                     None if done.finished || done.drained => continue,
                     None => Error::runtime(
                         "stopped",
-                        "the run was stopped at once; nothing after its last epoch is committed",
+                        "the run was stopped immediately; nothing after its last epoch is committed",
                     )
-                    .help("the next run goes on from the last committed epoch"),
+                    .help("the next run resumes from the last committed epoch"),
                 }
             }
             Err(error) => error,
@@ -240,7 +240,7 @@ async fn follow_signals(mut signals: Signals, shutdown: Shutdown) {
     signals.next().await;
     if !shutdown.drain.is_cancelled() {
         shutdown.drain.cancel();
-        talk("draining: sources stop, what was read is committed; once more to stop at once");
+        talk("draining: sources stop, what was read is committed; signal again to stop immediately");
         signals.another().await;
     }
     shutdown.stop.cancel();

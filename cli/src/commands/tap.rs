@@ -28,8 +28,8 @@ pub(super) async fn run(global: &Global, args: &TapArgs) -> Result<(), Failure> 
         None => super::client(&args.cluster)?,
     };
     if args.output == Format::Json && args.limit.is_none() {
-        return Err(Error::bad_input("no-end", "one JSON document needs an end")
-            .help("give --limit, or -o ndjson for one object a line")
+        return Err(Error::bad_input("no-end", "a single JSON document requires a limit on the rows")
+            .help("give --limit, or -o ndjson for one object per line")
             .into());
     }
     let mut tap = Tap {
@@ -89,16 +89,14 @@ fn tap_state(id: &PipelineId, status: &PipelineStatus, watched: bool) -> Result<
     let reason = status.summary.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
     let stopped = || Error::bad_input("not-running", format!("{id} is {phase}{reason}")).in_pipeline(id);
     match phase {
-        Open::Known(Phase::Failed) => {
-            Err(stopped().help("fix what the reason says, then `apply` or `resume` it"))
-        }
+        Open::Known(Phase::Failed) => Err(stopped().help("fix the cause, then `apply` or `resume` it")),
         Open::Known(Phase::Finished | Phase::Paused) if watched => {
             Ok(TapState::Over(format!("{id} is {phase}")))
         }
-        Open::Known(Phase::Finished) => Err(stopped().help("only rows that pass now can be watched")),
+        Open::Known(Phase::Finished) => Err(stopped().help("only rows of a running pipeline can be watched")),
         Open::Known(Phase::Paused) => Err(stopped().help("`conveyorctl resume` lets it run again")),
         _ if !status.tasks.is_empty() => Ok(TapState::Runs),
-        _ => Ok(TapState::Waits(format!("{id} is {phase} and runs on no sidecar now{reason}"))),
+        _ => Ok(TapState::Waits(format!("{id} is {phase} and is not running on any sidecar{reason}"))),
     }
 }
 
@@ -185,7 +183,7 @@ impl Tap {
             }
         }
         Err(last.unwrap_or_else(|| {
-            Error::new(Kind::Unavailable, "no-sidecars", "the cluster has no sidecar that could be asked")
+            Error::new(Kind::Unavailable, "no-sidecars", "the cluster has no sidecar to ask")
         }))
     }
 
@@ -194,7 +192,7 @@ impl Tap {
         let document = self.client.plan(&self.id).await?;
         let names = document.edge_names();
         if names.contains(&self.view.edge.as_str()) {
-            return Ok(Error::new(Kind::Unavailable, "edge-moves", "the edge is nowhere now"));
+            return Ok(Error::new(Kind::Unavailable, "edge-moves", "the edge is not running on any sidecar"));
         }
         let error = Error::bad_input("unknown-edge", format!("{} has no edge `{}`", self.id, self.view.edge));
         Ok(match names.is_empty() {
@@ -257,7 +255,7 @@ mod tests {
         let TapState::Waits(why) = look("pending", 0, false).expect("waits") else {
             panic!("nobody runs it")
         };
-        assert_eq!(why, "default/p is pending and runs on no sidecar now: so it is");
+        assert_eq!(why, "default/p is pending and is not running on any sidecar: so it is");
         assert!(matches!(look("finished", 0, true), Ok(TapState::Over(_))), "its end was seen");
         for (phase, watched) in [("finished", false), ("paused", false), ("failed", false), ("failed", true)]
         {

@@ -76,7 +76,7 @@ pub(super) async fn wait(
             );
             return Err(Error::runtime("not-there-yet", why)
                 .in_pipeline(id)
-                .help("the change was taken and goes on; `conveyorctl describe` shows how far it is")
+                .help("the change was accepted and is still in progress; `conveyorctl describe` shows its status")
                 .into());
         }
         sleep(POLL_INTERVAL).await;

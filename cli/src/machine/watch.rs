@@ -93,13 +93,13 @@ pub fn watch(machine: &Machine) {
 
 fn out_of_memory(used: u64, bound: &Bound) -> Error {
     let why = format!(
-        "there is too little memory: {} MiB are in use, and {} allows {} MiB",
+        "not enough memory: {} MiB are in use, and {} allows {} MiB",
         used >> 20,
         bound.by,
         bound.bytes >> 20
     );
     Error::new(Kind::Exhausted, "memory-short", why).help(
-        "raise that limit, or lower `--parallelism`; a pipeline goes on from its last committed epoch when it is run again",
+        "raise that limit, or lower `--parallelism`; a pipeline resumes from its last committed epoch when it is run again",
     )
 }
 
@@ -138,14 +138,14 @@ pub fn no_thread(machine: &Machine, cause: &str, there: usize, needed: usize) ->
     ];
     let limits: Vec<String> = limits.into_iter().flatten().collect();
     let why = match needed {
-        0 => format!("there are too few threads: {cause}"),
+        0 => format!("not enough threads: {cause}"),
         _ => {
-            format!("there are too few threads: {needed} are needed, and the system starts {there}: {cause}")
+            format!("not enough threads: {needed} are required, but the system started only {there}: {cause}")
         }
     };
     let help = match limits.is_empty() {
-        true => "end other programs, or lower `--parallelism`".to_owned(),
-        false => format!("raise the limit that is reached, or lower `--parallelism`; {}", limits.join(", ")),
+        true => "stop other programs, or lower `--parallelism`".to_owned(),
+        false => format!("raise the limit that was reached, or lower `--parallelism`; {}", limits.join(", ")),
     };
     Error::new(Kind::Exhausted, "threads-short", why).help(help)
 }

@@ -48,7 +48,7 @@ fn what_a_file_gets_wrong_is_said_with_its_place() {
         "settings.yaml:2:11",
         "99999 is not in 0..=65535",
         "`store` takes one value",
-        "`insecure` is true or false",
+        "`insecure` must be true or false",
         "there is no setting `config` here",
     ] {
         assert!(said.contains(part), "{part}\n{said}");

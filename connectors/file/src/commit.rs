@@ -126,11 +126,11 @@ impl FileCommitter {
         // If a base exists, the file is from one of our runs that died while assembling it.
         let base = self.layout.base(self.context.forgotten);
         if self.plan.config.existing == Existing::Error && !self.target.exists(&base).await? {
-            return Err(Error::bad_input(EXISTS, "the file that the sink is to make is there already")
+            return Err(Error::bad_input(EXISTS, "the sink's output file already exists")
                 .in_split(self.target.display(name))
                 .help(
-                    "another one has made it meanwhile: move it away and start this pipeline again, its rows are kept; \
-                     with `existing: append` several pipelines can write one file",
+                    "something else created it meanwhile: move it away and start this pipeline again, its rows \
+                     are kept; with `existing: append` several pipelines can write one file",
                 ));
         }
         Ok(())
@@ -186,7 +186,7 @@ impl FileCommitter {
                 (format!("has `{}`", names(there.fields())), names(ours.fields()))
             }
         };
-        Err(Error::bad_input("target-columns", "the file that rows are to be added to has other columns")
+        Err(Error::bad_input("target-columns", "the file to append to has different columns")
             .because(format!("it {there}, and the sink writes `{ours}`"))
             .in_split(self.target.display(name))
             .help("give the sink another path, or write the same columns in the same order"))

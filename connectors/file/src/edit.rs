@@ -17,17 +17,17 @@ const WHOLE: [&str; 2] = ["multiline", "follow"];
 pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {
     if counts_otherwise(before, after) {
         return Survival::Lost(
-            "a position means something else in another format or compression; every file is read from the start"
+            "positions do not carry over to another format or compression; every file is read from the start"
                 .to_owned(),
         );
     }
     let edited = |settings: &[&str]| settings.iter().any(|setting| before[setting] != after[setting]);
-    let mut reason = "splits that are still there are read on, others from the start".to_owned();
+    let mut reason = "splits that still exist are resumed, others are read from the start".to_owned();
     if edited(&PLACES) {
-        reason += "; what is left out now and was begun is not read on";
+        reason += "; partly read files that are now excluded are not resumed";
     }
     if edited(&WHOLE) {
-        reason += "; where a large file is half read, the pipeline stops until it is set as before";
+        reason += "; if a large file is partly read, the pipeline stops until the setting is changed back";
     }
     Survival::Partly(reason)
 }
@@ -94,10 +94,14 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert!(
-            reason(json!({"path": "in/a.csv"})).contains("what is left out now and was begun is not read on")
+            reason(json!({"path": "in/a.csv"}))
+                .contains("partly read files that are now excluded are not resumed")
         );
         let whole = reason(json!({"path": "in/*.csv", "multiline": true}));
-        assert!(whole.contains("half read, the pipeline stops until it is set as before"), "{whole}");
+        assert!(
+            whole.contains("partly read, the pipeline stops until the setting is changed back"),
+            "{whole}"
+        );
         let lost = positions_after(&plain, &json!({"path": "in/*.csv", "format": "ndjson"}));
         assert!(matches!(lost, Survival::Lost(_)), "{lost:?}");
     }

@@ -96,7 +96,7 @@ fn bad_row(url: &str, bad: &RejectedRecord) -> Error {
         .because(format!("{} [{}]{column}", bad.error.message, bad.error.code))
         .in_split(url)
         .at_position(bad.offset)
-        .help("correct the row, or declare another type for its column: a table with holes would enrich wrongly")
+        .help("correct the row, or declare another type for its column: an incomplete table would give wrong results")
 }
 
 #[async_trait]

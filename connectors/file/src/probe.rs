@@ -28,9 +28,9 @@ pub(crate) async fn watched(config: &SourceConfig, secrets: &dyn Secrets) -> Res
         let folder =
             if fixed == path && !pattern.ends_with('/') { fixed.parent().unwrap_or(&fixed) } else { &fixed };
         if !folder.is_dir() {
-            return Err(Error::bad_input("folder-not-found", "the folder to watch is not there")
+            return Err(Error::bad_input("folder-not-found", "the folder to watch does not exist")
                 .in_split(folder.display())
-                .help("make it, or correct `path`"));
+                .help("create it, or correct `path`"));
         }
     }
     Ok(())
@@ -49,7 +49,7 @@ pub(crate) async fn writable(folder: &str, store: &StoreOptions, secrets: &dyn S
     let url = target.display("");
     let name = format!("_conveyor/{}", probe_name());
     let refused = |error: Error| {
-        let help = "check the bucket's name and the credentials: a sink needs the rights to list, to write, to read and to delete";
+        let help = "check the bucket's name and the credentials: a sink needs permission to list, write, read and delete";
         if error.kind() == Kind::Unavailable { error } else { error.help(help) }
     };
     target.put_new(&name, b"probe".to_vec()).await.map_err(refused)?;
@@ -73,23 +73,23 @@ async fn local(path: PathBuf) -> Result<Probe> {
     let Err(error) = tried else {
         let seen = match there == path {
             true => format!("{} may be listed and written", path.display()),
-            false => format!("{} can be made in {}", path.display(), there.display()),
+            false => format!("{} can be created in {}", path.display(), there.display()),
         };
         return Ok(Probe::of([seen]));
     };
     let (code, why, help) = match error.kind() {
         ErrorKind::NotADirectory => (
             "target-not-folder",
-            "a file is where the folder of the sink has to be",
+            "a file exists where the sink's folder should be",
             "move it away, or give the sink another `path`",
         ),
         ErrorKind::StorageFull => {
-            ("disk-full", "the disk of the sink is full", "make room, or give the sink another `path`")
+            ("disk-full", "the disk of the sink is full", "free some space, or give the sink another `path`")
         }
         _ => (
             "target-not-writable",
             "the sink cannot write here",
-            "give this user the rights to list and to write the folder, or give the sink another `path`",
+            "give this user permission to list and write the folder, or give the sink another `path`",
         ),
     };
     Err(Error::bad_input(code, why).in_split(there.display()).because(error).help(help))
@@ -136,7 +136,7 @@ mod tests {
         let seen = write(folder.path()).await.unwrap().seen;
         assert!(seen[0].ends_with("may be listed and written"), "{seen:?}");
         let seen = write(&folder.path().join("new/deep")).await.unwrap().seen;
-        assert!(seen[0].contains("can be made in"), "{seen:?}");
+        assert!(seen[0].contains("can be created in"), "{seen:?}");
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 

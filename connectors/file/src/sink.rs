@@ -104,7 +104,7 @@ impl TypedSink for FileSinkConnector {
             // A single-file sink has already created its file.
             replay_overrides: vec![("existing", "append".into())],
             parts_location: edit::is_one_file(path)
-                .then_some("as parts below its `_conveyor/` unless the job has ended"),
+                .then_some("as parts under its `_conveyor/` unless the job has finished"),
             ..TargetInfo::default()
         }
     }

@@ -266,7 +266,7 @@ impl LogSource {
                 log.reader = None;
                 match GONE.contains(&error.code()) {
                     true => {
-                        tracing::debug!(%error, "a followed file was renamed, deleted or cut while it was read");
+                        tracing::debug!(%error, "a followed file was renamed, deleted or truncated while it was being read");
                         Ok(None)
                     }
                     false => Err(error),

@@ -268,14 +268,14 @@ impl FileSink {
         let e = e.because(why.clone());
         Err(e
             .at(&self.context.name)
-            .help("the pipeline has to go on from its last committed epoch: start it again"))
+            .help("the pipeline must resume from its last committed epoch: start it again"))
     }
 
     async fn write_batch(&mut self, rows: &RecordBatch) -> Result<Refused> {
         if rows.num_rows() == 0 {
             return Ok(Refused::new());
         }
-        let failed = |e| Error::runtime("project-failed", "columns could not be taken").because(e);
+        let failed = |e| Error::runtime("project-failed", "columns could not be selected").because(e);
         let in_file = rows.project(&self.plan.file_columns).map_err(failed)?;
         if self.plan.partition_columns.is_empty() {
             return self.write_to("", &in_file).await;

@@ -283,6 +283,6 @@ impl Mailbox {
 }
 
 fn ended() -> Error {
-    Error::new(Kind::Unavailable, "source-ended", "the source takes nothing more here")
-        .help("put what was not acknowledged again once the pipeline runs; GetFlightInfo says where")
+    Error::new(Kind::Unavailable, "source-ended", "the source no longer accepts rows here")
+        .help("resend what was not acknowledged once the pipeline runs; GetFlightInfo says where")
 }

@@ -108,7 +108,7 @@ pub(super) struct Ledger {
 fn split_of(name: &str) -> Result<Arc<str>> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-@:".contains(c);
     if name.is_empty() || name.len() > MOST_NAME || !name.chars().all(plain) {
-        let what = "a producer's name has 1 to 128 letters, digits and `.`, `_`, `-`, `@`, `:`";
+        let what = "a producer's name must have 1 to 128 letters, digits and `.`, `_`, `-`, `@`, `:`";
         return Err(Error::bad_input("producer-name", what));
     }
     Ok(format!("{PRODUCER}{name}").into())
@@ -153,19 +153,25 @@ impl Ledger {
     pub(super) fn judge(&self, split: &Arc<str>, sequence: Option<u64>) -> Result<Verdict> {
         let known = self.lines.get(split);
         if known.is_none() && self.lines.len() > MOST_PRODUCERS {
-            let what = format!("{MOST_PRODUCERS} producers have put rows already");
+            let what = format!("{MOST_PRODUCERS} producers have already put rows");
             return Err(Error::new(Kind::Exhausted, "too-many-producers", what)
-                .help("go on under a name that was used before, a name is not a session; only a reset of the pipeline forgets names"));
+                .help("reuse an earlier name instead of one per session; names are kept until the pipeline is reset"));
         }
         let line = known.copied().unwrap_or_default();
         let next = line.taken.sequence + 1;
         match sequence.unwrap_or(next) {
             s if s == next => Ok(Verdict::Next { sequence: next, start: line.taken.rows }),
-            0 => Err(Error::bad_input("sequence-wrong", "the first batch of a producer has the number 1")),
+            0 => Err(Error::bad_input(
+                "sequence-wrong",
+                "the first batch of a producer must have the number 1",
+            )),
             s if s <= line.committed => Ok(Verdict::Committed),
             s if s < next => Ok(Verdict::Pending),
-            s => Err(Error::bad_input("sequence-gap", format!("batch {s} came, but {next} is the next one"))
-                .help(format!("put from batch {next} on: what was not acknowledged may be lost"))),
+            s => Err(Error::bad_input(
+                "sequence-gap",
+                format!("received batch {s}, but expected batch {next}"),
+            )
+            .help(format!("resend from batch {next}: what was not acknowledged may be lost"))),
         }
     }
 

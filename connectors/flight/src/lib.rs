@@ -67,14 +67,20 @@ impl TypedSource for FlightSource {
 
     async fn discover(&self, _: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         if request.declared.is_empty() {
-            return Err(Error::bad_input("schema-needed", "what clients will put is not known yet")
-                .at(&request.name)
-                .help("declare the columns under `schema`"));
+            return Err(Error::bad_input(
+                "schema-needed",
+                "the schema of what clients will put is not known yet",
+            )
+            .at(&request.name)
+            .help("declare the columns under `schema`"));
         }
         if request.mode == Mode::Job {
-            return Err(Error::bad_input("endless-source", "what clients put has no end, but a job has one")
-                .at(&request.name)
-                .help("set `mode: streaming`"));
+            return Err(Error::bad_input(
+                "endless-source",
+                "what clients put is unbounded, but a job needs bounded input",
+            )
+            .at(&request.name)
+            .help("set `mode: streaming`"));
         }
         let notes = vec!["clients put exactly the declared columns".to_owned()];
         Ok(Examined::new(request, Arc::new(Schema::new(request.declared.clone())), notes))
@@ -84,7 +90,7 @@ impl TypedSource for FlightSource {
         let intake = self.intake.as_ref().ok_or_else(|| {
             Error::bad_input(
                 "no-flight-service",
-                "this process serves no Arrow Flight, so clients cannot put rows",
+                "this process does not serve Arrow Flight, so clients cannot put rows",
             )
             .at(&context.name)
             .help("`conveyorctl run` serves it, and so do the sidecars of a cluster")

@@ -63,7 +63,7 @@ impl Config {
             "nexmark-person" => Ok(nexmark::schema(nexmark::Kind::Person)),
             "nexmark-auction" => Ok(nexmark::schema(nexmark::Kind::Auction)),
             "nexmark-bid" => Ok(nexmark::schema(nexmark::Kind::Bid)),
-            other => Err(Error::bad_input("generator-kind", format!("the generator knows no `{other}`"))
+            other => Err(Error::bad_input("generator-kind", format!("the generator has no `{other}`"))
                 .help(format!("use one of {}", KINDS.join(", ")))),
         }
     }
@@ -106,9 +106,9 @@ impl TypedSource for Generator {
 
     fn positions_after_edit(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
         match ["kind", "seed"].iter().any(|setting| before[setting] != after[setting]) {
-            true => Survival::Partly(
-                "rows made so far stay; those after them are of the other kind or seed".to_owned(),
-            ),
+            true => {
+                Survival::Partly("rows generated so far stay; later rows use the new kind or seed".to_owned())
+            }
             false => Survival::Whole,
         }
     }
@@ -127,7 +127,7 @@ impl TypedSource for Generator {
                 return Err(Error::bad_input(
                     "column-type",
                     format!(
-                        "the generator makes no column `{}` of type {}",
+                        "the generator has no column `{}` of type {}",
                         declared.name(),
                         declared.data_type()
                     ),
@@ -145,7 +145,7 @@ impl TypedSource for Generator {
         let fields = context.projection.iter().map(|name| match full.field_with_name(name) {
             Ok(field) => Ok(Arc::new(field.clone())),
             Err(_) => {
-                Err(Error::bad_input("column-unknown", format!("the generator makes no column `{name}`")))
+                Err(Error::bad_input("column-unknown", format!("the generator has no column `{name}`")))
             }
         });
         let schema = Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?));
@@ -241,7 +241,7 @@ impl GeneratorSource {
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let batch =
             RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(|e| {
-                Error::runtime("generator-failed", "the made-up columns do not fit together").because(e)
+                Error::runtime("generator-failed", "the generated columns do not form a batch").because(e)
             })?;
         let behind = start + rows as u64;
         let lane = &mut self.lanes[lane];

@@ -101,7 +101,7 @@ impl Bodies {
             Some(_) => {
                 return Err(Error::bad_input(
                     "http-media-type",
-                    "the `Content-Encoding` of the body is not known",
+                    "the `Content-Encoding` of the body is not supported",
                 )
                 .help("use gzip, deflate, zstd or none"));
             }
@@ -206,8 +206,9 @@ impl Records {
             })?;
         } else {
             parts = self.decode_text(columns, &mut rows).map_err(|error| match error.code() {
-                "csv-header" => error
-                    .help("send values with commas between them, under a header whose names are in `schema`"),
+                "csv-header" => {
+                    error.help("send comma-separated values, with a header whose names are in `schema`")
+                }
                 _ => error,
             })?;
         }
@@ -250,7 +251,7 @@ pub(super) fn declared_schema(declared: &[FieldRef]) -> Result<SchemaRef> {
     if declared.is_empty() {
         return Err(Error::bad_input(
             "schema-needed",
-            "the columns of the bodies cannot be found out beforehand",
+            "the columns of the bodies cannot be inferred in advance",
         )
         .help("declare the columns under `schema`"));
     }
@@ -318,7 +319,7 @@ pub(super) async fn decode_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|e| Error::runtime("http-stopped", "the decoding of a body was stopped").because(e))?
+    done.map_err(|e| Error::runtime("http-stopped", "the decoding of a body was cancelled").because(e))?
 }
 
 /// Creates a decoder for replaying a split's rejected records.

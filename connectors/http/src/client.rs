@@ -89,7 +89,7 @@ impl Response {
         }
         if self.is_denial() {
             return Error::bad_input("http-denied", format!("{url} refuses the credentials with {reason}"))
-                .help("check `token`, `password` or `secretHeaders`, and their rights");
+                .help("check `token`, `password` or `secretHeaders`, and their permissions");
         }
         Error::bad_input("http-status", format!("{url} answers {reason}"))
             .help("check `url`; name an expected status in `retryOn`, `rejectOn` or `missOn`")
@@ -168,9 +168,9 @@ impl Client {
                 Error::new(
                     Kind::Unavailable,
                     "http-denied",
-                    format!("{url} no longer takes the credentials: {}", answer.reason()),
+                    format!("{url} no longer accepts the credentials: {}", answer.reason()),
                 )
-                .help("renew the secret; a file is read again for each try")
+                .help("renew the secret; a secret file is read again for each attempt")
             } else {
                 return Err(answer.unexpected());
             };
@@ -181,7 +181,7 @@ impl Client {
     /// The error for a server that asks to retry later.
     pub(super) fn busy(&self, reason: &str) -> Error {
         Error::new(Kind::Unavailable, "http-busy", format!("{} answers {reason}", shown(&self.url)))
-            .help("look at the server; requests are repeated for `retryTimeout`")
+            .help("check the server; requests are retried for `retryTimeout`")
     }
 
     /// Checks the connection and credentials with a request that has no side effects.
@@ -193,7 +193,7 @@ impl Client {
         if answer.status == StatusCode::UNAUTHORIZED {
             return Err(answer.unexpected());
         }
-        Ok(Probe::of([format!("the server is reached, and answers HEAD with {}", answer.status)]))
+        Ok(Probe::of([format!("the server is reachable, and answers HEAD with {}", answer.status)]))
     }
 
     /// One attempt. Follows redirects that stay on the server and keep the method.
@@ -235,9 +235,12 @@ impl Client {
         let (url, why) = (shown(&self.url), cause::shown(error));
         if ["certificate", "fatal alert", "corrupt message"].iter().any(|word| why.contains(word)) {
             if !self.known.load(Relaxed) {
-                return Error::bad_input("http-tls", format!("there is no TLS connection to {url}"))
-                    .because(why)
-                    .help("name the server's authority as `tls.caCert`; it may also need `tls.cert`");
+                return Error::bad_input(
+                    "http-tls",
+                    format!("a TLS connection to {url} cannot be established"),
+                )
+                .because(why)
+                .help("set `tls.caCert` to the server's CA certificate; it may also require `tls.cert`");
             }
             // The files may have been renewed.
             if let Ok(http) = build(&self.endpoint, &self.url) {
@@ -246,7 +249,7 @@ impl Client {
         }
         Error::new(Kind::Unavailable, "http-unreachable", format!("{url} does not answer"))
             .because(why)
-            .help("check `url` and that the server runs; a slow one needs a longer `timeout`")
+            .help("check `url` and that the server is running; a slow one needs a longer `timeout`")
     }
 }
 
@@ -256,9 +259,9 @@ pub(super) fn for_good(error: Error) -> Error {
     if error.kind() != Kind::Unavailable {
         return error;
     }
-    Error::runtime("http-gave-up", "a request has failed for all of `retryTimeout`")
+    Error::runtime("http-gave-up", "a request kept failing until `retryTimeout` expired")
         .because(error)
-        .help("the next start goes on from the last committed epoch")
+        .help("the next start resumes from the last committed epoch")
 }
 
 fn build(endpoint: &Endpoint, url: &Url) -> Result<reqwest::Client> {

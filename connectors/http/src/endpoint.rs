@@ -59,14 +59,14 @@ impl Endpoint {
     pub(super) fn check(&self) -> Result<Url> {
         let url = Url::parse(&self.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let url =
-            url.ok_or_else(|| invalid("`url` is no URL of HTTP").help("write it like `https://host/path`"))?;
+            url.ok_or_else(|| invalid("`url` is not an HTTP URL").help("write it like `https://host/path`"))?;
         if !url.username().is_empty() || url.password().is_some() {
-            return Err(invalid("`url` holds credentials").help("give them as `username` and `password`"));
+            return Err(invalid("`url` contains credentials").help("give them as `username` and `password`"));
         }
         if self.token.is_some() && self.username.is_some()
             || self.password.is_some() && self.username.is_none()
         {
-            return Err(invalid("the credentials do not go together")
+            return Err(invalid("these credentials cannot be combined")
                 .help("give `token`, or `username` and `password`"));
         }
         let has_secrets = self.token.is_some() || self.password.is_some() || !self.secret_headers.is_empty();
@@ -79,7 +79,7 @@ impl Endpoint {
         }
         for (name, value) in &self.headers {
             if header_name(name)? == AUTHORIZATION {
-                return Err(invalid("`headers` holds credentials, which plans would show")
+                return Err(invalid("`headers` contains credentials, which would be visible in plans")
                     .help("use `token` or `secretHeaders`"));
             }
             header_value(name, value.as_bytes())?;
@@ -127,14 +127,15 @@ impl Endpoint {
 /// # Errors
 /// `BadInput` if the name is not a valid header name.
 pub(super) fn header_name(name: &str) -> Result<HeaderName> {
-    name.parse()
-        .map_err(|_| invalid(format!("`{name}` is no name of a header")).help("use letters, digits and `-`"))
+    name.parse().map_err(|_| {
+        invalid(format!("`{name}` is not a valid header name")).help("use letters, digits and `-`")
+    })
 }
 
 fn header_value(name: &str, value: &[u8]) -> Result<HeaderValue> {
     let mut value = HeaderValue::from_bytes(value).map_err(|_| {
         invalid(format!("the value of the header `{name}` has a control character"))
-            .help("write it in one line")
+            .help("write it on one line")
     })?;
     value.set_sensitive(true);
     Ok(value)

@@ -21,8 +21,8 @@ pub(super) fn read(body: &[u8], limit: usize, mut take: impl FnMut(RecordBatch) 
     guarded("the body", || {
         if check(stream, limit)? > 0 && stream.len() == body.len() {
             return Err(damaged()
-                .because("something follows the end of the stream")
-                .help("send one stream a request"));
+                .because("there is data after the end of the stream")
+                .help("send one stream per request"));
         }
         let mut reader = StreamReader::try_new(stream, None).map_err(|e| damaged().because(e))?;
         reader.try_for_each(|batch| take(batch.map_err(|e| damaged().because(e))?))
@@ -51,6 +51,6 @@ fn check(mut rest: &[u8], limit: usize) -> Result<usize> {
 }
 
 fn damaged() -> Error {
-    Error::bad_input("http-body", "the body is not a whole Arrow IPC stream or file")
+    Error::bad_input("http-body", "the body is not a complete Arrow IPC stream or file")
         .help("check `Content-Type`, or the setting `format`")
 }

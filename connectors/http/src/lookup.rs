@@ -63,7 +63,7 @@ impl Config {
         }
         self.paging.iter().try_for_each(Paging::check)?;
         if self.endpoint.check()?.host_str().is_some_and(|host| host.contains('{')) {
-            return Err(invalid("a key would choose the server")
+            return Err(invalid("a key would determine which server is contacted")
                 .help("write `{column}` in the path or the query of `url`"));
         }
         if self.paging.is_some() && !self.keys().is_empty() {
@@ -94,7 +94,7 @@ impl TypedLookup for HttpLookup {
         }
         let schema = declared_schema(&request.declared)?;
         match config.keys().into_iter().find(|key| schema.index_of(key).is_err()) {
-            Some(key) => Err(invalid(format!("`url` names `{key}`, which is no column of the table"))
+            Some(key) => Err(invalid(format!("`url` names `{key}`, which is not a column of the table"))
                 .help("declare it under `schema`")),
             None => Ok(schema),
         }
@@ -146,7 +146,7 @@ impl TypedLookup for HttpLookup {
         }
         if config.keys() != keys.iter().map(String::as_str).collect() {
             let wanted: Vec<_> = keys.iter().map(|key| format!("`{{{key}}}`")).collect();
-            return Err(invalid("`url` names other columns than the step's `on`")
+            return Err(invalid("`url` names different columns than the step's `on`")
                 .help(format!("write {} in it", wanted.join(" and "))));
         }
         let concurrency = config.concurrency.max(1);
@@ -180,7 +180,7 @@ impl KeyedTable for Table {
 
 impl Table {
     async fn ask(&self, key: RecordBatch) -> Result<Option<RecordBatch>> {
-        let unusable = |e| invalid("a key column has a type that cannot stand in a URL").because(e);
+        let unusable = |e| invalid("a key column has a type that cannot be used in a URL").because(e);
         let names = key.schema_ref().fields().iter().map(|field| field.name().as_str());
         let values =
             names.zip(key.columns()).map(|(name, column)| Ok((name, array_value_to_string(column, 0)?)));
@@ -235,5 +235,5 @@ fn all_rows(records: &Records, columns: &Columns, url: &Url) -> Result<RecordBat
         format!("a record of {} does not fit the table's columns", shown(url)),
     )
     .because(bad.error.message.clone())
-    .help("declare a type that takes it under `schema`; `string` takes every value"))
+    .help("declare a type that fits it under `schema`; `string` accepts every value"))
 }

@@ -93,7 +93,7 @@ impl Paging {
         if count > 0 && content == page.before {
             return Err(Error::bad_input(
                 "http-paging",
-                format!("{} gives the same records for the next page", shown(&url)),
+                format!("{} returns the same records for the next page", shown(&url)),
             )
             .help("check `paging.param` and `paging.first`"));
         }

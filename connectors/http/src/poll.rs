@@ -83,9 +83,12 @@ impl Config {
         let mut reads = "all records".to_owned();
         if let Some(by) = &self.incremental {
             by.check(json_lines(&records)?)?;
-            reads = format!("what is new by `{}`", by.column);
+            reads = format!("new records by `{}`", by.column);
         }
-        Ok((records.schema(declared)?, format!("columns by the first page; each poll delivers {reads}")))
+        Ok((
+            records.schema(declared)?,
+            format!("columns inferred from the first page; each poll delivers {reads}"),
+        ))
     }
 
     /// # Errors
@@ -139,16 +142,16 @@ pub(super) fn survival(before: &Value, after: &Value) -> Survival {
     let resource = |config: &Value| Url::parse(config["url"].as_str()?).ok().map(|url| shown(&url));
     let differs = |name: &&str| before["incremental"][name] != after["incremental"][name];
     if resource(before) != resource(after) || before["records"] != after["records"] {
-        Survival::Lost("other records are polled; they are read from the start".to_owned())
+        Survival::Lost("different records are polled; they are read from the start".to_owned())
     } else if ["column", "text"].iter().any(differs) {
-        Survival::Lost("the saved cursor is of another column; all records are read again".to_owned())
+        Survival::Lost("the saved cursor is for another column; all records are read again".to_owned())
     } else if differs(&"id") {
         Survival::Partly(
-            "the cursor is kept; records with its value, or with none, come once more".to_owned(),
+            "the cursor is kept; records with its value, or with none, are read again".to_owned(),
         )
     } else if route(before) != route(after) {
         Survival::Partly(
-            "finished polls are not made again; one that was interrupted begins at its first page".to_owned(),
+            "finished polls are not repeated; an interrupted one restarts at its first page".to_owned(),
         )
     } else {
         Survival::Whole
@@ -166,7 +169,7 @@ fn json_lines(records: &Records) -> Result<&[u8]> {
     if records.format == Format::Ndjson {
         return Ok(&records.bytes);
     }
-    Err(invalid("`incremental` needs answers in JSON or NDJSON")
+    Err(invalid("`incremental` requires responses in JSON or NDJSON")
         .help("ask the server for JSON, or use a `dedupe` step"))
 }
 
@@ -185,7 +188,9 @@ impl Api {
         let (page, mut reached) = state.next.take().unwrap_or_else(first);
         let request = Request::get(page.url(&self.client.url)?);
         let answer = self.client.send(&request, &[]).await.map_err(|error| match error.code() {
-            "http-status" if !is_first => error.help("check `paging`; if the saved page has expired, `paging.resume: false` begins this poll again"),
+            "http-status" if !is_first => error.help(
+                "check `paging`; if the saved page has expired, `paging.resume: false` restarts this poll",
+            ),
             _ => error,
         })?;
         decode_blocking(move || {
@@ -271,7 +276,7 @@ impl Source for Poller {
         }
         let Ok(Some(fetched)) = timeout(IDLE, self.fetch.join_next()).await else { return Ok(Read::Idle) };
         let fetched = fetched
-            .map_err(|e| Error::runtime("http-stopped", "the request for a page was stopped").because(e))?;
+            .map_err(|e| Error::runtime("http-stopped", "the request for a page was cancelled").because(e))?;
         let (rows, state) = fetched.map_err(for_good)?;
         Ok(self.deliver(rows, state))
     }

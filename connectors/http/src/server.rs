@@ -103,7 +103,7 @@ impl Config {
         if request.mode == Mode::Job {
             return Err(Error::bad_input(
                 "endless-source",
-                "what clients post has no end, but a job has one",
+                "what clients post is unbounded, but a job needs bounded input",
             )
             .help("set `mode: streaming`"));
         }
@@ -121,7 +121,7 @@ impl Config {
         match TcpListener::bind(address).await {
             Ok(_) => Ok(format!("may listen on {address}")),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                Ok(format!("{address} is in use, which is right only if this pipeline is running"))
+                Ok(format!("{address} is in use, which is expected only if this pipeline is running"))
             }
             Err(error) => Err(listener::unbound(address, error)),
         }
@@ -153,7 +153,7 @@ impl Config {
     fn check(&self) -> Result<SocketAddr> {
         let address = self.listen.replace("localhost:", "127.0.0.1:").parse::<SocketAddr>().ok();
         let address = address.filter(|address| address.port() != 0).ok_or_else(|| {
-            invalid(format!("`{}` is no address with a port", self.listen))
+            invalid(format!("`{}` is not an address with a port", self.listen))
                 .help("write `listen` like `127.0.0.1:8080` or `0.0.0.0:8443`")
         })?;
         let is_guarded = self.tls.as_ref().is_some_and(|tls| self.token.is_some() || tls.ca_cert.is_some());

@@ -110,7 +110,7 @@ impl Config {
             self.endpoint.retry_on.retain(|status| !self.reject_on.contains(status));
         }
         if written.get("batchRows").is_some() && self.batch_rows > self.most_rows() {
-            return Err(invalid("`format: object` and `idempotency: row` send one row a request")
+            return Err(invalid("`format: object` and `idempotency: row` send one row per request")
                 .help("leave `batchRows` out"));
         }
         Ok(())
@@ -135,11 +135,11 @@ impl TypedSink for HttpSink {
         header_name(&config.idempotency_header)?;
         if let Some(name) = config.key.iter().find(|name| schema.index_of(name).is_err()) {
             let all: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
-            return Err(invalid(format!("`key` names `{name}`, which is no column"))
+            return Err(invalid(format!("`key` names `{name}`, which is not a column"))
                 .help(format!("the columns are {}", all.join(", "))));
         }
         if let Some(name) = config.id_field.as_ref().filter(|name| schema.index_of(name).is_ok()) {
-            return Err(invalid(format!("`idField` names `{name}`, which the rows have already"))
+            return Err(invalid(format!("`idField` names `{name}`, which the rows already have"))
                 .help("choose another name"));
         }
         TextFormat::Ndjson.encoder(schema).map(drop)

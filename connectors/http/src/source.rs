@@ -53,7 +53,7 @@ impl Config {
 
 fn no_mode() -> Error {
     invalid("a source needs either `listen` or `url`")
-        .help("`listen` takes rows from clients, `url` polls a server")
+        .help("`listen` receives rows from clients, `url` polls a server")
 }
 
 #[async_trait]
@@ -71,7 +71,8 @@ impl TypedSource for HttpSource {
             (None, None) => Survival::Whole,
             (Some(_), Some(_)) => poll::survival(before, after),
             _ => Survival::Lost(
-                "`listen` and `url` have no position in common; keys and cursor are forgotten".to_owned(),
+                "positions do not carry over between `listen` and `url`; keys and cursor are discarded"
+                    .to_owned(),
             ),
         }
     }

@@ -163,7 +163,7 @@ impl Connection {
         ];
         match sizes.iter().find(|(_, bytes)| !(1..=MAX_BYTES).contains(bytes)) {
             Some((name, bytes)) => {
-                Err(invalid(format!("`{name}` is {bytes}")).help("give it from 1 byte to 64MiB"))
+                Err(invalid(format!("`{name}` is {bytes}")).help("set it to between 1 byte and 64MiB"))
             }
             None => Ok(()),
         }
@@ -197,7 +197,7 @@ pub(super) fn invalid(message: impl Into<String>) -> Error {
 pub(super) fn check_topic(name: &str) -> Result<()> {
     match is_topic_name(name) {
         true => Ok(()),
-        false => Err(invalid(format!("no topic can be called `{name}`"))
+        false => Err(invalid(format!("`{name}` is not a valid topic name"))
             .help("use up to 249 letters, digits, `.`, `_` and `-`")),
     }
 }

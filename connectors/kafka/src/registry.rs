@@ -75,7 +75,7 @@ struct Id {
 fn incompatible(subject: &str) -> Error {
     Error::bad_input(
         "registry-incompatible",
-        format!("the subject `{subject}` does not take the schema of these rows"),
+        format!("the subject `{subject}` does not accept the schema of these rows"),
     )
     .help("keep the columns' types, change the subject's compatibility, or name another `registry.subject`")
 }
@@ -120,7 +120,7 @@ impl Registry {
         let registered = self.request(&["subjects", subject, "versions"], Some(&body)).await?;
         registered
             .map(|Id { id }| id)
-            .ok_or_else(|| self.bad_response("it does not find a schema that is being registered"))
+            .ok_or_else(|| self.bad_response("it cannot find a schema that is being registered"))
     }
 
     /// Fails if this schema is incompatible with the subject's newest version. Registers nothing.
@@ -159,8 +159,8 @@ impl Registry {
         for version in versions.unwrap_or_default().iter().rev().take(MAX_VERSIONS) {
             let old = self.whole(&["subjects", subject, "versions", &version.to_string()]).await?;
             if let Some(why) = old.and_then(|old| renumbered(&old, &ours)) {
-                return Err(incompatible(subject).because(format!("it contradicts version {version}: {why}")).help(
-                    "keep the names and the order of the columns with `select`, and one that is gone as null; add new ones at the end. Or name another `registry.subject`",
+                return Err(incompatible(subject).because(format!("it conflicts with version {version}: {why}")).help(
+                    "keep the names and the order of the columns with `select`, and a removed one as null; add new ones at the end. Or name another `registry.subject`",
                 ));
             }
         }
@@ -203,7 +203,7 @@ impl Registry {
                 format!("the schema registry {} denies access", self.url),
             )
             .because(said)
-            .help("check `username` and `password` under `registry`, and their rights")),
+            .help("check `username` and `password` under `registry`, and their permissions")),
             409 | 422 if body.is_some() => {
                 let subject = path.iter().skip_while(|part| **part != "subjects").nth(1);
                 Err(incompatible(subject.unwrap_or(&"")).because(said))
@@ -234,7 +234,7 @@ impl Registry {
         while let Some(chunk) = answer.chunk().await.map_err(unavailable)? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > MAX_ANSWER {
-                return Err(self.bad_response("the answer is too long"));
+                return Err(self.bad_response("the response is too long"));
             }
         }
         Ok((answer.status().as_u16(), bytes))
@@ -246,12 +246,12 @@ impl Registry {
             "registry-unreachable",
             format!("the schema registry {} does not answer", self.url),
         )
-        .help("check that it runs, and `registry.url`")
+        .help("check that it is running, and check `registry.url`")
     }
 
     fn bad_response(&self, cause: &str) -> Error {
-        Error::bad_input("registry-answer", format!("{} does not answer as a schema registry does", self.url))
+        Error::bad_input("registry-answer", format!("{} does not respond like a schema registry", self.url))
             .because(cause.to_owned())
-            .help("check `registry.url`: `/subjects` must be right below it")
+            .help("check `registry.url`: `/subjects` must be directly under it")
     }
 }

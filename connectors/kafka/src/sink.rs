@@ -77,7 +77,7 @@ impl TypedSink for KafkaSink {
         if let Some(name) = &config.topic {
             seen.push(match retry_until_ready(|| target.packer(name)).await? {
                 Some(found) if found.rules.compacts && config.key.is_none() => {
-                    return Err(invalid(format!("`{name}` is compacted and takes no record without a key"))
+                    return Err(invalid(format!("`{name}` is compacted and rejects records without a key"))
                         .help("set `key`"));
                 }
                 Some(found) => {

@@ -74,7 +74,7 @@ pub(super) fn batch(
 
 /// The error for a failure not caused by any single row.
 pub(super) fn internal(cause: ArrowError) -> Error {
-    Error::runtime("kafka-columns", "columns and records do not fit together").because(cause)
+    Error::runtime("kafka-columns", "columns and records do not match").because(cause)
 }
 
 /// The schema id of a value in Confluent's wire format, and what follows it.

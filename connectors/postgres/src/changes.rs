@@ -139,8 +139,8 @@ impl Settings {
 
 /// Warnings about behaviour that a user may not expect.
 pub(super) fn warnings(mode: Mode) -> Vec<String> {
-    let warning = "the replication slot stays after the job and makes the server keep its log: drop it when it is no longer needed \
-                   (docs/systems/postgres.md), or copy tables once with `mode: query`";
+    let warning = "the replication slot remains after the job and makes the server retain its WAL: drop it when it is no longer \
+     needed (docs/systems/postgres.md), or copy tables once with `mode: query`";
     Vec::from_iter((mode == Mode::Job).then(|| warning.to_owned()))
 }
 

@@ -108,12 +108,12 @@ impl From<Fault> for Error {
         let error = match (refusal.class(), refusal.state.as_str()) {
             ("28" | "3D", _) => Error::bad_input("postgres-login", "PostgreSQL refuses the login")
                 .help("check user and database in `url`, `password`, and the server's pg_hba.conf"),
-            (_, "42501") => Error::bad_input("postgres-rights", "the user lacks a right in PostgreSQL")
-                .help("grant it: docs/systems/postgres.md lists what is needed"),
+            (_, "42501") => Error::bad_input("postgres-rights", "the user lacks a privilege in PostgreSQL")
+                .help("grant it: docs/systems/postgres.md lists what is required"),
             // Connections, deadlocks, resources such as the disk, shutdowns, locks, and a standby after a failover.
             ("08" | "40" | "53" | "57" | "58", _) | (_, "55006" | "55P03" | "25006" | "25P03") => {
-                Error::new(Kind::Unavailable, "postgres-busy", "PostgreSQL cannot do the work now")
-                    .help("it is tried again for `retryTimeout`; the server's log says more")
+                Error::new(Kind::Unavailable, "postgres-busy", "PostgreSQL is temporarily unavailable")
+                    .help("it is retried for `retryTimeout`; the server's log has the details")
             }
             _ => Error::bad_input("postgres-statement", "PostgreSQL refuses a statement")
                 .help("correct the query, the table or the server's setting that the reason names"),
@@ -127,13 +127,13 @@ pub(super) fn unreachable(place: &str, cause: impl Into<Box<dyn std::error::Erro
     Error::new(Kind::Unavailable, "postgres-unreachable", "PostgreSQL cannot be reached")
         .in_split(place)
         .because(cause)
-        .help("check `url`, and that the server runs")
+        .help("check `url`, and that the server is running")
 }
 
 /// The error for a protocol violation by the server.
 pub(super) fn malformed(what: impl std::fmt::Display) -> Error {
-    Error::runtime("postgres-protocol", format!("an answer of PostgreSQL cannot be read: {what}"))
-        .help("check that `url` names PostgreSQL 13 or newer, and no connection pooler")
+    Error::runtime("postgres-protocol", format!("a response from PostgreSQL cannot be read: {what}"))
+        .help("check that `url` points to PostgreSQL 13 or newer, and not to a connection pooler")
 }
 
 #[cfg(test)]

@@ -166,8 +166,14 @@ impl Query<'_> {
             skipped = skipped.wrapping_add(hash_of(&row));
         }
         if skipped != self.at.sum {
-            return Err(Error::bad_input("postgres-query-changed", "the query no longer begins with the rows that were read before it was interrupted")
-                .help("read it from the beginning with `--reset`; `incremental` lets a query go on while its rows change"));
+            return Err(Error::bad_input(
+                "postgres-query-changed",
+                "the query no longer begins with the rows that were read before it was interrupted",
+            )
+            .help(
+                "read it from the beginning with `--reset`; `incremental` lets a query resume while its rows \
+                 change",
+            ));
         }
         let mut texts = Texts::new(self.columns.len());
         while let Some(row) = rows.next().await? {
@@ -292,7 +298,7 @@ impl Query<'_> {
                 break;
             }
             self.feed.server.waits(format_args!(
-                "open transactions may yet commit older rows (PostgreSQL's processes {processes})"
+                "open transactions may still commit older rows (PostgreSQL processes {processes})"
             ));
             let policy = RetryPolicy::new(Duration::from_millis(5), Duration::from_secs(1));
             sleep(policy.delay_after(began.elapsed())).await;

@@ -228,8 +228,10 @@ impl Rereader for Records {
     fn reread(&mut self, record: &Bytes) -> Result<Reread> {
         let mut row = Untyped { rows: 1, ..Untyped::default() };
         let mut object = serde_json::from_slice::<Map<String, Value>>(record).unwrap_or_else(|error| {
-            row.errors
-                .insert(0, RowError::new("postgres-value", format!("the record is no JSON object: {error}")));
+            row.errors.insert(
+                0,
+                RowError::new("postgres-value", format!("the record is not a JSON object: {error}")),
+            );
             Map::new()
         });
         // Columns that were unplanned then may have been added to the plan since.

@@ -88,11 +88,11 @@ impl Server {
         let mut config: Config =
             url.parse().map_err(|_| bad_url("is not a URL, or has an unknown parameter"))?;
         if config.get_password().is_some() {
-            return Err(bad_url("holds a password, which would be stored with the plan"));
+            return Err(bad_url("contains a password, which would be stored with the plan"));
         }
         if config.get_channel_binding() == ChannelBinding::Require {
             return Err(bad_url(
-                "requires channel binding, in place of which the server's certificate is checked",
+                "requires channel binding, which is not supported; the server's certificate is verified instead",
             ));
         }
         let host = match config.get_hosts() {
@@ -151,7 +151,7 @@ impl Server {
         Error::new(Kind::Unavailable, "postgres-login-expired", "PostgreSQL no longer accepts the login")
             .in_split(&self.place)
             .because(error.cause_text().unwrap_or_default())
-            .help("renew the password; a secret's file is read again at each try")
+            .help("renew the password; a secret file is read again at each attempt")
     }
 
     /// A new connection, ready for the login.
@@ -175,7 +175,8 @@ impl Server {
             io::ErrorKind::InvalidData => Error::bad_input("postgres-tls", "the connection to PostgreSQL cannot be encrypted")
                 .in_split(&self.place)
                 .because(error)
-                .help("name the server's authority in `tls.caCert`, and the host as its certificate does; or end `url` with `?sslmode=disable`"),
+                .help("set `tls.caCert` to the server's CA certificate, and use the host name in its certificate; or \
+                 end `url` with `?sslmode=disable`"),
             _ => failed(error),
         })
     }
@@ -189,7 +190,7 @@ impl Server {
         postgres_protocol::message::frontend::ssl_request(&mut request);
         socket.write_all(&request).await?;
         if socket.read_u8().await? != b'S' {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the server offers no TLS"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the server does not support TLS"));
         }
         let name = self.host.clone().try_into().map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
         Ok(Box::new(tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await?))
@@ -251,7 +252,7 @@ impl Server {
 
 fn bad_url(why: &str) -> Error {
     Error::bad_input("postgres-url", format!("the setting `url` {why}"))
-        .help("write `postgres://USER@HOST:PORT/DATABASE`, with `password: {secret: {env: NAME}}` and `tls` as settings of their own")
+        .help("write `postgres://USER@HOST:PORT/DATABASE`, with `password: {secret: {env: NAME}}` and `tls` as separate settings")
 }
 
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_millis(3200));
@@ -308,6 +309,6 @@ mod tests {
         );
         assert_eq!(server("postgresql://shop@localhost").unwrap().place, "127.0.0.1:5432/shop");
         let error = server("postgres://u:s3cret@localhost/shop").err().unwrap().to_string();
-        assert!(error.contains("holds a password") && !error.contains("s3cret"), "{error}");
+        assert!(error.contains("contains a password") && !error.contains("s3cret"), "{error}");
     }
 }

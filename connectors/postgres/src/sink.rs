@@ -144,7 +144,7 @@ impl TypedSink for PostgresSink {
         if let Some(name) = names().find(|name| !(1..=NAME_BYTES).contains(&name.len())) {
             return Err(Error::bad_input(
                 "postgres-settings",
-                format!("`{name}` cannot be the name of a column in PostgreSQL"),
+                format!("`{name}` is not a valid column name in PostgreSQL"),
             )
             .help("rename it to 63 bytes at most"));
         }

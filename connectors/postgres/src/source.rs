@@ -157,7 +157,8 @@ impl TypedSource for PostgresSource {
             return Survival::Lost(format!("`{setting}` has changed"));
         }
         if differs("query") || differs("key") {
-            let why = "it goes on at the last value of `incremental`: rows with that value may come again, older ones do not";
+            let why = "it resumes at the last value of `incremental`: rows with that value may be read again, older ones \
+             are not";
             return Survival::Partly(why.to_owned());
         }
         if place(before) != place(after) {
@@ -168,7 +169,7 @@ impl TypedSource for PostgresSource {
         let kept = tables(after);
         match list(tables(before).iter().filter(|table| !kept.contains(table))) {
             gone if gone.is_empty() => Survival::Whole,
-            gone => Survival::Partly(format!("the position of {gone} is forgotten")),
+            gone => Survival::Partly(format!("the position of {gone} is discarded")),
         }
     }
 

@@ -34,7 +34,7 @@ impl TableName {
         if in_quotes || !parts.is_empty() || !fits(&schema) || !fits(&part) {
             return Err(Error::bad_input(
                 "postgres-settings",
-                format!("`{text}` is not the name of a table"),
+                format!("`{text}` is not a valid table name"),
             )
             .help(
                 "write `table` or `schema.table`, 63 bytes each at most, with double quotes around capitals",

@@ -44,7 +44,7 @@ impl Output {
     pub fn write(&self, bytes: &[u8]) -> Result<()> {
         let mut stream = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stream.write_all(bytes).and_then(|()| stream.flush()).map_err(|e| {
-            Error::runtime("output-closed", "standard output takes no more")
+            Error::runtime("output-closed", "standard output cannot be written")
                 .because(e)
                 .help("keep the reader of the pipe open, or write to a file")
         })

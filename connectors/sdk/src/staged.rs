@@ -115,17 +115,21 @@ impl Entry {
         let rival = self.incarnation == by.incarnation && !self.start.is_empty() && self.start != by.start;
         let why = if !self.life.is_empty() && self.life != by.life {
             format!(
-                "the target belongs to a pipeline of this name with the life {}, and this is the life {}: its data directory is another one",
+                "the target belongs to a pipeline of this name with life id {}, but this one has life id {}: it \
+                 uses a different data directory",
                 self.life, by.life
             )
         } else if rival || self.incarnation > by.incarnation {
-            format!("start {} of this pipeline was made with a copy of this data directory", self.incarnation)
+            format!(
+                "incarnation {} of this pipeline was started with a copy of this data directory",
+                self.incarnation
+            )
         } else {
             let Holder { life, incarnation, start } = by.clone();
             return Ok(Self { format: FORMAT, life, incarnation, start, epoch: self.epoch });
         };
         Err(Error::new(Kind::Fenced, "target-taken", why).help(format!(
-            "run the pipeline with the data directory that has written there, or give it another name; to write all rows again, {release}"
+            "run the pipeline with the data directory that wrote there, or give it another name; to write all rows again, {release}"
         )))
     }
 
@@ -146,10 +150,13 @@ impl Entry {
         let rival =
             by.is_some_and(|by| differs(&self.life, &by.life) || (same && differs(&self.start, &by.start)));
         if rival || self.incarnation > incarnation {
-            let why =
-                format!("another start of the pipeline, number {}, writes the target now", self.incarnation);
-            return Err(Error::new(Kind::Fenced, "ledger-fenced", why)
-                .help("this process must not write any more; if no other one should, stop that one"));
+            let why = format!(
+                "another incarnation of the pipeline, number {}, is now writing the target",
+                self.incarnation
+            );
+            return Err(Error::new(Kind::Fenced, "ledger-fenced", why).help(
+                "this process must not write any more; if the other one should not be running, stop it",
+            ));
         }
         if self.epoch >= Some(epoch) {
             return Ok(None);
@@ -165,8 +172,9 @@ impl Entry {
         if self.format == FORMAT {
             return Ok(());
         }
-        let why = format!("the target's ledger has version {}, and this release knows {FORMAT}", self.format);
-        Err(Error::new(Kind::Corrupt, "ledger-version", why).help("use the release that has written it"))
+        let why =
+            format!("the target's ledger has version {}, but this release supports {FORMAT}", self.format);
+        Err(Error::new(Kind::Corrupt, "ledger-version", why).help("use the release that wrote it"))
     }
 }
 

@@ -61,7 +61,7 @@ impl Tls {
         };
         // The parser's own error may quote a line of the key.
         let key = PrivateKeyDer::from_pem_slice(&EnvSecrets.resolve(key)?).map_err(|_| {
-            Error::bad_input("tls-key-unusable", "the secret of `tls.key` holds no private key")
+            Error::bad_input("tls-key-unusable", "the secret of `tls.key` contains no private key")
                 .help("give the key in PEM form, without a password")
         })?;
         Ok(Some((certificates(cert)?, key)))

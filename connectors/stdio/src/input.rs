@@ -96,16 +96,13 @@ impl TypedSource for Stdin {
         let schema = match format {
             TextFormat::Lines => format.infer(&[], true, &request.declared)?.schema,
             _ if request.declared.is_empty() => {
-                return Err(Error::bad_input(
-                    "schema-needed",
-                    "standard input cannot be looked at beforehand",
-                )
-                .at(&request.name)
-                .help("declare its columns under `schema`"));
+                return Err(Error::bad_input("schema-needed", "standard input cannot be sampled in advance")
+                    .at(&request.name)
+                    .help("declare its columns under `schema`"));
             }
             _ => Arc::new(arrow::datatypes::Schema::new(request.declared.clone())),
         };
-        let notes = vec!["standard input: the declared columns are all columns".to_owned()];
+        let notes = vec!["standard input: only the declared columns are read".to_owned()];
         let mut examined = Examined::new(request, schema, notes);
         examined.discovered.predicate = Pushdown::Exact;
         Ok(examined)

@@ -35,7 +35,7 @@ pub async fn query(
     conveyor_expr::query(sql, tables, memory).await.map_err(|e| {
         let error = Error::bad_input(e.code, format!("the query: {}", e.message));
         error.help(e.help.unwrap_or_else(|| {
-            "the table is called dead_letters; `DESCRIBE` is in docs/storage.md".to_string()
+            "the table is called dead_letters; its columns are described in docs/storage.md".to_string()
         }))
     })
 }

@@ -41,16 +41,16 @@ impl Corrections {
     pub fn read(path: &Path) -> Result<Self> {
         let wrong = |why: String| {
             Error::bad_input("corrections", why).in_split(path.display()).help(
-                "`dlq show -o ndjson` writes letters in the form that is read here; edit `raw` or `row_json`",
+                "`dlq show -o ndjson` writes dead letters in the expected format; edit `raw` or `row_json`",
             )
         };
         let text = std::fs::read_to_string(path)
-            .map_err(|e| wrong("the corrected letters cannot be read".to_owned()).because(e))?;
+            .map_err(|e| wrong("the corrected dead letters cannot be read".to_owned()).because(e))?;
         let letters: Vec<Value> = serde_json::Deserializer::from_str(&text)
             .into_iter::<Value>()
             .collect::<Result<Vec<_>, _>>()
             .map_err(|e| {
-                wrong(format!("line {}, column {}: this is not JSON", e.line(), e.column())).because(e)
+                wrong(format!("line {}, column {}: this is not valid JSON", e.line(), e.column())).because(e)
             })?;
         let letters = letters.into_iter().flat_map(|value| match value {
             Value::Array(all) => all,
@@ -59,7 +59,7 @@ impl Corrections {
         let mut by = HashMap::new();
         for (number, letter) in (1..).zip(letters) {
             let id = id_of(&letter)
-                .ok_or_else(|| wrong(format!("letter {number} does not say which one it is")))?;
+                .ok_or_else(|| wrong(format!("dead letter {number} lacks the fields that identify it")))?;
             let text = |name: &str| match &letter[name] {
                 Value::Null => None,
                 Value::String(text) => Some(text.clone()),
@@ -80,13 +80,13 @@ impl Corrections {
                 Entry::Occupied(known) => {
                     let first = known.get().number;
                     return Err(wrong(format!(
-                        "letters {first} and {number} are the same one; keep one of them"
+                        "dead letters {first} and {number} are the same one; keep one of them"
                     )));
                 }
             }
         }
         if by.is_empty() {
-            return Err(wrong("the file holds no letter".to_owned()));
+            return Err(wrong("the file contains no dead letters".to_owned()));
         }
         Ok(Self { file: path.to_owned(), by })
     }
@@ -130,18 +130,19 @@ impl Corrections {
                 other => letters[other].clone(),
             }
         });
-        let fixed = RecordBatch::try_new(schema.clone(), columns.collect())
-            .map_err(|e| Error::runtime("correction-unfit", "corrected letters cannot be kept").because(e))?;
+        let fixed = RecordBatch::try_new(schema.clone(), columns.collect()).map_err(|e| {
+            Error::runtime("correction-unfit", "corrected dead letters cannot be stored").because(e)
+        })?;
         for row in 0..fixed.num_rows() {
             // One by one, so that the error can name the row that does not fit.
             retype(&fixed.slice(row, 1)).map_err(|e| {
                 let number = corrected(row).map_or(0, |c| c.number);
                 let why =
-                    format!("the row of letter {number} does not have the types of its columns any more");
+                    format!("the row of dead letter {number} no longer matches the types of its columns");
                 Error::bad_input("correction-unfit", why)
                     .because(e)
                     .in_split(self.file.display())
-                    .help("`row_schema` says which column has which type")
+                    .help("`row_schema` gives the type of each column")
             })?;
         }
         Ok(fixed)

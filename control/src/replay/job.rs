@@ -65,7 +65,8 @@ pub trait Observer: Sync {
 }
 
 /// The hint for an interrupted replay.
-const FINISH: &str = "`dlq replay` finishes it on the machine and with the data directory where it was begun";
+const FINISH: &str =
+    "finish it with `dlq replay` on the machine and with the data directory where it was started";
 
 /// Dead letters that re-enter together: same step, and all typed or all raw.
 type Groups = BTreeMap<(String, bool), Group>;
@@ -153,7 +154,8 @@ impl Replay<'_> {
             wanted.corrections.as_ref().map(|all| all.count().saturating_sub(found)).filter(|n| *n > 0)
         {
             self.observer.notice(format_args!(
-                "{}: {more} of the corrected letters are not open: they were replayed before, or belong to others",
+                "{}: {more} of the corrected dead letters are not open: they were already replayed, or belong to \
+                 another pipeline",
                 self.plan.pipeline
             ));
         }
@@ -176,7 +178,7 @@ impl Replay<'_> {
             let others: Vec<&Era> = all.iter().filter(|era| others.contains(era.life.as_str())).collect();
             if !others.is_empty() {
                 self.observer.notice(format_args!(
-                    "{of}: dead letters that another log has written are left alone; `--life ID` takes them: {}",
+                    "{of}: dead letters written by another log are skipped; `--life ID` replays them: {}",
                     names(&others)
                 ));
             }
@@ -185,8 +187,11 @@ impl Replay<'_> {
         let meant: Vec<Era> = all.iter().filter(|era| wanted.mean(&era.life)).cloned().collect();
         if meant.is_empty() && !all.is_empty() {
             let there = names(&all.iter().collect::<Vec<_>>());
-            return Err(Error::bad_input("unknown-life", "no dead letter of the pipeline is of this life")
-                .help(format!("there are letters of: {there}")));
+            return Err(Error::bad_input(
+                "unknown-life",
+                "the pipeline has no dead letters with this life id",
+            )
+            .help(format!("there are dead letters of: {there}")));
         }
         Ok(meant)
     }
@@ -209,7 +214,8 @@ impl Replay<'_> {
         files.retain(|file| of_pipeline(&file.pipeline, of));
         if files.iter().any(|f| f.pipeline == *of && f.life == era.life && f.epoch <= era.since) {
             self.observer.notice(format_args!(
-                "{of}: dead letters from before the last reset are left alone, because their rows were read again since"
+                "{of}: dead letters from before the last reset are skipped, because their rows have been read \
+                 again since"
             ));
         }
         files.retain(|file| replayed.is_about(file, of, era));
@@ -263,13 +269,13 @@ impl Replay<'_> {
         let (of, limit) = (&self.plan.pipeline, self.plan.dlq.max_retries);
         if spent > 0 {
             self.observer.notice(format_args!(
-                "{of}: {spent} dead letters are left alone, because they have failed more than `dlq.maxRetries` ({limit}) times: correct them and \
-                 replay them with `--from`, or raise it"
+                "{of}: {spent} dead letters are skipped, because they have failed more than `dlq.maxRetries` \
+                 ({limit}) times: correct them and replay them with `--from`, or raise the limit"
             ));
         }
         for replay in taken {
             self.observer.notice(format_args!(
-                "{of}: the dead letters of {replay} are left to it; if it was broken off, {FINISH}"
+                "{of}: the dead letters claimed by {replay} are skipped; if it was interrupted, {FINISH}"
             ));
         }
     }
@@ -287,17 +293,17 @@ impl Replay<'_> {
             return Ok(());
         }
         let names: Vec<_> = lacking.iter().map(|name| format!("`{name}`")).collect();
-        let mut help = "replay under a manifest that needs none of them from this step on, or read the source again. A row \
-                        that fails is kept with the columns that the pipeline had read and not dropped before that step: \
-                        `dlq: {wholeRows: true}` reads all of them from the next run on"
+        let mut help = "replay with a manifest that needs none of them from this step on, or read the source again. A failed row \
+         keeps only the columns that the pipeline had read and not dropped before that step: `dlq: {wholeRows: \
+         true}` reads all columns from the next run on"
             .to_owned();
         if self.plan.dlq.whole_rows {
             help.push_str(
-                "; it also asks for all of them here, so leave it out for this replay if nothing uses them",
+                "; it also requires all of them here, so leave it out for this replay if nothing uses them",
             );
         }
         let message = format!(
-            "the step `{operator}` takes the columns {} today, which {few} of its {all} dead letters do not hold",
+            "the step `{operator}` now needs the columns {}, which {few} of its {all} dead letters do not have",
             names.join(", ")
         );
         Err(Error::bad_input("replay-columns", message).help(help))

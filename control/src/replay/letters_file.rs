@@ -76,7 +76,7 @@ impl Drop for Writer {
 }
 
 fn unwritable(path: &Path, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::runtime("replay-file", "the letters of a replay cannot be written")
+    Error::runtime("replay-file", "the dead letters of a replay cannot be written")
         .in_split(path.display())
         .because(cause)
 }
@@ -94,10 +94,10 @@ pub type Letters = FileReader<BufReader<File>>;
 /// `replay-file` if it is gone or damaged.
 pub fn open(path: &Path) -> Result<Letters> {
     let failed = |e: Box<dyn std::error::Error + Send + Sync>| {
-        Error::runtime("replay-file", "the letters of a replay cannot be read")
+        Error::runtime("replay-file", "the dead letters of a replay cannot be read")
             .in_split(path.display())
             .because(e)
-            .help("the data directory has lost it: the dead letters themselves are untouched")
+            .help("the file is missing from the data directory: the dead letters themselves are untouched")
     };
     let file = File::open(path).map_err(|e| failed(e.into()))?;
     FileReader::try_new_buffered(file, None).map_err(|e| failed(e.into()))
@@ -128,7 +128,7 @@ pub fn keep(path: &Path, batches: usize) -> Result<()> {
 
 /// The error for dead letters that cannot be read back.
 pub fn unreadable(cause: ArrowError) -> Error {
-    Error::runtime("replay-file", "the letters of a replay cannot be read").because(cause)
+    Error::runtime("replay-file", "the dead letters of a replay cannot be read").because(cause)
 }
 
 #[cfg(test)]

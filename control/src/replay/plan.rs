@@ -52,10 +52,11 @@ impl Entry {
         }
         Err(Error::bad_input(
             "step-gone",
-            format!("the current manifest has no step `{operator}` that rows could re-enter at"),
+            format!("the current manifest has no step `{operator}` to replay the rows into"),
         )
         .in_pipeline(&plan.pipeline)
-        .help(format!("if the step was edited or renamed, give it `name: {operator}`; else replay under a manifest that still has it, or purge these letters")))
+        .help(format!("if the step was edited or renamed, give it `name: {operator}`; otherwise replay with a manifest that \
+         still has it, or purge these dead letters")))
     }
 }
 

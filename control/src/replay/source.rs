@@ -32,7 +32,7 @@ static SPEC: ConnectorSpec = ConnectorSpec {
         kind: FieldKind::Path,
         required: true,
         default: None,
-        doc: "The letters.",
+        doc: "The dead letters.",
     }],
 };
 
@@ -156,7 +156,8 @@ impl Source for Letters {
         if self.next >= batches.num_batches() {
             return Ok(Read::End);
         }
-        let damaged = |e| Error::runtime("replay-file", "the letters of a replay cannot be read").because(e);
+        let damaged =
+            |e| Error::runtime("replay-file", "the dead letters of a replay cannot be read").because(e);
         batches.set_index(self.next).map_err(damaged)?;
         let Some(letters) = batches.next().transpose().map_err(damaged)? else { return Ok(Read::End) };
         self.next += 1;
@@ -213,7 +214,7 @@ impl Letters {
                     cast.values
                 }
                 None => {
-                    let why = format!("the dead letters do not hold the column `{}`", field.name());
+                    let why = format!("the dead letters do not have the column `{}`", field.name());
                     return Err(Error::bad_input("replay-columns", why).in_split(&self.file));
                 }
             };
@@ -235,7 +236,7 @@ impl Letters {
         let raw = letters.column_by_name(schema::RAW).and_then(|c| c.as_binary_opt::<i32>());
         let Some(raw) = raw else {
             return Err(
-                Error::runtime("replay-file", "letters without the column `raw`").in_split(&self.file)
+                Error::runtime("replay-file", "dead letters without the column `raw`").in_split(&self.file)
             );
         };
         let (mut parts, mut picked, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
@@ -250,7 +251,7 @@ impl Letters {
             rejected.extend(read.rejected.into_iter().map(again));
         }
         let batch = arrow::compute::concat_batches(&self.schema, &parts).map_err(|e| {
-            Error::runtime("replay-type", "decoded dead letters do not fit together").because(e)
+            Error::runtime("replay-type", "decoded dead letters cannot be combined").because(e)
         })?;
         let picked = UInt32Array::from(picked);
         Ok((Batch::new(batch, origin(rows).take(picked.values())), rejected))
@@ -259,7 +260,7 @@ impl Letters {
 
 /// The origins of the dead letters' rows.
 fn origins(letters: &RecordBatch) -> Result<Vec<RowRef>> {
-    let missing = || Error::runtime("replay-file", "letters without source, split or position");
+    let missing = || Error::runtime("replay-file", "dead letters without source, split or position");
     let text = |name| letters.column_by_name(name).and_then(|c| c.as_string_view_opt()).ok_or_else(missing);
     let number = |name| {
         letters.column_by_name(name).and_then(|c| c.as_primitive_opt::<Int64Type>()).ok_or_else(missing)

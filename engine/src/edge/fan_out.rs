@@ -217,7 +217,7 @@ fn by_key(encoder: &KeyEncoder, batch: Batch, channels: usize) -> Result<Vec<(us
         if !rows.is_empty() {
             let part = batch
                 .take(&UInt32Array::from(rows))
-                .map_err(|e| Error::runtime("partition", "rows cannot be spread by key").because(e))?;
+                .map_err(|e| Error::runtime("partition", "rows cannot be partitioned by key").because(e))?;
             parts.push((to, part));
         }
     }
@@ -333,5 +333,5 @@ fn only_true(mask: BooleanArray) -> BooleanArray {
 }
 
 fn picked(error: ArrowError) -> Error {
-    Error::runtime("edge-filter", "rows cannot be picked for an edge").because(error)
+    Error::runtime("edge-filter", "rows cannot be selected for an edge").because(error)
 }

@@ -49,7 +49,7 @@ impl Keyed {
         });
         let found = asked
             .await
-            .map_err(|e| Error::runtime("lookup-stopped", "a look into a table was stopped").because(e));
+            .map_err(|e| Error::runtime("lookup-stopped", "a table lookup was cancelled").because(e));
         found.and_then(|found| found).map_err(|e| e.at(format!("lookup {}", self.name)))
     }
 }

@@ -165,7 +165,7 @@ impl Dedupe {
     }
 
     fn overflow(&self) -> Error {
-        let message = format!("more than {} keys are within the window of the de-duplication", self.max_keys);
+        let message = format!("more than {} keys are within the `dedupe` window", self.max_keys);
         Error::new(Kind::Exhausted, "dedupe-keys", message)
             .at(&self.name)
             .help("raise `maxKeys`, shorten `within`, or check that the watermark advances")
@@ -279,8 +279,11 @@ impl Operator for Dedupe {
             }
             if times.is_null(row) {
                 failed.add_row(row, || {
-                    RowError::new("event-time-null", "a row without event time is in no window")
-                        .column(&self.time_name)
+                    RowError::new(
+                        "event-time-null",
+                        "a row without an event time cannot be assigned to a window",
+                    )
+                    .column(&self.time_name)
                 });
                 pass.push(false);
                 continue;

@@ -21,7 +21,7 @@ pub(super) fn column(step: &Step, name: &str) -> Result<usize> {
             format!("`{name}` is {of}, which is not an event time"),
         )
         .at(&step.name)
-        .help("name a timestamp or date column, or cast it before"));
+        .help("name a timestamp or date column, or cast it first"));
     }
     Ok(index)
 }

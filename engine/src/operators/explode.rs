@@ -80,7 +80,7 @@ fn elements(column: &ArrayRef, step: &str) -> Result<Elements> {
             let size = list.value_length() as u64;
             Ok(spread(column, list.values().clone(), |row| (row as u64 * size, (row as u64 + 1) * size)))
         }
-        other => Err(Error::runtime("plan-mismatch", format!("a list was planned, {other} came")).at(step)),
+        other => Err(Error::runtime("plan-mismatch", format!("expected a list, found {other}")).at(step)),
     }
 }
 

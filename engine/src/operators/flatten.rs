@@ -38,7 +38,7 @@ impl FlattenStructs {
             }
         }
         if !names.iter().eq(step.output.fields().iter().map(|f| f.name())) {
-            return Err(plan_error(step, "the output has other columns than the structs have fields"));
+            return Err(plan_error(step, "the output columns do not match the fields of the structs"));
         }
         Ok(Self { lifted, schema: step.output.clone() })
     }

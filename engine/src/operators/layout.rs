@@ -75,10 +75,10 @@ fn check_type(step: &Step, column: &str, found: &DataType, planned: &DataType) -
     }
     Err(Error::runtime(
         "plan-mismatch",
-        format!("step `{}` makes column `{column}` as {found}, the plan says {planned}", step.name),
+        format!("step `{}` produces column `{column}` as {found}, but the plan says {planned}", step.name),
     )
     .at(&step.name)
-    .help("make the plan again with this version"))
+    .help("compile the plan again with this version"))
 }
 
 /// The error for a column that plan and operator do not agree on.
@@ -88,7 +88,7 @@ pub(super) fn no_such_column(step: &Step, column: &str) -> Error {
         format!("step `{}` and its plan disagree on column `{column}`", step.name),
     )
     .at(&step.name)
-    .help("make the plan again with this version")
+    .help("compile the plan again with this version")
 }
 
 /// A batch of exactly this schema: columns of another form of the same type (`Utf8` for `Utf8View`, say) are cast.

@@ -174,7 +174,7 @@ impl Operator for MergeByTime {
         }
         self.hold(batch)?;
         let Some(time) = self.overflow() else { return Ok(()) };
-        tracing::warn!(step = %self.name, "more is held than `maxBytes`: the earliest rows go on before the watermark");
+        tracing::warn!(step = %self.name, "more than `maxBytes` is buffered: the earliest rows are emitted ahead of the watermark");
         self.release(Bound::UpTo(time), out)
     }
 

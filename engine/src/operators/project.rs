@@ -25,7 +25,7 @@ impl Project {
             return Err(no_such_column(step, &name.0));
         }
         if columns.len() != step.output.fields().len() {
-            return Err(super::plan_error(step, "the output has another number of columns"));
+            return Err(super::plan_error(step, "the output has a different number of columns"));
         }
         let input = Columns::of(&step.input);
         let place = |from: &String| input.place(from).ok_or_else(|| no_such_column(step, from));

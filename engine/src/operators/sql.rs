@@ -26,7 +26,7 @@ impl Sql {
         let select = Select::compile(query, &step.input).map_err(|e| compile_error(step, e))?;
         let made = select.schema();
         if !made.fields().iter().map(|f| f.name()).eq(step.output.fields().iter().map(|f| f.name())) {
-            return Err(plan_error(step, "the query gives other columns than planned"));
+            return Err(plan_error(step, "the query returns different columns than planned"));
         }
         Ok(Self { select, schema: step.output.clone(), name: step.name.clone() })
     }

@@ -118,9 +118,10 @@ fn same_columns(a: &Schema, b: &Schema) -> bool {
 }
 
 fn other_form(wanted: &str, written: &str) -> Error {
-    let message = format!("the saved state is `{written}` or has other columns; this step needs `{wanted}`");
+    let message =
+        format!("the saved state is `{written}` or has different columns; this step needs `{wanted}`");
     Error::bad_input("state-form", message)
-        .help("run the plan that wrote it, or give up the state of this step by a new name")
+        .help("run the plan that wrote it, or rename this step to discard its state")
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ impl Validate {
     }
 
     fn error(&self, rule: &Rule) -> RowError {
-        RowError::new("validate-failed", format!("rule `{}` is broken: {}", rule.name, rule.expr))
+        RowError::new("validate-failed", format!("rule `{}` is violated: {}", rule.name, rule.expr))
     }
 
     fn stop(&self, rule: &Rule, batch: &Batch, row: usize) -> Error {
@@ -67,7 +67,7 @@ impl Validate {
         let text = describe(batch.rows(), row);
         Error::runtime(
             "validate-failed",
-            format!("a row breaks rule `{}` ({}): {text}", rule.name, rule.expr),
+            format!("a row violates rule `{}` ({}): {text}", rule.name, rule.expr),
         )
         .at(&self.name)
         .in_split(&at.split)

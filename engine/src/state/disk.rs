@@ -39,10 +39,10 @@ impl Folder {
     }
 
     fn failed(&self, e: io::Error) -> Error {
-        Error::runtime("state-on-disk", "keys that memory has no room for cannot be kept on disk")
+        Error::runtime("state-on-disk", "keys that do not fit in memory cannot be spilled to disk")
             .because(e)
             .in_split(self.0.display())
-            .help("make room there, or give the process more memory")
+            .help("free some space there, or give the process more memory")
     }
 }
 

@@ -49,7 +49,8 @@ impl Layout {
 
     /// Serializes a log of records in the layout of [`write_record`].
     fn write(&self, facts: &HashMap<String, String>, log: &[u8]) -> Result<Bytes> {
-        let failed = |e| Error::runtime("state-not-written", "keys cannot be made columns again").because(e);
+        let failed =
+            |e| Error::runtime("state-not-written", "keys cannot be decoded into columns").because(e);
         let converter = self.encoder.converter();
         let parser = converter.parser();
         let keys = records(log).map(|(_, record)| parser.parse(record.key));

@@ -103,7 +103,7 @@ impl DeadLetterOutput {
             "{about}{failed} rows failed in the last minute, in which {rows} were read ({share:.1} %); the last: {sample}"
         );
         let help =
-            "has the data changed? Look at the dead letters, then fix the manifest or raise dlq.maxRatio";
+            "has the data changed? Inspect the dead letters, then fix the manifest or raise dlq.maxRatio";
         self.shared.report(Report::Ratio(Error::runtime("dlq-ratio", what).at(&step.name).help(help)));
     }
 
@@ -144,7 +144,7 @@ fn refuse(step: &StepInfo, error: &RowError, shown: &str, row: &conveyor_model::
         .at(&step.name)
         .in_split(&row.split)
         .at_position(row.position)
-        .help("fix the data, or set dlq.enabled to keep failing rows and go on")
+        .help("fix the data, or set dlq.enabled to keep failing rows and continue")
 }
 
 fn show(rows: &Batch) -> String {

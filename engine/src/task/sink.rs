@@ -131,7 +131,7 @@ impl SinkOutput {
             sent.rows -= rows.len() as u64;
             let rows = batch
                 .take(&UInt32Array::from(rows))
-                .map_err(|e| Error::runtime("sink-refused", "refused rows cannot be picked").because(e))?;
+                .map_err(|e| Error::runtime("sink-refused", "rejected rows cannot be selected").because(e))?;
             sent.failed.push((self.info.clone(), Failed { rows, errors }));
         }
         Ok(sent)

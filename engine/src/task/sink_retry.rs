@@ -104,9 +104,9 @@ pub(crate) async fn with_deadline<T>(
         () = deadline(progress.clone()) => {
             let (epochs, time) = UNANSWERED;
             let minutes = time.as_secs() / 60;
-            let what = format!("the sink has not answered for {minutes} minutes, in which {epochs} epochs were given up");
+            let what = format!("the sink has not answered for {minutes} minutes, in which {epochs} epochs were aborted");
             let error = Error::new(Kind::Unavailable, "sink-silent", what)
-                .help("look at the target; the pipeline goes on from its committed epoch when it is started again");
+                .help("check the target; the pipeline resumes from its committed epoch when it is started again");
             Err(Failure { error, fatal: true })
         }
     }

@@ -134,7 +134,7 @@ impl SourceTask {
         // An aborted epoch is only covered by a later commit, so acknowledge only an exact match.
         let Some((epoch, positions)) = newest.filter(|(epoch, _)| *epoch == published) else { return };
         if let Err(error) = self.source.committed(epoch, &positions).await {
-            tracing::warn!(source = %self.info.name, %epoch, %error, "upstream did not take the acknowledgement");
+            tracing::warn!(source = %self.info.name, %epoch, %error, "upstream did not accept the acknowledgement");
         }
         self.worker.shared.report(Report::Acknowledged { task: self.worker.id, epoch });
     }
@@ -221,7 +221,7 @@ impl SourceTask {
             return Ok(batch);
         };
         let settings = events.settings();
-        let picked = |e| Error::runtime("late-rows", "late rows cannot be picked").because(e);
+        let picked = |e| Error::runtime("late-rows", "late rows cannot be selected").because(e);
         let on_time = arrow::compute::not(&late).map_err(picked)?;
         match settings.late {
             Late::Keep => return Ok(batch),

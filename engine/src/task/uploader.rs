@@ -179,7 +179,7 @@ impl StateUploader {
             let objects = match compacted.made {
                 Ok(objects) => objects,
                 Err(error) if error.kind() == Kind::Unavailable => {
-                    tracing::warn!(%error, "parts of a state could not be joined; they will be tried again");
+                    tracing::warn!(%error, "state files could not be compacted; will retry");
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -256,7 +256,7 @@ impl PendingUpload {
             Some(made) => made.clone(),
             None => {
                 let Some(mut changes) = self.changes.take() else {
-                    return Err(Error::runtime("state-lost", "changes of a state are gone"));
+                    return Err(Error::runtime("state-lost", "state changes are missing"));
                 };
                 let (changes, made) = store
                     .compute(move || {
@@ -283,7 +283,7 @@ fn series(step: &str, kind: char, size: u64) -> String {
 
 fn stopped(cause: JoinError) -> Error {
     let kind = if cause.is_cancelled() { Kind::Unavailable } else { Kind::Runtime };
-    Error::new(kind, "state-not-written", "writing the state down was stopped").because(cause)
+    Error::new(kind, "state-not-written", "saving the state was cancelled").because(cause)
 }
 
 /// A handle to the state store.

@@ -184,7 +184,7 @@ async fn without_dead_letters_the_first_bad_row_stops_the_pipeline_and_is_shown(
     assert_eq!(
         error.to_string(),
         "a row failed and dead letters are off: a bad number (bad-number); the row: 37 (pipeline default/test, at src, \
-         in split-00, position 37) [row-failed]; fix the data, or set dlq.enabled to keep failing rows and go on"
+         in split-00, position 37) [row-failed]; fix the data, or set dlq.enabled to keep failing rows and continue"
     );
     assert_eq!(world.log.0.lock().phase, Phase::Failed);
 }

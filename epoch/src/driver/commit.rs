@@ -169,7 +169,7 @@ impl Driver {
                 biased;
                 report = self.reports.recv() => self.note(there(report)).await?,
                 () = sleep_until(deadline) => {
-                    tracing::warn!("a source did not acknowledge the last epoch in time; the next run will");
+                    tracing::warn!("a source did not acknowledge the last epoch in time; the next run will retry");
                     return Ok(());
                 }
             }

@@ -31,11 +31,11 @@ impl Driver {
                 Ok(Outcome::Done) => return,
                 // The phase changed concurrently; read it again.
                 Ok(Outcome::Refused(Refusal::OtherPhase { .. })) => {}
-                Ok(other) => return tracing::debug!(?phase, ?other, "the phase was not taken"),
-                Err(error) => return tracing::warn!(?phase, %error, "the phase could not be noted"),
+                Ok(other) => return tracing::debug!(?phase, ?other, "the phase change was rejected"),
+                Err(error) => return tracing::warn!(?phase, %error, "the phase could not be recorded"),
             }
         }
-        tracing::warn!(?phase, "the phase could not be noted: it changes again and again");
+        tracing::warn!(?phase, "the phase could not be recorded: it keeps changing");
     }
 
     /// Proposes the phase only for the run that happened here. By now a newer plan version that has not run
@@ -43,7 +43,7 @@ impl Driver {
     async fn try_note(&self, phase: Phase, reason: &str, by_engine: bool) -> Result<Outcome> {
         let state = start::read(self.components.log.as_ref(), &self.plan.pipeline).await?;
         if state.incarnation == self.incarnation && state.phase == Phase::Pending {
-            tracing::debug!(?phase, "it is to begin again, and its phase stays");
+            tracing::debug!(?phase, "the pipeline is due to restart, so its phase is unchanged");
             return Ok(Outcome::Done);
         }
         let command = Command::SetPhase {

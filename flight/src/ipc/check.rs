@@ -66,12 +66,12 @@ pub(super) fn check(
     kind: MessageHeader,
     limits: Limits,
 ) -> Result<Checked, String> {
-    let message = root_as_message(header).map_err(|e| format!("no IPC message: {e}"))?;
+    let message = root_as_message(header).map_err(|e| format!("invalid IPC message: {e}"))?;
     if message.header_type() != kind {
-        return Err(format!("an IPC message of another kind than {kind:?}"));
+        return Err(format!("an IPC message of a kind other than {kind:?}"));
     }
     let length = usize::try_from(message.bodyLength()).map_err(|_| "a negative body length".to_owned())?;
-    let body = body.get(..length).ok_or("a body that is shorter than it says")?;
+    let body = body.get(..length).ok_or("a body that is shorter than declared")?;
     let batch = match kind {
         MessageHeader::RecordBatch => message.header_as_record_batch(),
         _ => message.header_as_dictionary_batch().and_then(|d| d.data()),
@@ -136,7 +136,11 @@ fn measure_lz4(bytes: &[u8], declared: u64) -> Result<(), String> {
     }
     let mut decoder = lz4_flex::frame::FrameDecoder::new(&bytes[SIZE_PREFIX..]).take(declared + 1);
     let size = copy(&mut decoder, &mut sink()).map_err(|e| format!("a damaged LZ4 buffer: {e}"))?;
-    if size == declared { Ok(()) } else { Err("a compressed buffer of another size than it declares".into()) }
+    if size == declared {
+        Ok(())
+    } else {
+        Err("a compressed buffer whose size differs from the declared one".into())
+    }
 }
 
 fn decompressed(bytes: &[u8]) -> Result<u64, String> {

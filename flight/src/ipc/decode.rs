@@ -20,7 +20,7 @@ use super::deep::root_as_message;
 /// A description of the problem.
 pub(crate) fn schema_of(header: &[u8]) -> Result<Schema, String> {
     guarded(|| {
-        let message = root_as_message(header).map_err(|e| format!("no IPC message: {e}"))?;
+        let message = root_as_message(header).map_err(|e| format!("invalid IPC message: {e}"))?;
         let schema = message.header_as_schema().ok_or("an IPC message without a schema")?;
         Ok(fb_to_schema(schema))
     })
@@ -80,7 +80,7 @@ impl Decoder {
         body: &Buffer,
         limits: Limits,
     ) -> Result<(), String> {
-        let message = root_as_message(header).map_err(|e| format!("no IPC message: {e}"))?;
+        let message = root_as_message(header).map_err(|e| format!("invalid IPC message: {e}"))?;
         let dictionary = message.header_as_dictionary_batch().ok_or("no dictionary")?;
         let id = dictionary.id();
         let before = if dictionary.isDelta() { self.kept.get(&id).copied().unwrap_or(0) } else { 0 };

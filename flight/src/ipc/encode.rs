@@ -134,5 +134,5 @@ impl Pieces {
 }
 
 fn short() -> ArrowError {
-    ArrowError::IpcError("an encoded message is shorter than it says".into())
+    ArrowError::IpcError("an encoded message is shorter than declared".into())
 }

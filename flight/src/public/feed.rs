@@ -225,11 +225,11 @@ async fn elsewhere(public: &Public, source: FlightDescriptor) -> Error {
     match super::describe(public, &source).await {
         Ok(flight) if flight.source => {
             let Flight { pipeline, name, at, .. } = flight;
-            let what = format!("the source `{name}` of {pipeline} does not take these rows here now");
+            let what = format!("the source `{name}` of {pipeline} does not currently accept these rows here");
             Error::new(Kind::Unavailable, "source-elsewhere", what)
                 .help(format!("put them at {}, as GetFlightInfo for the same path says", at.join(" or ")))
         }
-        Ok(edge) => Error::bad_input("source-unknown", format!("`{}` is an edge and no source", edge.name)),
+        Ok(edge) => Error::bad_input("source-unknown", format!("`{}` is an edge, not a source", edge.name)),
         Err(error) => error,
     }
 }

@@ -67,16 +67,17 @@ pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> 
         flights.iter().filter(|f| f.pipeline == pipeline).map(|f| format!("`{}`", f.name)).collect();
     let found = flights.into_iter().find(|f| f.pipeline == pipeline && f.name == *name);
     let mut flight = found.ok_or_else(|| {
-        let what = format!("no pipeline {pipeline} with an edge or a `flight` source `{name}` runs");
+        let what = format!("no pipeline {pipeline} with an edge or a `flight` source `{name}` is running");
         let error = Error::bad_input("flight-unknown", what);
         match others.is_empty() {
-            true => error.help("ListFlights names what there is"),
+            true => error.help("ListFlights lists what is available"),
             false => error.help(format!("it has {}", others.join(", "))),
         }
     })?;
     if flight.at.is_empty() {
         let what = format!(
-            "the pipeline {pipeline} does not run now, so `{name}` is nowhere: it is about to begin, paused or failed"
+            "the pipeline {pipeline} is not running, so `{name}` is unavailable: it is about to start, paused or \
+             failed"
         );
         return Err(Error::new(Kind::Unavailable, "flight-starts", what).help("ask again once it runs"));
     }

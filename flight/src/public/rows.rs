@@ -32,9 +32,9 @@ impl Rows {
             return Ok(None);
         }
         if header.len() > MOST_HEADER {
-            return Err(format!("a description of {} bytes; {MOST_HEADER} at most", header.len()));
+            return Err(format!("a header of {} bytes; the limit is {MOST_HEADER}", header.len()));
         }
-        let message = crate::ipc::root_as_message(header).map_err(|e| format!("no IPC message: {e}"))?;
+        let message = crate::ipc::root_as_message(header).map_err(|e| format!("invalid IPC message: {e}"))?;
         match (message.header_type(), &mut self.decoder) {
             (MessageHeader::Schema, None) => {
                 let schema = schema_of(header)?;

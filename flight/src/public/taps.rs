@@ -95,7 +95,7 @@ impl EdgeTap {
         let queue = Arc::new(Queue::default());
         let mut viewers = self.viewers.lock();
         if viewers.len() >= MOST_VIEWERS {
-            let what = format!("{MOST_VIEWERS} viewers watch the edge already");
+            let what = format!("{MOST_VIEWERS} viewers are already watching the edge");
             return Err(Error::new(Kind::Exhausted, "too-many-viewers", what));
         }
         viewers.push(queue.clone());

@@ -114,7 +114,7 @@ impl Watch {
         let bad =
             |e: String| Error::bad_input("ticket-unreadable", format!("the ticket cannot be read: {e}"));
         if ticket.len() > MOST_TICKET {
-            return Err(bad(format!("it has {} bytes; {MOST_TICKET} are the most", ticket.len())));
+            return Err(bad(format!("it has {} bytes; the limit is {MOST_TICKET}", ticket.len())));
         }
         let ask: Ask = serde_json::from_slice(ticket).map_err(|e| {
             bad(e.to_string()).help(
@@ -220,7 +220,7 @@ impl Sight {
 }
 
 fn failed() -> Error {
-    Error::runtime("view-failed", "what a viewer asks for ended in a panic")
+    Error::runtime("view-failed", "a viewer's request ended in a panic")
 }
 
 fn unsent(error: arrow_schema::ArrowError) -> Error {

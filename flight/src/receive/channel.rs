@@ -120,7 +120,7 @@ impl Channel {
     /// Fails the channel: the reader gets nothing more, and the sender is told why.
     pub(crate) fn fail(&self, failure: Failure) {
         if self.update_and_wake(|state| state.fail(failure.clone())) {
-            tracing::debug!(channel = %self.spec.id, ?failure, "a channel is over");
+            tracing::debug!(channel = %self.spec.id, ?failure, "a channel has failed");
         }
         let stop = self.sender.lock().as_ref().map(|s| s.stop.clone());
         stop.into_iter().for_each(|s| s.cancel());

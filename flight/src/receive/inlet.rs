@@ -50,7 +50,7 @@ impl Inlet for FlightInlet {
                 biased;
                 taken = poll_fn(|context| self.channel.poll_take(context, lost)) => taken,
                 () = self.gone(lost) => {
-                    self.channel.fail(Failure::Closed("the sender has been without a connection for too long".into()));
+                    self.channel.fail(Failure::Closed("the sender has been disconnected for too long".into()));
                     QueueHead::Over
                 }
             };

@@ -35,7 +35,7 @@ impl Messages {
         loop {
             if let Some(message) = self.take()? {
                 let data = FlightData::decode(message);
-                return data.map(Some).map_err(|e| Status::internal(format!("no FlightData: {e}")));
+                return data.map(Some).map_err(|e| Status::internal(format!("invalid FlightData: {e}")));
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => self.chunk = frame.into_data().unwrap_or_default(),
@@ -93,7 +93,7 @@ impl Messages {
         }
         let length = u32::from_be_bytes(length) as usize;
         if length > self.most {
-            let what = format!("a message of {length} bytes, where {} are the most", self.most);
+            let what = format!("a message of {length} bytes; the limit is {}", self.most);
             return Err(Status::out_of_range(what));
         }
         Ok(Some(GRPC_PREFIX + length))

@@ -105,7 +105,7 @@ impl Registry {
             return Err(fenced(id.incarnation, known.newest));
         }
         if known.channels.contains_key(&id) {
-            return Err(Failure::Fenced("this process has the channel already".into()));
+            return Err(Failure::Fenced("this process already has the channel".into()));
         }
         known.gone.remove(&id);
         known.channels.insert(id, channel.clone());
@@ -161,7 +161,8 @@ impl Registry {
             .flat_map(|known| known.channels.drain())
             .map(|(_, c)| c)
             .collect();
-        all.iter().for_each(|channel| channel.fail(Failure::Closed("the receiving process stops".into())));
+        all.iter()
+            .for_each(|channel| channel.fail(Failure::Closed("the receiving process is stopping".into())));
     }
 }
 

@@ -110,7 +110,7 @@ impl ReceiveState {
             return Err(Failure::Protocol(what));
         }
         if self.last {
-            return Err(Failure::protocol("a frame came behind the last one"));
+            return Err(Failure::protocol("a frame arrived after the last one"));
         }
         let overrun = self.received.saturating_add(cost) > self.window.granted();
         if overrun && cost > 0 && self.in_flight() > 0 {

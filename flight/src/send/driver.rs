@@ -50,7 +50,7 @@ impl Driver {
                     false => std::task::Poll::Pending,
                 }
             }) => {}
-            () = stop.cancelled() => shared.fail(Failure::Closed("this process stops".into())),
+            () = stop.cancelled() => shared.fail(Failure::Closed("this process is stopping".into())),
             () = self.attempts() => {}
         }
         self.peer.forget(self.shared.key);
@@ -64,7 +64,7 @@ impl Driver {
             match self.attempt(&mut history).await {
                 Verdict::Failed(failure) => return self.shared.fail(failure),
                 Verdict::NotYet if history.opened => {
-                    let why = "the receiving process has forgotten the channel: it was started again";
+                    let why = "the receiving process no longer knows the channel: it was restarted";
                     return self.shared.fail(Failure::Closed(why.into()));
                 }
                 Verdict::NotYet => history.alive_us = now_us(),
@@ -150,7 +150,7 @@ impl Driver {
             Err(status) => return Err(verdict(&status)),
         };
         let credits = v1::EdgeCredits::decode(data.app_metadata)
-            .map_err(|e| Verdict::Failed(Failure::Protocol(format!("an answer that is none: {e}"))))?;
+            .map_err(|e| Verdict::Failed(Failure::Protocol(format!("an invalid response: {e}"))))?;
         for credit in credits.credits.iter().filter(|c| c.key == self.shared.key) {
             self.shared.update(|state| state.credit(credit)).map_err(Verdict::Failed)?;
         }

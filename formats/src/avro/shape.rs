@@ -83,7 +83,7 @@ impl Shape {
         match shape.kind {
             _ if shape.types > most => Err(format!("its schema has more than {most} types")),
             Kind::Record(_) => Ok(shape),
-            _ => Err("it is not that of a record".to_owned()),
+            _ => Err("it is not a record schema".to_owned()),
         }
     }
 
@@ -177,7 +177,7 @@ fn items<'a>(
             let left = bytes.left();
             cost = cost.saturating_add(walk(bytes, count.unsigned_abs(), within(most, cost)?)?);
             if left - bytes.left() != length {
-                return Err("a block of items is not as long as it says");
+                return Err("a block of items does not have its declared length");
             }
         } else {
             cost = cost.saturating_add(walk(bytes, count.unsigned_abs(), within(most, cost)?)?);
@@ -201,7 +201,7 @@ impl<'a> Bytes<'a> {
 
     fn take(&mut self, count: u64) -> Result<&'a [u8], WalkError> {
         let taken = usize::try_from(count).ok().and_then(|count| self.0.split_at_checked(count));
-        let (taken, rest) = taken.ok_or("a value ends behind its block")?;
+        let (taken, rest) = taken.ok_or("a value runs past the end of its block")?;
         self.0 = rest;
         Ok(taken)
     }
@@ -218,7 +218,7 @@ impl<'a> Bytes<'a> {
                 return Ok(value);
             }
         }
-        Err("a number is too long or ends behind its block")
+        Err("a number is too long or runs past the end of its block")
     }
 
     fn long(&mut self) -> Result<i64, WalkError> {
@@ -270,7 +270,8 @@ impl Names {
             "bytes" | "string" => Shape::leaf(Kind::Bytes, 32),
             other => {
                 let found = self.0.get(&full(other, namespace)).or_else(|| self.0.get(other));
-                let found = found.ok_or_else(|| format!("the type `{other}` is not known at its place"))?;
+                let found =
+                    found.ok_or_else(|| format!("the type `{other}` is not defined where it is used"))?;
                 if found.depth > MAX_DEPTH {
                     return Err(format!("it is nested more than {MAX_DEPTH} levels deep"));
                 }

@@ -38,7 +38,7 @@ pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
         if given.fields().iter().filter(|f| f.name() == field.name()).count() > 1 {
             return Err(wrong(
                 "column-twice",
-                format!("the column `{}` is there twice", field.name()),
+                format!("the column `{}` appears twice", field.name()),
                 declared,
             ));
         }
@@ -77,12 +77,12 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
     }
     if !widens_deeply(from, to) {
         let (from, to) = (type_name(from), type_name(to));
-        return Err(format!("{from} cannot become {to} without a change of values"));
+        return Err(format!("{from} cannot be converted to {to} without changing values"));
     }
     let most = MOST_BYTES.max(MOST_GROWTH.saturating_mul(column_cost(column)));
     if let Some(bytes) = size::converted(column, to).filter(|bytes| *bytes > most) {
         return Err(format!(
-            "it would take {} MiB as {}, and {} are the most; put the rows in smaller batches",
+            "it would take {} MiB as {}, and the limit is {}; put the rows in smaller batches",
             bytes >> 20,
             type_name(to),
             most >> 20
@@ -90,7 +90,7 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
     }
     // Only nanoseconds are more precise than what is stored, and a cast would truncate them silently.
     if let Some(place) = first_nanoseconds(column) {
-        return Err(format!("the time at `{name}{place}` has nanoseconds; microseconds are kept"));
+        return Err(format!("the time at `{name}{place}` has nanoseconds; only microseconds are supported"));
     }
     let options = CastOptions { safe: false, ..CastOptions::default() };
     cast_with_options(column, to, &options).map_err(|e| e.to_string())

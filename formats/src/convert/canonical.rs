@@ -207,7 +207,7 @@ pub(super) fn align_members(column: &ArrayRef, to: &DataType) -> Result<ArrayRef
             };
             let parts = fields.iter().map(part).collect::<Result<Vec<_>, _>>()?;
             if from.iter().all(|known| fields.iter().all(|field| field.name() != known.name())) {
-                return Err(ArrowError::CastError("the two have no member in common".to_owned()));
+                return Err(ArrowError::CastError("the two structs have no field in common".to_owned()));
             }
             let named = fields.iter().zip(&parts);
             let named = named.map(|(f, part)| Field::new(f.name(), part.data_type().clone(), true));

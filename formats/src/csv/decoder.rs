@@ -105,7 +105,7 @@ impl Decoder {
                 Ending::Line(n) => (at + n, at + n + 1),
                 Ending::Text => (text.len(), text.len()),
                 Ending::Unseen if text.len() - at > most => {
-                    return Err(Error::bad_input("csv-header", "the header is too long to be one"));
+                    return Err(Error::bad_input("csv-header", "the header is too long"));
                 }
                 Ending::Unseen => return Ok(None),
             };
@@ -152,7 +152,7 @@ impl Decoder {
     #[cold]
     fn named_again(&mut self, position: u64, line: &[u8]) {
         if self.full.fields().iter().all(|field| Kind::of(field.data_type()) == Kind::Text) {
-            let why = "the record repeats the header, as joined files do";
+            let why = "the record repeats the header, as in concatenated files";
             self.reject(position, RowError::new("csv-header", why), line);
         }
     }

@@ -39,7 +39,7 @@ impl Source {
     fn new(array: &arrow::array::ArrayRef) -> Result<Self> {
         let to = |data_type: &DataType| {
             cast(array, data_type).map_err(|error| {
-                Error::runtime("encode-column", "a column could not be made ready for CSV").because(error)
+                Error::runtime("encode-column", "a column could not be converted for CSV").because(error)
             })
         };
         Ok(match array.data_type() {
@@ -214,7 +214,7 @@ fn write_quoted(csv: &CsvOptions, text: &[u8], pen: &mut TextWriter) -> bool {
 
 #[cold]
 fn unquoted(name: &str) -> RowError {
-    let message = format!("column `{name}`: the value needs quotes, and the format has none");
+    let message = format!("column `{name}`: the value needs quotes, but the format has no quote character");
     RowError::new("csv-quote", message).column(name)
 }
 

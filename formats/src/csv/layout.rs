@@ -82,12 +82,12 @@ fn unknown(name: &str, names: &[String], known: &[&str]) -> Error {
         let message =
             format!("the header is one value, `{only}`, but the schema was made for the columns {known}");
         return Error::bad_input("csv-header", message).help(format!(
-            "the values look separated by another character: set `delimiter: \"{delimiter}\"`"
+            "the values seem to be separated by another character: set `delimiter: \"{delimiter}\"`"
         ));
     }
     let message = format!("the file has a column `{name}`, but the schema was made for {known}");
     Error::bad_input("csv-header", message).help(format!(
-        "declare it (`schema: {{{name}: string}}`), or read files with other columns as another source"
+        "declare it (`schema: {{{name}: string}}`), or read files with different columns as a separate source"
     ))
 }
 

@@ -29,12 +29,12 @@ fn why(csv: &CsvOptions, slot: &Slot, value: &[u8]) -> Option<String> {
         Kind::Date | Kind::Timestamp(_) | Kind::Local(_) => {
             if not_finite(value).is_some() {
                 return Some(
-                    "it stands for no end; take the column as text, or the value as null by `nullValues`"
+                    "it means infinity; read the column as text, or the value as null with `nullValues`"
                         .into(),
                 );
             }
             if csv.dates.is_none() && evidence(value).is_some() {
-                return Some("set `dateOrder: dmy` or `dateOrder: mdy`, which says what comes first".into());
+                return Some("set `dateOrder: dmy` or `dateOrder: mdy` to say whether the day or the month comes first".into());
             }
             let timed = date::spelled(value, csv.dates).is_some_and(|found| found.timed);
             (slot.kind == Kind::Date && timed)
@@ -43,14 +43,12 @@ fn why(csv: &CsvOptions, slot: &Slot, value: &[u8]) -> Option<String> {
         Kind::Float | Kind::Single | Kind::Decimal(..) | Kind::Int(..) | Kind::Unsigned => {
             if !csv.unclear.is_empty() && may_be_thousands(value) {
                 return Some(
-                    "its point may stand before a fraction or between thousands; set `decimal`".into(),
+                    "its point may be a decimal point or a thousands separator; set `decimal`".into(),
                 );
             }
             number_end(value, 0).filter(|end| *end == value.len())?;
             if csv.decimal == b',' && value.contains(&b'.') {
-                return Some(
-                    "this file is read with a comma before fractions; see `decimal` and `thousands`".into(),
-                );
+                return Some("this file is read with a decimal comma; see `decimal` and `thousands`".into());
             }
             let wanted = exact_type(value);
             match slot.kind {

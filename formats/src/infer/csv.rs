@@ -108,7 +108,7 @@ impl Unit {
             number = format!("replace({number}, '{}', '.')", char::from(csv.decimal));
         }
         Some(format!(
-            "`{name}` is text: its values are numbers with {unit}. To count with them take that out, as in \
+            "`{name}` is text: its values are numbers with {unit}. To calculate with them, remove that, as in \
              `compute: {{{name}: \"CAST({number} AS DOUBLE)\"}}`"
         ))
     }
@@ -173,7 +173,7 @@ pub(crate) fn csv(
         return Err(uneven(columns.len(), found));
     }
     let Some(mut columns) = columns else {
-        return Err(Error::bad_input("schema-unknown", "there is no record to learn the columns from")
+        return Err(Error::bad_input("schema-unknown", "there is no record to infer the columns from")
             .help("check that the file is not empty, or that its first record is not too long"));
     };
     // Trailing delimiters on every line create phantom columns.
@@ -190,8 +190,8 @@ pub(crate) fn csv(
             _ if declared.iter().any(|d| *d.name() == name) => None,
             Common::Text => outliers.warning(&name).or_else(|| unit.warning(&name, csv)),
             Common::Grouped => Some(format!(
-                "`{name}` is text: its digits with marks between them may be whole numbers or codes. Say `schema: {{{name}: int64}}` if \
-                 they are numbers"
+                "`{name}` is text: its digits with separators may be integers or codes. Set `schema: {{{name}: \
+                 int64}}` if they are numbers"
             )),
             _ => None,
         };
@@ -212,7 +212,8 @@ fn uneven(names: usize, values: usize) -> Error {
     let columns = if names == 1 { "one column".to_owned() } else { format!("{names} columns") };
     let message = format!("the header names {columns}, but the records have {values} values");
     let help = if names == 1 {
-        "set `skipLines: 1` if it is a title above the header, or another `delimiter` if this one belongs to the texts"
+        "set `skipLines: 1` if it is a title above the header, or another `delimiter` if this one is part of the \
+         values"
     } else if values == names + 1 {
         "name the first column too (R: `write.csv(…, row.names = FALSE)`), or set `header: false` and `skipLines: 1`"
     } else {

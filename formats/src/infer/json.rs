@@ -57,12 +57,13 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
         let message = match (skipped, deep) {
             (_, Some((line, levels))) => {
                 let why = format!(
-                    "record {line} nests lists and objects {levels} levels deep; a column may have {MAX_LEVELS}"
+                    "record {line} nests lists and objects {levels} levels deep; the limit for a column is \
+                     {MAX_LEVELS}"
                 );
                 return Err(Error::bad_input("json-depth", why)
                     .help("write what nests deeper as text within the record, or leave it out"));
             }
-            (0, None) => "there is no record to learn the columns from".to_string(),
+            (0, None) => "there is no record to infer the columns from".to_string(),
             _ => format!("none of the first {skipped} lines is a JSON object"),
         };
         return Err(Error::bad_input("schema-unknown", message)
@@ -109,8 +110,8 @@ fn columns_as_records(records: usize, members: &Members) -> Option<(String, Stri
     let numbered = |common: &Common| matches!(common, Common::Struct(rows) if rows.types.first().is_some_and(|(key, _)| key == "0"));
     let table =
         names == ["columns", "index", "data"] || members.types.iter().all(|(_, common)| numbered(common));
-    let message = "the file is one record that holds a table by columns, as `to_json` of pandas writes it: write it with \
-                   `to_json(path, orient=\"records\", lines=True)`";
+    let message = "the file is one record that holds a table by columns, as pandas' `to_json` writes it: write it with \
+     `to_json(path, orient=\"records\", lines=True)`";
     table.then(|| (name.clone(), message.to_owned()))
 }
 
@@ -168,8 +169,8 @@ impl Broken {
             "such records become dead letters"
         };
         Some(format!(
-            "`{name}` has {value} in record {record}, which is not JSON or stands there a second time: {which}. Values that are no \
-             number, `true`, `false` or `null` stand in quotes"
+            "`{name}` has {value} in record {record}, which is not JSON or repeats a key: {which}. Values other \
+             than numbers, `true`, `false` and `null` need quotes"
         ))
     }
 }

@@ -81,7 +81,7 @@ fn read_rarer(kind: Kind, text: &[u8], at: usize, now: bool, cell: &mut Cell) ->
 
 #[cold]
 fn unended(at: usize) -> LineError {
-    LineError::syntax(at, "a string that does not end")
+    LineError::syntax(at, "an unterminated string")
 }
 
 /// Parses values that are not of their column's usual JSON type.

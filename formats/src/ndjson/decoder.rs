@@ -59,7 +59,7 @@ impl From<SkipError> for LineError {
     #[cold]
     fn from(error: SkipError) -> Self {
         match error {
-            SkipError::Syntax(at) => LineError::syntax(at, "a value that does not end"),
+            SkipError::Syntax(at) => LineError::syntax(at, "an unterminated value"),
             SkipError::Depth(at) => LineError(Box::new((Broken::Depth, at))),
         }
     }
@@ -75,7 +75,9 @@ impl LineError {
         let (broken, at) = *self.0;
         let at = at - start + 1;
         match broken {
-            Broken::Syntax(what) => RowError::new("json-syntax", format!("broken JSON at byte {at}: {what}")),
+            Broken::Syntax(what) => {
+                RowError::new("json-syntax", format!("invalid JSON at byte {at}: {what}"))
+            }
             Broken::Depth => {
                 let message = format!("a value nests deeper than {MAX_DEPTH} at byte {at}");
                 RowError::new("json-depth", message)
@@ -188,7 +190,7 @@ impl Line {
             Err(fault) => return Outcome::Rejected(fault.error(start)),
         }
         if text[end - 1] != b'}' {
-            return Outcome::Rejected(LineError::syntax(end, "the object does not end").error(start));
+            return Outcome::Rejected(LineError::syntax(end, "the object is not closed").error(start));
         }
         if self.undecided > 0
             && let Some(outcome) = self.filter_outcome(records, text)
@@ -329,7 +331,7 @@ impl Line {
         if byte(text, at) != b'"' {
             return Err(LineError::syntax(at, "expected a key"));
         }
-        let end = string_end(text, at + 1).map_err(|at| LineError::syntax(at, "a key that does not end"))?;
+        let end = string_end(text, at + 1).map_err(|at| LineError::syntax(at, "an unterminated key"))?;
         let raw = &text[at + 1..end.at];
         if !end.ascii && simdutf8::basic::from_utf8(raw).is_err() {
             return Err(LineError(Box::new((Broken::KeyUtf8, at + 1))));
@@ -391,7 +393,7 @@ fn line_ends(text: &[u8], at: usize) -> Result<(), LineError> {
     let behind = blanks(text, at);
     match byte(text, behind) {
         b'\n' => Ok(()),
-        b'{' => Err(LineError::syntax(behind, "another object follows in the same line")),
-        _ => Err(LineError::syntax(behind, "something follows the object")),
+        b'{' => Err(LineError::syntax(behind, "another object follows on the same line")),
+        _ => Err(LineError::syntax(behind, "there is data after the object")),
     }
 }

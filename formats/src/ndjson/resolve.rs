@@ -44,7 +44,7 @@ pub(super) fn resolve(slot: &Slot, cell: Cell, column: &mut Column, text: &[u8])
         Cell::Bad(span) => return Err(misfit(slot, span.of(text))),
         Cell::Twice(span) => {
             let (name, second) = (&slot.name, shown(span.of(text)));
-            let why = format!("`{name}` stands in the object twice; the other value is {second}");
+            let why = format!("`{name}` appears twice in the object; the other value is {second}");
             return Err(RowError::new(TWICE, why).column(name));
         }
         _ => {}

@@ -120,7 +120,7 @@ fn word(text: &[u8], at: usize) -> Result<(Json, usize), ParseError> {
 }
 
 fn string(text: &[u8], at: usize) -> Result<(Box<str>, usize), ParseError> {
-    let end = string_end(text, at + 1).map_err(|_| ParseError::syntax("a string does not end"))?;
+    let end = string_end(text, at + 1).map_err(|_| ParseError::syntax("a string is not terminated"))?;
     let raw = &text[at + 1..end.at];
     let bytes = if end.escaped {
         let mut plain = Vec::with_capacity(raw.len());
@@ -190,7 +190,7 @@ fn object(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), ParseEr
     names.sort_unstable();
     match names.windows(2).find(|pair| pair[0] == pair[1]) {
         Some(pair) => {
-            let why = format!("the key {} stands in an object twice", shown(pair[0].as_bytes()));
+            let why = format!("the key {} appears twice in an object", shown(pair[0].as_bytes()));
             Err(ParseError { code: TWICE, why })
         }
         None => Ok((Json::Object(members), at + 1)),

@@ -48,10 +48,11 @@ impl EncodeError {
     pub(crate) fn error(self, column: &str) -> RowError {
         let (code, why) = match self {
             EncodeError::NotFinite => ("json-nan", "JSON has no NaN and no infinite numbers"),
-            EncodeError::FarAway => {
-                ("text-year", "dates in text have years from 0000 to 9999, and the value lies beyond them")
-            }
-            EncodeError::Formless => ("text-value", "the value has no form as text"),
+            EncodeError::FarAway => (
+                "text-year",
+                "dates in text have years from 0000 to 9999, and the value is outside that range",
+            ),
+            EncodeError::Formless => ("text-value", "the value cannot be written as text"),
         };
         RowError::new(code, format!("column `{column}`: {why}")).column(column)
     }

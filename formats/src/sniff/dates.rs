@@ -34,7 +34,7 @@ pub(super) fn detect(rows: &[Row], given: bool, shape: &mut Sniffed) {
         }
         (_, _, Some(text)) => {
             let why = format!(
-                "dates such as `{}` can be read in two ways, and stay text: set `dateOrder: dmy` or `dateOrder: mdy`",
+                "dates such as `{}` are ambiguous, and stay text: set `dateOrder: dmy` or `dateOrder: mdy`",
                 shown(text)
             );
             shape.warnings.push(("dateOrder", why));
@@ -43,8 +43,8 @@ pub(super) fn detect(rows: &[Row], given: bool, shape: &mut Sniffed) {
     }
     if let Some(text) = short {
         let why = format!(
-            "dates such as `{}` do not tell their century, and stay text: write the year with four digits, or say what they mean in a step, \
-             as in `compute: {{day: \"to_date(day, '%d.%m.%y')\"}}`",
+            "dates such as `{}` have no century, and stay text: write the year with four digits, or convert them \
+             in a step, as in `compute: {{day: \"to_date(day, '%d.%m.%y')\"}}`",
             shown(text)
         );
         shape.warnings.push(("", why));

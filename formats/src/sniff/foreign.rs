@@ -4,8 +4,8 @@ use conveyor_model::{Error, Result};
 
 /// Magic bytes, the kind of file that they indicate, and a suggested fix.
 const KINDS: [(&[u8], &str, &str); 14] = [
-    (b"\x1F\x8B", "compressed with gzip", "set `compression: gzip`, or call it `.gz`"),
-    (b"\x28\xB5\x2F\xFD", "compressed with zstd", "set `compression: zstd`, or call it `.zst`"),
+    (b"\x1F\x8B", "compressed with gzip", "set `compression: gzip`, or name it `.gz`"),
+    (b"\x28\xB5\x2F\xFD", "compressed with zstd", "set `compression: zstd`, or name it `.zst`"),
     (b"BZh91AY&SY", "compressed with bzip2", "write it with gzip or zstd"),
     (b"\xFD7zXZ", "compressed with xz", "write it with gzip or zstd"),
     (b"PK\x03\x04", "a zip archive or an Excel workbook", "unpack it, or save the sheet as CSV"),
@@ -14,7 +14,7 @@ const KINDS: [(&[u8], &str, &str); 14] = [
     (b"ARROW1\0", "an Arrow file", "set `format: ipc`"),
     (b"Obj\x01", "Avro", "set `format: avro`"),
     (b"%PDF-", "a PDF document", "export its table as CSV"),
-    (b"SQLite format 3\0", "a database of SQLite", "export the table as CSV"),
+    (b"SQLite format 3\0", "an SQLite database", "export the table as CSV"),
     (b"<html", "a web page", "export its table as CSV"),
     (b"<!doctype", "a web page", "export its table as CSV"),
     (b"<?xml", "XML", "write it as NDJSON or CSV"),
@@ -44,12 +44,12 @@ pub fn check_text(sample: &[u8], lines: bool) -> Result<()> {
     if !lines && is_drawn(text) {
         return Err(Error::bad_input(
             "file-format",
-            "the file is a table drawn for people, with lines between its cells",
+            "the file is a table formatted for display, with lines between its cells",
         )
         .help("write it as CSV, as with `psql --csv`, `mysql --batch` or `sqlite3 -csv`"));
     }
     let Some((_, what, help)) = KINDS.iter().find(|(with, ..)| begins(with)) else { return Ok(()) };
-    Err(Error::bad_input("file-format", format!("the file is no text: it is {what}")).help(*help))
+    Err(Error::bad_input("file-format", format!("the file is not text: it is {what}")).help(*help))
 }
 
 /// Whether a ruled line is drawn above or below the column names.
@@ -88,7 +88,7 @@ pub fn kind_of(sample: &[u8]) -> Option<(String, String)> {
     let plain = text.chars().all(|c| !c.is_control() || matches!(c, '\n' | '\r' | '\t'));
     let format = if text.trim_start().starts_with(['{', '[']) { "ndjson" } else { "csv" };
     (plain && !text.is_empty())
-        .then(|| ("text".to_owned(), format!("set `format: {format}`, or call it `.{format}`")))
+        .then(|| ("text".to_owned(), format!("set `format: {format}`, or name it `.{format}`")))
 }
 
 #[cfg(test)]
@@ -104,7 +104,7 @@ mod tests {
             (b"PAR1\x15", "format: parquet"),
             (b" id | x \n----+---\n  1 | 2 \n", "psql --csv"),
             (b"+----+\n| id |\n+----+\n", "mysql --batch"),
-            (b"| id | x |\n|----|---|\n", "drawn"),
+            (b"| id | x |\n|----|---|\n", "formatted for display"),
         ] {
             assert!(check_text(begin, false).is_err_and(|e| e.to_string().contains(word)), "{word}");
         }

@@ -152,8 +152,8 @@ fn ambiguity(all: &Evidence, unclear: bool) -> Option<(&'static str, String)> {
     let shown = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
     if let (Some(comma), Some(point)) = (all.comma, all.point.or(all.unclear_point)) {
         let why = format!(
-            "some numbers have a comma before the fraction, such as `{}`, and others a point, such as `{}`: columns with commas stay text; \
-             set `decimal` if one of the two is meant for all",
+            "some numbers have a decimal comma, such as `{}`, and others a point, such as `{}`: columns with \
+             commas stay text; set `decimal` if one of the two applies to all",
             shown(comma),
             shown(point)
         );
@@ -166,8 +166,8 @@ fn ambiguity(all: &Evidence, unclear: bool) -> Option<(&'static str, String)> {
     };
     let decimal = if mark == "comma" { "," } else { "." };
     let why = format!(
-        "numbers such as `{}` can be read in two ways, and stay text: set `decimal: \"{decimal}\"` if the {mark} stands before a fraction, \
-         {other} if it stands between thousands",
+        "numbers such as `{}` are ambiguous, and stay text: set `decimal: \"{decimal}\"` if the {mark} is the \
+         decimal separator, {other} if it separates thousands",
         shown(text)
     );
     Some(("decimal", why))

@@ -77,7 +77,7 @@ pub fn places(schema: &Schema) -> HashMap<&str, usize> {
 fn unknown_column(name: &str, schema: &Schema) -> Error {
     let names: Vec<_> = schema.fields().iter().map(|f| f.name().as_str()).collect();
     let message = format!("there is no column `{name}` among {}", names.join(", "));
-    Error::bad_input("unknown-column", message).help("name one of the columns that are there")
+    Error::bad_input("unknown-column", message).help("name an existing column")
 }
 
 impl Records {
@@ -226,7 +226,7 @@ impl Records {
         let options = RecordBatchOptions::new().with_row_count(Some(self.at.len()));
         let rows =
             RecordBatch::try_new_with_options(self.schema.clone(), columns?, &options).map_err(|error| {
-                Error::runtime("decode-batch", "the decoded columns do not make a batch").because(error)
+                Error::runtime("decode-batch", "the decoded columns do not form a batch").because(error)
             })?;
         self.rejected_bytes = 0;
         Ok(Decoded {

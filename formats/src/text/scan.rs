@@ -207,7 +207,7 @@ pub(crate) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Result<(), (usize, &'st
 /// Appends the character of the `\u` escape (or surrogate pair) at `at`, and returns the escape's length.
 fn unescape_unit(raw: &[u8], at: usize, out: &mut Vec<u8>) -> Result<usize, (usize, &'static str)> {
     let hex = |from: usize| {
-        let digits = raw.get(from..from + 4).ok_or((at, "cut \\u escape"))?;
+        let digits = raw.get(from..from + 4).ok_or((at, "truncated \\u escape"))?;
         digits.iter().try_fold(0u32, |unit, d| match char::from(*d).to_digit(16) {
             Some(v) => Ok(unit << 4 | v),
             None => Err((at, "\\u escape without four hexadecimal digits")),

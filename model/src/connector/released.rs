@@ -17,10 +17,11 @@ pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {
     }
     if UNITS.iter().any(|unit| before[unit] != after[unit]) {
         return Survival::Lost(
-            "a position means something else in another format or compression; everything is read from the start".to_owned(),
+            "positions do not carry over to another format or compression; everything is read from the start"
+                .to_owned(),
         );
     }
-    Survival::Partly("splits that are still there are read on, others from the start".to_owned())
+    Survival::Partly("splits that still exist are resumed, others are read from the start".to_owned())
 }
 
 /// Identifies a sink's target. Without a `path`, every setting except secrets is part of the identity:

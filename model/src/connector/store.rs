@@ -57,7 +57,7 @@ impl StoreOptions {
     /// `settings-invalid` if they are not valid.
     pub fn of(config: &Value) -> Result<Self> {
         Self::parse(config).map_err(|why| {
-            Error::bad_input("settings-invalid", "these are no settings of an object store").because(why)
+            Error::bad_input("settings-invalid", "these are not valid object store settings").because(why)
         })
     }
 

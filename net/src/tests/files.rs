@@ -20,7 +20,7 @@ fn every_mistake_is_told_apart() {
         ("router-1.key", &read("router-2.key"), "tls-key-mismatch", "router-1.crt"),
         ("router-1.key", b"", "tls-key", "PRIVATE KEY"),
         ("router-1.key", &cert, "tls-key", "PRIVATE KEY"),
-        ("router-1.key", &big, "tls-file", "most"),
+        ("router-1.key", &big, "tls-file", "the limit is"),
         ("router-1.crt", b"nothing", "tls-certificate", "CERTIFICATE"),
         (
             "router-1.crt",
@@ -30,7 +30,12 @@ fn every_mistake_is_told_apart() {
         ),
         ("router-1.crt", &ca, "peer-nameless", "conveyorctl certs"),
         ("ca.crt", &key, "tls-certificate", "CERTIFICATE"),
-        ("ca.crt", b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----", "tls-ca", "authority"),
+        (
+            "ca.crt",
+            b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----",
+            "tls-ca",
+            "the CA certificate",
+        ),
     ];
     for (file, bytes, code, says) in cases {
         write("router-1.crt", &cert);

@@ -33,7 +33,7 @@ fn each_role_may_do_what_the_one_before_it_may() {
                 assert_eq!(denied.code(), "permission-denied");
                 assert_eq!(
                     denied.to_string(),
-                    format!("{has}-1 has the role {has}; this needs the role {needed}")
+                    format!("{has}-1 has the role {has}; this requires the role {needed}")
                 );
             }
         }
@@ -61,7 +61,7 @@ fn whoever_is_not_known_is_not_let_in() {
 
 #[test]
 fn denials_have_codes_in_grpc() {
-    let unknown = Status::from(Denied::Unauthenticated("a bearer token is needed"));
+    let unknown = Status::from(Denied::Unauthenticated("a bearer token is required"));
     assert_eq!(unknown.code(), Code::Unauthenticated);
     let known = Denied::Forbidden("no".into());
     assert_eq!(conveyor_model::Error::from(known.clone()).kind(), Kind::BadInput);
@@ -98,7 +98,7 @@ fn a_bad_file_of_tokens_is_named_with_its_line_and_not_with_its_content() {
         (format!("root alice {hash}"), "the role is unknown"),
         (format!("admin alice {}", &hash[1..]), "64 hex digits"),
         (format!("admin alice {}g", &hash[1..]), "64 hex digits"),
-        (format!("admin al/ice {hash}"), "the name has other characters"),
+        (format!("admin al/ice {hash}"), "the name has characters other than"),
         ("admin alice s3cret pass".to_owned(), "three words"),
         (format!("admin alice {hash}\nviewer alice {hash}"), "two tokens"),
         ("# nothing".to_owned(), "no token"),

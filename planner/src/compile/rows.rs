@@ -121,7 +121,7 @@ impl Rows {
                 std::iter::successors(Some(first), |sql| self.bare_name(sql).map(|(_, next)| next)).last();
             let fixed = fixed.unwrap_or_default();
             let message =
-                format!("`{name}` is no plain word, so that the column's name needs double quotes here");
+                format!("`{name}` is not a plain identifier, so the column name needs double quotes here");
             let line = diags.files().rewritten(&sql.at, &sql.value, &fixed).unwrap_or(fixed);
             diags.error_help("unquoted-column", &sql.at, message, format!("write `{line}`"));
             return None;

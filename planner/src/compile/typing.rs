@@ -168,7 +168,7 @@ impl Typing<'_> {
     /// Rejects a column nested too deeply for its stored form to be read back.
     fn check_depth(&mut self, schema: &SchemaRef, at: &At) {
         if let Some(why) = nested::too_deep(schema) {
-            let help = "keep its inner part as text, or take the column apart";
+            let help = "keep its inner part as text, or split the column up";
             self.diags.error_help("too-deep", at, why, help.to_owned());
         }
     }
@@ -286,7 +286,8 @@ impl Typing<'_> {
             }
             if self.graph.delivery == Delivery::ExactlyOnce && found.delivery() == Delivery::AtLeastOnce {
                 self.notes.push(format!(
-                    "the sink `{}` ({}) delivers at least once: rows after the last commit may come twice after a crash",
+                    "the sink `{}` ({}) delivers at least once: rows after the last commit may be written twice \
+                     after a crash",
                     def.name.value, connector.name
                 ));
             }
@@ -328,8 +329,8 @@ impl Typing<'_> {
             };
             let message = format!("the source `{source}` reads what the sink `{sink}` writes: {again}");
             let help = format!(
-                "let `{sink}` write to a place that `{source}` does not read, or let `{source}` read less: for files, by a pattern such as \
-                 `in/*.csv`"
+                "make `{sink}` write to a place that `{source}` does not read, or narrow what `{source}` reads: \
+                 for files, with a glob such as `in/*.csv`"
             );
             self.diags.error_help("reads-own-output", &connector.at, message, help);
         }

@@ -52,7 +52,7 @@ pub(crate) fn unite(
                 Some((wide, exact)) => {
                     if !exact {
                         let message = format!(
-                            "`{}` is {} in `{}` and {} in `{}`; as {} whole numbers above 2^53 lose their last digits",
+                            "`{}` is {} in `{}` and {} in `{}`; as {}, integers above 2^53 lose their last digits",
                             field.name(),
                             type_name(&have.1),
                             have.2,
@@ -74,7 +74,8 @@ pub(crate) fn unite(
                         type_name(field.data_type()),
                         origin.name
                     );
-                    let help = "cast one of them before they meet, or declare the same type in both schemas";
+                    let help =
+                        "cast one of them before they are merged, or declare the same type in both schemas";
                     diags.error_help("schema-conflict", at, message, help.to_owned());
                     rows.untyped.insert(field.name().clone());
                 }
@@ -108,7 +109,7 @@ fn disjoint(origins: &[Origin], common: &[(String, DataType, &str)], at: &At, di
     }
     let names: Vec<_> = sure.iter().map(|o| format!("`{}`", o.name)).collect();
     let message = format!("the rows of {} have no column in common", names.join(", "));
-    let help = "bring them to common columns with `select`, or keep them apart with `from`";
+    let help = "give them common columns with `select`, or keep them apart with `from`";
     diags.error_help("schema-conflict", at, message, help.to_owned());
 }
 

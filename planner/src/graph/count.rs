@@ -18,7 +18,7 @@ impl Resolver<'_> {
             total = total.saturating_add(self.count(step, &mut known, 0));
             if total > MAX_STEPS {
                 let message = format!("the pipeline has more than {MAX_STEPS} steps");
-                let help = "Transforms that use others twice grow fast";
+                let help = "the count grows quickly when Transforms use other Transforms more than once";
                 self.diags.error_help("too-many-steps", &step.at, message, help.to_owned());
                 return false;
             }

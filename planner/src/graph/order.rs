@@ -32,8 +32,8 @@ pub(super) fn order(steps: &[GraphStep], diags: &mut Diagnostics) -> Vec<usize> 
         let names: Vec<_> =
             (0..steps.len()).filter(|i| !placed[*i]).filter_map(|i| steps[i].name.clone()).collect();
         let message = match names.is_empty() {
-            true => "steps take their rows from each other in a circle".to_owned(),
-            false => format!("steps take their rows from each other in a circle: {}", names.join(", ")),
+            true => "steps read from each other in a cycle".to_owned(),
+            false => format!("steps read from each other in a cycle: {}", names.join(", ")),
         };
         diags.error_help(
             "step-cycle",

@@ -18,7 +18,8 @@ pub(super) fn expand(sinks: &mut [GraphSink], steps: &[GraphStep], diags: &mut D
     for (i, sink) in sinks.iter().enumerate() {
         let Some(at) = &sink.def.otherwise else { continue };
         if let Some(when) = &sink.def.when {
-            let message = "a sink with `otherwise` has no `when`: it takes all that is left".to_owned();
+            let message =
+                "a sink with `otherwise` cannot have a `when`: it takes all remaining rows".to_owned();
             let help =
                 "leave out one of them; a `filter` step before the sinks drops rows for all".to_owned();
             diags.error_help("conflicting-keys", &when.at, message, help);

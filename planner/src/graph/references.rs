@@ -25,7 +25,7 @@ impl Resolver<'_> {
                         self.diags.error(
                             "step-cycle",
                             &name.at,
-                            format!("`{}` takes its own rows", name.value),
+                            format!("`{}` reads from itself", name.value),
                         );
                         Vec::new()
                     }

@@ -69,7 +69,7 @@ impl Checker<'_> {
                 if let Some(name) = self.wanted_text(node)
                     && !is_name(name)
                 {
-                    let message = format!("`{}` is not a name", shown(name));
+                    let message = format!("`{}` is not a valid name", shown(name));
                     self.diags.error_help("bad-name", &node.at, message, name_help(name));
                 }
             }
@@ -201,7 +201,7 @@ impl Checker<'_> {
                 _ if setting_of.is_some() => {
                     let connector = setting_of.map_or("", |spec| spec.name);
                     format!(
-                        "it is a setting of `{connector}`, and stands within it: `{connector}: {{{}: …}}`",
+                        "it is a setting of `{connector}` and belongs inside it: `{connector}: {{{}: …}}`",
                         shown(&entry.key)
                     )
                 }
@@ -221,7 +221,7 @@ impl Checker<'_> {
             self.diags.error_help("missing-connector", &node.at, message, known_connectors(&known));
         }
         if found > 0 && named {
-            let message = "a name and a connector are given; one of them is enough";
+            let message = "both a name and a connector are given; give only one";
             self.diags.error("two-connectors", &node.at, message);
         }
     }
@@ -243,7 +243,7 @@ impl Checker<'_> {
         let message = format!("expected a list, found {}", node.kind());
         let help = match (node.entries().first(), node.scalar()) {
             (Some(first), _) => {
-                Some(format!("each element begins with a dash and a blank: `- {}: …`", shown(&first.key)))
+                Some(format!("each element begins with a dash and a space: `- {}: …`", shown(&first.key)))
             }
             (_, Some(text)) => Some(format!("write `[{}]`", shown(text))),
             _ => None,
@@ -356,7 +356,7 @@ impl Checker<'_> {
         {
             return Some(serde_json::json!({ "secret": { entry.key.as_str(): text } }));
         }
-        let help = "secrets are referred to: `{secret: {env: NAME}}` or `{secret: {file: PATH}}`";
+        let help = "use a secret reference: `{secret: {env: NAME}}` or `{secret: {file: PATH}}`";
         self.diags.error_help("bad-secret", &node.at, "this is not a reference to a secret", help.to_owned());
         None
     }

@@ -10,7 +10,7 @@ pub(super) fn suggest_connector(name: &str, known: &[&ConnectorSpec]) -> Option<
     let is = |names: &[&str]| names.contains(&name.as_str());
     let longer = known.iter().find(|spec| name.starts_with(spec.name));
     if is(PLACES) {
-        Some("places are URLs of `file`: `file: {path: 's3://bucket/folder/*.csv'}`".to_owned())
+        Some("use the `file` connector with a URL: `file: {path: 's3://bucket/folder/*.csv'}`".to_owned())
     } else if is(FORMATS) {
         Some("formats are a setting of `file`: `file: {path: …, format: csv}`".to_owned())
     } else if name == "grpc" {

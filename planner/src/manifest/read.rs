@@ -198,7 +198,7 @@ pub(crate) fn transform(cx: &mut Checker<'_>, node: &Node) -> TransformDef {
     if let Some(list) = node.get("steps")
         && list.items().is_empty()
     {
-        cx.diags.error("empty-transform", &list.at, "a Transform has at least one step");
+        cx.diags.error("empty-transform", &list.at, "a Transform needs at least one step");
     }
     TransformDef { steps: steps(cx, node.get("steps")) }
 }
@@ -285,7 +285,7 @@ fn checkpoint(cx: &mut Checker<'_>, node: &Node) -> u64 {
     let interval = node.get("checkpoint").and_then(|c| c.get("interval"));
     let ms = interval.and_then(Node::text).and_then(duration_ms);
     if let (Some(node), Some(0)) = (interval, ms) {
-        cx.diags.error("out-of-bounds", &node.at, "the checkpoint interval must be more than nothing");
+        cx.diags.error("out-of-bounds", &node.at, "the checkpoint interval must be greater than zero");
     }
     ms.unwrap_or(DEFAULT_CHECKPOINT_MS)
 }
@@ -306,8 +306,8 @@ fn store(cx: &mut Checker<'_>, node: &Node) -> Option<Json> {
     });
     let said: Map<String, Json> = said.collect();
     if !said.is_empty() && node.get("path").is_none() {
-        let message = "`dlq` says how an object store is reached, and not which";
-        let help = "give its `path`; without one, dead letters lie in the store of the process, which has settings of its own";
+        let message = "`dlq` has object store settings, but names no object store";
+        let help = "set its `path`; without one, dead letters go to the store of the process, which has its own settings";
         cx.diags.error_help("missing-key", &node.at, message, help.to_owned());
     }
     (!said.is_empty()).then_some(Json::Object(said))

@@ -33,15 +33,16 @@ fn step(cx: &mut Checker<'_>, node: &Node) -> StepDef {
             cx.diags.error_help(
                 "missing-key",
                 &node.at,
-                "the step says nothing to do",
+                "the step has no operation",
                 format!("one of: {}", all.join(", ")),
             );
         }
         return def;
     };
     for (other, _) in found {
-        let message = format!("a step does one thing; `{}` is here together with `{}`", other.key, entry.key);
-        cx.diags.error_help("two-steps", &other.at, message, "make it a step of its own".to_owned());
+        let message =
+            format!("a step has one operation; this one has both `{}` and `{}`", other.key, entry.key);
+        cx.diags.error_help("two-steps", &other.at, message, "make it a separate step".to_owned());
     }
     def.at = entry.at.clone();
     read(cx, kind, &entry.node, def)

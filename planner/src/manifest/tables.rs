@@ -19,18 +19,22 @@ pub(crate) static METADATA: Table = Table {
     connector: None,
     fields: &[
         required("name", Shape::Name, "Name, unique among the objects of its kind in the namespace."),
-        key("namespace", Shape::Name, "Namespace; `default` when absent."),
-        key("labels", Shape::Map(&Shape::Text), "Labels, to choose objects by."),
-        key("annotations", Shape::Map(&Shape::Text), "Notes that mean nothing to the planner."),
+        key("namespace", Shape::Name, "Namespace; `default` if omitted."),
+        key("labels", Shape::Map(&Shape::Text), "Labels for selecting objects."),
+        key("annotations", Shape::Map(&Shape::Text), "Free-form notes, ignored by the planner."),
     ],
 };
 
 static RETRY: Table = Table {
     connector: None,
     fields: &[
-        key("maxRetries", RETRIES, "Tries after the first; 3 by default."),
-        key("base", Shape::Duration, "First delay; 100ms by default, doubled each time."),
-        key("max", Shape::Duration, "Longest delay; 10s by default."),
+        key("maxRetries", RETRIES, "Retries after the first attempt; 3 by default."),
+        key(
+            "base",
+            Shape::Duration,
+            "Delay before the first retry, doubled for each further one; 100ms by default.",
+        ),
+        key("max", Shape::Duration, "Maximum delay between retries; 10s by default."),
     ],
 };
 
@@ -46,7 +50,8 @@ static EVENT_TIME: Table = Table {
         key(
             "idleTimeout",
             Shape::Duration,
-            "A split without rows for this long does not hold back the watermark; without it an open split always does.",
+            "A split with no rows for this long stops holding back the watermark. If unset, an open split always \
+             holds it back.",
         ),
         key("late", Shape::OneOf(&["keep", "drop", "dlq"]), "What happens to late rows; `keep` by default."),
     ],
@@ -56,10 +61,10 @@ macro_rules! source_keys {
     ($($first:expr),*) => {
         &[
             $($first,)*
-            key("schema", TYPES, "Types of columns; the others are inferred."),
-            key("eventTime", Shape::Object(&EVENT_TIME), "Which column says when a row happened."),
-            key("parallelism", PARALLELISM, "Number of subtasks that read; the pipeline's by default."),
-            key("retry", Shape::Object(&RETRY), "When the source does not answer."),
+            key("schema", TYPES, "Column types; those not listed are inferred."),
+            key("eventTime", Shape::Object(&EVENT_TIME), "The event-time column and its watermark settings."),
+            key("parallelism", PARALLELISM, "Number of reading subtasks; the pipeline's parallelism by default."),
+            key("retry", Shape::Object(&RETRY), "Retry policy for when the source is unavailable."),
         ]
     };
 }
@@ -68,10 +73,10 @@ macro_rules! sink_keys {
     ($($first:expr),*) => {
         &[
             $($first,)*
-            key("when", Shape::Sql, "Boolean SQL; only rows for which it is true are written."),
-            key("otherwise", Shape::Bool, "`true`: takes the rows that no other sink takes from the same place."),
-            key("parallelism", PARALLELISM, "Number of subtasks that write; the pipeline's by default."),
-            key("retry", Shape::Object(&RETRY), "When the sink does not answer."),
+            key("when", Shape::Sql, "SQL condition; only rows for which it is true are written."),
+            key("otherwise", Shape::Bool, "If `true`, receives the rows that no other sink with the same input takes."),
+            key("parallelism", PARALLELISM, "Number of writing subtasks; the pipeline's parallelism by default."),
+            key("retry", Shape::Object(&RETRY), "Retry policy for when the sink is unavailable."),
         ]
     };
 }
@@ -82,34 +87,34 @@ pub(crate) static SOURCE_ALL: Table = Table {
     fields: source_keys!(key(
         "name",
         Shape::Name,
-        "Name, for `from` and for finding its positions after an edit."
+        "Name, used in `from` and to keep the source's positions across edits."
     )),
 };
 pub(crate) static SINK: Table = Table { connector: Some(Role::Sink), fields: sink_keys!() };
 pub(crate) static SINK_ALL: Table = Table {
     connector: Some(Role::Sink),
     fields: sink_keys!(
-        key("name", Shape::Name, "Name, for finding its ledger after an edit."),
-        key("ref", Shape::Name, "A Sink object to use, when `from` or `when` are given here."),
+        key("name", Shape::Name, "Name, used to keep the sink's ledger across edits."),
+        key("ref", Shape::Name, "Name of a Sink object to use, for when `from` or `when` is set here."),
         key("from", NAMES, "Steps or sources whose rows are written; the last step by default.")
     ),
 };
 pub(crate) static LOOKUP: Table = Table {
     connector: Some(Role::Lookup),
     fields: &[
-        key("schema", TYPES, "Types of columns; the others are inferred."),
-        key("refresh", Shape::Duration, "How often the table is loaded again; never by default."),
+        key("schema", TYPES, "Column types; those not listed are inferred."),
+        key("refresh", Shape::Duration, "How often the table is reloaded; never by default."),
     ],
 };
 
 pub(crate) static TRANSFORM: Table = Table {
     connector: None,
-    fields: &[required("steps", Shape::List(&STEP_FORM), "Steps, one after the other.")],
+    fields: &[required("steps", Shape::List(&STEP_FORM), "Steps, applied in order.")],
 };
 
 static CHECKPOINT: Table = Table {
     connector: None,
-    fields: &[key("interval", Shape::Duration, "Time between epochs; 10s by default.")],
+    fields: &[key("interval", Shape::Duration, "Time between checkpoints; 10s by default.")],
 };
 
 static MERGE: Table = Table {
@@ -118,9 +123,9 @@ static MERGE: Table = Table {
         required(
             "strategy",
             Shape::OneOf(&["arrival", "event_time"]),
-            "`arrival`: rows of several sources as they come; `event_time`: in order of event time.",
+            "`arrival` merges rows as they arrive; `event_time` merges them in event-time order.",
         ),
-        key("maxBytes", Shape::Size, "Most bytes held back while merging by event time; 64MiB by default."),
+        key("maxBytes", Shape::Size, "Maximum bytes buffered while merging by event time; 64MiB by default."),
     ],
 };
 
@@ -130,25 +135,25 @@ static DLQ: Table = Table {
         key(
             "enabled",
             Shape::Bool,
-            "Whether failing rows are kept; `true` by default. If not, the first one stops the pipeline.",
+            "Whether failing rows are kept as dead letters; `true` by default. If `false`, the first one stops \
+             the pipeline.",
         ),
         key(
             "path",
             Shape::Text,
-            "Local folder or object-store URL; next to the state of the pipeline by default.",
+            "Local folder or object store URL; next to the pipeline's state by default.",
         ),
-        key("maxRetries", RETRIES, "Replays after which a row is left alone; 3 by default."),
+        key("maxRetries", RETRIES, "Number of failed replays after which a row is skipped; 3 by default."),
         key(
             "maxRatio",
             Shape::Number { min: 0.0, max: 1.0 },
-            "Share of rows over a minute above which the pipeline stops; 0.05 by default. A row counts once, however many branches of it fail; \
-             1.0 never stops.",
+            "The pipeline stops if more than this fraction of rows fails within a minute; 0.05 by default. A row \
+             counts once, even if it fails in several branches; 1.0 never stops.",
         ),
         key(
             "wholeRows",
             Shape::Bool,
-            "Whether columns that no later step or sink needs are read nevertheless, so that dead letters hold them; \
-             `false` by default.",
+            "Also read columns that no step or sink uses, so that dead letters contain them; `false` by default.",
         ),
         of_store(0),
         of_store(1),
@@ -175,19 +180,15 @@ pub(crate) static PIPELINE: Table = Table {
         key(
             "mode",
             Shape::OneOf(&["streaming", "job"]),
-            "`job` runs, drains and exits; `streaming` (default) runs on.",
+            "`job` reads its sources and exits; `streaming` (default) keeps running.",
         ),
         key(
             "delivery",
             Shape::OneOf(&["exactly_once", "at_least_once"]),
-            "What is promised; `exactly_once` by default.",
+            "Delivery guarantee; `exactly_once` by default.",
         ),
-        key("checkpoint", Shape::Object(&CHECKPOINT), "Epochs."),
-        key(
-            "parallelism",
-            PARALLELISM,
-            "Number of subtasks of each node; the number of processors by default.",
-        ),
+        key("checkpoint", Shape::Object(&CHECKPOINT), "Checkpoint settings."),
+        key("parallelism", PARALLELISM, "Number of subtasks per node; the number of CPUs by default."),
         key(
             "source",
             Shape::Either(Forms {
@@ -198,7 +199,7 @@ pub(crate) static PIPELINE: Table = Table {
             "The source: a name or an inline object.",
         ),
         key("sources", Shape::List(&SOURCE_FORM), "Several sources."),
-        key("merge", Shape::Object(&MERGE), "How several sources become one stream."),
+        key("merge", Shape::Object(&MERGE), "How several sources are merged into one stream."),
         key("steps", Shape::List(&STEP_FORM), "Names of Transforms and inline steps."),
         key(
             "sink",
@@ -212,21 +213,21 @@ pub(crate) static PIPELINE: Table = Table {
         key(
             "sinks",
             Shape::List(&SINK_FORM),
-            "Several sinks; a row goes to every sink whose condition holds.",
+            "Several sinks; a row goes to every sink whose condition is true.",
         ),
-        key("dlq", Shape::Object(&DLQ), "Dead letters."),
-        key("placement", Shape::Object(&PLACEMENT), "Which sidecars of a cluster run it."),
+        key("dlq", Shape::Object(&DLQ), "Dead-letter queue."),
+        key("placement", Shape::Object(&PLACEMENT), "Which sidecars of a cluster run the pipeline."),
     ],
 };
 
 static PLACEMENT: Table = Table {
     connector: None,
     fields: &[
-        key("labels", Shape::Map(&Shape::Text), "Only sidecars with all of these labels."),
+        key("labels", Shape::Map(&Shape::Text), "Use only sidecars that have all of these labels."),
         key(
             "spread",
             Shape::Bool,
-            "Each node on another sidecar as far as there are enough; neighbours stay together by default.",
+            "Place each node on a different sidecar if there are enough; by default adjacent nodes stay together.",
         ),
     ],
 };
@@ -244,11 +245,11 @@ pub(crate) const PICK: Shape = Shape::Either(Forms {
 
 /// Keys of a step besides its kind.
 const STEP_COMMON: [Key; 2] = [
-    key("name", Shape::Name, "Name, for `from` and for finding its state after an edit."),
+    key("name", Shape::Name, "Name, used in `from` and to keep the step's state across edits."),
     key(
         "from",
         NAMES,
-        "Steps or sources whose rows it takes; the step before by default. Several are united.",
+        "Steps or sources to read from; the previous step by default. Several inputs form a union.",
     ),
 ];
 pub(crate) static STEP: Table = Table { connector: None, fields: &STEP_KEYS };

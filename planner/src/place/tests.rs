@@ -196,7 +196,7 @@ fn a_task_stays_where_it_was_when_nothing_else_decides() {
 fn what_is_missing_is_said() {
     let mut plan = chain(&[1, 1]);
     let why = |plan: &Plan, sites: &[Site]| place(plan, sites, None).expect_err("refused").to_string();
-    assert_eq!(why(&plan, &[]), "no sidecar is attached that takes tasks");
+    assert_eq!(why(&plan, &[]), "no attached sidecar accepts tasks");
     let blind = Site { sources: BTreeSet::new(), ..site("a") };
     assert_eq!(why(&plan, &[blind]), "n0 needs the source connector in, which no attached sidecar has");
     plan.placement.labels = [("tier".to_owned(), "gold".to_owned())].into();

@@ -9,7 +9,7 @@ use crate::yaml::Entry;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "cast",
     TYPES,
-    "Changes types: `{column: type}`; a value that does not fit is a dead letter.",
+    "Changes types: `{column: type}`; a row whose value does not fit becomes a dead letter.",
 ));
 
 #[derive(Debug)]

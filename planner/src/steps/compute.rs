@@ -7,7 +7,7 @@ use super::prelude::*;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "compute",
     Shape::Map(&Shape::Sql),
-    "Adds or replaces columns: `{column: SQL}`. All see the step's input, not each other.",
+    "Adds or replaces columns: `{column: SQL}`. Expressions see the step's input, not each other's results.",
 ));
 
 #[derive(Debug)]

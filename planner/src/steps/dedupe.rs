@@ -20,13 +20,13 @@ static DEDUPE: Table = Table {
         required(
             "within",
             Shape::Duration,
-            "Rows with an equal key this close in event time are duplicates.",
+            "Rows with the same key within this span of event time are duplicates.",
         ),
         key("eventTime", Shape::Text, "Event-time column; the source's by default."),
         key(
             "maxKeys",
             Shape::Integer { min: 1, max: 1_000_000_000 },
-            "Most keys remembered in one subtask; 10 million by default.",
+            "Maximum number of keys per subtask; 10 million by default.",
         ),
     ],
 };
@@ -94,7 +94,7 @@ impl Definition for Written {
             cx.diags.warning(
                 "no-watermark",
                 cx.at,
-                "a source without an event time never lets `dedupe` forget its keys",
+                "with a source that has no event time, `dedupe` can never expire its keys",
                 help,
             );
         }
@@ -126,7 +126,7 @@ impl Operation for &Dedupe {
 
     fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
         let Some(after @ Step { op: Op::Dedupe(new), .. }) = after else {
-            let reason = "the keys seen so far would be forgotten, so that duplicates of them pass";
+            let reason = "the keys seen so far would be forgotten, so their duplicates would pass";
             return (StateVerdict::Drop, reason.into());
         };
         let types = |d: &Dedupe, s: &Step| -> Vec<_> {
@@ -135,18 +135,18 @@ impl Operation for &Dedupe {
         if self.keys != new.keys || types(self, before) != types(new, after) {
             return (
                 StateVerdict::Drop,
-                "the key columns change, so that the keys seen so far mean nothing".into(),
+                "the key columns change, so the keys seen so far no longer apply".into(),
             );
         }
         if self.event_time != new.event_time {
             return (
                 StateVerdict::Drop,
-                "the event time changes, so that the keys seen so far mean nothing".into(),
+                "the event time changes, so the keys seen so far no longer apply".into(),
             );
         }
         if new.within_ms > self.within_ms {
             let reason = format!(
-                "keys older than {} are already forgotten; {} holds from now on",
+                "keys older than {} have already expired; {} applies from now on",
                 show_duration(self.within_ms),
                 show_duration(new.within_ms)
             );

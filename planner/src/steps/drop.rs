@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::prelude::*;
 
-pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key("drop", NAMES, "Leaves columns out."));
+pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key("drop", NAMES, "Removes columns."));
 
 #[derive(Debug)]
 struct Written(Vec<Located<String>>);

@@ -9,18 +9,18 @@ use super::prelude::*;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "flatten",
     Shape::Object(&FLATTEN),
-    "Lifts the fields of structs to the top, or makes a row of each list element.",
+    "Turns struct fields into top-level columns, or list elements into rows.",
 ));
 
 static FLATTEN: Table = Table {
     connector: None,
     fields: &[
-        key("columns", NAMES, "Struct columns; all by default."),
-        key("separator", Shape::Text, "Between parent and child; `_` by default."),
+        key("columns", NAMES, "Struct columns to flatten; all by default."),
+        key("separator", Shape::Text, "Separator between parent and field name; `_` by default."),
         key(
             "explode",
             Shape::Text,
-            "A list column: one row for each element, and one with null for a list that is empty or null.",
+            "A list column to turn into one row per element. An empty or null list gives one row with null.",
         ),
     ],
 };
@@ -38,7 +38,11 @@ impl Definition for Written {
         let columns = names(node.get("columns"));
         let (flatten, columns) = match (text(node, "explode"), columns.first()) {
             (Some(_), Some(other)) => {
-                cx.diags.error("conflicting-keys", &other.at, "`explode` and `columns` are two steps");
+                cx.diags.error(
+                    "conflicting-keys",
+                    &other.at,
+                    "`explode` and `columns` must be separate steps",
+                );
                 return None;
             }
             (Some(explode), None) => (Flatten::Explode { column: explode.value.clone() }, vec![explode]),

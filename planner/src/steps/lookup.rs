@@ -9,15 +9,18 @@ use crate::manifest::defs::{LookupDef, Named};
 use crate::manifest::read::connector;
 use crate::manifest::shape::Role;
 
-pub(super) const KIND: StepKind =
-    StepKind::fixed::<Written>(key("lookup", Shape::Object(&LOOKUP_STEP), "Enriches rows from a table."));
+pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
+    "lookup",
+    Shape::Object(&LOOKUP_STEP),
+    "Enriches rows from a lookup table.",
+));
 
 static LOOKUP_STEP: Table = Table {
     connector: Some(Role::InlineLookup),
     fields: &[
-        key("table", Shape::Name, "Name of a Lookup object; or a connector in its place."),
-        key("schema", TYPES, "With a connector: types of columns."),
-        key("refresh", Shape::Duration, "With a connector: how often the table is loaded again."),
+        key("table", Shape::Name, "Name of a Lookup object. Alternatively, give a connector inline."),
+        key("schema", TYPES, "With an inline connector: column types."),
+        key("refresh", Shape::Duration, "With an inline connector: how often the table is reloaded."),
         required(
             "on",
             Shape::Either(Forms {
@@ -35,14 +38,14 @@ static LOOKUP_STEP: Table = Table {
         key(
             "onMiss",
             Shape::OneOf(&["keep", "drop", "dlq", "fail"]),
-            "Rows without a match; `keep` (with nulls) by default.",
+            "What happens to rows without a match; `keep` (with nulls) by default.",
         ),
         key(
             "result",
             Shape::OneOf(&["merge", "nest", "prefix"]),
-            "How the columns join the row; `merge` by default.",
+            "How the columns are added to the row; `merge` by default.",
         ),
-        key("as", Shape::Text, "Name of the struct column for `nest`, the prefix for `prefix`."),
+        key("as", Shape::Text, "Name of the struct column for `nest`, or the prefix for `prefix`."),
     ],
 };
 
@@ -141,7 +144,7 @@ impl Definition for Written {
                     let message =
                         format!("the lookup's `{0}` replaces the column `{0}` of the rows", field.name());
                     let help =
-                        "say in `select` which columns to take, or keep them apart with `result: prefix`";
+                        "list the columns to take in `select`, or keep them apart with `result: prefix`";
                     cx.diags.warning("column-replaced", cx.at, message, help.to_owned());
                 }
                 rest.map(|f| (f.name().clone(), f.name().clone())).collect()

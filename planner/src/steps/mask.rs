@@ -8,7 +8,7 @@ use super::prelude::*;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "mask",
     Shape::Map(&MASK_FORM),
-    "Hides personal data: `{column: method}`; `key: {secret: …}` is the key of `hash` and `tokenize`.",
+    "Masks personal data: `{column: method}`; `key: {secret: …}` is the key for `hash` and `tokenize`.",
 ));
 
 static MASK_FORM: Shape = Shape::Either(Forms {
@@ -20,17 +20,17 @@ static MASK_METHODS: &[&str] = &["redact", "hash", "partial", "nullify", "tokeni
 static MASK_COLUMN: Table = Table {
     connector: None,
     fields: &[
-        key("method", Shape::OneOf(MASK_METHODS), "How the value is hidden."),
-        key("with", Shape::Text, "Word that `redact` puts in place of text; `***` by default."),
+        key("method", Shape::OneOf(MASK_METHODS), "How the value is masked."),
+        key("with", Shape::Text, "Replacement text for `redact`; `***` by default."),
         key(
             "keep",
             Shape::Integer { min: 0, max: 1_000_000 },
-            "Characters at the end that `partial` keeps; 4 by default.",
+            "Number of trailing characters that `partial` keeps; 4 by default.",
         ),
         key(
             "secret",
             Shape::Object(&SECRET_PLACE),
-            "Under the name `key`: the key of `hash` and `tokenize`.",
+            "Only under the name `key`: the secret key for `hash` and `tokenize`.",
         ),
     ],
 };
@@ -51,8 +51,13 @@ impl Definition for Written {
                 if entry.key == "key" {
                     secret = secret_ref(cx, place);
                 } else {
-                    let help = "the key stands next to the columns: `key: {secret: {env: NAME}}`";
-                    cx.diags.error_help("bad-secret", &entry.at, "a column takes no secret", help.to_owned());
+                    let help = "put the key next to the columns: `key: {secret: {env: NAME}}`";
+                    cx.diags.error_help(
+                        "bad-secret",
+                        &entry.at,
+                        "a column cannot have a secret",
+                        help.to_owned(),
+                    );
                 }
                 continue;
             }
@@ -105,7 +110,12 @@ fn secret_ref(cx: &mut Checker<'_>, place: &Node) -> Option<SecretRef> {
         (None, Some(path)) => SecretPlace::File(path.value),
         _ => {
             let help = "`{secret: {env: NAME}}` or `{secret: {file: PATH}}`";
-            cx.diags.error_help("bad-secret", &place.at, "a secret has one place", help.to_owned());
+            cx.diags.error_help(
+                "bad-secret",
+                &place.at,
+                "a secret needs exactly one of `env` and `file`",
+                help.to_owned(),
+            );
             return None;
         }
     };

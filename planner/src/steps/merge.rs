@@ -71,7 +71,7 @@ impl Operation for Merge<'_> {
             {
                 (StateVerdict::Keep, String::new())
             }
-            _ => (StateVerdict::Drop, "rows held back to be merged in event-time order would be lost".into()),
+            _ => (StateVerdict::Drop, "rows buffered for the event-time merge would be lost".into()),
         }
     }
 }

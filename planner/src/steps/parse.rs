@@ -4,19 +4,26 @@ use conveyor_model::step::{Parse, ParseFormat};
 
 use super::prelude::*;
 
-pub(super) const KIND: StepKind =
-    StepKind::fixed::<Written>(key("parse", Shape::Object(&PARSE), "Takes a text column apart."));
+pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
+    "parse",
+    Shape::Object(&PARSE),
+    "Parses a text column into several columns.",
+));
 
 static PARSE: Table = Table {
     connector: None,
     fields: &[
-        required("column", Shape::Text, "The text column."),
-        required("format", Shape::OneOf(&["json", "csv", "regex", "key_value"]), "How it is written."),
-        required("fields", TYPES, "Columns that come out, with their types."),
+        required("column", Shape::Text, "The text column to parse."),
+        required("format", Shape::OneOf(&["json", "csv", "regex", "key_value"]), "Format of the text."),
+        required("fields", TYPES, "Output columns and their types."),
         key("pattern", Shape::Text, "Regular expression with named groups; for `regex`."),
-        key("delimiter", Shape::Text, "Between fields; `,` by default for `csv`, a space for `key_value`."),
-        key("separator", Shape::Text, "Between key and value; `=` by default; for `key_value`."),
-        key("keep", Shape::Bool, "Whether the text column stays; `false` by default."),
+        key(
+            "delimiter",
+            Shape::Text,
+            "Field separator; by default `,` for `csv` and a space for `key_value`.",
+        ),
+        key("separator", Shape::Text, "Separator between key and value, for `key_value`; `=` by default."),
+        key("keep", Shape::Bool, "Whether to keep the text column; `false` by default."),
     ],
 };
 
@@ -42,7 +49,11 @@ impl Definition for Written {
                     (Some(c), None) if c.is_ascii() => ParseFormat::Csv { delimiter: c },
                     _ => {
                         let at = delimiter.as_ref().map_or(&node.at, |d| &d.at);
-                        cx.diags.error("bad-delimiter", at, "the delimiter of `csv` is one ASCII character");
+                        cx.diags.error(
+                            "bad-delimiter",
+                            at,
+                            "the delimiter of `csv` must be one ASCII character",
+                        );
                         return None;
                     }
                 }
@@ -88,7 +99,7 @@ fn check_pattern(cx: &mut Checker<'_>, pattern: &Located<String>, fields: &[Fiel
             cx.diags.error(
                 "bad-pattern",
                 &pattern.at,
-                format!("the pattern is not a regular expression: {reason}"),
+                format!("the pattern is not a valid regular expression: {reason}"),
             );
             return None;
         }

@@ -2,11 +2,8 @@
 
 use super::prelude::*;
 
-pub(super) const KIND: StepKind = StepKind::fixed::<RateLimit>(key(
-    "rate_limit",
-    Shape::Object(&RATE_LIMIT),
-    "Lets rows pass at a bounded rate.",
-));
+pub(super) const KIND: StepKind =
+    StepKind::fixed::<RateLimit>(key("rate_limit", Shape::Object(&RATE_LIMIT), "Limits the rate of rows."));
 
 static RATE_LIMIT: Table = Table {
     connector: None,
@@ -19,7 +16,7 @@ static RATE_LIMIT: Table = Table {
         key(
             "burst",
             Shape::Integer { min: 1, max: 1_000_000_000 },
-            "Rows that may pass at once after a quiet time; one second's worth by default.",
+            "Rows that may pass at once after an idle period; one second's worth by default.",
         ),
     ],
 };

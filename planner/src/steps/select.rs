@@ -5,7 +5,7 @@ use super::prelude::*;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "select",
     PICK,
-    "Picks columns in this order, or renames: `[a, {new: old}]`.",
+    "Selects columns in this order, and can rename them: `[a, {new: old}]`.",
 ));
 
 /// `(new, old)`.

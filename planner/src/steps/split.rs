@@ -5,7 +5,7 @@ use super::prelude::*;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "split",
     Shape::Map(&Shape::Sql),
-    "Branches by condition: `{name: SQL}`; later steps and sinks say `from: name`.",
+    "Branches by condition: `{name: SQL}`; later steps and sinks read a branch with `from: name`.",
 ));
 
 /// `(name, condition)`.

@@ -8,7 +8,7 @@ use crate::compile::output::normal;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "sql",
     Shape::Sql,
-    "A SELECT over the table `input`: projection, WHERE and UNNEST, nothing that needs more than one row.",
+    "A SELECT over the table `input`: projection, WHERE and UNNEST only, one row at a time.",
 ));
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ static RULE: Table = Table {
     connector: None,
     fields: &[
         key("name", Shape::Text, "Name of the rule; the condition by default."),
-        required("rule", Shape::Sql, "Boolean SQL; false breaks the rule, null does not."),
+        required("rule", Shape::Sql, "SQL condition; false violates the rule, null does not."),
     ],
 };
 
@@ -34,7 +34,7 @@ static VALIDATE: Table = Table {
         key(
             "onFail",
             Shape::OneOf(&["dlq", "drop", "fail"]),
-            "What happens to a row that breaks a rule; `dlq` by default.",
+            "What happens to a row that violates a rule; `dlq` by default.",
         ),
     ],
 };

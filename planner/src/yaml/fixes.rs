@@ -48,7 +48,7 @@ fn candidates(lines: &[&str], at: usize) -> Vec<Fix> {
     for line in std::iter::once(at).chain(before) {
         let text = lines[line];
         if let Some(spaced) = without_tabs(text, before.map_or(0, |i| indent(lines[i]))) {
-            add(line, "a tab stands before the text, and YAML indents with blanks".to_owned(), spaced);
+            add(line, "the line is indented with a tab, but YAML requires spaces".to_owned(), spaced);
         }
         for (why, text) in [after_colon(text), value(text)].into_iter().flatten() {
             add(line, why, text);
@@ -77,14 +77,14 @@ fn candidates(lines: &[&str], at: usize) -> Vec<Fix> {
         if let Some(parent) = parent {
             let key = lines[parent].trim_start().trim_start_matches("- ");
             let width = lines[parent].len() - key.len() + 2;
-            let why = "a value on a line of its own stands further in than its key".to_owned();
+            let why = "a value on its own line must be indented more than its key".to_owned();
             add(line, why, format!("{}{}", " ".repeat(width), lines[line].trim_start()));
         }
     }
     others.sort_by_key(|other| other.abs_diff(own));
     others.dedup();
     for other in others {
-        let why = format!("the line begins with {own} blanks, and those that it belongs to with {other}");
+        let why = format!("the line is indented by {own} spaces, but the lines it belongs with by {other}");
         add(at, why, format!("{}{}", " ".repeat(other), lines[at].trim_start()));
     }
     found
@@ -127,7 +127,7 @@ fn after_colon(line: &str) -> Correction {
     let word = !key.is_empty() && key.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '-');
     let joined = word && !value.starts_with([' ', '/']) && !value.is_empty();
     let head = &line[..line.len() - rest.len()];
-    joined.then(|| ("a blank is missing after the colon".to_owned(), format!("{head}{key}: {value}")))
+    joined.then(|| ("a space is missing after the colon".to_owned(), format!("{head}{key}: {value}")))
 }
 
 /// `steps` before indented lines, or `mode job`.
@@ -160,15 +160,15 @@ fn value(line: &str) -> Correction {
     }
     let inside = value.strip_prefix('"').and_then(|v| v.strip_suffix('"')).filter(|v| v.contains('\\'));
     if let Some(inside) = inside {
-        let why = "a backslash within double quotes begins a sign of its own".to_owned();
+        let why = "a backslash inside double quotes begins an escape sequence".to_owned();
         return Some((why, format!("{head}'{}'{tail}", inside.replace('\'', "''"))));
     }
     let why = match first {
-        '"' | '\'' => "a text that begins with a quote ends at the next one".to_owned(),
+        '"' | '\'' => "a value that begins with a quote ends at the next quote".to_owned(),
         '*' | '&' | '!' | '%' | '@' | '`' | '>' | '|' => {
-            format!("`{first}` has a meaning of its own at the beginning of a text")
+            format!("`{first}` has a special meaning at the start of a value")
         }
-        _ => "a colon with a blank behind it begins a new value".to_owned(),
+        _ => "a colon followed by a space begins a new value".to_owned(),
     };
     Some((why, format!("{head}{}{tail}", quoted(value))))
 }

@@ -113,7 +113,7 @@ fn a_comparison_that_cannot_mean_what_was_written_is_refused() {
         ("CAST(time_hour AS DATE) < 1700000000", "to_timestamp_seconds(1700000000)"),
         ("time_hour > distance", "to_timestamp_seconds(…)"),
         ("dest = NULL", "IS NULL"),
-        ("dest = \"ORD\"", "text has single quotes: 'ORD'"),
+        ("dest = \"ORD\"", "text needs single quotes: 'ORD'"),
         ("distance > 1 && dep_delay > 1", "write AND"),
         ("distance > 1 || dep_delay > 1", "write OR"),
         ("!(distance > 1)", "write NOT"),
@@ -139,7 +139,7 @@ fn connectors_of_other_tools_are_known_by_name() {
     for (connector, help) in [
         ("warehouse", "connectors: `file`"),
         ("filesystem", "did you mean `file`?"),
-        ("s3", "URLs of `file`"),
+        ("s3", "the `file` connector with a URL"),
         ("csv", "format: csv"),
         ("fiel", "`file`?"),
     ] {

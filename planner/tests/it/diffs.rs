@@ -108,7 +108,7 @@ fn positions_are_not_kept_when_they_mean_something_else() {
     let diff =
         changed(&[("file: {path: in.csv}, eventTime", "file: {path: in.csv, format: ndjson}, eventTime")]);
     let lost = diff.loses_state().join("; ");
-    assert!(lost.contains("positions of the source flights: a position means something else"), "{lost}");
+    assert!(lost.contains("positions of the source flights: positions do not carry over"), "{lost}");
 }
 
 #[test]
@@ -147,12 +147,12 @@ fn a_merge_that_holds_no_row_has_nothing_to_lose() {
     let merge = merge.expect("a merge").name.clone();
     let lost = |rows_out| {
         let mut edited = diff(Some(&old), &new);
-        assert!(edited.loses_state().join("\n").contains("rows held back"), "{edited}");
+        assert!(edited.loses_state().join("\n").contains("rows buffered"), "{edited}");
         edited.weigh(&old, &new, &counted(&merge, 10, rows_out), &registry());
         edited.loses_state().join("\n")
     };
     assert_eq!(lost(10), "");
-    assert!(lost(7).contains(": 3 rows held back"), "{}", lost(7));
+    assert!(lost(7).contains(": 3 rows buffered"), "{}", lost(7));
 }
 
 #[test]
@@ -202,7 +202,8 @@ fn one_file_that_is_half_made_keeps_its_columns() {
     assert_eq!(lost((old, "out.csv"), (old, "out.csv")), Vec::<String>::new());
     let said = lost((old, "out.csv"), (new, "out.csv")).join("; ");
     assert!(
-        said.contains("ledger of the sink out: the job has not ended") && said.contains("let the job end"),
+        said.contains("ledger of the sink out: the job has not finished")
+            && said.contains("let the job finish"),
         "{said}"
     );
     let said = lost((old, "out.csv"), (old, "new.csv")).join("; ");

@@ -68,7 +68,7 @@ fn texts_that_yaml_takes_for_something_else() {
         checked(step, help);
     }
     let tag = with_step("filter: !note");
-    assert!(tag.contains("test.yaml:7:") && tag.contains("a condition is negated with NOT"), "{tag}");
+    assert!(tag.contains("test.yaml:7:") && tag.contains("NOT to negate a condition"), "{tag}");
 }
 
 #[test]
@@ -85,11 +85,11 @@ fn conditions_of_somebody_who_is_new_to_sql() {
         ("day between '1.5.2026' and '2026-06-01'", "write '2026-05-01'"),
         ("id == 1 && note = 'x'", "write AND"),
         ("note = active", "write 'active'"),
-        ("note = \"active\"", "text has single quotes: 'active'"),
-        ("id > 1,5", "a decimal point is a dot"),
+        ("note = \"active\"", "text needs single quotes: 'active'"),
+        ("id > 1,5", "use a dot as the decimal point"),
         ("note = ‘JFK’", "plain single quotes"),
-        ("id in (1,2", "each ( needs its )"),
-        ("id > 1 AND", "something must follow"),
+        ("id in (1,2", "each ( needs a matching )"),
+        ("id > 1 AND", "the expression is incomplete"),
         ("note contains 'x'", "LIKE '%part%'"),
         ("note = 'it's'", "'it''s'"),
         ("id = null", "write IS NULL"),
@@ -111,7 +111,7 @@ fn keys_that_stand_where_they_do_not_belong() {
         (format!("  source: {{path: in.csv}}\n{SINK}"), ":5:12", "`file: {path: …}`"),
         (format!("{SOURCE}  sink: {{file: out.csv}}\n"), ":6:16", "write `{path: out.csv}`"),
         (format!("{SOURCE}  sink: out.csv\n"), ":6:9", "write `file: {path: out.csv}`"),
-        (format!("{SOURCE}{SINK}mode: job\n"), ":7:1", "it belongs below `spec:`"),
+        (format!("{SOURCE}{SINK}mode: job\n"), ":7:1", "it belongs under `spec:`"),
         (format!("{SOURCE}  steps:\n    filter: id > 1\n{SINK}"), ":7:5", "`- filter: …`"),
         (
             format!("{SOURCE}  steps:\n    - filter: id > 1\n   - filter: id > 2\n{SINK}"),

@@ -74,5 +74,5 @@ pub(crate) fn refuse_replicated(disk: &dyn Disk, dir: &Path) -> Result<()> {
 fn wrong_use(dir: &Path, why: &str) -> Error {
     Error::new(Kind::BadInput, "data-dir-in-other-use", format!("the data directory {why}"))
         .in_split(dir.display())
-        .help("give this process a data directory of its own")
+        .help("give this process its own data directory")
 }

@@ -89,7 +89,7 @@ impl Maintainer {
             let stood = std::mem::replace(&mut stands, leads && self.progress.standstill().is_some());
             if stands && !stood {
                 tracing::error!(
-                    "as the leader this node gets nothing agreed, although a majority answers: it falls silent, so that another one can be elected"
+                    "this leader cannot commit anything, although a majority answers: it stops sending, so that another one can be elected"
                 );
             }
             if let Some(duty) = duty {

@@ -102,12 +102,13 @@ impl ReplicatedLog {
         }
         match self.raft.initialize(nodes).await {
             Ok(()) => Ok(()),
-            Err(RaftError::APIError(InitializeError::NotAllowed(cause))) => {
-                Err(Error::bad_input("cluster-exists", "this node has a log already: its cluster was made")
-                    .because(cause))
-            }
+            Err(RaftError::APIError(InitializeError::NotAllowed(cause))) => Err(Error::bad_input(
+                "cluster-exists",
+                "this node already has a log: its cluster was already created",
+            )
+            .because(cause)),
             Err(RaftError::APIError(cause)) => {
-                Err(Error::bad_input("cluster-members", "the first members do not include this node")
+                Err(Error::bad_input("cluster-members", "the initial members do not include this node")
                     .because(cause))
             }
             Err(RaftError::Fatal(fatal)) => Err(stopped().because(fatal)),
@@ -127,14 +128,14 @@ impl ReplicatedLog {
             let why =
                 format!("node {} runs an older version, which cannot read this cluster's log", member.id);
             return Err(
-                Error::new(Kind::Fenced, "node-too-old", why).help("give it the version of the others")
+                Error::new(Kind::Fenced, "node-too-old", why).help("upgrade it to the version of the others")
             );
         }
         // A stale read is safe: while a membership change is unapplied, further changes are rejected anyway.
         let known = self.machine.applied().read().ever.get(&member.id).cloned();
         if known.is_some_and(|known| known.disk != disk) {
             let why =
-                format!("node id {} is that of another data directory, which is or was a member", member.id);
+                format!("node id {} belongs to another data directory, which is or was a member", member.id);
             return Err(Error::new(Kind::Fenced, "node-id-known", why)
                 .help("remove that member if it is one, start a router with an empty data directory and an id that was never used, and add that"));
         }
@@ -277,7 +278,8 @@ impl ReplicatedLog {
     fn change_failed(&self, cause: ChangeError) -> Error {
         match cause {
             RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
-                let error = Error::new(Kind::Unavailable, "not-leader", "this node does not lead the log");
+                let error =
+                    Error::new(Kind::Unavailable, "not-leader", "this node is not the leader of the log");
                 match (to.leader_id, to.leader_node) {
                     (Some(id), Some(peer)) => {
                         error.help(format!("ask the leader: node {id} at {}", peer.address))
@@ -286,7 +288,8 @@ impl ReplicatedLog {
                 }
             }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(cause)) => {
-                Error::bad_input("membership-refused", "the members cannot be changed so").because(cause)
+                Error::bad_input("membership-refused", "this membership change is not possible")
+                    .because(cause)
             }
             RaftError::Fatal(fatal) => stopped().because(fatal),
         }

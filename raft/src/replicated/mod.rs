@@ -223,7 +223,8 @@ impl ReplicatedLog {
         if self.lock.lock().as_ref().is_none_or(DirLock::is_there) {
             return Ok(());
         }
-        let why = "the data directory was deleted while the router ran: what it acknowledges would be lost";
+        let why =
+            "the data directory was deleted while the router was running: what it acknowledges would be lost";
         Err(Error::new(Kind::Corrupt, "data-dir-gone", why).help(error::REPLACE_NODE))
     }
 
@@ -431,7 +432,7 @@ pub(crate) fn open_files(
     let Some(identity) = identity::read(disk.as_ref(), dir)? else {
         return Err(Error::bad_input("data-dir-without-node", "the data directory has no node of a cluster")
             .in_split(dir.display())
-            .help("a new node is made with a new id; a node whose disk was lost joins as a new one too"));
+            .help("create a new node with a new id; a node whose disk was lost also joins as a new one"));
     };
     let Some((wal, entries)) = recover::recover(&disk, dir, segment_bytes)? else {
         return Err(error::corrupt(dir, 0, "the node has an identity, but its log is gone"));
@@ -450,14 +451,14 @@ fn remove(disk: &dyn Disk, dir: &Path, which: impl Fn(&str) -> bool) -> Result<(
     let names = disk.list(dir).map_err(|e| error::io("list its files", dir, e))?;
     for name in names.iter().filter(|name| which(name)) {
         let path = dir.join(name);
-        disk.remove(&path).map_err(|e| error::io("remove what a crash has left", &path, e))?;
+        disk.remove(&path).map_err(|e| error::io("remove the leftovers of a crash", &path, e))?;
     }
     Ok(())
 }
 
 fn stopped() -> Error {
     Error::runtime("log-stopped", "the log's node has stopped; the command may or may not have been applied")
-        .help("read the node's messages for the reason, then start it again")
+        .help("check the node's log output for the reason, then start it again")
 }
 
 fn unanswered() -> Error {
@@ -467,7 +468,7 @@ fn unanswered() -> Error {
 
 fn no_leader() -> Error {
     Error::new(Kind::Unavailable, "no-leader", "the log has no leader that a majority follows")
-        .help("see which nodes run and reach each other; a majority of the voters must")
+        .help("check that a majority of the voters are running and can reach each other")
 }
 
 /// Waits at most `within`.

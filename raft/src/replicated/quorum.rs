@@ -49,7 +49,7 @@ pub fn check_change(members: &[Standing], change: Change) -> Result<()> {
         return Ok(());
     }
     if after.is_empty() {
-        let why = format!("only router {id} votes: it cannot be removed");
+        let why = format!("router {id} is the only voter: it cannot be removed");
         return Err(Error::new(Kind::Fenced, "last-voter", why).help("add another one first"));
     }
     let majority = |voters: &BTreeSet<u64>| 2 * voters.intersection(&answer).count() > voters.len();
@@ -57,12 +57,12 @@ pub fn check_change(members: &[Standing], change: Change) -> Result<()> {
         return Ok(());
     }
     let why = format!(
-        "{what} router {id} the cluster could agree on nothing any more: {} would vote, and of these only {} answers now",
+        "{what} router {id} the cluster would have no quorum: {} would vote, and of these only {} answers now",
         named(after.iter()),
         named(after.intersection(&answer)),
     );
     Err(Error::new(Kind::Fenced, "majority-would-be-lost", why)
-        .help("start those that do not answer again, or remove one of them first"))
+        .help("restart those that do not answer, or remove one of them first"))
 }
 
 fn named<'a>(ids: impl Iterator<Item = &'a u64>) -> String {
@@ -108,7 +108,7 @@ mod tests {
         let error = check_change(&members(3, &[3]), Change::Remove(2)).expect_err("refused");
         assert_eq!(
             error.message(),
-            "without router 2 the cluster could agree on nothing any more: 1, 3 would vote, and of these only 1 answers now"
+            "without router 2 the cluster would have no quorum: 1, 3 would vote, and of these only 1 answers now"
         );
     }
 }

@@ -50,10 +50,10 @@ pub(crate) fn recover(
     }
     let path = dir.join(wal::name(newest));
     replay.check_whole(&path, good)?;
-    let failed = |e| error::io("cut off its torn tail", &path, e);
+    let failed = |e| error::io("truncate its torn tail", &path, e);
     let mut file = disk.open(&path).map_err(failed)?;
     if torn > 0 {
-        tracing::warn!(file = %path.display(), at = good, bytes = torn, "cutting off a write that was never acknowledged");
+        tracing::warn!(file = %path.display(), at = good, bytes = torn, "truncating a write that was never acknowledged");
         file.truncate(good as u64).map_err(failed)?;
     }
     // This data may never have been fsynced, and must be durable before responses rely on it.
@@ -98,7 +98,7 @@ impl Replay {
                 break;
             };
             if (found.kind == Kind::Head) != (at == segment::HEADER) {
-                return Err(error::corrupt(path, at as u64, "a record stands where it cannot"));
+                return Err(error::corrupt(path, at as u64, "a record is in an invalid position"));
             }
             self.apply(&found).map_err(|why| match why {
                 ReplayError::Order(why) => error::corrupt(path, at as u64, why),
@@ -107,7 +107,7 @@ impl Replay {
             at += length;
         }
         if at == segment::HEADER {
-            return Err(error::corrupt(path, at as u64, "a segment has no head"));
+            return Err(error::corrupt(path, at as u64, "a segment has no header"));
         }
         Ok(at)
     }
@@ -119,7 +119,7 @@ impl Replay {
                 let head = head(found.payload)?;
                 if self.begun && head != *reached {
                     return Err(ReplayError::Order(
-                        "a segment does not go on where the one before it ends".into(),
+                        "a segment does not start where the previous one ends".into(),
                     ));
                 }
                 self.begun = true;
@@ -163,7 +163,7 @@ impl Replay {
         let from = self.reached.purged_next();
         let missing = first != from || self.reached.next - from != self.entries.len() as u64;
         if missing {
-            let why = format!("entries from {from} to {} are not all there", self.reached.next);
+            let why = format!("some entries from {from} to {} are missing", self.reached.next);
             return Err(error::corrupt(path, good as u64, why));
         }
         Ok(())

@@ -132,7 +132,7 @@ impl Server {
             return Err(refused(format!("this is node {}, not {}", me.node, request.to)));
         }
         if !request.to_disk.is_empty() && request.to_disk != me.disk {
-            let why = format!("node {} is a member with another data directory than this one", me.node);
+            let why = format!("node {} is a member with a different data directory than this one", me.node);
             if self.reader.reached() == Reached::default() {
                 // An empty disk under the id of a node that has voted: it must never participate.
                 self.halt(Kind::Fenced, "node-disk-lost", &why).await;
@@ -142,8 +142,10 @@ impl Server {
         let membership = self.raft.metrics().borrow().membership_config.clone();
         let known = membership.membership().get_node(&request.from);
         if known.is_some_and(|peer| peer.disk != request.from_disk) {
-            let why =
-                format!("node {} is a member with another data directory than the sender's", request.from);
+            let why = format!(
+                "node {} is a member with a different data directory than the sender's",
+                request.from
+            );
             return Err(refused(why));
         }
         Ok(())
@@ -157,8 +159,8 @@ impl Server {
         let other = |id: &&LogId| id.index <= applied.index && id.leader_id.term > applied.leader_id.term;
         let found = sent.into_iter().find(other)?;
         Some(format!(
-            "node {} leads with other entries than those that were committed, from {} on: some routers were started on older copies of \
-             their data directories",
+            "node {} leads with entries that differ from the committed ones, from {} on: some routers were \
+             started on older copies of their data directories",
             rpc.vote.leader_id.voted_for.unwrap_or_default(),
             found.index
         ))
@@ -209,7 +211,7 @@ impl Server {
         let seen = metrics.borrow();
         let leader = seen.current_leader.filter(|id| *id != self.identity.node);
         let peer = |id| Some(node_to_wire(id, seen.membership_config.membership().get_node(&id)?));
-        let mut failure = failure(v1::FailureKind::NotLeader, "this node does not lead");
+        let mut failure = failure(v1::FailureKind::NotLeader, "this node is not the leader");
         failure.leader = leader.and_then(peer);
         failure
     }

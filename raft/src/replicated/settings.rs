@@ -73,7 +73,7 @@ impl Settings {
             ..Config::default()
         };
         config.validate().map_err(|cause| {
-            Error::bad_input("log-settings", "the log's times contradict each other").because(cause)
+            Error::bad_input("log-settings", "the log's timing settings contradict each other").because(cause)
         })
     }
 }

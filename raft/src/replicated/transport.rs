@@ -129,7 +129,7 @@ pub(crate) fn failed(failure: v1::Failure) -> Error {
 
 /// The error for a response of the wrong kind.
 pub(crate) fn unexpected_response() -> Error {
-    unknown("answer", "is not one to what was asked")
+    unknown("answer", "does not match the request")
 }
 
 pub(crate) struct Clients(pub(crate) Arc<Link>);
@@ -159,7 +159,7 @@ impl Client {
         read: impl FnOnce(Response) -> Result<T>,
     ) -> Result<T, Unreachable> {
         if matches!(rpc, Rpc::Append | Rpc::Snapshot) && self.link.silence.holds() {
-            let why = "no majority answers this leader: it is silent, so that another one can be elected";
+            let why = "no majority answers this leader: it stops sending, so that another one can be elected";
             return Err(Unreachable::new(&Error::new(Kind::Unavailable, "leader-silent", why)));
         }
         let answer = self.link.ask(self.target, &self.peer, rpc, body).await;

@@ -140,7 +140,7 @@ pub(crate) fn level_from_wire(level: u32) -> Result<u32> {
     if level > NEWEST {
         return Err(unknown(
             "entry",
-            &format!("asks for version {level} of its forms, and {NEWEST} is known here"),
+            &format!("requires format version {level}, but this version supports {NEWEST}"),
         ));
     }
     Ok(level)

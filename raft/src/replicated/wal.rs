@@ -157,7 +157,7 @@ impl Wal {
         }
         let done = self.try_write(ops);
         if let Err((kind, why)) = done {
-            let why = format!("{why}; the log takes nothing more until a restart");
+            let why = format!("{why}; the log accepts no more writes until a restart");
             self.broken = Some((kind, why.clone()));
             return Err((kind, why));
         }

@@ -101,8 +101,9 @@ impl Backup {
         match document["format"].as_u64() {
             Some(1..=NEWEST) => {}
             Some(other) => {
-                let why =
-                    format!("the backup's format is {other}, and {NEWEST} is the newest that is known here");
+                let why = format!(
+                    "the backup's format is {other}, but the newest that this version supports is {NEWEST}"
+                );
                 return Err(later(why));
             }
             None => return Err(damaged("it names no format")),
@@ -110,12 +111,12 @@ impl Backup {
         let whole = document["sha256"] == checksum(&document)?;
         // The checksum holds, so anything unparsable was written by another version.
         let read = Self::deserialize(&document).map_err(|e| match whole {
-            true => later("the backup has something that is not known here".to_owned()).because(e),
-            false => damaged("its checksum does not hold").because(e),
+            true => later("the backup has content that this version does not support".to_owned()).because(e),
+            false => damaged("its checksum does not match").because(e),
         })?;
         // Tools may have sorted its fields.
         if !whole && read.sha256 != checksum(&read.sorted(&document)?)? {
-            return Err(damaged("its checksum does not hold"));
+            return Err(damaged("its checksum does not match"));
         }
         Ok(Self { document, ..read })
     }
@@ -189,7 +190,7 @@ fn like(value: Value, model: &Value) -> Value {
 
 pub(super) fn damaged(why: &str) -> Error {
     Error::bad_input("backup-damaged", format!("the backup is damaged: {why}"))
-        .help("nothing was restored; take another copy or an older backup")
+        .help("nothing was restored; use another copy or an older backup")
 }
 
 fn later(why: String) -> Error {

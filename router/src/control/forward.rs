@@ -176,7 +176,10 @@ impl LeaderClient {
         let answers = join_all(others.iter().map(|m| self.ask_other(m, question, deadline))).await;
         let told = |(router, answer): (&NodeAddress, Result<Vec<u8>>)| {
             let read = answer.and_then(|bytes| read(&bytes));
-            read.inspect_err(|error| tracing::debug!(router = router.id, %error, "it is left out")).ok()
+            read.inspect_err(
+                |error| tracing::debug!(router = router.id, %error, "the router's answer is skipped"),
+            )
+            .ok()
         };
         others.iter().zip(answers).filter_map(told).collect()
     }
@@ -188,7 +191,7 @@ impl LeaderClient {
         deadline: Instant,
     ) -> Result<Vec<u8>> {
         let request = serde_json::to_vec(question)
-            .map_err(|e| Error::runtime("not-json", "a question cannot be written as JSON").because(e))?;
+            .map_err(|e| Error::runtime("not-json", "a request cannot be written as JSON").because(e))?;
         let mut client = ForwardClient::new(self.channel(router)?)
             .max_decoding_message_size(MAX_CONTROL_MESSAGE)
             .max_encoding_message_size(MAX_CONTROL_MESSAGE);
@@ -251,7 +254,7 @@ impl LeaderClient {
         let turn = self.turns.acquire().await.map_err(|_| not_leader())?;
         match expect {
             Some(expect) if expect != cluster_status(self.hub.log()).tag() => {
-                Err(Error::new(Kind::Fenced, "stale-cluster", "other routers take part now"))
+                Err(Error::new(Kind::Fenced, "stale-cluster", "the set of routers has changed"))
             }
             _ => Ok(turn),
         }
@@ -278,16 +281,16 @@ fn json(value: &impl Serialize) -> Result<Vec<u8>> {
 
 fn removed(me: u64, cluster: &ClusterStatus) -> Error {
     let left: Vec<_> = cluster.routers.iter().map(|r| format!("router {} at {}", r.id, r.address)).collect();
-    let why = format!("router {me} was removed from the cluster and knows nothing of it any more");
+    let why = format!("router {me} was removed from the cluster and no longer has its state");
     Error::new(Kind::Unavailable, "router-removed", why).help(format!(
-        "ask one that takes part, and end this one; these do (gRPC addresses): {}",
+        "ask a current member, and stop this router; the members are (gRPC addresses): {}",
         left.join(", ")
     ))
 }
 
 fn not_leader() -> Error {
     Error::new(Kind::Unavailable, "not-leader", "no router leads the cluster now")
-        .help("see which routers run and reach each other; a majority must")
+        .help("check that a majority of the routers are running and can reach each other")
 }
 
 /// Answers other routers.
@@ -303,7 +306,7 @@ impl ForwardService {
 
     async fn answer(&self, request: &[u8]) -> Result<Vec<u8>> {
         let question: Question = serde_json::from_slice(request).map_err(|e| {
-            Error::runtime("question-malformed", "a question of another router cannot be read").because(e)
+            Error::runtime("question-malformed", "a request from another router cannot be read").because(e)
         })?;
         match &question {
             Question::Logs(wanted) => return json(&self.leader_client.hub.lines(wanted)),

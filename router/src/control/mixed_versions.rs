@@ -32,7 +32,7 @@ impl Control {
         }
         let newer: Vec<String> =
             conveyor_planner::newer(plan, &self.0.registry).iter().map(ToString::to_string).collect();
-        let why = format!("not all processes of this cluster know {}", newer.join(", "));
+        let why = format!("not all processes of this cluster support {}", newer.join(", "));
         Err(Error::new(Kind::Unavailable, "upgrade-under-way", why)
             .in_pipeline(&plan.pipeline)
             .help("upgrade them first: `conveyorctl cluster status` names them"))

@@ -77,7 +77,7 @@ impl Control {
 fn unknown(id: &PipelineId) -> Error {
     Error::bad_input("unknown-pipeline", format!("the cluster has no pipeline {id}"))
         .in_pipeline(id)
-        .help("apply its manifest first; `get` lists what there is")
+        .help("apply its manifest first; `get` lists the pipelines")
 }
 
 /// The error for a command that the log refused.
@@ -102,12 +102,11 @@ fn refused(id: &PipelineId, what: &str, outcome: &Outcome) -> Error {
 pub(crate) fn stale(got: u64, current: u64) -> Error {
     let why = match (got, current) {
         (_, 0) => format!("version {got} of the pipeline was expected, and there is none now"),
-        (0, _) => format!("the pipeline was made since: it has version {current} now"),
+        (0, _) => format!("the pipeline has been created since: it has version {current} now"),
         (got, current) if got < current => {
             format!("the pipeline was changed since version {got}: it has version {current} now")
         }
         _ => format!("version {got} of the pipeline was expected, and it has version {current}"),
     };
-    Error::new(Kind::Fenced, "stale-plan", why)
-        .help("see in its history what has changed, and plan again from there")
+    Error::new(Kind::Fenced, "stale-plan", why).help("check its history for what has changed, and plan again")
 }

@@ -150,7 +150,7 @@ impl Control {
                 other => return Err(refused(id, "the phase", &other)),
             }
         }
-        Err(Error::runtime("busy-pipeline", "the pipeline changes again and again").in_pipeline(id))
+        Err(Error::runtime("busy-pipeline", "the pipeline keeps changing").in_pipeline(id))
     }
 }
 
@@ -159,7 +159,7 @@ fn not_published(id: &PipelineId, state: PipelineState) -> Error {
     let phase = format!("{:?}", state.visible_phase()).to_lowercase();
     let why = format!("the pipeline is {phase}, and its last committed rows may not be in all targets yet");
     let error = Error::new(Kind::Unavailable, "not-published", why).in_pipeline(id).help(
-        "fix what its reason says, resume it, and delete it again; or force the deletion, which gives up what the targets do not have",
+        "fix the cause, resume it, and delete it again; or force the deletion, which discards what the targets do not have yet",
     );
     if state.reason.is_empty() { error } else { error.because(state.reason) }
 }
@@ -173,7 +173,7 @@ fn can_stop(id: &PipelineId, state: &PipelineState) -> Result<bool> {
         Phase::Draining | Phase::Paused => Ok(false),
         Phase::Failed | Phase::Finished => {
             let phase = if state.phase == Phase::Failed { "failed" } else { "finished" };
-            let why = format!("the pipeline has {phase}: nothing runs");
+            let why = format!("the pipeline has {phase}: nothing is running");
             Err(Error::bad_input("not-running", why).in_pipeline(id))
         }
     }

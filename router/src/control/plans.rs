@@ -207,7 +207,7 @@ impl Control {
                 return Ok(version);
             }
         }
-        Err(Error::runtime("busy-pipeline", "the pipeline changes again and again").in_pipeline(&id))
+        Err(Error::runtime("busy-pipeline", "the pipeline keeps changing").in_pipeline(&id))
     }
 
     /// Like [`Control::put`]; `None` if a concurrent commit changes the resulting plan.
@@ -332,10 +332,11 @@ impl Control {
 
 /// The error for a plan that differs from the one the caller saw.
 fn plan_mismatch(id: &PipelineId) -> Error {
-    let why = "the plan no longer matches the saved one: a source or lookup has other columns, or the routers have other settings";
+    let why = "the plan no longer matches the saved one: a source or lookup has different columns, or the routers have \
+     different settings";
     Error::new(Kind::Fenced, "plan-differs", why)
         .in_pipeline(id)
-        .help("plan again, and look at what is different")
+        .help("plan again, and review the differences")
 }
 
 /// The warning for reusing the name of a deleted or unrestored pipeline, whose targets may or may not be
@@ -345,7 +346,8 @@ fn reused_name_warning(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Opti
         "there was a pipeline {id} before, until epoch {epoch}: this one reads its sources from the start, and writes all rows again \
          next to what that one has published"
     );
-    let help = "move the existing output away or give the sinks new targets: otherwise rows come twice, and rows that a source has deleted since stay";
+    let help = "move the existing output away or give the sinks new targets: otherwise rows are duplicated, and rows since \
+     deleted from a source remain";
     objects.warning(id, "deleted-before", message, help.to_owned())
 }
 
@@ -353,8 +355,8 @@ fn reused_name_warning(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Opti
 fn foreign_ledger_warning(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> Option<Diagnostic> {
     let place = ahead.place.as_ref().map_or(String::new(), |place| format!(" ({place})"));
     let message = format!(
-        "the target of the sink {} has rows of another {id} already, by a `run` or another cluster, until epoch {}{place}: this one \
-         will stop instead of writing there",
+        "the target of the sink {} already has rows of another {id}, from a `run` or another cluster, up to epoch \
+         {}{place}: this one will stop instead of writing there",
         ahead.sink, ahead.epoch
     );
     let help = "move the target away together with its ledger, or give the sink a new one";
@@ -377,7 +379,7 @@ fn stdio_warnings(objects: &Objects, plan: &Plan, registry: &Registry) -> Vec<Di
             && registry.sinks.get(sink.connector.as_str()).is_some_and(|c| c.takes_stdout())
         {
             found.push(format!(
-                "the sink {} writes to the standard output of a sidecar: look for its rows in that one's log",
+                "the sink {} writes to the standard output of a sidecar: look for its rows in that sidecar's log",
                 sink.name
             ));
         }

@@ -28,7 +28,7 @@ impl Control {
         let found = match accept.reset {
             true => timeout(TARGETS_WITHIN, self.doubled(planned, state)).await.unwrap_or_default(),
             false => self.edited(planned, state).await.unwrap_or_else(|error| {
-                tracing::debug!(%error, "what an edit means for rows is not known");
+                tracing::debug!(%error, "the effect of an edit on rows cannot be determined");
                 Vec::new()
             }),
         };

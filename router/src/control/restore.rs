@@ -74,9 +74,9 @@ impl Control {
     ) -> Result<Restored> {
         let own = &self.log().identity().cluster;
         if backup.cluster != *own {
-            let why = format!("the backup is of the cluster {}, and this one is {own}", backup.cluster);
+            let why = format!("the backup is from the cluster {}, but this one is {own}", backup.cluster);
             return Err(Error::new(Kind::Fenced, "backup-other-cluster", why)
-                .help("restore it where the routers have its --cluster-name"));
+                .help("restore it into routers that have the same --cluster-name"));
         }
         choice.check(&backup)?;
         // With processes of an earlier release, the log accepts only the fields that they support.
@@ -93,7 +93,7 @@ impl Control {
             order.execute(self.log().as_ref(), || status.send_modify(|s| s.entered += 1)).await?;
             if let Err(error) = self.0.store.end_restore(&kept).await {
                 // The leader will find nothing left to do.
-                tracing::warn!(%error, "the note of a restore that has ended could not be deleted");
+                tracing::warn!(%error, "the record of a finished restore could not be deleted");
             }
         }
         Ok(restored)

@@ -92,7 +92,7 @@ impl Entry {
             Phase::Pending => None,
             _ if ended.is_some() => ended,
             _ if self.inherited == Some(self.state.incarnation) => {
-                Some("another router leads, and not all of it was still running".to_owned())
+                Some("the leader changed, and not all of its tasks were still running".to_owned())
             }
             _ => None,
         }

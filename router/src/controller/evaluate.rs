@@ -184,7 +184,7 @@ impl Controller {
             version = assignment.version,
             sidecars = assignment.members.len(),
             adopts,
-            "the pipeline is started"
+            "starting the pipeline"
         );
         entry.waiting = None;
         entry.run = Some(Run {
@@ -225,7 +225,7 @@ impl Controller {
     fn stop(&mut self, id: &PipelineId, why: &str, lost: bool) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(run) = entry.run.as_mut().filter(|run| !run.stop.is_cancelled()) else { return };
-        tracing::info!(pipeline = %id, why, "the incarnation is left");
+        tracing::info!(pipeline = %id, why, "stopping the incarnation");
         run.lost = lost.then(|| why.to_owned());
         run.stop.cancel();
         entry.ended = Some(why.to_owned());
@@ -255,9 +255,9 @@ impl Controller {
         self.spawn(async move {
             match log.propose(command).await {
                 Ok(Outcome::Done) => {}
-                Ok(other) => tracing::debug!(pipeline = %id, ?phase, ?other, "the phase was not taken"),
+                Ok(other) => tracing::debug!(pipeline = %id, ?phase, ?other, "the phase change was rejected"),
                 Err(error) => {
-                    tracing::warn!(pipeline = %id, ?phase, %error, "the phase could not be noted");
+                    tracing::warn!(pipeline = %id, ?phase, %error, "the phase could not be recorded");
                     tokio::time::sleep(pause.max(Duration::from_millis(10))).await;
                 }
             }
@@ -284,6 +284,6 @@ fn too_slow() -> Error {
     Error::new(
         Kind::Unavailable,
         "store-silent",
-        format!("the plan did not come from the store within {PLAN_WITHIN:?}"),
+        format!("the plan could not be read from the store within {PLAN_WITHIN:?}"),
     )
 }

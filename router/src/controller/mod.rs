@@ -169,7 +169,7 @@ impl Controller {
         let slept = now_us.saturating_sub(planned_us);
         if slept > self.us(self.world.settings.lease) / 2 {
             // This process was suspended, so missed heartbeats say nothing about the sidecars.
-            tracing::warn!(slept_ms = slept / 1000, "the router was not running; leases begin again");
+            tracing::warn!(slept_ms = slept / 1000, "the router was not running; leases are restarted");
             self.fleet.renew_all(now_us);
         }
         let gone = self.fleet.expire(now_us);

@@ -40,7 +40,7 @@ impl Controller {
             Err(error) if entry.state.plan.as_ref() == Some(&reference) => self.failed(id, false, &error),
             // If another version is current by now, its plan is being loaded.
             Err(error) => {
-                tracing::debug!(pipeline = %id, %error, "the plan of an older version did not come")
+                tracing::debug!(pipeline = %id, %error, "the plan of an older version could not be read")
             }
         }
     }
@@ -83,7 +83,7 @@ impl Controller {
         match end.result {
             // The end of an outdated run says nothing about what should run now.
             Some(end) if outdated => {
-                tracing::info!(pipeline = %id, ?end, "it has ended, and something else is to run")
+                tracing::info!(pipeline = %id, ?end, "an outdated incarnation has ended")
             }
             Some(Ok(())) => self.succeeded(id),
             Some(Err(error)) => self.failed(id, end.progressed, &with_cluster_help(error)),

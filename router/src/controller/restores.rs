@@ -29,7 +29,7 @@ impl Controller {
         let (log, store) = (self.world.log.clone(), self.world.store.clone());
         self.spawn(async move {
             while let Err(error) = intent::finish_pending(log.as_ref(), &store).await {
-                tracing::warn!(%error, "the store does not say whether a restore was broken off");
+                tracing::warn!(%error, "the store cannot be checked for an interrupted restore");
                 tokio::time::sleep(AGAIN_AFTER).await;
             }
         });

@@ -45,7 +45,7 @@ impl Controller {
                 "refused: the sidecar at {there} has this name"
             );
             return outbox.refuse(format!(
-                "the sidecar at {there} is called {sidecar} already: give each a SIDECAR_ID of its own"
+                "the sidecar at {there} is already called {sidecar}: give each its own SIDECAR_ID"
             ));
         }
         if let Some(why) = too_old(&hello, self.world.log.level()) {
@@ -108,7 +108,7 @@ impl Controller {
                 self.drained(&sidecar);
             }
             Message::Draining(v1::Done {}) => {
-                tracing::info!(sidecar, "a sidecar wants to go; what it runs is moved");
+                tracing::info!(sidecar, "a sidecar is draining; its tasks are being moved");
                 self.fleet.drain(session);
                 self.touch(&sidecar);
                 self.drained(&sidecar);
@@ -159,7 +159,7 @@ impl Controller {
     fn check_member(&self, sidecar: &str, (id, incarnation): &IncarnationId) {
         let current = self.entries.get(id).is_some_and(|entry| entry.is_current(*incarnation));
         if let (false, Some(outbox)) = (current, self.boxes.get(sidecar)) {
-            tracing::debug!(sidecar, pipeline = %id, %incarnation, "a member that is over is ended");
+            tracing::debug!(sidecar, pipeline = %id, %incarnation, "stopping an outdated member");
             outbox.stop(id, *incarnation);
         }
     }
@@ -247,5 +247,5 @@ fn gone(sidecar: &str) -> Error {
         conveyor_epoch::GONE,
         format!("a member on the sidecar {sidecar} has ended"),
     )
-    .help("see the sidecar's messages")
+    .help("see the sidecar's log")
 }

@@ -47,7 +47,7 @@ pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next
         if !guard.has_tokens() && is_from_another_site(&request) {
             return cross_origin().into_response();
         }
-        tracing::info!(who = principal.name, method = %request.method(), path, "a change was asked for");
+        tracing::info!(who = principal.name, method = %request.method(), path, "a change was requested");
     }
     request.extensions_mut().insert(principal);
     next.run(request).await
@@ -66,5 +66,5 @@ fn is_from_another_site(request: &Request) -> bool {
 }
 
 fn cross_origin() -> Problem {
-    Problem::new(StatusCode::FORBIDDEN, "cross-origin", "a page of another site may not make changes")
+    Problem::new(StatusCode::FORBIDDEN, "cross-origin", "a cross-site request may not make changes")
 }

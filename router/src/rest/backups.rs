@@ -101,7 +101,7 @@ struct NewestRestore {
 
 /// Shows the status of the newest restore.
 #[utoipa::path(get, path = "/v1/cluster/restore", tag = "cluster", operation_id = "getRestore", security(("bearer" = [])),
-    responses((status = 200, description = "The restore that goes on, or the last one", body = NewestRestore), ReadErrors))]
+    responses((status = 200, description = "The restore in progress, or the last one", body = NewestRestore), ReadErrors))]
 async fn restore_status(
     State(control): State<Control>,
     _: QueryParams<NoQuery>,
@@ -116,7 +116,7 @@ async fn restore_status(
     params(RestoreQuery, IfMatch), request_body(content = Backup, content_type = "application/json"),
     security(("bearer" = [])),
     responses((status = 200, description = "What was restored", body = Restored),
-        (status = 504, description = "It goes on: ask again", body = Problem, content_type = "application/problem+json"),
+        (status = 504, description = "Still in progress: ask again", body = Problem, content_type = "application/problem+json"),
         ChangeWithBodyErrors))]
 async fn restore(
     State(control): State<Control>,
@@ -141,6 +141,6 @@ fn still_running(phase: RestorePhase, checked: u64, entered: u64, all: u64) -> P
         RestorePhase::Entering => format!("{entered} of {all} pipelines are entered"),
         _ => format!("{checked} of {all} pipelines are checked, and nothing is changed yet"),
     };
-    Problem::new(StatusCode::GATEWAY_TIMEOUT, "restore-goes-on", format!("the restore goes on: {far}"))
-        .help("the same again waits for its end; GET /v1/cluster/restore says how far it is")
+    Problem::new(StatusCode::GATEWAY_TIMEOUT, "restore-goes-on", format!("the restore is in progress: {far}"))
+        .help("repeat the request to wait until it finishes; GET /v1/cluster/restore shows its progress")
 }

@@ -51,7 +51,7 @@ impl<S: Send + Sync> FromRequestParts<S> for PathId {
             .map_err(|e: PathRejection| Problem::bad_request("path-invalid", e.body_text()))?;
         for part in [&path.namespace, &path.name] {
             if !is_name(part) {
-                let sentence = format!("`{}` is no name", part.escape_debug());
+                let sentence = format!("`{}` is not a valid name", part.escape_debug());
                 return Err(Problem::bad_request("name-invalid", sentence).help(
                     "names have 1 to 63 lower-case letters, digits and `-`, with no `-` at either end",
                 ));
@@ -152,7 +152,7 @@ impl<T: DeserializeOwned, S: Send + Sync, const MOST: usize> FromRequest<S> for 
                 "body-not-json",
                 "the body's content type is not application/json",
             )
-            .help("/docs shows what each route takes; a manifest goes as {\"manifest\": \"...\"}")),
+            .help("/docs shows what each route accepts; send a manifest as {\"manifest\": \"...\"}")),
             Err(e) if e.status() == StatusCode::PAYLOAD_TOO_LARGE => Err(too_large(MOST)),
             Err(e) => {
                 Err(Problem::bad_request("body-invalid", format!("the body: {}", reason(&e.body_text()))))
@@ -239,7 +239,7 @@ fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     match (digits.and_then(|v| v.parse().ok()), values.next()) {
         (Some(version), None) => Ok(Some(version)),
         _ => Err(Problem::bad_request("if-match-invalid", "`If-Match` is not one ETag of a pipeline")
-            .help("send the ETag as it came: \"7\", with the quotes")),
+            .help("send the ETag as it was received: \"7\", with the quotes")),
     }
 }
 

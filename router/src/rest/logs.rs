@@ -63,7 +63,7 @@ impl LogQuery {
             return Some(format!("`after_us` is beyond {MAX_NUMBER}"));
         }
         let many = self.limit.is_some_and(|limit| !(1..=1000).contains(&limit));
-        many.then(|| "`limit` is from 1 to 1000".to_owned())
+        many.then(|| "`limit` must be from 1 to 1000".to_owned())
     }
 }
 

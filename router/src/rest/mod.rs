@@ -42,9 +42,9 @@ pub use problem::{PROBLEM_JSON, Problem};
     components(schemas(Problem)),
     modifiers(&Bearer),
     tags(
-        (name = "pipelines", description = "Pipelines and how they do"),
-        (name = "actions", description = "What can be done to a pipeline"),
-        (name = "objects", description = "What pipelines are made of"),
+        (name = "pipelines", description = "Pipelines and their status"),
+        (name = "actions", description = "Actions on a pipeline"),
+        (name = "objects", description = "The objects that pipelines are made of"),
         (name = "cluster", description = "Routers, sidecars, dry runs"),
         (name = "probes", description = "For schedulers and scrapers"),
     )
@@ -58,7 +58,7 @@ impl Modify for Bearer {
     fn modify(&self, document: &mut utoipa::openapi::OpenApi) {
         let scheme = HttpBuilder::new()
             .scheme(HttpAuthScheme::Bearer)
-            .description(Some("A token of the role viewer for looking, operator for changes"))
+            .description(Some("A token with the role viewer for reading, operator for changes"))
             .build();
         document
             .components
@@ -105,7 +105,7 @@ async fn not_found(uri: Uri) -> Problem {
 }
 
 async fn method_not_allowed(method: Method, uri: Uri) -> Problem {
-    let sentence = format!("{} does not take {method}", uri.path());
+    let sentence = format!("{} does not allow {method}", uri.path());
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", sentence)
 }
 

@@ -58,7 +58,7 @@ async fn current(control: &Control, namespace: String, name: String, version: u6
         Err(error) if matches!(error.code(), "unknown-pipeline" | "unknown-version") => Ok(None),
         // One that is damaged does not hide the others.
         Err(error) if error.kind() == conveyor_model::Kind::Corrupt => {
-            tracing::warn!("left out of a list: {error}");
+            tracing::warn!("omitted from a list: {error}");
             Ok(None)
         }
         Err(error) => Err(error),

@@ -53,8 +53,8 @@ fn encode(key: &[u8]) -> String {
 
 fn decode(token: &str) -> Result<Vec<u8>, Problem> {
     let wrong = || {
-        Problem::bad_request("page-token-invalid", "`page_token` was not given out by this server")
-            .help("send `nextPageToken` of the page before as it came")
+        Problem::bad_request("page-token-invalid", "`page_token` was not issued by this server")
+            .help("send `nextPageToken` of the previous page unchanged")
     };
     let bytes = token.as_bytes();
     let hex = |b: &u8| b.is_ascii_digit() || (b'a'..=b'f').contains(b);

@@ -69,9 +69,9 @@ pub(super) async fn summary(control: &Control, id: &PipelineId) -> Result<Respon
     request_body(content = ApplyBody, content_type = "application/json"), security(("bearer" = [])),
     responses(
         (status = 200, description = "It was changed, or would be", body = AppliedPipeline,
-            headers(("etag" = String, description = "Version of the plan now"))),
-        (status = 201, description = "It was made", body = AppliedPipeline,
-            headers(("etag" = String, description = "Version of the plan now"))),
+            headers(("etag" = String, description = "Current version of the plan"))),
+        (status = 201, description = "It was created", body = AppliedPipeline,
+            headers(("etag" = String, description = "Current version of the plan"))),
         ChangeWithBodyErrors))]
 async fn put(
     State(control): State<Control>,
@@ -116,7 +116,7 @@ async fn put(
 #[utoipa::path(delete, path = "/v1/pipelines/{namespace}/{name}", tag = "pipelines", operation_id = "deletePipeline",
     params(PipelinePath, DeleteQuery,
         IfMatch),
-    security(("bearer" = [])), responses((status = 204, description = "It is gone, or would be"), ChangeErrors))]
+    security(("bearer" = [])), responses((status = 204, description = "It was deleted, or would be"), ChangeErrors))]
 async fn delete(
     State(control): State<Control>,
     PathId(id): PathId,

@@ -30,7 +30,7 @@ async fn healthz() -> &'static str {
 /// Reports whether this router is ready: it knows a leader, is not far behind, and, as leader, is committing.
 /// The state of pipelines does not matter.
 #[utoipa::path(get, path = "/readyz", tag = "probes", operation_id = "readyz", security(()),
-    responses((status = 200, description = "It can serve", body = String, content_type = "text/plain; charset=utf-8"),
+    responses((status = 200, description = "Ready to serve requests", body = String, content_type = "text/plain; charset=utf-8"),
         (status = 503, description = "Not now", body = Problem, content_type = "application/problem+json")))]
 async fn readyz(State(control): State<Control>) -> Response {
     match ready(&control.own_status()) {
@@ -53,7 +53,7 @@ async fn metrics(State(control): State<Control>, _: QueryParams<NoQuery>) -> Res
 fn ready(own: &ClusterStatus) -> Result<(), &'static str> {
     let behind = own.last_entry.unwrap_or(0).saturating_sub(own.applied_entry.unwrap_or(0));
     match own.leader {
-        _ if own.standstill_seconds.is_some() => Err("nothing that is proposed here gets agreed"),
+        _ if own.standstill_seconds.is_some() => Err("commands proposed here are not being committed"),
         None => Err("no leader is known"),
         Some(_) if behind > MAX_LAG => Err("the log is not applied yet"),
         Some(_) => Ok(()),
@@ -86,7 +86,7 @@ mod tests {
         assert!(ready(&own).is_err());
         own.applied_entry = Some(5000);
         own.standstill_seconds = Some(7);
-        assert_eq!(ready(&own), Err("nothing that is proposed here gets agreed"));
+        assert_eq!(ready(&own), Err("commands proposed here are not being committed"));
         own = ClusterStatus { leader: None, standstill_seconds: None, ..own };
         assert_eq!(ready(&own), Err("no leader is known"));
     }

@@ -136,7 +136,7 @@ impl From<Failure> for Problem {
             Failure::Diagnostics(all) => manifest(
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "manifest-invalid",
-                "the manifest has mistakes",
+                "the manifest has errors",
                 &all,
             ),
             Failure::Unreachable(all) => {
@@ -222,11 +222,11 @@ fn meaning(status: u16) -> &'static str {
         401 => "No bearer token, or one that is not known",
         403 => "The token's role does not allow it",
         404 => "There is no such pipeline, version or node of its plan, or process",
-        409 => "It cannot be done while things are as they are",
-        412 => "It is at another version than `If-Match` says",
+        409 => "It conflicts with the current state",
+        412 => "Its version does not match `If-Match`",
         413 => "The body is too large",
         415 => "The body is not JSON",
-        422 => "The manifest, or something that it names, has mistakes",
+        422 => "The manifest, or something that it names, has errors",
         503 => "The router, or a system that it needs, is not available now",
         _ => "The router failed",
     }

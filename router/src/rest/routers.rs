@@ -31,7 +31,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 /// Shows the routers and the leader.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", operation_id = "getCluster", security(("bearer" = [])),
     responses((status = 200, description = "The routers", body = ClusterStatus,
-        headers(("etag" = String, description = "Names who takes part, for `If-Match`"))), ReadErrors))]
+        headers(("etag" = String, description = "Identifies the current membership, for `If-Match`"))), ReadErrors))]
 async fn cluster(State(control): State<Control>, _: QueryParams<NoQuery>) -> Result<Response, Problem> {
     current_response(&control).await
 }
@@ -41,7 +41,7 @@ async fn cluster(State(control): State<Control>, _: QueryParams<NoQuery>) -> Res
     params(ChangeQuery, IfMatch), request_body(content = RouterBody, content_type = "application/json"),
     security(("bearer" = [])),
     responses((status = 200, description = "The routers afterwards", body = ClusterStatus,
-        headers(("etag" = String, description = "Names who takes part"))), ChangeWithBodyErrors))]
+        headers(("etag" = String, description = "Identifies the current membership"))), ChangeWithBodyErrors))]
 async fn add(
     State(control): State<Control>,
     QueryParams(query): QueryParams<ChangeQuery>,
@@ -61,7 +61,7 @@ async fn add(
 #[utoipa::path(delete, path = "/v1/cluster/routers/{id}", tag = "cluster", operation_id = "removeRouter",
     params(RouterPath, ChangeQuery, IfMatch), security(("bearer" = [])),
     responses((status = 200, description = "The routers afterwards", body = ClusterStatus,
-        headers(("etag" = String, description = "Names who takes part"))), ChangeErrors))]
+        headers(("etag" = String, description = "Identifies the current membership"))), ChangeErrors))]
 async fn remove(
     State(control): State<Control>,
     RouterPath { id }: RouterPath,
@@ -131,9 +131,9 @@ async fn current_response(control: &Control) -> Result<Response, Problem> {
 /// Explains why there is no leader, if this router knows.
 fn explain_no_leader(own: &ClusterStatus, problem: Problem) -> Problem {
     let Some(since) = own.standstill_seconds else { return problem };
-    let why = format!("router {} was elected, but has got nothing agreed for {since} seconds", own.node);
+    let why = format!("router {} was elected, but has committed nothing for {since} seconds", own.node);
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "standstill", why)
-        .help("its log says more; end it and start it again if no other one comes to lead")
+        .help("its log has the details; restart it if no other router becomes leader")
 }
 
 fn response(status: ClusterStatus) -> Result<Response, Problem> {
@@ -158,8 +158,8 @@ fn membership_conflict(error: Error) -> Problem {
 }
 
 fn stale() -> Problem {
-    Problem::new(StatusCode::PRECONDITION_FAILED, "stale-cluster", "other routers take part now")
-        .help("look at the cluster again before you change it")
+    Problem::new(StatusCode::PRECONDITION_FAILED, "stale-cluster", "the set of routers has changed")
+        .help("check the cluster's status again before you change it")
 }
 
 /// An unreachable new router is not a failure of the router that received the request.

@@ -48,8 +48,8 @@ impl SidecarLevels {
 pub(crate) fn too_old(hello: &v1::SidecarHello, version: u32) -> Option<String> {
     (level(hello) < version).then(|| {
         format!(
-            "it has an earlier release (conveyor {}) and cannot read what this cluster writes, which has version {version} since all processes \
-             knew it: install the routers' release",
+            "it runs an earlier release (conveyor {}) and cannot read what this cluster writes, which moved to \
+             version {version} once all processes supported it: install the routers' release",
             hello.version
         )
     })

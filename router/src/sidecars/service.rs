@@ -49,7 +49,7 @@ impl ControlService {
         let own = &self.leader_client.hub().log().identity().disk;
         match tokio::time::timeout(STORE_WITHIN, self.store.make_id(own)).await {
             Ok(Ok(ours)) if ours != *theirs => Err(Status::failed_precondition(
-                "the sidecar's object store is another one than the routers': give it their CONVEYOR_STORE",
+                "the sidecar's object store differs from the routers': give it their CONVEYOR_STORE",
             )),
             _ => Ok(()),
         }
@@ -58,7 +58,7 @@ impl ControlService {
     fn not_leader(&self) -> Status {
         let log = self.leader_client.hub().log();
         let leader = log.leadership().leader;
-        let mut status = Status::failed_precondition("this router does not lead");
+        let mut status = Status::failed_precondition("this router is not the leader");
         let other = leader.filter(|l| l.id != log.identity().node);
         if let Some(address) = other.and_then(|l| MetadataValue::try_from(l.address).ok()) {
             status.metadata_mut().insert(LEADER, address);
@@ -83,7 +83,7 @@ impl Control for ControlService {
         let hello = hello(&mut incoming).await?;
         // With TLS, a sidecar's id must match its certificate.
         if peer.is_some_and(|name| name.id() != hello.sidecar) {
-            return Err(Status::permission_denied("the certificate is another sidecar's"));
+            return Err(Status::permission_denied("the certificate belongs to another sidecar"));
         }
         if hello.term > leading.term {
             return Err(self.not_leader());
@@ -127,8 +127,10 @@ async fn hello(incoming: &mut Streaming<v1::SidecarMessage>) -> Result<v1::Sidec
     let first = first.map_err(|_| Status::deadline_exceeded("no hello in time"))??;
     match first.and_then(|m| m.message) {
         Some(Message::Hello(hello)) if !hello.sidecar.is_empty() && !hello.boot.is_empty() => Ok(hello),
-        Some(Message::Hello(_)) => Err(Status::invalid_argument("a hello names the sidecar and its boot")),
-        _ => Err(Status::invalid_argument("the first message is a hello")),
+        Some(Message::Hello(_)) => {
+            Err(Status::invalid_argument("a hello must name the sidecar and its boot"))
+        }
+        _ => Err(Status::invalid_argument("the first message must be a hello")),
     }
 }
 

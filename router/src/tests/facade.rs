@@ -174,7 +174,7 @@ async fn a_pipeline_that_cannot_run_can_be_paused() {
     control.put(plan, 0, Accept::default(), false).await.expect("put");
     world.state_when(&id, "a reason", |s| !s.reason.is_empty()).await;
     let status = control.get(&id).await.expect("known");
-    assert_eq!(status.summary.reason.as_deref(), Some("no sidecar is attached that takes tasks"));
+    assert_eq!(status.summary.reason.as_deref(), Some("no attached sidecar accepts tasks"));
     control.pause(&id, "alice", None).await.expect("taken");
     world.state_when(&id, "a pause", |s| s.phase == Phase::Paused).await;
 }

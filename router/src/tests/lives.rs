@@ -35,7 +35,7 @@ async fn without_a_sidecar_it_waits_and_says_why() {
     world.put(&plan, 0).await;
     let state = world.state_when(&plan.pipeline, "a reason", |s| !s.reason.is_empty()).await;
     assert_eq!((state.phase, state.incarnation), (Phase::Pending, Incarnation(0)));
-    assert_eq!(state.reason, "no sidecar is attached that takes tasks");
+    assert_eq!(state.reason, "no attached sidecar accepts tasks");
     let sidecar = Fake::start("a", world.endpoints());
     sidecar.runs(&plan.pipeline).await;
     let state = world.state_when(&plan.pipeline, "running", |s| s.phase == Phase::Running).await;

@@ -65,11 +65,11 @@ impl Session {
             ))
         })??;
         let Some(v1::RouterMessage { term, message: Some(FromRouter::Welcome(welcome)) }) = welcome else {
-            return Err(lost("the router did not say welcome").into());
+            return Err(lost("the router did not send a welcome").into());
         };
         if term < known_term {
             return Err(
-                lost(&format!("the router has term {term}, but {known_term} was heard already")).into()
+                lost(&format!("the router has term {term}, but term {known_term} was already seen")).into()
             );
         }
         Ok(Self {
@@ -110,7 +110,9 @@ impl Agent {
             Ok(())
         };
         // The router may hang again.
-        timeout(session.lease, all).await.unwrap_or_else(|_| Err(lost("the router takes nothing any more")))
+        timeout(session.lease, all)
+            .await
+            .unwrap_or_else(|_| Err(lost("the router no longer accepts messages")))
     }
 
     /// Runs a session until it ends.
@@ -162,13 +164,13 @@ impl Agent {
                 }
                 // Routers of the first release may never confirm that nothing runs here.
                 () = sleep_until(busy + session.lease), if idle => return SessionEnd::Drained,
-                () = sleep_until(silent) => return SessionEnd::Lost(lost("the router is silent")),
+                () = sleep_until(silent) => return SessionEnd::Lost(lost("the router is not responding")),
             };
             if let Some(message) = to_send {
                 match timeout(session.lease, session.send(message)).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => return SessionEnd::Lost(error),
-                    Err(_) => return SessionEnd::Lost(lost("the router takes nothing any more")),
+                    Err(_) => return SessionEnd::Lost(lost("the router no longer accepts messages")),
                 }
             }
         }
@@ -191,7 +193,7 @@ impl Agent {
     /// Executes a router's command and returns the reply, if any.
     fn execute(&mut self, message: v1::RouterMessage) -> Result<Option<ToRouter>, SessionEnd> {
         if message.term < self.term {
-            return Err(SessionEnd::Lost(lost("a router of an older term goes on talking")));
+            return Err(SessionEnd::Lost(lost("a router of an older term is still sending")));
         }
         self.term = message.term;
         let named = |id| pipeline_from_wire("message", id).map_err(SessionEnd::Lost);

@@ -184,7 +184,7 @@ impl DeadLetterReader {
         objects::create_same(objects, &intent.staged, encoder.finish()?).await?;
         fail::fail_point!("store-before-dlq-join");
         let key = paths::compaction_intent(folder_of(&newest.key));
-        let json = conveyor_model::nested::to_json("join of dead letters", &intent)?;
+        let json = conveyor_model::nested::to_json("compaction of dead letters", &intent)?;
         // One compaction per folder at a time. If another process has begun one, complete it: our listing is
         // stale.
         if objects.create(&key, json.into()).await? == Created::Exists {
@@ -206,11 +206,11 @@ impl DeadLetterReader {
                 Error::new(
                     Kind::Corrupt,
                     "join-damaged",
-                    "the record of a join of dead letters cannot be read",
+                    "the record of a dead-letter compaction cannot be read",
                 )
                 .because(e)
                 .in_split(format!("{}/{key}", self.objects.location()))
-                .help("delete it: the letters are in the files that were to be joined")
+                .help("delete it: the dead letters are in the files that were to be compacted")
             });
             if let Some(intent) = self.or_else(intent, None)? {
                 self.apply_compaction(&key, &intent).await?;

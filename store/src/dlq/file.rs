@@ -41,7 +41,7 @@ impl Encoder {
     pub(crate) fn with_parts(schema: SchemaRef, life: &str, parts: &[OriginalFile]) -> Result<Self> {
         let mut pairs = Vec::new();
         if !parts.is_empty() {
-            let json = nested::to_json("list of joined files", &parts)?;
+            let json = nested::to_json("list of compacted files", &parts)?;
             pairs.push(KeyValue::new(PARTS_KEY.to_owned(), String::from_utf8_lossy(&json).into_owned()));
         }
         let writer = ArrowWriter::try_new_with_options(Vec::new(), schema, options(life, pairs));
@@ -120,7 +120,7 @@ pub(crate) fn decode_letters(
         let number = epoch.0.try_into().unwrap_or(i64::MAX);
         columns[at] = Arc::new(Int64Array::from_value(number, batch.num_rows())) as ArrayRef;
         RecordBatch::try_new(batch.schema(), columns)
-            .map_err(|e| damaged(place, "has other columns").because(e))
+            .map_err(|e| damaged(place, "has different columns").because(e))
     };
     batches.map(|batch| fill(batch?)).collect()
 }
@@ -165,5 +165,5 @@ pub(crate) fn batches(
 }
 
 fn damaged(place: &str, why: &str) -> Error {
-    Error::new(Kind::Corrupt, "dead-letters-damaged", format!("a file of dead letters {why}")).in_split(place)
+    Error::new(Kind::Corrupt, "dead-letters-damaged", format!("a dead-letter file {why}")).in_split(place)
 }

@@ -102,7 +102,7 @@ impl Group {
                 if errors.len() != rows.num_rows() {
                     return Err(Error::runtime(
                         "dead-letter-count",
-                        "a step gave another number of errors than of failed rows",
+                        "a step returned a different number of errors than of failed rows",
                     ));
                 }
                 self.bytes += json::append_rows(rows.rows(), &mut self.row_json)?;

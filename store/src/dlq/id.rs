@@ -40,7 +40,7 @@ impl<'a> Columns<'a> {
         let missing = |name: &str| {
             Error::bad_input(
                 "dead-letter-column",
-                format!("dead letters need the column `{name}` to be told apart"),
+                format!("dead letters need the column `{name}` to be identified"),
             )
             .help("select it, or all columns")
         };

@@ -181,7 +181,7 @@ pub fn retype(letters: &RecordBatch) -> Result<Option<RecordBatch>> {
 
 fn damaged(why: &str) -> Error {
     Error::new(Kind::Corrupt, "dead-letter-damaged", why)
-        .help("the file was changed by something else than conveyor")
+        .help("the file was changed by something other than conveyor")
 }
 
 /// A text column with one value in every row: the bytes are there once.

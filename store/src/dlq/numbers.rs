@@ -63,7 +63,7 @@ fn failed(error: io::Error) -> Error {
     Error::runtime("letters-on-disk", "the list of replayed dead letters cannot be kept in a temporary file")
         .because(error)
         .in_split(std::env::temp_dir().display())
-        .help("make room there, or name another folder in TMPDIR")
+        .help("free some space there, or set TMPDIR to another folder")
 }
 
 /// Keys are hashes: their last bits choose the bucket. When one is full, all are split in two.

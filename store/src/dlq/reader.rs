@@ -187,13 +187,15 @@ impl DeadLetterReader {
         };
         let epoch = of.numbered();
         let work = blocking::run(move || file::decode_letters(&place, bytes, epoch, only));
-        let stopped =
-            |e| Error::runtime("store-stopped", "the process stops while dead letters are read").because(e);
+        let stopped = |e| {
+            Error::runtime("store-stopped", "the process is stopping while dead letters are being read")
+                .because(e)
+        };
         self.or_else(work.await.map_err(stopped)?, Vec::new())
     }
 
     pub(super) fn gone(&self, file: &DeadLetterFile) -> Error {
-        Error::new(Kind::Runtime, "dead-letters-gone", "a file of dead letters is no longer there")
+        Error::new(Kind::Runtime, "dead-letters-gone", "a dead-letter file no longer exists")
             .in_split(format!("{}/{}", self.objects.location(), file.key))
             .help("it was purged meanwhile: run the command again")
     }

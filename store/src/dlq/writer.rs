@@ -112,7 +112,7 @@ impl Writer {
             let old = self.staged[at].key.clone();
             let place = format!("{}/{old}", self.objects.location());
             let bytes = self.objects.get(&old).await?.ok_or_else(|| {
-                Error::new(Kind::Corrupt, "dead-letters-lost", "a staged file of dead letters is gone")
+                Error::new(Kind::Corrupt, "dead-letters-lost", "a staged dead-letter file is gone")
                     .in_split(&place)
             })?;
             let life = self.context.life.clone();
@@ -157,7 +157,7 @@ impl Writer {
 }
 
 fn stopped(e: tokio::task::JoinError) -> Error {
-    Error::runtime("store-stopped", "the process stops while dead letters are written").because(e)
+    Error::runtime("store-stopped", "the process is stopping while dead letters are being written").because(e)
 }
 
 #[async_trait]

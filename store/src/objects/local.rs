@@ -62,7 +62,7 @@ impl Local {
         })
         .await;
         done.unwrap_or_else(|e| {
-            Err(Error::runtime("store-stopped", "the process stops in the middle of file work").because(e))
+            Err(Error::runtime("store-stopped", "the process is stopping during a file operation").because(e))
         })
     }
 }
@@ -87,7 +87,7 @@ impl Objects for Local {
     }
 
     async fn size(&self, key: &str) -> Result<Option<u64>> {
-        self.blocking("look at an object", key, |path| {
+        self.blocking("inspect an object", key, |path| {
             none_if_absent(fs::metadata(path)).map(|m| m.map(|m| m.len()))
         })
         .await
@@ -194,7 +194,7 @@ fn failure(what: &str, path: &Path, cause: io::Error) -> Error {
         }
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::NotADirectory => {
             Error::bad_input("store-unwritable", format!("could not {what}"))
-                .help("check the path and its rights")
+                .help("check the path and its permissions")
         }
         _ => Error::runtime("store-io", format!("could not {what}")),
     };

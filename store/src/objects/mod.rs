@@ -77,7 +77,7 @@ pub(crate) async fn create_same(objects: &dyn Objects, key: &str, bytes: Bytes) 
         Created::Exists => Err(Error::new(
             Kind::Fenced,
             "object-exists",
-            "another process has written this object with other content",
+            "another process has written this object with different content",
         )
         .in_split(format!("{}/{key}", objects.location()))
         .help("two processes run the same pipeline on the same store: stop one of them")),

@@ -166,13 +166,13 @@ pub(super) fn check_outputs(outputs: &[Output], ended: &Summary) -> Result<Vec<S
         let Holdings { place, gone, new, .. } = held;
         match (new, written) {
             (0, 0) => {
-                let why = format!("{place} held {gone} rows that this job had written, and is gone; nothing is new since");
+                let why = format!("{place} held {gone} rows written by this job, but is gone; there is no new input");
                 return Err(Error::runtime("output-gone", why)
                     .help("`--reset` writes it again from the start; or put it back where it was"));
             }
             (0, _) => warnings.push(format!(
-                "warning: {place} held {gone} more rows, and was gone: it has the {written} new ones alone; `--reset` writes it again from \
-                 the start"
+                "warning: {place} held {gone} more rows, but was missing: it now has only the {written} new ones; \
+                 `--reset` writes it again from the start"
             )),
             (_, 0) => warnings.push(format!(
                 "warning: {gone} rows that this job had written to {place} are gone, and {new} are there; `--reset` writes all of them again"

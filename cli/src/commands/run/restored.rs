@@ -46,7 +46,7 @@ pub(super) async fn bring_up(node: &Node, id: &PipelineId) -> Result<()> {
     let pipeline = id.clone();
     let restore = Command::RestorePipeline { pipeline, state: Box::new(state), backup, over_deleted, at_us };
     agreed(node.log.propose(restore).await?, id)?;
-    talk(format_args!("{id} goes on from epoch {epoch}, the newest that its store has"));
+    talk(format_args!("{id} resumes from epoch {epoch}, the newest in its store"));
     Ok(())
 }
 
@@ -54,7 +54,7 @@ fn agreed(outcome: Outcome, id: &PipelineId) -> Result<()> {
     match outcome {
         Outcome::Done => Ok(()),
         other => {
-            let why = format!("the log refused to go on from the store: {other:?}");
+            let why = format!("the log refused to resume from the store: {other:?}");
             Err(Error::runtime("restore-refused", why).in_pipeline(id))
         }
     }

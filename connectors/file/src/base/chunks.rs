@@ -127,7 +127,7 @@ fn local_path(file: &SourceFile) -> Result<std::path::PathBuf> {
 }
 
 fn stopped(error: tokio::task::JoinError) -> Error {
-    Error::runtime("read-stopped", "a read was stopped").because(error)
+    Error::runtime("read-stopped", "a read was cancelled").because(error)
 }
 
 /// A prefetch in progress, cancelled on drop.

@@ -310,9 +310,9 @@ impl SourceConfig {
                 || format!("set `format` to one of {}", Format::WORDS.join(", ")),
                 str::to_owned,
             );
-            Error::bad_input("format-unknown", "the file's name tells no format that can be read")
+            Error::bad_input("format-unknown", "no supported format can be detected from the file name")
                 .in_split(name)
-                .help(format!("{cure}; or leave the file out with a pattern, such as `path: in/*.csv`"))
+                .help(format!("{cure}; or exclude the file with a pattern, such as `path: in/*.csv`"))
         })?;
         let compression = self.compression_of(name);
         let text = match format {
@@ -322,7 +322,7 @@ impl SourceConfig {
             _ if compression != Compression::None => {
                 return Err(Error::bad_input(
                     "compression-not-possible",
-                    "files of columnar formats are compressed inside, not as a whole",
+                    "columnar files are compressed internally, not as a whole",
                 )
                 .in_split(name));
             }
@@ -348,7 +348,7 @@ impl SourceConfig {
         if self.follow {
             return Err(Error::bad_input(
                 "settings-invalid",
-                "a file that grows can only be followed in UTF-8, with a record a line",
+                "a growing file can only be followed in UTF-8, with one record per line",
             )
             .help("leave out `follow`, or `encoding`, `lineEnds` and `multiline`"));
         }
@@ -388,9 +388,8 @@ impl SourceConfig {
             let mark = one_byte("thousands", thousands)?;
             if !matches!(mark, b',' | b'.' | b' ' | b'\'') || mark == csv.decimal {
                 let message = format!("`thousands` cannot be `{thousands}`");
-                return Err(Error::bad_input("setting-value", message).help(
-                    "it is a comma, a point, a blank or an apostrophe, and another one than `decimal`",
-                ));
+                return Err(Error::bad_input("setting-value", message)
+                    .help("use a comma, a point, a space or an apostrophe, different from `decimal`"));
             }
             csv.thousands = Some(mark);
         }
@@ -427,7 +426,7 @@ fn encoding(label: &str) -> Result<&'static encoding_rs::Encoding> {
     };
     known.filter(|encoding| *encoding != encoding_rs::REPLACEMENT).ok_or_else(|| {
         Error::bad_input("settings-invalid", format!("`encoding` is {label:?}, which is not a known encoding"))
-            .help("set `utf-8`, `utf-16le`, `utf-16be`, `windows-1252`, `iso-8859-2`, `shift_jis` or another name of the WHATWG's list")
+            .help("set `utf-8`, `utf-16le`, `utf-16be`, `windows-1252`, `iso-8859-2`, `shift_jis` or another WHATWG encoding label")
     })
 }
 

@@ -124,7 +124,7 @@ impl Pump<'_> {
                 return Ok(());
             }
             if let Some(e) = failed {
-                return Err(corrupt(self.url, "the compressed data is damaged or cut off")
+                return Err(corrupt(self.url, "the compressed data is damaged or truncated")
                     .because(e)
                     .at_position(format!("byte {total} of the decompressed data")));
             }
@@ -180,7 +180,9 @@ fn bomb(url: &str, size: u64, total: u64) -> Error {
     Error::new(
         Kind::BadInput,
         "decompression-limit",
-        format!("{size} compressed bytes have become more than {total}: the file may be made to fill the disk or memory"),
+        format!(
+            "{size} compressed bytes expanded to more than {total}: the file may be a decompression bomb"
+        ),
     )
     .in_split(url)
     .help("if the file is valid, raise `decompressedLimit` or `maxRatio`")

@@ -112,9 +112,9 @@ fn quoted(tag: String) -> String {
 
 /// The error for a file that disappeared after it was listed or partly read.
 pub(crate) fn vanished(url: &str) -> Error {
-    Error::bad_input("file-vanished", "the file is gone, although it was not read to its end")
+    Error::bad_input("file-vanished", "the file disappeared before it was fully read")
         .in_split(url)
-        .help("put it back, or reset the pipeline to go on without it")
+        .help("put it back, or reset the pipeline to continue without it")
 }
 
 /// All files that a location matches, in path order. A folder means all files below it.
@@ -162,7 +162,7 @@ fn child(folder: &Path, name: &str) -> Result<Path> {
 }
 
 fn unusable(path: &str, error: object_store::path::Error) -> Error {
-    Error::bad_input("path-invalid", format!("`{path}` is not a path that can be used")).because(error)
+    Error::bad_input("path-invalid", format!("`{path}` is not a usable path")).because(error)
 }
 
 /// Sorts by path, and removes duplicates and the empty folder placeholders that consoles create.

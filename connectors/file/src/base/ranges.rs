@@ -83,7 +83,7 @@ impl ChunkReader for Remote {
         let bytes = self.get(start, length as u64).map_err(ParquetError::from)?;
         match bytes.len() == length {
             true => Ok(bytes),
-            false => Err(ParquetError::EOF("the object ends before".to_owned())),
+            false => Err(ParquetError::EOF("the object ends before the requested range".to_owned())),
         }
     }
 }

@@ -33,12 +33,12 @@ pub(crate) async fn take(target: &Target, file: &str, owner: &str) -> Result<boo
         }
         tokio::time::sleep(LOOK).await;
     }
-    let message = format!("the sink `{holder}` has begun to add its rows to the file and does not end");
+    let message = format!("the sink `{holder}` started appending to the file and has not finished");
     let again = match holder.contains(REPLAY) {
         true => {
-            "replay its pipeline's dead letters again (`conveyorctl dlq replay`), which ends what was begun"
+            "replay its pipeline's dead letters again (`conveyorctl dlq replay`), which finishes the append"
         }
-        false => "start its pipeline again, so that it ends",
+        false => "start its pipeline again, so that it finishes",
     };
     Err(Error::new(Kind::Unavailable, "target-busy", message).in_split(target.display(file)).help(format!(
         "{again}, then this one: no row is lost. If it will never run again, delete {}",

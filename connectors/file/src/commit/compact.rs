@@ -95,8 +95,9 @@ fn encode(
     out: &mut Vec<u8>,
 ) -> Result<()> {
     fn broken(e: impl Into<Box<dyn std::error::Error + Send + Sync>>, name: &str) -> Error {
-        Error::runtime("part-unreadable", "a part of the one file cannot be read").because(e).in_split(name).help(
-            "a part that an earlier run left has other columns, or was changed: move it away, or write to another path",
+        Error::runtime("part-unreadable", "a part of the single output file cannot be read").because(e).in_split(name).help(
+            "a part left by an earlier run has different columns, or was changed: move it away, or write to \
+             another path",
         )
     }
     for rows in batches(part, &plan.encoding).map_err(|e| broken(e, name))? {
@@ -104,7 +105,7 @@ fn encode(
             .map_err(|e| broken(e, name))?;
         let refused = encoder.encode(&rows, out)?;
         if let Some((_, error)) = refused.first() {
-            return Err(Error::runtime("part-refused", format!("rows of a part are refused: {error:?}"))
+            return Err(Error::runtime("part-refused", format!("rows of a part were rejected: {error:?}"))
                 .in_split(name));
         }
     }
@@ -141,7 +142,7 @@ pub(crate) async fn merge_parts(
             encode(part, &shown, &plan, &mut *encoder, &mut buffer)?;
             Ok::<_, Error>((encoder, buffer))
         };
-        let stopped = |e| Error::runtime("write-stopped", "file work was stopped").because(e);
+        let stopped = |e| Error::runtime("write-stopped", "a file operation was cancelled").because(e);
         (encoder, buffer) = spawn_blocking(work).await.map_err(stopped)??;
         writer.write(&mut buffer).await?;
     }

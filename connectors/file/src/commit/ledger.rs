@@ -177,7 +177,7 @@ impl Ledger {
             FORMAT => Ok(entry),
             other => Err(self
                 .unreadable(name)
-                .because(format!("its format is {other}, and {FORMAT} is known here"))),
+                .because(format!("its format is {other}, but this version supports {FORMAT}"))),
         }
     }
 
@@ -226,7 +226,8 @@ impl Ledger {
             let owner: Owner = self.read(&name).await?;
             if owner.life != by.life {
                 return Err(taken(format!(
-                    "the target belongs to the pipeline {} of life {}, and this is the life {}: its data directory is another one",
+                    "the target belongs to the pipeline {} with life id {}, but this one has life id {}: it uses \
+                     a different data directory",
                     owner.pipeline, owner.life, by.life
                 ))
                 .in_split(self.target.display(&name)));
@@ -253,8 +254,10 @@ impl Ledger {
     async fn start(&self, by: &Holder) -> Result<()> {
         let folder = self.layout.starts();
         let copied = |incarnation: Incarnation| {
-            taken(format!("start {incarnation} of this pipeline was made with a copy of this data directory"))
-                .in_split(self.target.display(&folder))
+            taken(format!(
+                "incarnation {incarnation} of this pipeline was started with a copy of this data directory"
+            ))
+            .in_split(self.target.display(&folder))
         };
         let names = self.target.names(&folder).await?;
         let all = names.iter().filter_map(|name| name.strip_suffix(".json")?.parse().ok().map(Incarnation));
@@ -329,8 +332,10 @@ impl Ledger {
         if theirs == ours || there.incarnation > self.context.incarnation {
             return Ok(there.incarnation);
         }
-        Err(taken(format!("another process has written epoch {epoch} to the target: a process with a copy of this data directory"))
-            .in_split(self.target.display(&self.layout.manifest(epoch))))
+        Err(taken(format!(
+            "another process, with a copy of this data directory, has written epoch {epoch} to the target"
+        ))
+        .in_split(self.target.display(&self.layout.manifest(epoch))))
     }
 }
 
@@ -347,7 +352,7 @@ fn compact(value: &impl Serialize) -> Result<Vec<u8>> {
 
 fn taken(message: String) -> Error {
     Error::new(Kind::Fenced, "target-taken", message).help(
-        "run the pipeline with the data directory that has written there, or give the sink another path; to write the target \
-         again, move it away together with its ledger",
+        "run the pipeline with the data directory that wrote there, or give the sink another path; to write the \
+         target again, move it away together with its ledger",
     )
 }

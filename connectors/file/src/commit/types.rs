@@ -28,11 +28,12 @@ impl FileCommitter {
         });
         let Some((column, found, now)) = other else { return Ok(()) };
         let why = format!(
-            "the folder has files in which `{column}` is {found}, and this run would add some in which it is {now}: no reader takes both"
+            "the folder has files in which `{column}` is {found}, and this run would add some in which it is \
+             {now}: readers cannot combine them"
         );
         Err(Error::bad_input("target-types", why).in_split(self.target.display(&name)).help(format!(
-            "say `schema: {{{column}: {found}}}` at the source, and values that are none become dead letters; or cast the column in a step, or \
-             write to another folder"
+            "set `schema: {{{column}: {found}}}` on the source, and values that do not fit become dead letters; \
+             or cast the column in a step, or write to another folder"
         )))
     }
 

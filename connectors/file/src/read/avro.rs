@@ -67,9 +67,7 @@ fn recursive(url: &Arc<str>, schema: &[u8]) -> Option<Error> {
         return None;
     }
     let name = names::recursive(&names::simple(nested::from_json(schema).ok()?))?;
-    let why = format!(
-        "the type `{name}` of the file holds itself, as the nodes of a tree do; no column has such a type"
-    );
+    let why = format!("the type `{name}` of the file is recursive, which a column type cannot be");
     let error = Error::bad_input("avro-recursive", why).in_split(&**url);
     Some(error.help("write the file without this field, or with its value as JSON text"))
 }
@@ -168,7 +166,7 @@ impl Rows<'_> {
         match rest.left() {
             0 => Ok(true),
             left => {
-                let error = damaged(format!("a block holds {left} bytes behind its {records} records"));
+                let error = damaged(format!("a block has {left} extra bytes after its {records} records"));
                 self.flush().and(Err(error.at_position(format!("byte {at}"))))
             }
         }
@@ -180,7 +178,7 @@ impl Rows<'_> {
             return Ok(true);
         }
         let broken = |e: ArrowError| {
-            corrupt(self.url, "the Avro data cannot be read on")
+            corrupt(self.url, "the rest of the Avro data cannot be read")
                 .because(e)
                 .at_position(format!("row {}", self.next))
         };

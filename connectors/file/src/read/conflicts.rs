@@ -50,8 +50,8 @@ fn text(name: &str, files: &[Columns]) -> Option<String> {
     let file = guilty.file.url.rsplit('/').next().unwrap_or_default();
     let wanted = type_name(&wanted);
     Some(format!(
-        "`{name}` is text because of record {record} of {file}: {why}. In other files it is {wanted}: say `schema: {{{name}: {wanted}}}`, and \
-         records such as this one become dead letters"
+        "`{name}` is text because of record {record} of {file}: {why}. In other files it is {wanted}: set \
+         `schema: {{{name}: {wanted}}}`, and records such as this one become dead letters"
     ))
 }
 

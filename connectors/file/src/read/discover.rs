@@ -117,7 +117,7 @@ fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mo
             config,
             files: Vec::new(),
             schema: Arc::new(Schema::new(declared.to_vec())),
-            notes: vec![format!("no file matches {patterns} yet; the declared columns are all columns")],
+            notes: vec![format!("no file matches {patterns} yet; only the declared columns are read")],
             warnings: Vec::new(),
         });
     }
@@ -139,7 +139,7 @@ impl Found {
         }
         let mut found = Vec::new();
         for (name, value) in settings.into_iter().filter(|(name, _)| !given.contains_key(*name)) {
-            self.notes.push(format!("found in the file: `{name}: {value}`"));
+            self.notes.push(format!("detected in the file: `{name}: {value}`"));
             self.settings[name] = value;
             found.push(name);
         }
@@ -247,7 +247,7 @@ impl Found {
 
     fn too_long(&self) -> Error {
         let most = self.config.max_record_bytes;
-        let why = format!("the first record is longer than {most} bytes, the most that one may have");
+        let why = format!("the first record is longer than the limit of {most} bytes");
         Error::bad_input("record-too-long", why)
             .help("raise `maxRecordBytes`, or check whether `format` is right")
     }
@@ -417,7 +417,7 @@ async fn columnar(file: Arc<SourceFile>, config: &SourceConfig) -> Result<Column
         long: false,
         empty: empty.collect(),
         schema,
-        notes: vec!["schema as the file says".to_owned()],
+        notes: vec!["schema read from the file".to_owned()],
         warnings: Vec::new(),
         text: None,
         file,

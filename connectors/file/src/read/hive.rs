@@ -127,9 +127,12 @@ fn value_of(field: &FieldRef, value: Option<&str>, url: &str) -> Result<ArrayRef
     };
     found.filter(|found| found.null_count() == 0).ok_or_else(|| {
         let (name, wanted) = (field.name(), type_name(kind));
-        Error::bad_input("partition-value", format!("the folder `{name}={value}` holds no {wanted}"))
-            .in_split(url)
-            .help(format!("declare the column as text: `schema: {{{name}: string}}`"))
+        Error::bad_input(
+            "partition-value",
+            format!("the value in the folder name `{name}={value}` is not a valid {wanted}"),
+        )
+        .in_split(url)
+        .help(format!("declare the column as text: `schema: {{{name}: string}}`"))
     })
 }
 
@@ -152,7 +155,7 @@ impl<R> HiveReader<R> {
             match self.values.iter().find(|(held, _)| held.name() == field.name()) {
                 Some((_, value)) => take(value, &first, None).map_err(unbuilt),
                 None => Ok(read.column_by_name(field.name()).cloned()).and_then(|c| {
-                    c.ok_or_else(|| Error::runtime("folder-columns", "a column of the file is gone"))
+                    c.ok_or_else(|| Error::runtime("folder-columns", "a column of the file is missing"))
                 }),
             }
         });

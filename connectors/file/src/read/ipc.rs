@@ -70,21 +70,17 @@ fn parse_footer(file: &SourceFile, bytes: &[u8]) -> Result<Footer> {
         .map_err(|e| corrupt(url, "the footer cannot be read").because(e.to_string()))?;
     let schema = footer.schema().ok_or_else(|| corrupt(url, "the footer has no schema"))?;
     if !schema.endianness().equals_to_target_endianness() {
-        return Err(
-            Error::bad_input("ipc-endianness", "the file was written with another byte order").in_split(url)
-        );
+        return Err(Error::bad_input("ipc-endianness", "the file was written with a different byte order")
+            .in_split(url));
     }
-    let blocks = |list: Vec<&Block>| -> Result<Vec<Block>> {
-        list.into_iter()
-            .map(|b| {
-                if fits(b, file.size) {
-                    Ok(*b)
-                } else {
-                    Err(corrupt(url, "a block lies outside of the file"))
-                }
-            })
-            .collect()
-    };
+    let blocks =
+        |list: Vec<&Block>| -> Result<Vec<Block>> {
+            list.into_iter()
+                .map(|b| {
+                    if fits(b, file.size) { Ok(*b) } else { Err(corrupt(url, "a block is outside the file")) }
+                })
+                .collect()
+        };
     Ok(Footer {
         schema: Arc::new(arrow_ipc::convert::fb_to_schema(schema)),
         version: footer.version(),
@@ -105,7 +101,7 @@ fn fits(block: &Block, size: u64) -> bool {
 }
 
 async fn read_block(file: &SourceFile, block: &Block) -> Result<Buffer> {
-    let range = range_of(block).ok_or_else(|| corrupt(&file.url, "a block lies outside of the file"))?;
+    let range = range_of(block).ok_or_else(|| corrupt(&file.url, "a block is outside the file"))?;
     let bytes = get(file, range, false).await?;
     guarded(&file.url, || check_declared(&file.url, block, &bytes))?;
     Ok(Buffer::from(bytes))
@@ -119,12 +115,12 @@ fn check_declared(url: &str, block: &Block, bytes: &[u8]) -> Result<()> {
     let message = arrow_ipc::root_as_message(head.get(skip..).unwrap_or_default())
         .map_err(|e| corrupt(url, "a block's header cannot be read").because(e.to_string()))?;
     let total = decompressed(&message, body, MAX_BATCH)
-        .ok_or_else(|| corrupt(url, "a compressed buffer is not what its header says"))?;
+        .ok_or_else(|| corrupt(url, "a compressed buffer does not match its header"))?;
     if total > MAX_BATCH {
         return Err(Error::new(
             Kind::BadInput,
             "decompression-limit",
-            format!("one record batch claims to hold {total} bytes; at most {MAX_BATCH} are read"),
+            format!("one record batch claims to hold {total} bytes; the limit is {MAX_BATCH}"),
         )
         .in_split(url)
         .help("if the file is valid, write it with smaller batches"));

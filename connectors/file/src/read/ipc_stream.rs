@@ -56,8 +56,8 @@ fn start(file: &Arc<SourceFile>) -> Blocking<Item> {
             match stream.next() {
                 None => {
                     if stream.get_mut().read(&mut [0]).is_ok_and(|more| more > 0) {
-                        let error = corrupt(&url, "something follows the end of the Arrow stream");
-                        out.send(Err(error.help("write each stream into a file of its own")));
+                        let error = corrupt(&url, "there is data after the end of the Arrow stream");
+                        out.send(Err(error.help("write each stream to a separate file")));
                     }
                     return;
                 }

@@ -120,7 +120,7 @@ impl MergedSchema {
                 }
                 let names: Vec<&str> = self.columns.iter().map(|c| c.field.name().as_str()).collect();
                 let message = format!(
-                    "the column `{}` is declared, but the files have {} only",
+                    "the column `{}` is declared, but the files have only {}",
                     field.name(),
                     names.join(", ")
                 );
@@ -140,14 +140,14 @@ impl MergedSchema {
             let name = column.field.name();
             let Conflict::Types(first, other) = column.apart.as_ref()? else {
                 return Some(format!(
-                    "`{name}` is text because some files have times with a zone and others without; say `schema: {{{name}: timestamp}}` \
-                     if those without are in UTC"
+                    "`{name}` is text because some files have times with a zone and others without; set `schema: \
+                     {{{name}: timestamp}}` if those without are in UTC"
                 ));
             };
             let (first, other) = (type_name(first), type_name(other));
             Some(format!(
-                "`{name}` is {first} in the first file and {other} in another: values that are no {first} become dead letters; \
-                 declare a type for it under `schema` if that is not meant"
+                "`{name}` is {first} in the first file and {other} in another: values that are not {first} become \
+                 dead letters; declare its type under `schema` if that is not intended"
             ))
         })
     }

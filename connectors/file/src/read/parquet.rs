@@ -60,7 +60,7 @@ impl AsyncFileReader for Ranges {
         let gzip = self.gzip.as_ref().map(|all| all.iter().any(|r| r.contains(&range.start)));
         async move {
             if range.start > range.end || range.end > file.size {
-                let outside = format!("bytes {}..{} lie outside of the file", range.start, range.end);
+                let outside = format!("bytes {}..{} are outside the file", range.start, range.end);
                 return Err(ParquetError::General(outside));
             }
             let bytes = get(file, range, false).await.map_err(|e| ParquetError::External(Box::new(e)))?;
@@ -86,7 +86,7 @@ impl AsyncFileReader for Ranges {
 }
 
 fn page_too_large(url: &str, size: u64) -> Error {
-    let message = format!("a page becomes {size} bytes or more; at most {PAGE_BYTES} are unpacked");
+    let message = format!("a page decompresses to {size} bytes or more; the limit is {PAGE_BYTES}");
     Error::bad_input("decompression-limit", message)
         .in_split(url)
         .help("if the file is valid, write it with smaller pages")
@@ -124,7 +124,9 @@ async fn footer(file: &Arc<SourceFile>, options: ArrowReaderOptions) -> Result<A
     // The library may not support the embedded Arrow schema; fall back on the Parquet types.
     let plain = ArrowReaderMetadata::load_async(&mut reader, options.with_skip_arrow_metadata(true));
     let read = guarded_async(&file.url, plain).await?;
-    read.map_err(|e| broken(&file.url, "the file is not whole Parquet: its footer cannot be read", e))
+    read.map_err(|e| {
+        broken(&file.url, "the file is not a complete Parquet file: its footer cannot be read", e)
+    })
 }
 
 /// The file's own schema.
@@ -346,7 +348,9 @@ impl SplitReader for ParquetReader {
                 self.stream = None;
                 self.rest().await
             }
-            Some(Err(e)) => Err(place(broken(&self.split.file.url, "the Parquet data cannot be read on", e))),
+            Some(Err(e)) => {
+                Err(place(broken(&self.split.file.url, "the rest of the Parquet data cannot be read", e)))
+            }
         }
     }
 
@@ -419,6 +423,6 @@ fn filter(found: &ArrowReaderMetadata, wanted: &ReadRequest, predicate: &Predica
 pub(crate) fn not_a(format: &str, url: &str) -> Error {
     corrupt(
         url,
-        &format!("the file does not begin and end as {format} does: it is another format, or cut off"),
+        &format!("the file does not begin and end as {format} does: it is in another format, or truncated"),
     )
 }

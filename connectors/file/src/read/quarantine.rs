@@ -26,7 +26,7 @@ impl Quarantine {
     /// Records a file as skipped.
     pub(crate) fn add(&mut self, url: &Arc<str>, why: &Error) {
         let reason = format!("{} [{}]", why.message(), why.code());
-        tracing::warn!(file = %url, %reason, "a file cannot be read and is set aside; all others are read");
+        tracing::warn!(file = %url, %reason, "a file cannot be read and is skipped; all others are read");
         self.files.insert(url.clone(), reason);
         self.tell();
     }
@@ -129,7 +129,7 @@ pub(crate) fn tables(
     match others.iter().find(|file| file.size > 0) {
         Some(stray) if mode == Mode::Job && !tables.is_empty() => {
             config.format_of(&stray.url)?;
-            let error = Error::bad_input("lines-schema", "plain text stands among tables");
+            let error = Error::bad_input("lines-schema", "a plain text file is among files with tables");
             Err(leave_out(error, &stray.url, &config.patterns()?, tables.iter().map(|file| &*file.url)))
         }
         Some(_) if !tables.is_empty() => Ok(tables),

@@ -53,7 +53,7 @@ pub(crate) fn left_out(id: String, state: SplitState) -> (String, SplitState) {
     if state.done {
         return (id, state);
     }
-    tracing::warn!(file = url_of(&id), "the path leaves out a file that was begun: it is not read on");
+    tracing::warn!(file = url_of(&id), "the path now excludes a partly read file: it is not resumed");
     (format!("{LEFT_OUT}{id}"), SplitState { done: true, ..state })
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn is_there(url: &str, options: &StoreOptions, secrets: &dyn Se
     let store = location.store;
     let path = if store.local || !store.lists { location.path } else { unescape(&location.path) };
     let path = Path::parse(path).map_err(|e| {
-        Error::bad_input("path-invalid", "the name of a file that was begun cannot be used")
+        Error::bad_input("path-invalid", "the name of a partly read file cannot be used")
             .because(e)
             .in_split(url)
     })?;
@@ -130,7 +130,7 @@ pub(crate) async fn splits(
 pub(crate) fn layout_changed(id: &str) -> Error {
     Error::bad_input(
         "split-layout-changed",
-        "a file was half read in pieces, and can only be read as a whole now",
+        "a file was partly read in ranges, but can now only be read as a whole",
     )
     .in_split(id)
     .help("set `multiline` and `follow` as they were until the file is read, or reset the pipeline")

@@ -232,7 +232,7 @@ fn merge_settings(
     text.extend(of_all);
     text.extend(told.settings.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
     let FileFormat::Text(mut format, compression) = file.format(&own.written(text.clone())?)? else {
-        return Err(Error::runtime("shape-of-no-text", "a file that is no text was taken for one"));
+        return Err(Error::runtime("shape-of-no-text", "a binary file was treated as text"));
     };
     if let TextFormat::Csv(csv) = &mut format {
         csv.unclear.clone_from(&told.unclear);
@@ -347,7 +347,7 @@ pub(crate) async fn not_columnar(file: &Arc<SourceFile>, config: &SourceConfig, 
     match sniff::kind_of(&begin).filter(|_| !begin.starts_with(mark) && !mark.starts_with(&begin)) {
         Some((what, help)) => Error::bad_input(
             "file-format",
-            format!("the file is not of the format that its name says: it is {what}"),
+            format!("the file is not in the format that its name suggests: it is {what}"),
         )
         .in_split(&file.url)
         .help(help),

@@ -324,7 +324,7 @@ impl TextReader {
             false => Ok(()),
             true => Err(Error::bad_input(
                 "csv-long-record",
-                "a record with line ends in it is longer than 256 KiB, the most in a file that is read in pieces",
+                "a record with line breaks is longer than 256 KiB, the limit for a file that is read in ranges",
             )
             .in_split(&self.split.file.url)
             .at_position(format!("byte {}", self.offset))
@@ -415,9 +415,12 @@ impl SplitReader for TextReader {
                 if self.grows {
                     return Ok(Next::Wait);
                 }
-                return Err(Error::runtime("decoder-stuck", "a decoder did not take the end of its input")
-                    .in_split(&self.split.file.url)
-                    .at_position(format!("byte {}", self.offset)));
+                return Err(Error::runtime(
+                    "decoder-stuck",
+                    "a decoder did not consume the end of its input",
+                )
+                .in_split(&self.split.file.url)
+                .at_position(format!("byte {}", self.offset)));
             }
             self.fill().await?;
         }

@@ -72,7 +72,7 @@ impl LogSource {
         let first = chunks::get(file, 0..next.min(HEAD), true).await?;
         let last = chunks::get(file, next.saturating_sub(TAIL)..next, true).await?;
         tracing::warn!(file = %file.url, position = next,
-            "an older copy of a followed file was put in its place: what was read of it is not read again");
+            "a followed file was replaced by an older copy: what was already read is not read again");
         Ok(Progress {
             next,
             marks: SignatureWindow::of(&first, &last).marks(),

@@ -223,7 +223,7 @@ impl LogSource {
             }
         }
         let position = self.logs.get(id).map_or(0, |log| log.at.next);
-        tracing::warn!(file = %id, position, "a followed file is gone; what it held behind this position is not read");
+        tracing::warn!(file = %id, position, "a followed file is gone; its content after this position is not read");
         Ok(())
     }
 

@@ -147,7 +147,7 @@ fn every_codec_is_read() {
 #[test]
 fn blocks_that_do_not_keep_their_word_are_refused() {
     let twenty = longs(&(0..20).collect::<Vec<_>>());
-    refused(&file(ID, 3, &twenty), "file-corrupt", "17 bytes behind its 3 records", 3);
+    refused(&file(ID, 3, &twenty), "file-corrupt", "17 extra bytes after its 3 records", 3);
     refused(&file(ID, 21, &twenty), "file-corrupt", "21 records in 20 bytes", 0);
     refused(&file(ID, i64::MAX, &[]), "file-corrupt", "records in 0 bytes", 0);
     refused(&file(ID, -1, &twenty), "file-corrupt", "negative number of records", 0);
@@ -160,11 +160,11 @@ fn blocks_that_do_not_keep_their_word_are_refused() {
     other.extend_from_slice(&twenty);
     other.extend_from_slice(b"another marker..");
     refused(&with(&other), "file-corrupt", "marker", 20);
-    refused(&with(&other[..other.len() - 17]), "file-corrupt", "cut off", 20);
+    refused(&with(&other[..other.len() - 17]), "file-corrupt", "truncated", 20);
     refused(&with(&longs(&[20, -5])), "file-corrupt", "negative", 20);
-    refused(&with(&longs(&[20, i64::MAX])), "file-corrupt", "says to be", 20);
+    refused(&with(&longs(&[20, i64::MAX])), "file-corrupt", "claims to be", 20);
     refused(&with(&[0xff; 30]), "file-corrupt", "too long", 20);
-    refused(&with(&[0x80]), "file-corrupt", "cut off", 20);
+    refused(&with(&[0x80]), "file-corrupt", "truncated", 20);
     let mut endless = twenty.clone();
     endless.extend_from_slice(&[0xff; 11]);
     refused(&file(ID, 21, &endless), "file-corrupt", "a number is too long", 20);
@@ -178,7 +178,7 @@ fn few_bytes_cannot_stand_for_many_values() {
     }
     // The negative count comes with a length.
     refused(&file(nulls, 1, &longs(&[i64::MIN, 0, 0])), "file-corrupt", "too much memory", 0);
-    refused(&file(nulls, 1, &longs(&[-5, 3, 0])), "file-corrupt", "not as long as it says", 0);
+    refused(&file(nulls, 1, &longs(&[-5, 3, 0])), "file-corrupt", "does not have its declared length", 0);
     // Each is small, but together they are huge.
     refused(
         &file(nulls, 1, &longs(&[1 << 20, 1 << 20, 1 << 20, 1 << 20, 1 << 20, 0])),
@@ -189,10 +189,10 @@ fn few_bytes_cannot_stand_for_many_values() {
 
     let room = r#"{"name":"f","type":["null",{"type":"fixed","name":"F","size":2147483647}]}"#;
     refused(&file(room, 2, &longs(&[0, 0])), "file-corrupt", "too much memory", 0);
-    refused(&file(room, 2, &longs(&[1, 0])), "file-corrupt", "ends behind its block", 0);
+    refused(&file(room, 2, &longs(&[1, 0])), "file-corrupt", "runs past the end of its block", 0);
 
     let map = r#"{"name":"m","type":{"type":"map","values":"null"}}"#;
-    refused(&file(map, 1, &longs(&[i64::MAX, 0])), "file-corrupt", "ends behind its block", 0);
+    refused(&file(map, 1, &longs(&[i64::MAX, 0])), "file-corrupt", "runs past the end of its block", 0);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn values_outside_of_their_type_are_refused_at_their_row() {
     refused(&file(flag, 2, &[1, 2]), "file-corrupt", "neither true nor false", 1);
     let words = r#"{"name":"s","type":"string"}"#;
     refused(&file(words, 1, &longs(&[-1])), "file-corrupt", "negative", 0);
-    refused(&file(words, 1, b"\x04\xff\xfe"), "file-corrupt", "cannot be read on", 0);
+    refused(&file(words, 1, b"\x04\xff\xfe"), "file-corrupt", "the rest of the Avro data cannot be read", 0);
     refused(&file(r#"{"name":"i","type":"int"}"#, 1, &longs(&[1 << 40])), "file-corrupt", "too large", 0);
 }
 
@@ -225,7 +225,7 @@ fn blocks_that_would_fill_the_memory_are_refused() {
     for (codec, packed) in packed {
         let mut bytes = header(ID, codec);
         block(&mut bytes, 1, &packed);
-        refused(&bytes, "decompression-limit", "most that one may hold", 0);
+        refused(&bytes, "decompression-limit", "decompresses to more than the limit", 0);
     }
 }
 
@@ -277,7 +277,7 @@ fn schemas_that_cannot_be_used_are_refused() {
     refused(&header(&deep, "null"), "file-corrupt", "levels deep", 0);
     let list =
         r#"{"name":"l","type":{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}}"#;
-    refused(&header(list, "null"), "avro-recursive", "`L` of the file holds itself", 0);
+    refused(&header(list, "null"), "avro-recursive", "`L` of the file is recursive", 0);
     refused(
         &header(r#"{"name":"q","type":7}"#, "null"),
         "file-corrupt",
@@ -290,5 +290,5 @@ fn schemas_that_cannot_be_used_are_refused() {
     refused(&none, "file-corrupt", "no schema", 0);
     let mut long_header = b"Obj\x01".to_vec();
     long_header.extend(longs(&[i64::MAX, i64::MAX]));
-    refused(&long_header, "file-corrupt", "says to be", 0);
+    refused(&long_header, "file-corrupt", "claims to be", 0);
 }

@@ -274,7 +274,7 @@ const TOOLS: &[(&str, &str, &str)] = &[
     (
         "empty rows of a spreadsheet",
         "id,x\n1,2\n,\n,\n",
-        "{\"id\":1,\"x\":2}\n{\"id\":null,\"x\":null}\n{\"id\":null,\"x\":null}\n*the last 2 records hold nothing",
+        "{\"id\":1,\"x\":2}\n{\"id\":null,\"x\":null}\n{\"id\":null,\"x\":null}\n*the last 2 records hold only delimiters",
     ),
     (
         "DuckDB's infinity",
@@ -330,5 +330,5 @@ const TOOLS: &[(&str, &str, &str)] = &[
     ("an old end of text", "id,x\n1,2\n\u{1a}", "{\"id\":1,\"x\":2}"),
     ("comments", "# exported\n# by me\nid,x\n1,2\n3,4\n", "{\"id\":1,\"x\":2}\n{\"id\":3,\"x\":4}"),
     ("psql's table", " id | x \n----+---\n  1 | 2 \n(1 row)\n", "*psql --csv"),
-    ("markdown", "| id | x |\n|----|---|\n| 1 | 2 |\n", "*drawn for people"),
+    ("markdown", "| id | x |\n|----|---|\n| 1 | 2 |\n", "*formatted for display"),
 ];

@@ -285,5 +285,5 @@ async fn arrow_streams_are_read_like_files() {
     conveyor_connector_sdk::conformance::check_source(&case.expect_rows(25).predicates(super::predicates()))
         .await;
     let twice = plain("t.arrows", &stream.repeat(2)).await;
-    assert!(twice.contains("follows the end"), "{twice}");
+    assert!(twice.contains("data after the end"), "{twice}");
 }

@@ -41,7 +41,7 @@ impl EventListener {
         let hear = move |event: notify::Result<Event>| note(&mut into.lock(), event);
         let watcher = notify::recommended_watcher(hear);
         let watcher = watcher.inspect_err(|error| {
-            tracing::info!(%error, "no notifications of the file system; folders are looked at every time");
+            tracing::info!(%error, "file system notifications are unavailable; folders are scanned at every poll");
         });
         Some(Self { watcher: watcher.ok()?, heard })
     }
@@ -54,7 +54,7 @@ impl EventListener {
             Err(error) if matches!(error.kind, notify::ErrorKind::PathNotFound) => true,
             Err(error) => {
                 tracing::info!(folder = %folder.display(), %error,
-                    "the file system cannot tell of more folders (fs.inotify.max_user_watches); they are looked at every time");
+                    "the file system cannot watch more folders (fs.inotify.max_user_watches); they are scanned at every poll");
                 false
             }
         }

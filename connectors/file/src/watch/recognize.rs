@@ -103,7 +103,7 @@ pub(crate) async fn settle(
 
 /// Logs what happens to a file's rows when another file replaces it.
 pub(crate) fn tell_replaced(url: &str) {
-    tracing::warn!(file = %url, "another file has the name of one that was read and taken away: its rows are added, those of the earlier one stay");
+    tracing::warn!(file = %url, "a new file has the name of one that was read and removed: its rows are added, and those of the earlier file stay");
 }
 
 /// Existing files that no position refers to.

@@ -175,7 +175,7 @@ impl Round {
             (locals, changes, error)
         };
         let looked = if blocks { spawn_blocking(look).await } else { Ok(look()) };
-        let stopped = |e| Error::runtime("read-stopped", "a look at a folder was stopped").because(e);
+        let stopped = |e| Error::runtime("read-stopped", "a folder scan was cancelled").because(e);
         let (mut changes, mut error) = match looked {
             Ok((locals, changes, error)) => {
                 self.locals = locals;

@@ -319,7 +319,7 @@ impl FileSource {
             Err(e)
                 if self.context.mode == Mode::Streaming && is_away(&e) && split.piece.is_none() && !begun =>
             {
-                tracing::warn!(file = %split.file.url, "a new file was taken away before it was read");
+                tracing::warn!(file = %split.file.url, "a new file was removed before it was read");
                 self.done.miss(&split.file.url);
                 self.current = None;
                 Ok(None)

@@ -139,7 +139,7 @@ impl SinkPlan {
             return Ok(());
         }
         Err(Error::bad_input("file-format", format!("`.{end}` files cannot be written"))
-            .help("end `path` with .csv, which spreadsheets open, .ndjson, .parquet, .arrow or .avro; or with `/` for a folder of this name"))
+            .help("end `path` with .csv (for spreadsheets), .ndjson, .parquet, .arrow or .avro; or with `/` for a folder of this name"))
     }
 
     /// Checks the settings against the rows' schema and the mode.
@@ -185,7 +185,7 @@ fn encoding(config: &SinkConfig, format: Format, named: Compression) -> Result<E
     let not_possible = |allowed: &str| {
         Error::bad_input(
             "compression-not-possible",
-            format!("{} files take only {allowed}", format.extension()),
+            format!("{} files support only {allowed}", format.extension()),
         )
         .help("change `compression` or `format`")
     };
@@ -242,7 +242,7 @@ fn one_file(config: &SinkConfig, mode: Mode) -> Result<(String, Option<String>)>
         return refuse("single-file-streaming", "a streaming pipeline never finishes a file");
     }
     if !config.partition_by.is_empty() {
-        return refuse("single-file-partitions", "`partitionBy` makes many");
+        return refuse("single-file-partitions", "`partitionBy` writes many");
     }
     let folder = if folder.is_empty() { "/" } else { folder };
     Ok((folder.to_owned(), Some(name.to_owned())))
@@ -257,7 +257,7 @@ fn columns(config: &SinkConfig, schema: &SchemaRef) -> Result<(Vec<usize>, Vec<u
         if schema.field(index).data_type().is_nested() {
             return Err(Error::bad_input(
                 "partition-nested",
-                format!("`partitionBy` cannot use the column `{name}`: it is not a single value"),
+                format!("`partitionBy` cannot use the column `{name}`: it is not a scalar"),
             ));
         }
         if partition.contains(&index) {

@@ -17,7 +17,7 @@ use super::{Closed, FLUSH, FileSink, encode};
 const AT_ONCE: usize = 16;
 
 fn untaken(error: ArrowError) -> Error {
-    Error::runtime("partition-failed", "rows could not be taken by their partitions").because(error)
+    Error::runtime("partition-failed", "rows could not be grouped by partition").because(error)
 }
 
 /// A partition's file while it is being written. Most are small enough for a single write.
@@ -130,7 +130,7 @@ impl FileSink {
             let refused = part.encoder.encode(&rows, &mut part.buffer)?;
             part.rows += rows.num_rows() as u64;
             if let Some((_, error)) = refused.first() {
-                let message = format!("a row was taken that the format cannot hold: {error:?}");
+                let message = format!("a row was accepted that the format cannot hold: {error:?}");
                 return Err(Error::runtime("partition-refused", message));
             }
             if part.buffer.len() >= FLUSH {

@@ -76,7 +76,8 @@ pub(crate) fn group(names: &[&str], columns: &[ArrayRef], fits: impl Fn(&str) ->
             }
             value.clear();
             if let Err(error) = formatter.value(row).write(&mut value) {
-                refused.push((row, unusable(format!("it has no text: {error}")).column(name)));
+                refused
+                    .push((row, unusable(format!("it cannot be formatted as text: {error}")).column(name)));
                 continue 'rows;
             }
             segment(name, column.is_valid(row).then_some(&*value), &mut folder);

@@ -168,7 +168,7 @@ impl Drained {
 }
 
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let stopped = |e| Error::runtime("write-stopped", "file work was stopped").because(e);
+    let stopped = |e| Error::runtime("write-stopped", "a file operation was cancelled").because(e);
     spawn_blocking(work).await.map_err(stopped)?
 }
 

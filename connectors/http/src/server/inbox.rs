@@ -94,9 +94,9 @@ impl<T> Inbox<T> {
             if *before != checksum {
                 return Err(Error::bad_input(
                     "http-key-reused",
-                    "this idempotency key came with another body before",
+                    "this idempotency key was already used with a different body",
                 )
-                .help("give each request a key of its own, and repeat it with the same body"));
+                .help("give each request its own key, and retry it with the same body"));
             }
             return Ok(Receipt { number: *number, duplicate: true });
         }
@@ -158,7 +158,7 @@ impl<T> Inbox<T> {
 
 /// The error for a request when the queue is full.
 pub(super) fn full() -> Error {
-    Error::new(Kind::Unavailable, "http-full", "rows arrive faster than the pipeline takes them")
+    Error::new(Kind::Unavailable, "http-full", "rows arrive faster than the pipeline can process them")
         .help("send the request again after `Retry-After`")
 }
 

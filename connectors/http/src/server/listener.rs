@@ -56,7 +56,7 @@ pub(super) async fn bind(address: SocketAddr) -> Result<TcpListener> {
 pub(super) fn unbound(address: SocketAddr, cause: std::io::Error) -> Error {
     Error::new(Kind::Unavailable, "http-listen", format!("cannot listen on {address}"))
         .because(cause)
-        .help("set `listen` to an address of this machine and a port that no other process or source has")
+        .help("set `listen` to an address of this machine and a port that no other process or source uses")
 }
 
 /// Builds the TLS acceptor from the current certificate files.

@@ -93,15 +93,14 @@ impl Service {
         let config = &self.config;
         self.authenticate(&head.headers)?;
         if let Some(path) = config.path.as_ref().filter(|path| *path != head.uri.path()) {
-            return Err(
-                Error::bad_input("http-path", "this path takes no rows").help(format!("send them to {path}"))
-            );
+            return Err(Error::bad_input("http-path", "this path does not accept rows")
+                .help(format!("send them to {path}")));
         }
         if !matches!(head.method, Method::POST | Method::PUT) {
-            return Err(Error::bad_input("http-method", "this method brings no rows").help("use POST or PUT"));
+            return Err(Error::bad_input("http-method", "this method is not allowed").help("use POST or PUT"));
         }
         let format = config.bodies.format(&head.headers).ok_or_else(|| {
-            Error::bad_input("http-media-type", "the `Content-Type` of the body is not known").help(
+            Error::bad_input("http-media-type", "the `Content-Type` of the body is not supported").help(
                 "use application/json, application/x-ndjson, text/csv or application/vnd.apache.arrow.stream",
             )
         })?;
@@ -144,7 +143,7 @@ impl Service {
             return Err(Error::new(
                 Kind::Unavailable,
                 "http-rate",
-                format!("more than {rate} requests a second arrive"),
+                format!("more than {rate} requests per second are arriving"),
             )
             .help("send the request again after `Retry-After`"));
         }
@@ -177,7 +176,7 @@ impl Service {
             _ => Err(Error::new(
                 Kind::Unavailable,
                 "http-not-confirmed",
-                "the rows were taken, but their commit is not confirmed",
+                "the rows were accepted, but their commit is not confirmed",
             )
             .help("send the request again with the same idempotency key")),
         }
@@ -189,7 +188,7 @@ impl Service {
         let (mut bytes, mut room) = (Vec::new(), reserve(0).ok_or_else(full)?);
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|e| {
-                Error::bad_input("http-body", "the body has broken off")
+                Error::bad_input("http-body", "the body was cut short")
                     .because(e)
                     .help("send the request again")
             })?;

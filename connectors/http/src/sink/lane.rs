@@ -77,8 +77,11 @@ impl Sender {
         refused: &mut Refused,
     ) -> Result<(Vec<Row<'a>>, String)> {
         let unreadable = || {
-            let what =
-                format!("the answer of {} has no status for each of {} rows", shown(&answer.url), rows.len());
+            let what = format!(
+                "the response of {} does not have a status for each of {} rows",
+                shown(&answer.url),
+                rows.len()
+            );
             Error::bad_input("http-results", what)
                 .because(answer.reason())
                 .help("check `results.list` and `results.status`")

@@ -68,7 +68,7 @@ impl Layout {
             None => (0..schema.fields().len()).filter(|at| !elsewhere(*at)).collect(),
         };
         if raw && !matches!(value[..], [at] if flat(schema.field(at).data_type())) {
-            return Err(invalid("`raw` writes exactly one column, which is no list, map or struct")
+            return Err(invalid("`raw` writes exactly one column, which must not be a list, map or struct")
                 .help("name it in `valueColumns`"));
         }
         let writer = ValueWriter::new(config.format, &Arc::new(schema.project(&value).map_err(internal)?))?;
@@ -126,7 +126,7 @@ fn converted(rows: &RecordBatch, at: usize, to: &DataType, unfit: &mut Refused) 
     if converted.null_count() > column.logical_null_count() {
         let error = RowError::new(
             "cast-failed",
-            format!("the value of column `{name}` cannot become {}", type_name(to)),
+            format!("the value of column `{name}` cannot be converted to {}", type_name(to)),
         )
         .column(name);
         unfit.extend(
@@ -141,12 +141,20 @@ fn converted(rows: &RecordBatch, at: usize, to: &DataType, unfit: &mut Refused) 
 fn find(schema: &SchemaRef, setting: &str, name: &str, fits: fn(&DataType) -> bool) -> Result<usize> {
     match schema.fields().find(name) {
         Some((at, field)) if fits(field.data_type()) => Ok(at),
-        Some((_, field)) => Err(invalid(format!("`{setting}` cannot be `{name}`, which is {}", type_name(field.data_type())))
-            .help("keys and headers are single values, a topic is a string, a partition an integer, a tombstone a bool")),
+        Some((_, field)) => Err(invalid(format!(
+            "`{setting}` cannot be `{name}`, which is {}",
+            type_name(field.data_type())
+        ))
+        .help(
+            "keys and headers must be scalars, a topic a string, a partition an integer, a tombstone a bool",
+        )),
         None => {
             let names: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
-            Err(Error::bad_input("unknown-column", format!("`{setting}` names `{name}`, which is not among {}", names.join(", ")))
-                .help("name one of the columns that are there"))
+            Err(Error::bad_input(
+                "unknown-column",
+                format!("`{setting}` names `{name}`, which is not among {}", names.join(", ")),
+            )
+            .help("name an existing column"))
         }
     }
 }

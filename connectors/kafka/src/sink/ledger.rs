@@ -47,7 +47,8 @@ impl Ledger {
         }
         if self.client.topic_config(&self.topic).await?.expires {
             let why = format!(
-                "the topic `{}` removes old records, and an epoch that the ledger forgets is written twice",
+                "the topic `{}` deletes old records, and an epoch that is missing from the ledger is written \
+                 twice",
                 self.topic
             );
             return Err(Error::bad_input("kafka-ledger-expires", why)

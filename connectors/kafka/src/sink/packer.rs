@@ -60,14 +60,14 @@ impl Packer {
         if self.rules.compacts && record.key.is_none() {
             return Err(RowError::new(
                 "kafka-key-missing",
-                format!("`{name}` is compacted and takes no record without a key"),
+                format!("`{name}` is compacted and rejects records without a key"),
             ));
         }
         let at = match (partition, record.key) {
             (Some(number), _) => usize::try_from(number).ok().filter(|at| *at < count).ok_or_else(|| {
                 RowError::new(
                     "kafka-partition-missing",
-                    format!("`{name}` has the partitions 0 to {}, and not {number}", count - 1),
+                    format!("`{name}` has the partitions 0 to {}, not {number}", count - 1),
                 )
             })?,
             (None, Some(key)) => partition_of(key, self.topic.partitions()) as usize,

@@ -33,8 +33,12 @@ pub(super) fn rows(all: &[PartitionBatch]) -> Result<RecordBatch> {
 
 pub(super) fn batches(all: &[RecordBatch]) -> Result<Vec<PartitionBatch>> {
     all.iter().map(read).collect::<Option<Vec<_>>>().map(|all| all.concat()).ok_or_else(|| {
-        Error::new(Kind::Corrupt, "staged-rows", "staged rows are no record batches that this release knows")
-            .help("let the release that has staged them publish them")
+        Error::new(
+            Kind::Corrupt,
+            "staged-rows",
+            "staged rows are not in a record batch format that this release supports",
+        )
+        .help("publish them with the release that staged them")
     })
 }
 

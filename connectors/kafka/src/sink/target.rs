@@ -72,10 +72,10 @@ impl Target {
                         Error::new(
                             Kind::Unavailable,
                             "kafka-topic-changed",
-                            "the topic no longer takes a row that was accepted for it",
+                            "the topic now rejects a row that was already accepted for it",
                         )
                         .because(why.message)
-                        .help("the row is kept: change the topic back until it is written")
+                        .help("the row is kept: revert the topic's settings until it is written")
                     },
                 )?;
             }

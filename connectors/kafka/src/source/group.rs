@@ -38,7 +38,7 @@ impl Group {
                 let offsets = newest.borrow_and_update().clone();
                 let outcome = retry_until_ready(|| client.commit_offsets(&name, &offsets)).await;
                 if let (false, Err(error)) = (std::mem::replace(&mut failed, outcome.is_err()), outcome) {
-                    tracing::warn!(group = name, %error, "the group's offsets stay behind, which changes no rows; it must have no other consumers");
+                    tracing::warn!(group = name, %error, "the group's offsets are not updated, which affects no rows; it must have no other consumers");
                 }
                 sent.send_replace(offsets);
             }

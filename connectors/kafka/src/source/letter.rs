@@ -76,7 +76,7 @@ impl Rereader for Letters {
             let fetch_schemas = || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|e| {
-                    Error::runtime("registry-unreachable", "the schema registry cannot be asked").because(e)
+                    Error::runtime("registry-unreachable", "the schema registry cannot be queried").because(e)
                 })?;
                 runtime.block_on(rows.fetch_schemas(&records))
             };

@@ -226,10 +226,10 @@ fn pick<'a>(
 
 fn lost(config: &SourceConfig, split: &str, what: String) -> Result<()> {
     if config.accepts_loss() {
-        tracing::warn!(split, "{what}; going on, as `onDataLoss` says");
+        tracing::warn!(split, "{what}; continuing, as `onDataLoss` allows");
         return Ok(());
     }
     Err(Error::bad_input("kafka-data-loss", format!("records may be lost: {what}"))
         .in_split(split)
-        .help("set `onDataLoss: continue` to go on with the records that are there"))
+        .help("set `onDataLoss: continue` to continue with the remaining records"))
 }

@@ -24,11 +24,11 @@ impl Place {
             Error::new(
                 Kind::Corrupt,
                 "kafka-position",
-                "a saved position is no offset that this release knows",
+                "a saved position is not in an offset format that this release supports",
             )
             .in_split(split)
             .because(e)
-            .help("use the release that has saved it, or reset the pipeline")
+            .help("use the release that saved it, or reset the pipeline")
         })
     }
 

@@ -104,7 +104,7 @@ impl Rows {
             let (column, lost) = extra.column(field, parts(split), &kept)?;
             for row in lost.into_iter().filter(|row| std::mem::take(&mut keep[*row])) {
                 let why = format!(
-                    "`{}` is no {}; the type `binary` takes any bytes",
+                    "`{}` is not a valid {}; the type `binary` accepts any bytes",
                     field.name(),
                     type_name(field.data_type())
                 );

@@ -36,7 +36,7 @@ impl AvroSchema {
         let mut schema = parse(&found.schema)?;
         inline(&mut schema, &mut imports);
         if let Some(name) = names::recursive(&schema) {
-            return Err(format!("the type `{name}` holds itself, and no column has such a type"));
+            return Err(format!("the type `{name}` is recursive, which a column type cannot be"));
         }
         let text = schema.to_string();
         Ok(Self {
@@ -70,7 +70,7 @@ impl AvroSchema {
 }
 
 fn broken(why: &str) -> RowError {
-    RowError::new("avro-broken", format!("the value is not Avro of its schema: {why}"))
+    RowError::new("avro-broken", format!("the value is not valid Avro for its schema: {why}"))
 }
 
 /// Runs the library, which may panic on bad input.

@@ -65,7 +65,7 @@ pub(crate) fn json_line(value: &[u8], lines: &mut impl BufMut) -> Result<(), Row
     } else {
         // In valid JSON, line breaks are only whitespace.
         serde_json::from_slice::<serde::de::IgnoredAny>(value)
-            .map_err(|e| RowError::new("json-syntax", format!("broken JSON: {e}")))?;
+            .map_err(|e| RowError::new("json-syntax", format!("invalid JSON: {e}")))?;
         value.split(|byte| *byte == b'\n').for_each(|line| lines.put_slice(line.trim_ascii()));
     }
     lines.put_u8(b'\n');

@@ -25,7 +25,7 @@ pub(super) const FIXED64: u64 = 1;
 pub(super) const BYTES: u64 = 2;
 pub(super) const FIXED32: u64 = 5;
 
-const CUT_OFF: &str = "a field is cut off, or has an unknown wire type";
+const CUT_OFF: &str = "a field is truncated, or has an unknown wire type";
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -46,7 +46,7 @@ pub(super) fn decode(
     let rows = arrays(members, &cells, cells.len())
         .and_then(|arrays| Ok(batch(&columns(members), arrays, cells.len())?));
     rows.map_err(|why| {
-        RowError::new("protobuf-broken", format!("the value is not Protobuf of its schema: {why}"))
+        RowError::new("protobuf-broken", format!("the value is not valid Protobuf for its schema: {why}"))
     })
 }
 
@@ -70,7 +70,7 @@ fn arrays(members: &[MessageField], messages: &[Cell<'_>], rows: usize) -> Resul
                 continue;
             }
             if key & 7 != BYTES || !members[at].descriptor.is_list() {
-                return Err(format!("`{}` has another wire type", members[at].field.name()).into());
+                return Err(format!("`{}` has a different wire type", members[at].field.name()).into());
             }
             while !cell.bytes.is_empty() {
                 cells[at].push(take(&mut cell.bytes, wire, row).ok_or(CUT_OFF)?);

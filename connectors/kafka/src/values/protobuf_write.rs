@@ -30,7 +30,7 @@ pub(super) fn schema(columns: &Schema) -> Result<String> {
     let mut found = Registered::default();
     found.schema = format!("syntax = \"proto3\";\n{import}{message}");
     ProtoSchema::parse(&found).map_err(|why| {
-        invalid("the columns' names make no Protobuf schema").because(why).help("rename the column")
+        invalid("the column names are not valid in a Protobuf schema").because(why).help("rename the column")
     })?;
     Ok(found.schema)
 }
@@ -45,7 +45,7 @@ pub(super) fn encode(rows: &RecordBatch, out: &mut Encoded) -> Result<(), ArrowE
             None => out.values.push(start..out.bytes.len()),
             Some(at) => {
                 let name = rows.schema_ref().field(at).name();
-                let why = format!("column `{name}`: Protobuf has no place for a null in a list");
+                let why = format!("column `{name}`: Protobuf cannot store a null in a list");
                 out.refused.push((row, RowError::new("format-value", why).column(name)));
             }
         }

@@ -57,7 +57,9 @@ impl ValueWriter {
             Format::Json => Self::Json(TextFormat::Ndjson.encoder(columns)?),
             Format::Protobuf => Self::Protobuf(protobuf_write::schema(columns)?),
             Format::Avro => avro(PortableCast::new(columns, Form::Avro)?).map_err(|e| {
-                invalid("the columns make no Avro schema").because(e).help("cast or leave out the column")
+                invalid("the columns cannot be mapped to an Avro schema")
+                    .because(e)
+                    .help("cast or leave out the column")
             })?,
         }))
     }

@@ -244,7 +244,7 @@ impl Iterator for Records {
         }
         let record = self.read();
         self.left = if record.is_some() { self.left - 1 } else { 0 };
-        Some(record.ok_or_else(|| damaged(self.offset, "a record is cut off")))
+        Some(record.ok_or_else(|| damaged(self.offset, "a record is truncated")))
     }
 }
 

@@ -74,7 +74,7 @@ impl Client {
             Err(_) => {
                 let waiting = silence.get_or_insert_with(|| self.silence(address));
                 waiting.begin(format_args!(
-                    "the broker {address} is silent; each request waits for `request.timeout.ms`"
+                    "the broker {address} is not responding; each request waits for `request.timeout.ms`"
                 ));
                 let answer = answer.await;
                 if answer.is_err() {
@@ -178,7 +178,7 @@ impl Client {
         let connection = self.watched(address, 0, self.connection(&name).boxed()).await?;
         let version = connection.negotiate_api_version(key, newest, oldest).ok_or_else(|| {
             let why = format!(
-                "the broker {address} has none of the versions {oldest} to {newest} of the request {key:?}"
+                "the broker {address} supports none of the versions {oldest} to {newest} of the request {key:?}"
             );
             Error::bad_input("kafka-version", why)
                 .help("use Kafka 2.5 or newer, and name brokers, not controllers")

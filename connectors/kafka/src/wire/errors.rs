@@ -18,7 +18,7 @@ pub(crate) fn is_producer_ended(error: &Error) -> bool {
 
 /// The error for a topic that has disappeared.
 pub(crate) fn topic_unavailable(topic: &str) -> Error {
-    Error::new(Kind::Unavailable, "kafka-topic-away", format!("the topic `{topic}` is not there now"))
+    Error::new(Kind::Unavailable, "kafka-topic-away", format!("the topic `{topic}` does not currently exist"))
         .help("if it was deleted, create it again")
 }
 
@@ -29,14 +29,14 @@ pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
         KrafkaError::Auth { .. } | KrafkaError::Config { .. } if worked => {
             Error::new(Kind::Unavailable, "kafka-login-expired", format!("the login at the broker {address} no longer works"))
                 .because(cause)
-                .help("renew the secret or the certificate; their files are read again at each try")
+                .help("renew the secret or the certificate; their files are read again at each attempt")
         }
         KrafkaError::Auth { .. } if cause.contains("TLS handshake") => {
-            Error::bad_input("kafka-tls", format!("no TLS connection to the broker {address} can be made"))
+            Error::bad_input("kafka-tls", format!("a TLS connection to the broker {address} cannot be established"))
                 .because(cause)
                 .help("under `tls`, `caCert` must have signed the broker's certificate, and the broker may ask for `cert` and `key`")
         }
-        _ if !worked && is_tls_alert(&cause) => Error::bad_input("kafka-tls", format!("the broker {address} speaks TLS"))
+        _ if !worked && is_tls_alert(&cause) => Error::bad_input("kafka-tls", format!("the broker {address} requires TLS"))
             .help("add `tls: {}`, with `caCert` if its certificate is not a public one"),
         KrafkaError::Auth { .. } | KrafkaError::Config { .. } => {
             Error::bad_input("kafka-login", format!("the login at the broker {address} has failed"))
@@ -45,7 +45,8 @@ pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
         }
         _ => Error::new(Kind::Unavailable, "kafka-unreachable", format!("the broker {address} does not answer"))
             .because(cause)
-            .help("check that it runs, that `brokers` and its `advertised.listeners` can be reached from here, and whether it needs `tls` or `sasl`"),
+            .help("check that it is running, that `brokers` and its `advertised.listeners` can be reached from here, \
+             and whether it requires `tls` or `sasl`"),
     }
 }
 
@@ -57,7 +58,7 @@ fn is_tls_alert(cause: &str) -> bool {
 /// The error for a response that lacks the requested item.
 pub(super) fn not_ready(action: impl Display) -> Error {
     Error::new(Kind::Unavailable, "kafka-not-ready", format!("Kafka cannot {action} now"))
-        .help("if this lasts, look at the brokers: leaders, replicas in sync, room on their disks")
+        .help("if this persists, check the brokers: leaders, in-sync replicas, disk space")
 }
 
 /// Converts a response's error code, if any. `action` continues "Kafka cannot".
@@ -69,7 +70,7 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
         | E::GroupAuthorizationFailed
         | E::ClusterAuthorizationFailed
         | E::TransactionalIdAuthorizationFailed => Error::bad_input("kafka-denied", format!("this user may not {action}"))
-            .help("grant the rights that docs/systems/kafka.md lists"),
+            .help("grant the permissions that docs/systems/kafka.md lists"),
         E::ProducerFenced
         | E::InvalidProducerEpoch
         | E::InvalidProducerIdMapping
@@ -79,13 +80,14 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
         | E::UnknownProducerId
         | E::OutOfOrderSequenceNumber => {
             Error::new(Kind::Unavailable, "kafka-producer-ended", format!("Kafka has ended the producer that was to {action}"))
-                .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties`: one transaction must take a whole epoch")
+                .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties`: one \
+                 transaction must cover a whole epoch")
         }
         E::MessageTooLarge | E::RecordListTooLarge | E::InvalidRecord | E::InvalidTimestamp => {
-            Error::new(Kind::Unavailable, "kafka-records-refused", format!("the topic's settings do not allow to {action}"))
+            Error::new(Kind::Unavailable, "kafka-records-refused", format!("the topic's settings do not allow the sink to {action}"))
                 .help("the rows are kept: check the topic's `max.message.bytes`, `cleanup.policy` and limits on timestamps")
         }
-        E::InvalidTransactionTimeout => Error::bad_input("kafka-refused", "the brokers allow no transactions that long")
+        E::InvalidTransactionTimeout => Error::bad_input("kafka-refused", "the brokers do not allow transactions that long")
             .help("set `transaction.timeout.ms` under `properties` to their `transaction.max.timeout.ms` or less"),
         _ if answer.is_retriable() || answer == E::UnknownServerError => not_ready(action),
         _ => Error::bad_input("kafka-refused", format!("Kafka refuses to {action}")).help("the broker's log has the details"),

@@ -103,8 +103,8 @@ impl<'a> Pending<'a> {
                     format!("an update of `{table}` lacks the large unchanged value of {columns}"),
                 )
                 .help(format!(
-                    "go on with `toast: fetch` or `toast: dlq`; after `ALTER TABLE {table} REPLICA IDENTITY \
-                        FULL` updates have all values"
+                    "continue with `toast: fetch` or `toast: dlq`; after `ALTER TABLE {table} REPLICA IDENTITY \
+                     FULL` updates have all values"
                 )));
             }
             let error = change.relation.error.clone().or(missing.as_deref().map(super::missing));
@@ -201,7 +201,8 @@ impl<'a> Pending<'a> {
         };
         let selects = joined(self.changes.iter().enumerate().filter_map(select), "; ");
         let rows = connection.rows(&selects).await.map_err(|fault| match fault.state() {
-            "42703" => Error::from(fault).help("an update lacks a large value whose column was dropped or renamed since: go on with `toast: dlq`"),
+            "42703" => Error::from(fault).help("an update lacks a large value whose column has since been dropped or renamed: continue with `toast: \
+             dlq`"),
             _ => fault.into(),
         })?;
         for row in rows {

@@ -78,7 +78,7 @@ impl From<TryGetError> for Broken {
 
 /// Reads the content of a `CopyData` message.
 pub(super) fn parse(mut data: Bytes) -> Result<Message, Error> {
-    message(&mut data).map_err(|Broken| malformed("a message of logical replication is broken"))
+    message(&mut data).map_err(|Broken| malformed("a logical replication message is malformed"))
 }
 
 fn message(data: &mut Bytes) -> Result<Message, Broken> {

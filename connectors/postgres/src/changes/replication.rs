@@ -34,7 +34,7 @@ pub(super) fn lsn_text(lsn: u64) -> String {
 pub(super) fn parse_lsn(text: &str) -> Result<u64> {
     let half = |hex| u32::from_str_radix(hex, 16).ok().map(u64::from);
     let lsn = text.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?));
-    lsn.ok_or_else(|| malformed(format_args!("`{text}` is no place in the log")))
+    lsn.ok_or_else(|| malformed(format_args!("`{text}` is not a valid LSN")))
 }
 
 /// A session that takes replication commands.
@@ -145,7 +145,10 @@ impl Replication {
                         .map_err(malformed)?;
                 }
                 _ => {
-                    return Err(malformed("it asks for a login other than by password or certificate").into());
+                    return Err(malformed(
+                        "it requires an authentication method other than password or certificate",
+                    )
+                    .into());
                 }
             }
         }

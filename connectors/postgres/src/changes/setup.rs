@@ -49,11 +49,11 @@ impl<'a> Session<'a> {
         } else if at.system != system || at.lsn > flushed {
             return Err(Error::bad_input(
                 "postgres-other-server",
-                "the saved position is not in this server's log: it is \
-                another server, or was restored from a backup",
+                "the saved position is not in this server's WAL: it is another server, or was restored from a \
+                 backup",
             )
             .in_split(&feed.server.place)
-            .help("check `url`, or empty the targets and begin with a new snapshot by `--reset`"));
+            .help("check `url`, or empty the targets and start a new snapshot with `--reset`"));
         }
         let publication = settings.publication.clone().unwrap_or_else(|| at.slot.clone());
         let columns = feed
@@ -102,7 +102,7 @@ impl<'a> Session<'a> {
         if found.as_ref().is_some_and(|slot| !slot.fits) {
             return Err(Error::bad_input(
                 "postgres-settings",
-                format!("the slot `{name}` is of another database or not for pgoutput"),
+                format!("the slot `{name}` belongs to another database or does not use pgoutput"),
             )
             .help("name another one in `slot`"));
         }
@@ -110,10 +110,10 @@ impl<'a> Session<'a> {
             return Err(Error::new(
                 Kind::Unavailable,
                 "postgres-slot-in-use",
-                format!("the server's process {process} reads the slot `{name}`"),
+                format!("the server process {process} is reading the slot `{name}`"),
             )
             .in_split(&self.connection.server.place)
-            .help("stop the other reader, or give this source a `slot` of its own"));
+            .help("stop the other reader, or give this source its own `slot`"));
         }
         // The server cannot decode changes that are older than their publication.
         let is_new = !self.has_publication().await?;
@@ -126,8 +126,9 @@ impl<'a> Session<'a> {
         }
         if found.is_some() && self.settings.slot.is_none() {
             tracing::warn!(
-                "the slot `{name}` exists and is taken over. That is right after a reset; if another installation of this pipeline uses it, \
-                 that one needs a new snapshot now, and each a `slot` of its own"
+                "the slot `{name}` exists and is taken over. That is expected after a reset; if another \
+                 installation of this pipeline uses it, that one now needs a new snapshot, and each needs its own \
+                 `slot`"
             );
         }
         self.publish().await?;
@@ -155,15 +156,15 @@ impl<'a> Session<'a> {
                     lsn_text(lsn)
                 );
                 Error::new(Kind::Fenced, "postgres-slot-ahead", message).help(
-                    "another reader has used it, or this data directory is an old copy: use the newest one, or empty the \
-                     targets and begin with a new snapshot by `--reset`",
+                    "another reader has used it, or this data directory is an old copy: use the newest one, or \
+                     empty the targets and start a new snapshot with `--reset`",
                 )
             }
             None => Error::bad_input(
                 "postgres-slot-gone",
-                format!("the slot `{name}` was dropped or has lost its log, and changes with it"),
+                format!("the slot `{name}` was dropped or has lost its WAL, so changes are lost"),
             )
-            .help("empty the targets and begin with a new snapshot by `--reset`"),
+            .help("empty the targets and start a new snapshot with `--reset`"),
         };
         Err(error.in_split(&self.connection.server.place))
     }
@@ -180,7 +181,8 @@ impl<'a> Session<'a> {
                 );
                 return Err(Error::bad_input("postgres-table-replaced", message)
                     .in_split(&self.connection.server.place)
-                    .help("empty its targets and copy it again: by `--reset`, or by running once without it in `tables`"));
+                    .help("empty its targets and copy it again: with `--reset`, or by running once without it in \
+                     `tables`"));
             }
         }
         Ok(())
@@ -253,7 +255,7 @@ async fn check_publication(connection: &Connection, name: &str, tables: &[Table]
     let Some(table) = tables.iter().find(|table| !published.contains(&table.oid)) else { return Ok(()) };
     Err(Error::bad_input(
         "postgres-publication",
-        format!("the publication `{name}` does not have all changes of `{}`", table.name),
+        format!("the publication `{name}` does not include all changes of `{}`", table.name),
     )
     .in_split(&connection.server.place)
     .help(format!("create it without filters: {}", create_publication(name, tables))))

@@ -49,7 +49,7 @@ pub(super) fn remaining(table: &Table, copied: &Copied) -> Result<String> {
             format!("the key of `{}` has changed while its snapshot was interrupted", table.name),
         )
         .help(
-            "empty its targets and copy it again: by `--reset`, or by running once without it in `tables`",
+            "empty its targets and copy it again: with `--reset`, or by running once without it in `tables`",
         )),
     }
 }

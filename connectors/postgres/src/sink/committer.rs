@@ -82,7 +82,7 @@ impl Publisher {
                 to it: it was restored, or a standby has taken over",
             )
             .in_split(&self.settings.server.place)
-            .help("write all rows again with `--reset`; a plain restart goes on without the lost ones"));
+            .help("write all rows again with `--reset`; a plain restart continues without the lost ones"));
         }
         if let Some(next) = next {
             self.ledger.create(&connection).await?;

@@ -80,7 +80,7 @@ impl Lines {
             if action == Action::Unknown {
                 return Err(RowError::new(
                     "postgres-change",
-                    "the change column says none of insert, update, delete and truncate",
+                    "the change column is not one of insert, update, delete and truncate",
                 ));
             }
             if numbered {
@@ -139,6 +139,5 @@ fn inexact(Column { name, sql, .. }: &Column, array: &dyn Array, row: usize) -> 
 }
 
 fn null_key(Column { name, .. }: &Column) -> RowError {
-    RowError::new("postgres-null-key", format!("column `{name}`: a key that is null names no row"))
-        .column(name)
+    RowError::new("postgres-null-key", format!("column `{name}`: a null key identifies no row")).column(name)
 }

@@ -149,8 +149,8 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
             Some(column) if field.data_type().is_string() && column.base.arrow().is_binary() => {
                 let message = format!("the column `{name}` of `{of}` is bytea, and the rows have text");
                 return Err(Error::bad_input("postgres-table-misfit", message).help(format!(
-                    "for base64, as JSON has it, say `schema: {{{name}: binary}}` in the source; otherwise compute it with \
-                     `decode({name}, 'hex')`, or `CAST({name} AS BYTEA)` for the text itself"
+                    "for base64, as in JSON, set `schema: {{{name}: binary}}` in the source; otherwise compute it \
+                     with `decode({name}, 'hex')`, or `CAST({name} AS BYTEA)` for the text itself"
                 )));
             }
             Some(column) if !column.generated && converts(field.data_type(), &column.base.arrow()) => {
@@ -159,7 +159,7 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
             Some(column) => {
                 let kind = if column.generated { "generated" } else { &column.sql };
                 let message = format!(
-                    "the column `{name}` of `{of}` is {kind}, and takes no {}",
+                    "the column `{name}` of `{of}` is {kind}, and does not accept {}",
                     type_name(field.data_type())
                 );
                 return Err(Error::bad_input("postgres-table-misfit", message)

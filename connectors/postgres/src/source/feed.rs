@@ -35,9 +35,9 @@ impl<T: DeserializeOwned + Default> Stored<T> {
             Error::new(
                 Kind::Corrupt,
                 "postgres-position",
-                "the saved position has a form that this release does not know",
+                "the saved position has a format that this release does not support",
             )
-            .help("use the release that has written it")
+            .help("use the release that wrote it")
         })
     }
 }

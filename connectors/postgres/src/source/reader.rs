@@ -174,6 +174,6 @@ fn given_up(error: Error) -> Error {
     if error.kind() != conveyor_model::Kind::Unavailable {
         return error;
     }
-    Error::runtime("postgres-given-up", "PostgreSQL could not be read for the whole of `retryTimeout`")
+    Error::runtime("postgres-given-up", "PostgreSQL could not be read before `retryTimeout` expired")
         .because(error)
 }

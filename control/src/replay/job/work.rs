@@ -51,7 +51,9 @@ impl Replay<'_> {
         if state.committed.is_none()
             && let Err(left) = self.abort(reader, id).await
         {
-            tracing::warn!("a replay that has failed keeps its letters until the next one: {left}");
+            tracing::warn!(
+                "a failed replay keeps its claim on its dead letters until the next replay: {left}"
+            );
         }
         Err(error)
     }
@@ -67,7 +69,7 @@ impl Replay<'_> {
             let ended = match &state.committed {
                 None => {
                     self.observer.notice(format_args!(
-                        "{id}: taken back, a replay that was interrupted before it had committed anything"
+                        "{id}: rolled back a replay that was interrupted before it committed anything"
                     ));
                     self.abort(reader, &id).await
                 }
@@ -93,12 +95,13 @@ impl Replay<'_> {
         let now = self.own.iter().find(|own| own.life == era.life);
         if now.is_some_and(|now| now.since != era.since) {
             self.observer.notice(format_args!(
-                "{id}: dropped, a replay that was interrupted before the pipeline was reset: its rows were read again since"
+                "{id}: dropped a replay that was interrupted before the pipeline was reset: its rows have been \
+                 read again since"
             ));
             return self.abort(reader, id).await;
         }
         self.observer
-            .notice(format_args!("{id}: ends a replay that was interrupted with what it has committed"));
+            .notice(format_args!("{id}: finishing an interrupted replay with what it has committed"));
         let manifest = self.node.store.read(id, &committed.manifest).await?;
         letters_file::keep(&path, source::delivered(&manifest))?;
         self.work(reader, id, &era).await
@@ -138,8 +141,8 @@ impl Replay<'_> {
         ended.await;
         let end = end?;
         if !end.finished {
-            return Err(Error::runtime("replay-unfinished", "the replay has stopped before its end")
-                .help("run it again: it goes on"));
+            return Err(Error::runtime("replay-unfinished", "the replay stopped before it finished")
+                .help("run it again to resume it"));
         }
         reader.record_replayed(&self.plan.pipeline, &id.name, era, self.letters(id)?).await?;
         self.forget(id).await?;
@@ -204,9 +207,9 @@ impl Replay<'_> {
         if free {
             return Ok(());
         }
-        let why = "another replay has taken some of these dead letters meanwhile; nothing was replayed";
+        let why = "another replay has claimed some of these dead letters meanwhile; nothing was replayed";
         Err(Error::new(Kind::Fenced, "replay-overlaps", why)
-            .help(format!("replay again: it takes what is left. If the other one was broken off, {FINISH}")))
+            .help(format!("replay again to process the rest. If the other replay was interrupted, {FINISH}")))
     }
 
     /// Undoes a replay that has had no lasting effect.
@@ -229,7 +232,7 @@ impl Replay<'_> {
         }
         // Nothing reads this file again.
         if let Err(error) = std::fs::remove_file(self.file(id)) {
-            tracing::warn!("the letters of a replay stay in {}: {error}", self.file(id).display());
+            tracing::warn!("the dead letters of a replay remain in {}: {error}", self.file(id).display());
         }
         Ok(())
     }

@@ -151,7 +151,7 @@ fn as_planned(part: &RecordBatch, schema: &SchemaRef, table: &str) -> Result<Rec
             part.column_by_name(field.name()).filter(|column| column.data_type() == field.data_type());
         column.cloned().ok_or_else(|| {
             let why = format!(
-                "table `{table}` has answered without the column `{}` as {}",
+                "table `{table}` answered without the column `{}` as {}",
                 field.name(),
                 field.data_type()
             );

@@ -26,7 +26,7 @@ impl Csv {
                 format!("{delimiter:?} cannot separate CSV fields"),
             )
             .at(&step.name)
-            .help("use one ASCII character other than the quote and the line end"));
+            .help("use one ASCII character other than a quote or a line break"));
         }
         Ok(Self { column: column.to_owned(), delimiter, fields })
     }
@@ -60,7 +60,7 @@ fn split_field(text: &str, delimiter: char) -> Result<(Option<String>, Option<&s
     let (mut field, mut at) = (String::new(), quoted);
     loop {
         let Some((part, rest)) = at.split_once('"') else {
-            return Err("a quoted field does not end".to_owned());
+            return Err("a quoted field is not closed".to_owned());
         };
         field.push_str(part);
         if let Some(rest) = rest.strip_prefix('"') {

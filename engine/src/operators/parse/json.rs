@@ -52,7 +52,7 @@ impl Json {
                 return Err(format!("nested deeper than {MAX_DEPTH}"));
             }
             if let Some(key) = repeated_key(text, |key| self.schema.field_with_name(key).is_ok()) {
-                return Err(format!("`{key}` stands there twice"));
+                return Err(format!("`{key}` appears twice"));
             }
             for part in [text.as_bytes(), b"\n"] {
                 let read = decoder.decode(part).map_err(|e| e.to_string())?;
@@ -81,8 +81,7 @@ impl Json {
                 found.batches.push(batch);
             }
             Err(reason) if rows.len() == 1 => {
-                let error =
-                    RowError::new("parse-json", format!("not the JSON object it should be: {reason}"));
+                let error = RowError::new("parse-json", format!("not a valid JSON object: {reason}"));
                 found.failures.push((rows.start, error.column(&self.column)));
             }
             Err(_) => {

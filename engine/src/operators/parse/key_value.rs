@@ -33,7 +33,7 @@ impl KeyValue {
     ) -> Result<Self> {
         let quotes = pair.contains('"') || separator.contains('"');
         if pair.is_empty() || separator.is_empty() || pair == separator || quotes {
-            return Err(Error::bad_input("key-value-separators", "pairs and keys cannot be told apart")
+            return Err(Error::bad_input("key-value-separators", "pairs and keys cannot be distinguished")
                 .at(&step.name)
                 .help("give two different separators without quotes, a space and `=` for example"));
         }
@@ -86,7 +86,7 @@ impl KeyValue {
                 _ => value.push(c),
             }
         }
-        Err("a quoted value does not end".to_owned())
+        Err("a quoted value is not closed".to_owned())
     }
 }
 

@@ -25,7 +25,7 @@ impl Pattern {
     /// If the pattern does not compile, or a field has no group.
     pub(super) fn new(step: &Step, column: &str, pattern: &str, fields: &[FieldRef]) -> Result<Self> {
         let pattern = Regex::new(pattern).map_err(|e| {
-            Error::bad_input("regex-syntax", "the pattern is not a regular expression")
+            Error::bad_input("regex-syntax", "the pattern is not a valid regular expression")
                 .because(e)
                 .at(&step.name)
         })?;

@@ -93,7 +93,7 @@ fn accepts_backup(known: &BTreeMap<PipelineId, PipelineState>, backup: &str) -> 
     match known.iter().find(|(_, state)| state.plan.is_some()) {
         None => Ok(()),
         Some((id, _)) => {
-            let why = format!("the cluster has the pipeline {id} already");
+            let why = format!("the cluster already has the pipeline {id}");
             Err(Error::new(Kind::Fenced, "cluster-not-empty", why).help(
                 "a backup is restored into a new cluster, whose routers begin with empty data directories",
             ))
@@ -110,14 +110,15 @@ fn names_are_free(taken: &[String], used: &[String]) -> Result<()> {
     let leave_out =
         |names: &[String]| names.iter().map(|name| format!("--except {name}")).collect::<Vec<_>>().join(" ");
     if !taken.is_empty() {
-        let why = format!("the cluster has other pipelines of these names by now: {}", taken.join(", "));
+        let why = format!("the cluster now has other pipelines with these names: {}", taken.join(", "));
         return Err(Error::new(Kind::Fenced, "name-taken", why)
             .help(format!("nothing was restored; delete them, or leave them out: {}", leave_out(taken))));
     }
     if !used.is_empty() {
         let why = format!("pipelines of these names were deleted in this cluster: {}", used.join(", "));
         return Err(Error::new(Kind::Fenced, "name-used", why).help(format!(
-            "nothing was restored; the names are free again once no router of an earlier version takes part, or leave them out: {}",
+            "nothing was restored; the names are free again once no router of an earlier version is a member, or \
+             leave them out: {}",
             leave_out(used)
         )));
     }

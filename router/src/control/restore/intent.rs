@@ -88,10 +88,14 @@ impl RestoreIntent {
         if overtaken.is_empty() {
             return Ok(());
         }
-        let why =
-            format!("others have taken these names while the backup was restored: {}", overtaken.join(", "));
-        Err(Error::new(Kind::Fenced, "restore-overtaken", why)
-            .help("all other pipelines are restored; delete what has the names and restore these with --only, or leave it so"))
+        let why = format!(
+            "other pipelines took these names while the backup was being restored: {}",
+            overtaken.join(", ")
+        );
+        Err(Error::new(Kind::Fenced, "restore-overtaken", why).help(
+            "all other pipelines are restored; delete the pipelines with these names and restore them with \
+             --only, or leave them as they are",
+        ))
     }
 }
 
@@ -104,7 +108,7 @@ async fn propose_with_retry(
     loop {
         match log.propose(command.clone()).await {
             Err(error) if error.kind() == Kind::Unavailable => {
-                tracing::warn!(pipeline = %id, %error, "the log does not answer; the restore goes on when it does");
+                tracing::warn!(pipeline = %id, %error, "the log does not answer; the restore continues when it does");
                 tokio::time::sleep(AGAIN_AFTER).await;
             }
             answer => return (id, answer),
@@ -120,13 +124,13 @@ pub(crate) async fn finish_pending(log: &dyn Log, store: &Store) -> Result<()> {
     for (name, bytes) in store.open_restores().await? {
         let done = match RestoreIntent::read(&bytes) {
             Ok(order) => {
-                tracing::info!(backup = order.backup, "a restore that was broken off is ended");
+                tracing::info!(backup = order.backup, "finishing an interrupted restore");
                 order.execute(log, || ()).await
             }
             Err(error) => Err(error),
         };
         if let Err(error) = done {
-            tracing::error!(name, %error, "a restore that was broken off could not be ended whole");
+            tracing::error!(name, %error, "an interrupted restore could not be finished completely");
         }
         store.end_restore(&name).await?;
     }
@@ -134,8 +138,8 @@ pub(crate) async fn finish_pending(log: &dyn Log, store: &Store) -> Result<()> {
 }
 
 fn unreadable() -> Error {
-    Error::new(Kind::Corrupt, "restore-unreadable", "what was to be restored cannot be read")
-        .help("restore the backup again: what is there already stays as it is")
+    Error::new(Kind::Corrupt, "restore-unreadable", "the record of what to restore cannot be read")
+        .help("restore the backup again: what is already restored stays as it is")
 }
 
 #[cfg(test)]

@@ -96,11 +96,11 @@ impl Control {
         if let Some(Ahead { sink, epoch, place }) = self.ahead(&plan, state).await? {
             let newest = state.newest_published().map_or("none".to_owned(), |e| e.to_string());
             let why = format!(
-                "the target's ledger says that epoch {epoch} is applied, but the backup and the store know {newest}"
+                "the target's ledger is at epoch {epoch}, but the backup and the store are at {newest}"
             );
             let error = Error::new(Kind::Fenced, "ledger-ahead", why).at(sink).help(
-                "rows would be written twice: the store is older than the target, so bring back a newer copy of it; or move the target away \
-                 together with its ledger",
+                "rows would be written twice: the store is older than the target, so restore a newer copy of it; \
+                 or move the target away together with its ledger",
             );
             return Err(match place {
                 Some(place) => error.in_split(place),
@@ -117,5 +117,5 @@ impl Control {
 fn timed_out() -> Error {
     let why = format!("its plan, its last epoch and its targets were not read within {ONE_WITHIN:?}");
     Error::new(Kind::Unavailable, "target-silent", why)
-        .help("nothing was restored; look whether they answer, or leave the pipeline out with --except")
+        .help("nothing was restored; check that they are reachable, or leave the pipeline out with --except")
 }

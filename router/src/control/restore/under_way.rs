@@ -121,8 +121,8 @@ impl Restores {
         match last.request == *request {
             true => Ok((!over || !last.told).then(|| last.status.clone())),
             false if over => Ok(None),
-            false => Err(Error::new(Kind::Fenced, "restore-busy", "another restore goes on here")
-                .help("wait for its end; GET /v1/cluster/restore says how far it is")),
+            false => Err(Error::new(Kind::Fenced, "restore-busy", "another restore is in progress")
+                .help("wait until it finishes; GET /v1/cluster/restore shows its progress")),
         }
     }
 

@@ -105,7 +105,7 @@ fn settings_that_do_not_fit_the_server_are_named() {
         Some(Message::answer(302, "").with("location", format!("http://{other}/")))
     });
     for (source, words) in [
-        (source(&api, "paging: {by: page, param: p}"), "gives the same records"),
+        (source(&api, "paging: {by: page, param: p}"), "returns the same records"),
         (source(&api, "incremental: {column: updated}"), "http-cursor"),
         (source(&api, "incremental: {column: at, start: '2026-01-01'}"), "cannot be compared"),
         (source(&api, "maxBodyBytes: 20"), "maxBodyBytes"),

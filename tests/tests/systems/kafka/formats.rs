@@ -93,7 +93,7 @@ fn avro_is_read_by_the_schema_of_each_record(servers @ Servers { peer, .. }: &Se
         "avro",
         [&servers.format("avro").replace("/apis/ccompat/v6", ""), "", ""],
     ));
-    assert_says(&rig.refused(&["doctor", MANIFEST]), "does not answer as a schema registry");
+    assert_says(&rig.refused(&["doctor", MANIFEST]), "does not respond like a schema registry");
 }
 
 fn versions_of_a_schema_may_have_more_and_fewer_fields(servers @ Servers { peer, .. }: &Servers) {

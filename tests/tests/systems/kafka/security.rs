@@ -109,7 +109,7 @@ fn certificates_are_checked_both_ways(Guarded { peer, broker, mutual, .. }: &Gua
         .ok(&["doctor", MANIFEST]);
     assert_says(&with("tls: {}").refused(&["doctor", MANIFEST]), "UnknownIssuer");
     assert_says(&with(&format!("tls: {{caCert: {cert}}}")).refused(&["doctor", MANIFEST]), "`tls`");
-    assert_says(&with("").refused(&["doctor", MANIFEST]), "speaks TLS");
+    assert_says(&with("").refused(&["doctor", MANIFEST]), "requires TLS");
 }
 
 fn the_documented_rights_are_enough(guarded @ Guarded { peer, .. }: &Guarded) {

@@ -337,7 +337,7 @@ fn a_frozen_broker_is_named_before_its_request_times_out(peer: &Peer, broker: &S
             Ok(waits.longest().unwrap().why)
         };
         let ((), why) = tokio::try_join!(committer.commit(Epoch(1), &staged, false), first_reason).unwrap();
-        assert_says(&why, "is silent");
+        assert_says(&why, "is not responding");
         assert_eq!(waits.longest(), None);
     });
     assert_each_once(peer.numbers("frozen"), 100);

@@ -35,7 +35,7 @@ fn a_check_names_what_is_missing_and_leaves_nothing_behind() {
     let (mut db, rig) = (Database::with(SETUP), Rig::new(Form::Run, &[]));
     pipeline(&db, &rig, json!({}));
     for grant in GRANTS {
-        assert_check_says(&rig, "lacks a right");
+        assert_check_says(&rig, "lacks a privilege");
         db.sql(grant);
     }
     rig.ok(&["plan", "--check", MANIFEST]);
@@ -56,7 +56,7 @@ fn connections_are_encrypted_and_certificates_checked() {
         [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
     std::fs::write(rig.path("ca.pem"), other.cert.pem()).unwrap();
     pipeline(&db, &rig, json!({"tls": {"caCert": "ca.pem"}}));
-    assert_check_says(&rig, "offers no TLS");
+    assert_check_says(&rig, "does not support TLS");
     let rules = "hostssl all app 127.0.0.1/32 scram-sha-256\nhost all postgres 127.0.0.1/32 scram-sha-256\n"
         .to_owned();
     let model = std::fs::metadata(db.service.path("data/PG_VERSION")).unwrap();

@@ -122,7 +122,9 @@ impl<R: BufRead> Container<R> {
 
     fn exact<const N: usize>(&mut self) -> Result<[u8; N]> {
         let mut bytes = [0; N];
-        self.from.read_exact(&mut bytes).map_err(|e| self.damaged("the Avro file is cut off").because(e))?;
+        self.from
+            .read_exact(&mut bytes)
+            .map_err(|e| self.damaged("the Avro file is truncated").because(e))?;
         self.at += N as u64;
         Ok(bytes)
     }
@@ -136,7 +138,7 @@ impl<R: BufRead> Container<R> {
                 return Ok(zigzag(value));
             }
         }
-        Err(self.damaged("a number of the Avro file's frame is too long"))
+        Err(self.damaged("a number in the framing of the Avro file is too long"))
     }
 
     /// Reads length-prefixed bytes.
@@ -145,19 +147,19 @@ impl<R: BufRead> Container<R> {
         let length = u64::try_from(length)
             .map_err(|_| self.damaged(&format!("a length in a {what} of the Avro file is negative")))?;
         if length > most {
-            let message = format!("a {what} of the Avro file says to be {length} bytes long");
-            return Err(self.damaged(&message).help(format!(
-                "at most {most} are read: if the file is valid, write it with smaller blocks"
-            )));
+            let message = format!("a {what} of the Avro file claims to be {length} bytes long");
+            return Err(self
+                .damaged(&message)
+                .help(format!("the limit is {most}: if the file is valid, write it with smaller blocks")));
         }
         let mut bytes = Vec::new();
         // Do not preallocate: the length is untrusted.
         let read = (&mut self.from).take(length).read_to_end(&mut bytes);
-        let read = read.map_err(|e| self.damaged("the Avro file is cut off").because(e))? as u64;
+        let read = read.map_err(|e| self.damaged("the Avro file is truncated").because(e))? as u64;
         self.at += read;
         match read == length {
             true => Ok(bytes),
-            false => Err(self.damaged("the last block of the Avro file is cut off")),
+            false => Err(self.damaged("the last block of the Avro file is truncated")),
         }
     }
 
@@ -167,7 +169,7 @@ impl<R: BufRead> Container<R> {
     /// `file-corrupt` if the block is truncated.
     pub(super) fn block(&mut self) -> Result<Option<Block>> {
         let ended = self.from.fill_buf().map(<[u8]>::is_empty);
-        if ended.map_err(|e| self.damaged("the Avro file cannot be read on").because(e))? {
+        if ended.map_err(|e| self.damaged("the rest of the Avro file cannot be read").because(e))? {
             return Ok(None);
         }
         let at = self.at;
@@ -212,7 +214,7 @@ impl<R: BufRead> Container<R> {
         };
         let Some(records) = records else {
             let message =
-                format!("a block of {size} bytes becomes more than {MAX_BLOCK}, the most that one may hold");
+                format!("a block of {size} bytes decompresses to more than the limit of {MAX_BLOCK}");
             return Err(Error::bad_input("decompression-limit", message)
                 .in_split(&*self.url)
                 .at_position(format!("byte {}", block.at))

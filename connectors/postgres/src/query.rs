@@ -158,7 +158,7 @@ impl Query<'_> {
         let mut rows =
             self.connection.stream(&format!("SELECT {} FROM {}", names(&self.columns), self.from)).await?;
         let hash_of = |row: &tokio_postgres::SimpleQueryRow| {
-            (0..row.len()).fold(0, |all: u64, at| fnv1a((all ^ row.get(at).map_or(0, hash)).to_le_bytes()))
+            (0..row.len()).fold(0, |all: u64, at| fnv1a((all ^ row.get(at).map_or(0, fnv1a)).to_le_bytes()))
         };
         let mut skipped = 0_u64;
         for _ in 0..self.feed.rows {

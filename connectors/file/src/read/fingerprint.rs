@@ -263,7 +263,7 @@ pub(crate) fn last_name(url: &str) -> &str {
 /// Hashes of the URLs that the file would have if compressed or decompressed.
 pub(crate) fn twins(url: &str) -> Vec<u64> {
     let all = ["", ".gz", ".zst"].map(|end| format!("{}{end}", unpacked(url)));
-    all.iter().filter(|other| *other != url).map(hash).collect()
+    all.iter().filter(|other| *other != url).map(fnv1a).collect()
 }
 
 /// A file's identity: a hash of its content and name.

@@ -20,6 +20,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 pub use self::routes::{Action, ChangeOptions, Typed};
+use crate::codes;
 use crate::views::Finding;
 
 /// Response timeout.
@@ -31,8 +32,6 @@ const MAX_ANSWER: usize = 64 << 20;
 /// Maximum pages read of a list.
 const MAX_PAGES: usize = 10_000;
 
-/// Error code for a response that is not HTTP.
-const NOT_HTTP: &str = "answer-not-http";
 /// The first bytes of a TLS alert.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
@@ -99,7 +98,7 @@ impl Client {
                 == 1;
             if address.contains('@') {
                 let why = "an endpoint contains a user name or password, which is not shown here";
-                return Err(Error::bad_input("endpoint-credentials", why)
+                return Err(Error::bad_input(codes::ENDPOINT_CREDENTIALS, why)
                     .help("give `https://host:port`, and a token with --token-file"));
             }
             let address_is_one = conveyor_net::check_address(address).is_ok();
@@ -110,18 +109,25 @@ impl Client {
         }
         let tls = match (secure, &target.ca) {
             (None, _) => {
-                return Err(Error::bad_input("no-endpoint", "no router is specified").help("give --endpoint"));
+                return Err(
+                    Error::bad_input(codes::NO_ENDPOINT, "no router is specified").help("give --endpoint")
+                );
             }
             (Some(false), _) => None,
             (Some(true), Some(ca)) => Some(Arc::new(Tls::anonymous(ca)?)),
             (Some(true), None) => {
-                return Err(Error::bad_input("no-authority", "TLS requires the cluster's CA certificate")
-                    .help("give it with --ca or CONVEYOR_CA"));
+                return Err(Error::bad_input(
+                    codes::NO_AUTHORITY,
+                    "TLS requires the cluster's CA certificate",
+                )
+                .help("give it with --ca or CONVEYOR_CA"));
             }
         };
         let token = match &target.token_file {
             Some(path) => Some(std::fs::read_to_string(path).map_err(|e| {
-                Error::bad_input("token-file", "the token cannot be read").in_split(path.display()).because(e)
+                Error::bad_input(codes::TOKEN_FILE, "the token cannot be read")
+                    .in_split(path.display())
+                    .because(e)
             })?),
             None => None,
         };
@@ -163,7 +169,12 @@ impl Client {
             let mut answer = self.get(&page).await?;
             match answer["items"].take() {
                 Value::Array(some) => items.extend(some),
-                _ => return Err(Error::runtime("answer-strange", format!("{path} did not return a list"))),
+                _ => {
+                    return Err(Error::runtime(
+                        codes::ANSWER_STRANGE,
+                        format!("{path} did not return a list"),
+                    ));
+                }
             }
             match answer["nextPageToken"].as_str().filter(|t| !t.is_empty()) {
                 Some(token) => {
@@ -173,7 +184,7 @@ impl Client {
                 None => return Ok(items),
             }
         }
-        Err(Error::runtime("answer-strange", format!("the list {path} does not end")))
+        Err(Error::runtime(codes::ANSWER_STRANGE, format!("the list {path} does not end")))
     }
 
     /// Sends a request to the first reachable router. A mutating request is retried on another router only if
@@ -252,10 +263,13 @@ impl Client {
 
     /// Adds a hint to the error if a plaintext request reached a TLS port.
     async fn explain_tls(&self, endpoint: &str, error: Error) -> Error {
-        if self.dialer.is_tls() || error.code() != NOT_HTTP || !self.answers_in_tls(endpoint).await {
+        if self.dialer.is_tls()
+            || error.code() != codes::ANSWER_NOT_HTTP
+            || !self.answers_in_tls(endpoint).await
+        {
             return error;
         }
-        Error::bad_input("endpoint-tls", format!("{endpoint} uses TLS, but http:// was given"))
+        Error::bad_input(codes::ENDPOINT_TLS, format!("{endpoint} uses TLS, but http:// was given"))
             .help("write https://, and give the cluster's CA certificate with --ca or CONVEYOR_CA")
     }
 
@@ -282,7 +296,7 @@ impl Client {
         let (here, away) = (of(true), of(false));
         if here.is_empty() {
             let why = "no router of the cluster answers";
-            let error = Error::new(Kind::Unavailable, "cluster-unreachable", why)
+            let error = Error::new(Kind::Unavailable, codes::CLUSTER_UNREACHABLE, why)
                 .help(format!("tried: {away}; is the cluster up, and is this the right context?"));
             return match last {
                 Some(cause) => error.because(cause).into(),
@@ -292,17 +306,17 @@ impl Client {
         if stand.contains(&Some(true)) {
             let passing = || {
                 let why = format!("the cluster did not answer, although {here} can serve requests now");
-                Error::new(Kind::Unavailable, "cluster-unanswered", why).help("try again")
+                Error::new(Kind::Unavailable, codes::CLUSTER_UNANSWERED, why).help("try again")
             };
             return refused.or(last.map(Rejection::from)).unwrap_or_else(|| passing().into());
         }
         // It learned this from the leader, which is none of these routers and unknown to them.
-        if let Some(removed) = refused.filter(|refused| refused.error.code() == "router-removed") {
+        if let Some(removed) = refused.filter(|refused| refused.error.code() == codes::ROUTER_REMOVED) {
             return removed;
         }
         let away = if away.is_empty() { "none".to_owned() } else { away };
         let why = format!("the cluster has no leader; routers that answer: {here}; that do not: {away}");
-        Error::new(Kind::Unavailable, "no-leader", why).help(
+        Error::new(Kind::Unavailable, codes::NO_LEADER, why).help(
             "start the routers that do not answer: a majority must be running and able to reach each other. If \
              their disks are lost, `backup restore` restores the pipelines into a new cluster",
         )
@@ -349,7 +363,7 @@ impl Client {
         };
         request
             .body(Full::new(bytes))
-            .map_err(|e| Error::bad_input("request", format!("`{path}` cannot be requested")).because(e))
+            .map_err(|e| Error::bad_input(codes::REQUEST, format!("`{path}` cannot be requested")).because(e))
     }
 }
 
@@ -359,8 +373,8 @@ async fn exchange(
 ) -> Result<(StatusCode, Option<u64>, Value)> {
     let broken = |e: hyper::Error| {
         let (code, why) = match e.is_parse() {
-            true => (NOT_HTTP, "the response is not HTTP"),
-            false => ("router-broke-off", "the connection to the router broke"),
+            true => (codes::ANSWER_NOT_HTTP, "the response is not HTTP"),
+            false => (codes::ROUTER_BROKE_OFF, "the connection to the router broke"),
         };
         Error::new(Kind::Unavailable, code, why).because(e)
     };
@@ -372,7 +386,8 @@ async fn exchange(
     let etag = answer.headers().get(ETAG).and_then(|v| v.to_str().ok());
     let version = etag.and_then(|v| v.trim_start_matches("W/").trim_matches('"').parse().ok());
     let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await.map_err(|e| {
-        Error::new(Kind::Unavailable, "router-broke-off", "the router's response is incomplete").because(e)
+        Error::new(Kind::Unavailable, codes::ROUTER_BROKE_OFF, "the router's response is incomplete")
+            .because(e)
     })?;
     driving.abort();
     let bytes = body.to_bytes();
@@ -426,7 +441,7 @@ fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Rejection {
     let message = text("detail")
         .or(text("title"))
         .map_or_else(|| format!("the router answered {status}"), str::to_owned);
-    let mut error = Error::reported(kind, text("code").unwrap_or("router-problem"), message);
+    let mut error = Error::reported(kind, text("code").unwrap_or(codes::ROUTER_PROBLEM), message);
     if text("code").is_none() {
         error = error.in_split(endpoint);
     }
@@ -441,8 +456,12 @@ fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Rejection {
 }
 
 fn timed_out(endpoint: &str, within: Duration) -> Error {
-    Error::new(Kind::Unavailable, "router-silent", format!("the router did not answer within {within:?}"))
-        .in_split(endpoint)
+    Error::new(
+        Kind::Unavailable,
+        codes::ROUTER_SILENT,
+        format!("the router did not answer within {within:?}"),
+    )
+    .in_split(endpoint)
 }
 
 fn outcome_unknown(error: Error) -> Error {
@@ -450,7 +469,7 @@ fn outcome_unknown(error: Error) -> Error {
 }
 
 fn invalid_endpoint(endpoint: &str) -> Error {
-    Error::bad_input("endpoint", format!("`{endpoint}` is not an endpoint of a cluster"))
+    Error::bad_input(codes::ENDPOINT, format!("`{endpoint}` is not an endpoint of a cluster"))
         .help("write https://host:port or http://host:port, all with the same scheme; ports go up to 65535")
 }
 

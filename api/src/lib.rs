@@ -8,6 +8,7 @@
 //!   reads the aliases of [`open`], which also accept values that a newer router has added.
 
 pub mod client;
+mod codes;
 pub mod metrics;
 pub mod open;
 pub mod status;

@@ -37,7 +37,7 @@ use conveyor_model::{Error, Result};
 use crate::args::{Args, ClusterArgs, Command, Global};
 use crate::cluster::{Client, context as contexts};
 use crate::manifests::Failure;
-use crate::{crash, exit, output};
+use crate::{codes, crash, exit, output};
 
 /// Runs the command with these connectors and returns the process's exit code.
 pub async fn execute(args: Args, registry: &Registry) -> u8 {
@@ -83,7 +83,7 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
 /// A client for the selected cluster.
 fn client(args: &ClusterArgs) -> Result<Client> {
     let target = contexts::target(args)?.ok_or_else(|| {
-        Error::bad_input("no-cluster", "no cluster is specified")
+        Error::bad_input(codes::NO_CLUSTER, "no cluster is specified")
             .help("give --endpoint or --context, or choose one with `conveyorctl context use`")
     })?;
     Client::new(&target)
@@ -95,7 +95,7 @@ const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name; other
 
 /// Adds the relevant flags to an error in which a router asks for consent.
 fn with_flags(error: Error) -> Error {
-    if error.code() == "state-would-be-lost" { error.help(LOSS_FLAGS) } else { error }
+    if error.code() == codes::STATE_WOULD_BE_LOST { error.help(LOSS_FLAGS) } else { error }
 }
 
 /// Shows what went wrong and returns the exit code.
@@ -119,7 +119,7 @@ fn schema(registry: &Registry, pages: Option<&Path>) -> Result<(), Failure> {
         let path = folder.join(page.name).with_extension("md");
         let parent = path.parent().unwrap_or(folder);
         std::fs::create_dir_all(parent).and_then(|()| std::fs::write(&path, page.text)).map_err(|e| {
-            Error::bad_input("unwritable-page", "a reference page cannot be written")
+            Error::bad_input(codes::UNWRITABLE_PAGE, "a reference page cannot be written")
                 .in_split(path.display())
                 .because(e)
         })?;

@@ -18,6 +18,7 @@ pub use conveyor_control::letters::{
 
 use crate::args::{ClusterArgs, DataDir, DlqArgs, Lives, NAMESPACE};
 use crate::cluster::{Client, Target, context};
+use crate::codes;
 use crate::node::Node;
 use crate::output::talk;
 
@@ -48,7 +49,7 @@ impl PassedOver {
                 let why = format!(
                     "{count} of the dead-letter files cannot be read; they are listed above, and the others are complete"
                 );
-                Err(Error::new(Kind::Corrupt, "dead-letters-unread", why)
+                Err(Error::new(Kind::Corrupt, codes::DEAD_LETTERS_UNREAD, why)
                     .help("restore them from a backup, or delete them if they are not needed"))
             }
         }
@@ -78,7 +79,7 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
     if let Some(path) = &args.path {
         let local = path.strip_prefix("file://").unwrap_or(path);
         if !local.contains("://") && !Path::new(local).is_dir() {
-            return Err(Error::bad_input("no-dead-letters", "there is no dead-letter folder")
+            return Err(Error::bad_input(codes::NO_DEAD_LETTERS, "there is no dead-letter folder")
                 .in_split(path)
                 .help("give the `dlq.path` of the pipeline; without --path the location is detected automatically"));
         }
@@ -89,7 +90,7 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
         return of_cluster(&Client::new(&target)?, wanted, (namespace, &lives), passed).await;
     }
     let unknown = || {
-        Error::bad_input("no-data-dir", "there is no data directory with a log")
+        Error::bad_input(codes::NO_DATA_DIR, "there is no data directory with a log")
             .in_split(args.data.data_dir.display())
             .help("give the run's data directory with --data-dir, or the location of the dead letters with --path")
     };
@@ -114,7 +115,7 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
     }
     match wanted {
         Some(id) if places.is_empty() => {
-            Err(Error::bad_input("unknown-pipeline", format!("the log has no pipeline {id}"))
+            Err(Error::bad_input(codes::UNKNOWN_PIPELINE, format!("the log has no pipeline {id}"))
                 .help("`conveyorctl get` lists its pipelines"))
         }
         _ => Ok(places),

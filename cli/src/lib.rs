@@ -5,6 +5,7 @@
 
 pub mod args;
 pub mod cluster;
+mod codes;
 pub mod commands;
 pub mod crash;
 mod entry;

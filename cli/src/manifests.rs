@@ -16,6 +16,7 @@ pub use conveyor_control::node::Known;
 pub use conveyor_router::manifests::{Failure, Loaded};
 
 use crate::args::{Files, NAMESPACE};
+use crate::codes;
 use crate::machine::{self, Machine};
 use crate::output::talk;
 
@@ -156,7 +157,7 @@ pub fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
     };
     let pipelines: BTreeMap<_, _> = checked.pipelines.into_iter().filter(|(id, _)| meant(id)).collect();
     if pipelines.is_empty() {
-        return Err(Error::bad_input("no-pipeline", "the manifests contain no such pipeline")
+        return Err(Error::bad_input(codes::NO_PIPELINE, "the manifests contain no such pipeline")
             .help("give the file or folder that contains it with -f")
             .into());
     }
@@ -186,9 +187,12 @@ fn read_documents(files: &[PathBuf]) -> Result<Vec<Document>> {
             let before = documents.len();
             read_folder(file, &mut documents)?;
             if documents.len() == before {
-                return Err(Error::bad_input("no-manifests", "the folder contains no .yaml or .yml file")
-                    .in_split(file.display())
-                    .help("give the manifest, or the folder that contains it, with -f"));
+                return Err(Error::bad_input(
+                    codes::NO_MANIFESTS,
+                    "the folder contains no .yaml or .yml file",
+                )
+                .in_split(file.display())
+                .help("give the manifest, or the folder that contains it, with -f"));
             }
         } else {
             documents.push(read_file(file)?);
@@ -199,7 +203,7 @@ fn read_documents(files: &[PathBuf]) -> Result<Vec<Document>> {
 
 fn read_folder(folder: &Path, documents: &mut Vec<Document>) -> Result<()> {
     let unreadable = |e: std::io::Error| {
-        Error::bad_input("unreadable-folder", "a folder of manifests cannot be read")
+        Error::bad_input(codes::UNREADABLE_FOLDER, "a folder of manifests cannot be read")
             .in_split(folder.display())
             .because(e)
             .help("check its permissions, or give single manifests with -f")
@@ -222,7 +226,7 @@ fn read_folder(folder: &Path, documents: &mut Vec<Document>) -> Result<()> {
 
 fn read_file(path: &Path) -> Result<Document> {
     let file = std::fs::File::open(path).map_err(|e| {
-        Error::bad_input("unreadable-manifest", "a manifest cannot be opened")
+        Error::bad_input(codes::UNREADABLE_MANIFEST, "a manifest cannot be opened")
             .in_split(path.display())
             .because(e)
             .help("check the path given with -f")
@@ -233,12 +237,12 @@ fn read_file(path: &Path) -> Result<Document> {
 fn read(reader: impl Read, name: &str) -> Result<Document> {
     let mut bytes = Vec::new();
     reader.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(|e| {
-        Error::bad_input("unreadable-manifest", "a manifest cannot be read").in_split(name).because(e)
+        Error::bad_input(codes::UNREADABLE_MANIFEST, "a manifest cannot be read").in_split(name).because(e)
     })?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(Error::new(
             Kind::BadInput,
-            "manifest-too-large",
+            codes::MANIFEST_TOO_LARGE,
             "a manifest file is larger than 64 MiB",
         )
         .in_split(name)
@@ -246,7 +250,7 @@ fn read(reader: impl Read, name: &str) -> Result<Document> {
     }
     let text = String::from_utf8(from_utf16(&bytes).unwrap_or(bytes)).map_err(|e| {
         let at = e.utf8_error().valid_up_to();
-        Error::bad_input("manifest-not-utf8", "a manifest is not UTF-8 text")
+        Error::bad_input(codes::MANIFEST_NOT_UTF8, "a manifest is not UTF-8 text")
             .in_split(name)
             .at_position(format!("byte {at}"))
             .help("save it as UTF-8")

@@ -14,6 +14,8 @@ use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use tokio_util::sync::CancellationToken;
 
+use crate::codes;
+
 type Pipelines = Arc<Vec<(PipelineId, Arc<Metrics>)>>;
 
 /// Binds the address and serves `/metrics` and `/healthz` until the process ends.
@@ -34,14 +36,14 @@ pub async fn start(
 async fn serve(address: SocketAddr, insecure: bool, pipelines: Pipelines) -> Result<SocketAddr> {
     if !address.ip().is_loopback() && !insecure {
         return Err(Error::bad_input(
-            "metrics-not-loopback",
+            codes::METRICS_NOT_LOOPBACK,
             format!("--metrics {address} is reachable from other machines, without TLS or token"),
         )
         .help("use 127.0.0.1, or pass --insecure"));
     }
     let exposure = Exposure { what: "--metrics", address, callers: Callers::Rest, tokens: false, insecure };
     let listener = Listener::bind(&exposure, None).await.map_err(|e| {
-        Error::bad_input("metrics-bind", format!("the metrics address {address} cannot be bound"))
+        Error::bad_input(codes::METRICS_BIND, format!("the metrics address {address} cannot be bound"))
             .because(e.cause_text().unwrap_or_default())
             .help("choose another port")
     })?;

@@ -11,6 +11,7 @@ pub use conveyor_control::letters::readable;
 
 pub use self::stream::Rows;
 use crate::args::Format;
+use crate::codes;
 
 /// Writes a message line to standard error, ignoring a closed pipe.
 pub fn talk(text: impl std::fmt::Display) {
@@ -45,7 +46,7 @@ fn raw(write: impl FnOnce(&mut std::io::StdoutLock<'_>) -> std::io::Result<()>) 
     let mut out = std::io::stdout().lock();
     match write(&mut out).and_then(|()| out.flush()) {
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
-        Err(e) => Err(Error::runtime("stdout", "standard output cannot be written").because(e)),
+        Err(e) => Err(Error::runtime(codes::STDOUT, "standard output cannot be written").because(e)),
         Ok(()) => Ok(()),
     }
 }
@@ -143,7 +144,7 @@ pub fn span(seconds: f64) -> String {
 /// If a column cannot be shown or standard output cannot be written.
 pub fn rows(batches: &[RecordBatch], format: Format) -> Result<()> {
     let failed =
-        |e: arrow::error::ArrowError| Error::runtime("show-rows", "the rows cannot be shown").because(e);
+        |e: arrow::error::ArrowError| Error::runtime(codes::SHOW_ROWS, "the rows cannot be shown").because(e);
     let batches: &[RecordBatch] = &batches.iter().map(readable::readable).collect::<Vec<_>>();
     if format == Format::Text {
         let options = arrow::util::display::FormatOptions::new().with_null("").with_display_error(true);

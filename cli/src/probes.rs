@@ -9,6 +9,7 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 use futures::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
 
+use crate::codes;
 use crate::manifests::{Failure, Loaded};
 use crate::output::{self, talk};
 
@@ -80,12 +81,12 @@ fn one<'a>(
         let result = match tokio::time::timeout(WITHIN, work).await {
             Ok(Some(result)) => result,
             Ok(None) => Err(Error::bad_input(
-                "connector-missing",
+                codes::CONNECTOR_MISSING,
                 format!("this process has no {role} connector {connector}"),
             )),
             Err(_) => {
                 let why = format!("there was no answer within {} seconds", WITHIN.as_secs());
-                Err(Error::new(Kind::Unavailable, "no-answer", why)
+                Err(Error::new(Kind::Unavailable, codes::NO_ANSWER, why)
                     .help("check the address, and whether this machine may reach it"))
             }
         };

@@ -13,6 +13,7 @@ use conveyor_model::Error;
 use conveyor_planner::{Document, Setting};
 
 use crate::args::{Args, help};
+use crate::codes;
 use crate::manifests::Failure;
 use crate::output::{self, talk};
 
@@ -119,14 +120,14 @@ fn with_file(mut command: Command, verb: &str, path: &Path) -> Result<Command, F
 
 fn read(path: &Path) -> Result<String, Error> {
     let unreadable = |e: std::io::Error| {
-        Error::bad_input("settings-file", "the settings file cannot be read")
+        Error::bad_input(codes::SETTINGS_FILE, "the settings file cannot be read")
             .in_split(path.display())
             .because(e)
     };
     let size = std::fs::metadata(path).map_err(unreadable)?.len();
     if size > MAX_BYTES {
         let why = format!("the settings file has {size} bytes; the limit is {MAX_BYTES}");
-        return Err(Error::bad_input("settings-file", why).in_split(path.display()));
+        return Err(Error::bad_input(codes::SETTINGS_FILE, why).in_split(path.display()));
     }
     std::fs::read_to_string(path).map_err(unreadable)
 }

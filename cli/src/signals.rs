@@ -7,6 +7,8 @@ use futures::FutureExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use crate::codes;
+
 /// Signals within this time count as one: `timeout` and supervisors signal a process, then its group.
 const MOMENT: Duration = Duration::from_millis(250);
 
@@ -22,8 +24,9 @@ impl Signals {
     /// # Errors
     /// If they cannot be installed; Ctrl-C then ends the process at once.
     pub fn catch() -> Result<Self> {
-        let caught =
-            |kind| signal(kind).map_err(|e| Error::runtime("signals", "signals cannot be caught").because(e));
+        let caught = |kind| {
+            signal(kind).map_err(|e| Error::runtime(codes::SIGNALS, "signals cannot be caught").because(e))
+        };
         Ok(Self { interrupt: caught(SignalKind::interrupt())?, terminate: caught(SignalKind::terminate())? })
     }
 

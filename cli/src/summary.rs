@@ -7,6 +7,8 @@ use conveyor_model::source::SetAside;
 use conveyor_model::{Error, PipelineId, RowCounters};
 use serde_json::json;
 
+use crate::codes;
+
 /// The human-readable summary, in several lines.
 pub fn text(plan: &Plan, summary: &Summary) -> String {
     let pipeline = &plan.pipeline;
@@ -93,7 +95,7 @@ pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
         "{about}{failed} of {read} rows failed ({share:.1} %), and dlq.maxRatio allows {:.1} %; most often: {code} ({of})",
         100.0 * max_ratio
     );
-    Some(Error::runtime("dlq-ratio", message).help(
+    Some(Error::runtime(codes::DLQ_RATIO, message).help(
         "the other rows were written. Inspect the dead letters (`conveyorctl dlq show`), fix the manifest and \
          replay them, or raise dlq.maxRatio",
     ))

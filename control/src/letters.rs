@@ -19,6 +19,8 @@ use conveyor_model::{Epoch, Error, Incarnation, Life, PipelineId, Result};
 use conveyor_store::dlq::{DeadLetterFile, Era, Standing, schema};
 use conveyor_store::{DeadLetterReader, StoreOptions};
 
+use crate::codes;
+
 pub use self::count::{Count, count};
 pub use self::purge::Purge;
 pub use self::sql::query;
@@ -242,7 +244,7 @@ impl ClusterStorage {
     /// `unknown-pipeline`, or if no router answers.
     pub async fn of(client: &Client, id: &PipelineId) -> Result<Self> {
         serde_json::from_value(client.plan(id).await?.json).map_err(|e| {
-            Error::runtime("answer-strange", "the cluster does not report where its objects are stored")
+            Error::runtime(codes::ANSWER_STRANGE, "the cluster does not report where its objects are stored")
                 .because(e)
         })
     }
@@ -299,5 +301,5 @@ impl Condition {
 pub fn filtered(letters: &RecordBatch, mask: &BooleanArray) -> Result<RecordBatch> {
     debug_assert_eq!(mask.len(), letters.num_rows());
     filter_record_batch(letters, mask)
-        .map_err(|e| Error::runtime("filter-letters", "dead letters cannot be selected").because(e))
+        .map_err(|e| Error::runtime(codes::FILTER_LETTERS, "dead letters cannot be selected").because(e))
 }

@@ -15,6 +15,8 @@ use conveyor_raft::{LogView, SingleVoterLog};
 use conveyor_store::dlq::{LetterId, LetterNumbers};
 use conveyor_store::{DeadLetterStore, Place, Store};
 
+use crate::codes;
+
 /// The settings of a data directory.
 pub trait DataDirectory: Sync {
     /// The folder of the log and of temporary files.
@@ -63,7 +65,7 @@ impl Node {
     /// If another process holds it, or it cannot be read or written.
     pub async fn open(data: &impl DataDirectory) -> Result<Self> {
         std::fs::create_dir_all(data.folder()).map_err(|e| {
-            Error::bad_input("unwritable-data-dir", "the data directory cannot be created")
+            Error::bad_input(codes::UNWRITABLE_DATA_DIR, "the data directory cannot be created")
                 .in_split(data.folder().display())
                 .because(e)
                 .help("give another one with --data-dir")
@@ -268,10 +270,12 @@ impl Node {
         match self.log.propose(command).await? {
             Outcome::PlanVersion(version) => Ok(version),
             Outcome::Refused(why) => {
-                Err(Error::runtime("plan-refused", format!("the log refused the plan: {why}"))
+                Err(Error::runtime(codes::PLAN_REFUSED, format!("the log refused the plan: {why}"))
                     .in_pipeline(&plan.pipeline))
             }
-            other => Err(Error::runtime("log-answer", format!("the log answered PutPlan with {other:?}"))),
+            other => {
+                Err(Error::runtime(codes::LOG_ANSWER, format!("the log answered PutPlan with {other:?}")))
+            }
         }
     }
 }

@@ -22,7 +22,6 @@ use crate::lookups::LookupTables;
 use crate::member::Portion;
 use crate::metrics::{ChannelMetrics, Metrics};
 use crate::operator::{BuildContext, StepInfo};
-use crate::operators;
 use crate::publish;
 use crate::restore::{Run, StartState};
 use crate::staging::Rows;
@@ -32,6 +31,7 @@ use crate::task::sink::{Output, SinkOutput, named};
 use crate::task::source::SourceTask;
 use crate::task::stage::StageTask;
 use crate::task::worker::{Parts, Worker};
+use crate::{codes, operators};
 
 pub(crate) enum Task {
     /// Reads a source.
@@ -158,7 +158,7 @@ impl Builder<'_> {
     fn exchange(&self) -> Result<&Arc<dyn Exchange>> {
         self.components.exchange.as_ref().ok_or_else(|| {
             Error::runtime(
-                "no-exchange",
+                codes::NO_EXCHANGE,
                 "a task is placed elsewhere, but this process has no edges to others",
             )
         })
@@ -281,7 +281,7 @@ impl Builder<'_> {
 
     async fn sink(&self, node: &Node, id: TaskId) -> Result<Output> {
         let NodeOutput::Sink(sink) = &node.output else {
-            return Err(Error::runtime("plan-broken", format!("node {} has no sink", node.name)));
+            return Err(Error::runtime(codes::PLAN_BROKEN, format!("node {} has no sink", node.name)));
         };
         let connector = publish::connector(&self.components.registry, sink)?;
         let waits = self.metrics.node(node.id).waits().clone();
@@ -312,7 +312,7 @@ impl Builder<'_> {
     async fn source(&self, node: &Node, source: &SourcePlan, id: TaskId) -> Result<Box<dyn Source>> {
         let connector = self.components.registry.sources.get(source.connector.as_str()).ok_or_else(|| {
             Error::bad_input(
-                "connector-missing",
+                codes::CONNECTOR_MISSING,
                 format!("there is no source connector {}", source.connector),
             )
             .at(&source.name)
@@ -347,5 +347,5 @@ impl Builder<'_> {
 }
 
 fn unplaced(task: TaskId) -> Error {
-    Error::runtime("task-unplaced", format!("no member runs task {task}"))
+    Error::runtime(codes::TASK_UNPLACED, format!("no member runs task {task}"))
 }

@@ -48,7 +48,7 @@ impl Chain {
     }
 
     /// Runs a batch through all steps. Returns early if the output is too large to hold in memory; the caller
-    /// then consumes `flow` and calls [`Chain::go_on`] until nothing is left.
+    /// then consumes `flow` and calls [`Chain::resume`] until nothing is left.
     ///
     /// # Errors
     /// A step's error, with the step's name.

@@ -2,6 +2,7 @@
 
 use conveyor_model::{Batch, Error, Result};
 
+use crate::codes;
 use crate::compact::compact;
 
 /// Maximum bytes of small batches buffered.
@@ -73,7 +74,7 @@ impl Coalescer {
             1 => out.extend(held),
             _ => {
                 let joined = Batch::concat(&held[0].schema(), &held).map_err(|e| {
-                    Error::runtime("coalesce", "batches of one step differ in their columns").because(e)
+                    Error::runtime(codes::COALESCE, "batches of one step differ in their columns").because(e)
                 })?;
                 out.push(joined);
             }

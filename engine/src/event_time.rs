@@ -13,13 +13,15 @@ use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
 use conveyor_model::plan::{EventTime, Mode};
 use conveyor_model::{Error, Positions, Result, SplitState, Watermark, planted};
 
+use crate::codes;
+
 /// Event times of a column, in microseconds since 1970; null where there is none.
 ///
 /// # Errors
 /// If the column is missing or holds neither timestamps nor dates.
 pub(crate) fn times(rows: &RecordBatch, column: &str) -> Result<arrow::array::TimestampMicrosecondArray> {
     let values = rows.column_by_name(column).ok_or_else(|| {
-        Error::bad_input("event-time-column", format!("there is no event-time column {column}"))
+        Error::bad_input(codes::EVENT_TIME_COLUMN, format!("there is no event-time column {column}"))
     })?;
     match values.data_type() {
         DataType::Timestamp(TimeUnit::Microsecond, _) => {
@@ -27,13 +29,16 @@ pub(crate) fn times(rows: &RecordBatch, column: &str) -> Result<arrow::array::Ti
         }
         DataType::Timestamp(..) | DataType::Date32 | DataType::Date64 => {
             let cast = cast(values, &DataType::Timestamp(TimeUnit::Microsecond, None)).map_err(|e| {
-                Error::bad_input("event-time-column", format!("event times of {column} are out of range"))
-                    .because(e)
+                Error::bad_input(
+                    codes::EVENT_TIME_COLUMN,
+                    format!("event times of {column} are out of range"),
+                )
+                .because(e)
             })?;
             Ok(cast.as_primitive::<TimestampMicrosecondType>().clone())
         }
         other => Err(Error::bad_input(
-            "event-time-column",
+            codes::EVENT_TIME_COLUMN,
             format!("event-time column {column} has type {other}, not a timestamp or a date"),
         )),
     }

@@ -8,6 +8,7 @@ mod build;
 mod chain;
 mod clock;
 mod coalesce;
+mod codes;
 mod compact;
 mod config;
 mod edge;

@@ -21,6 +21,8 @@ use conveyor_model::{Error, Result};
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
+use crate::codes;
+
 pub use keyed::Keyed;
 
 /// One version of a table, with a step's index over it.
@@ -240,13 +242,13 @@ impl LookupTables {
     async fn replace_off_thread(&self, name: &str, rows: RecordBatch) -> Result<u64> {
         let table = self.table(name)?.clone();
         tokio::task::spawn_blocking(move || table.replace(rows)).await.map_err(|e| {
-            Error::runtime("lookup-refresh", "building the index of a refreshed table failed").because(e)
+            Error::runtime(codes::LOOKUP_REFRESH, "building the index of a refreshed table failed").because(e)
         })?
     }
 
     fn table(&self, name: &str) -> Result<&Arc<Table>> {
         self.tables.get(name).ok_or_else(|| {
-            Error::bad_input("lookup-missing", format!("the plan has no lookup table {name}"))
+            Error::bad_input(codes::LOOKUP_MISSING, format!("the plan has no lookup table {name}"))
                 .help("name a Lookup object of the manifest")
         })
     }
@@ -282,8 +284,11 @@ fn asked<'r>(
     lookup: &LookupPlan,
 ) -> Result<(&'r Arc<dyn LookupConnector>, LookupRequest)> {
     let connector = registry.lookups.get(lookup.connector.as_str()).ok_or_else(|| {
-        Error::bad_input("connector-missing", format!("there is no lookup connector {}", lookup.connector))
-            .at(format!("lookup {name}"))
+        Error::bad_input(
+            codes::CONNECTOR_MISSING,
+            format!("there is no lookup connector {}", lookup.connector),
+        )
+        .at(format!("lookup {name}"))
     })?;
     let request = LookupRequest {
         name: name.into(),
@@ -303,7 +308,9 @@ async fn load_table(registry: &Registry, name: &str, lookup: &LookupPlan) -> Res
         None => projected(lookup)?,
     };
     concat_batches(&schema, &batches).map_err(|e| {
-        place(Error::runtime("lookup-schema", "the parts of the table differ in their columns").because(e))
+        place(
+            Error::runtime(codes::LOOKUP_SCHEMA, "the parts of the table differ in their columns").because(e),
+        )
     })
 }
 
@@ -313,7 +320,7 @@ fn projected(lookup: &LookupPlan) -> Result<arrow::datatypes::SchemaRef> {
     }
     let indices = lookup.projection.iter().map(|c| lookup.schema.index_of(c)).collect::<Result<Vec<_>, _>>();
     indices.and_then(|i| lookup.schema.project(&i)).map(Arc::new).map_err(|e| {
-        Error::bad_input("lookup-column-missing", "the table lacks a column that is used").because(e)
+        Error::bad_input(codes::LOOKUP_COLUMN_MISSING, "the table lacks a column that is used").because(e)
     })
 }
 

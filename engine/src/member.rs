@@ -27,7 +27,7 @@ use crate::publish::{Publisher, sinks};
 use crate::restore::{StartState, steps_here};
 use crate::task::Shared;
 use crate::tasks::Tasks;
-use crate::unpublished;
+use crate::{codes, unpublished};
 
 /// One process's part of an incarnation.
 #[derive(Clone)]
@@ -143,7 +143,7 @@ impl Member {
                 "the plan has format version {}, but this engine supports {NEWEST}",
                 self.part.plan.format
             );
-            return Err(Error::bad_input("plan-format", message).help("compile the manifest again"));
+            return Err(Error::bad_input(codes::PLAN_FORMAT, message).help("compile the manifest again"));
         }
         let refresh = CancellationToken::new();
         let _stop_refresh = refresh.clone().drop_guard();
@@ -248,7 +248,10 @@ impl Member {
             loop {
                 let next = wait_for(&mut progress, |p| p.committed > newest).await;
                 let Some(reference) = next.manifest else {
-                    return Err(Error::runtime("manifest-unnamed", "a committed epoch names no manifest"));
+                    return Err(Error::runtime(
+                        codes::MANIFEST_UNNAMED,
+                        "a committed epoch names no manifest",
+                    ));
                 };
                 let mut backoff = Backoff::patient();
                 let manifest = loop {
@@ -376,7 +379,7 @@ async fn changed(progress: &mut watch::Receiver<Progress>) {
 async fn joined(publishing: &mut Option<JoinHandle<Result<()>>>) -> Result<()> {
     match publishing {
         Some(handle) => handle.await.unwrap_or_else(|e| {
-            Err(Error::runtime("publish-panicked", "publishing an epoch ended in a panic").because(e))
+            Err(Error::runtime(codes::PUBLISH_PANICKED, "publishing an epoch ended in a panic").because(e))
         }),
         None => std::future::pending().await,
     }

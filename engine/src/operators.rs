@@ -27,6 +27,7 @@ use conveyor_expr::ExprError;
 use conveyor_model::step::{Extension, Flatten, Op, Step};
 use conveyor_model::{Error, Result};
 
+use crate::codes;
 use crate::operator::{BuildContext, Operator, StepInfo};
 
 /// Builds the operator of an [`Extension`].
@@ -111,5 +112,7 @@ fn compile_error(step: &Step, error: ExprError) -> Error {
 
 /// The error for a plan that this operator cannot execute.
 fn plan_error(step: &Step, message: impl Into<String>) -> Error {
-    Error::runtime("plan-mismatch", message).at(&step.name).help("compile the plan again with this version")
+    Error::runtime(codes::PLAN_MISMATCH, message)
+        .at(&step.name)
+        .help("compile the plan again with this version")
 }

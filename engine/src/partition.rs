@@ -19,6 +19,8 @@ use arrow_row::{RowConverter, Rows, SortField};
 use conveyor_model::floats::canonical;
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 /// Hashes one key in row encoding (`arrow_row`, default order).
 pub fn hash_key(key: &[u8]) -> u64 {
     let mut hash = fold(SEED ^ key.len() as u64);
@@ -71,13 +73,14 @@ impl KeyEncoder {
         let mut fields = Vec::with_capacity(columns.len());
         for name in columns {
             let index = schema.index_of(name).map_err(|e| {
-                Error::bad_input("key-column-missing", format!("there is no key column {name}")).because(e)
+                Error::bad_input(codes::KEY_COLUMN_MISSING, format!("there is no key column {name}"))
+                    .because(e)
             })?;
             indices.push(index);
             fields.push(SortField::new(schema.field(index).data_type().clone()));
         }
         let converter = RowConverter::new(fields)
-            .map_err(|e| Error::bad_input("key-type", "these columns cannot be a key").because(e))?;
+            .map_err(|e| Error::bad_input(codes::KEY_TYPE, "these columns cannot be a key").because(e))?;
         Ok(Self { columns: indices, converter: Arc::new(converter) })
     }
 
@@ -98,7 +101,7 @@ impl KeyEncoder {
         let columns: Vec<ArrayRef> = columns.iter().map(canonical).collect();
         self.converter
             .convert_columns(&columns)
-            .map_err(|e| Error::runtime("key-encode", "the key columns cannot be encoded").because(e))
+            .map_err(|e| Error::runtime(codes::KEY_ENCODE, "the key columns cannot be encoded").because(e))
     }
 
     /// The converter that decodes keys back into columns.

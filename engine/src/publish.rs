@@ -14,6 +14,7 @@ use conveyor_model::waits::Waits;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Kind, Life, Result, TaskId, planted};
 use futures::future::try_join_all;
 
+use crate::codes;
 use crate::config::EngineComponents;
 use crate::failpoints::{self, pass};
 use crate::member::Portion;
@@ -82,7 +83,7 @@ pub(crate) fn sinks(plan: &Plan) -> impl Iterator<Item = (&Node, &SinkPlan)> {
 /// `BadInput` if this process has no such connector.
 pub(crate) fn connector<'a>(registry: &'a Registry, sink: &SinkPlan) -> Result<&'a Arc<dyn SinkConnector>> {
     registry.sinks.get(sink.connector.as_str()).ok_or_else(|| {
-        Error::bad_input("connector-missing", format!("there is no sink connector {}", sink.connector))
+        Error::bad_input(codes::CONNECTOR_MISSING, format!("there is no sink connector {}", sink.connector))
             .at(&sink.name)
     })
 }
@@ -176,7 +177,7 @@ impl Publisher {
                 let theirs = ledger.map_or("none".to_owned(), |e| e.to_string());
                 let error = Error::new(
                     Kind::Fenced,
-                    "ledger-ahead",
+                    codes::LEDGER_AHEAD,
                     format!("the target's ledger is at epoch {theirs}, but this pipeline is at {ours}"),
                 )
                 .at(&target.name)

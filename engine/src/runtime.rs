@@ -3,6 +3,8 @@
 use conveyor_model::{Error, Result};
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use crate::codes;
+
 /// Stack size. Readers and writers recurse into columns up to [`conveyor_model::nested::MAX_LEVELS`] deep.
 pub const STACK: usize = 8 << 20;
 
@@ -25,7 +27,9 @@ impl Compute {
             .thread_stack_size(STACK)
             .enable_all()
             .build()
-            .map_err(|e| Error::runtime("compute-runtime", "compute threads cannot be started").because(e))?;
+            .map_err(|e| {
+                Error::runtime(codes::COMPUTE_RUNTIME, "compute threads cannot be started").because(e)
+            })?;
         let handle = runtime.handle().clone();
         Ok(Self(Some(runtime), handle))
     }

@@ -18,6 +18,8 @@ use conveyor_model::sink::Staging;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result, TaskId};
 
+use crate::codes;
+
 /// Prefix of a staged-rows reference; the object reference follows as JSON.
 const MARK: &str = "staged-rows:";
 
@@ -47,12 +49,12 @@ fn object(staged: &StagedRef) -> Option<StateRef> {
 #[async_trait]
 impl Staging for Rows {
     async fn put(&self, rows: &[RecordBatch]) -> Result<StagedRef> {
-        let bytes =
-            written(rows).map_err(|e| Error::runtime("staged-rows", "rows cannot be staged").because(e))?;
+        let bytes = written(rows)
+            .map_err(|e| Error::runtime(codes::STAGED_ROWS, "rows cannot be staged").because(e))?;
         let object =
             self.store.put_rows(&self.pipeline, self.incarnation, self.task, MARK, bytes.into()).await?;
         let name = serde_json::to_string(&object)
-            .map_err(|e| Error::runtime("staged-rows", "a reference cannot be written").because(e))?;
+            .map_err(|e| Error::runtime(codes::STAGED_ROWS, "a reference cannot be written").because(e))?;
         let count = rows.iter().map(|batch| batch.num_rows() as u64).sum();
         Ok(StagedRef {
             staged: format!("{MARK}{name}"),
@@ -63,7 +65,7 @@ impl Staging for Rows {
     }
 
     async fn get(&self, staged: &StagedRef) -> Result<Vec<RecordBatch>> {
-        let damaged = || Error::new(Kind::Corrupt, "staged-rows", "staged rows cannot be read");
+        let damaged = || Error::new(Kind::Corrupt, codes::STAGED_ROWS, "staged rows cannot be read");
         let object = object(staged).ok_or_else(|| damaged().in_split(&staged.staged))?;
         let bytes = self.store.get(&object).await?;
         read(Buffer::from(bytes)).map_err(|e| damaged().in_split(&object.key).because(e))

@@ -205,7 +205,7 @@ impl KeyedState {
         self.mark_clean();
     }
 
-    /// The changes since the last call or [`KeyedState::save`], with metadata. Expired values are omitted,
+    /// The changes since the last call or [`KeyedState::mark_clean`], with metadata. Expired values are omitted,
     /// both now and in later compactions.
     pub(crate) fn changes(
         &mut self,

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::build::Task;
+use crate::codes;
 
 /// Grace period for cancelled tasks.
 const GRACE: Duration = Duration::from_secs(5);
@@ -96,8 +97,10 @@ impl Tasks {
             Err(join) if join.is_cancelled() => None,
             Err(join) => {
                 let name = self.name(join.id());
-                let error =
-                    Error::runtime("task-panicked", "a task ended in a panic: this is a bug in Conveyor");
+                let error = Error::runtime(
+                    codes::TASK_PANICKED,
+                    "a task ended in a panic: this is a bug in Conveyor",
+                );
                 Some(error.because(join).at(name).help("report it with the manifest and the message above"))
             }
         }

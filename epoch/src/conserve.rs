@@ -9,6 +9,8 @@ use conveyor_model::manifest::TaskAck;
 use conveyor_model::plan::{Node, NodeInput, Plan};
 use conveyor_model::{Error, Result, RowCounters, TaskId};
 
+use crate::codes;
+
 /// Checks the acks of one epoch; `sent` holds rows by edge from every task.
 ///
 /// # Errors
@@ -42,7 +44,10 @@ fn holds_rows(node: &Node) -> bool {
 }
 
 fn broken(node: &Node, what: String) -> Error {
-    Error::runtime("rows-not-conserved", format!("rows do not add up, so the epoch is not committed: {what}"))
-        .at(&node.name)
-        .help("this is a bug in Conveyor; report it with the manifest. Nothing was lost: the rows are read again")
+    Error::runtime(
+        codes::ROWS_NOT_CONSERVED,
+        format!("rows do not add up, so the epoch is not committed: {what}"),
+    )
+    .at(&node.name)
+    .help("this is a bug in Conveyor; report it with the manifest. Nothing was lost: the rows are read again")
 }

@@ -23,7 +23,7 @@ use crate::crew::{Crew, Roll, tasks};
 use crate::failpoints::{self, pass};
 use crate::metrics::EpochMetrics;
 use crate::start::{self, Start};
-use crate::{End, EpochComponents, GONE, Settings};
+use crate::{End, EpochComponents, GONE, Settings, codes};
 
 /// How long to wait for the root cause after a member reports a lost neighbour.
 const ECHO_WITHIN: Duration = Duration::from_secs(1);
@@ -443,7 +443,7 @@ impl Driver {
 /// Unwraps a received report. A closed queue means that all members have vanished.
 fn there(report: Option<Report>) -> Report {
     report.unwrap_or_else(|| {
-        Report::Failed(Error::runtime("members-gone", "all members of the incarnation are gone"))
+        Report::Failed(Error::runtime(codes::MEMBERS_GONE, "all members of the incarnation are gone"))
     })
 }
 
@@ -451,7 +451,7 @@ fn refused(what: &str, outcome: &Outcome) -> Error {
     match outcome {
         Outcome::Refused(why @ Refusal::Fenced { .. }) => Error::new(
             Kind::Fenced,
-            "fenced",
+            codes::FENCED,
             format!("the log refused {what}"),
         )
         .because(why.clone())
@@ -459,8 +459,9 @@ fn refused(what: &str, outcome: &Outcome) -> Error {
             "another process runs this pipeline now; this one has stopped without committing anything more",
         ),
         Outcome::Refused(why) => {
-            Error::new(Kind::Fenced, "log-refused", format!("the log refused {what}")).because(why.clone())
+            Error::new(Kind::Fenced, codes::LOG_REFUSED, format!("the log refused {what}"))
+                .because(why.clone())
         }
-        other => Error::runtime("log-answer", format!("the log answered {other:?} to {what}")),
+        other => Error::runtime(codes::LOG_ANSWER, format!("the log answered {other:?} to {what}")),
     }
 }

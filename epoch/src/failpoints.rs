@@ -2,6 +2,8 @@
 
 use conveyor_model::Result;
 
+use crate::codes;
+
 /// All crash points of the control loop, in the order in which an epoch passes them.
 pub const FAILPOINTS: &[&str] = &[
     INCARNATION,
@@ -32,7 +34,7 @@ pub fn pass(name: &'static str) -> Result<()> {
     use conveyor_model::{Error, Kind};
     fail::fail_point!(name, |_| Err(Error::new(
         Kind::Unavailable,
-        "crash-point",
+        codes::CRASH_POINT,
         format!("crash point {name} is armed")
     )));
     Ok(())

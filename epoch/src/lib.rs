@@ -5,6 +5,7 @@
 
 mod backoff;
 mod carried;
+mod codes;
 mod conserve;
 mod crew;
 mod driver;
@@ -36,7 +37,7 @@ pub use start::{Start, read};
 pub const FINISHED: &str = "all rows are committed and published";
 
 /// The error code of a task or member that lost its neighbour: a symptom of the neighbour's failure.
-pub const GONE: &str = "edge-closed";
+pub const GONE: &str = codes::EDGE_CLOSED;
 
 /// How an incarnation ended without an error.
 #[derive(Debug)]

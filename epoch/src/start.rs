@@ -6,9 +6,9 @@ use conveyor_model::plan::Plan;
 use conveyor_model::{Epoch, Error, Incarnation, Kind, Life, PipelineId, Result};
 use uuid::Uuid;
 
-use crate::EpochComponents;
 use crate::failpoints::{self, pass};
 use crate::hold::{check_holder, hold};
+use crate::{EpochComponents, codes};
 
 /// What an incarnation starts from.
 #[derive(Debug, Clone)]
@@ -114,7 +114,8 @@ impl Start {
 /// `BadInput` if the log does not know the pipeline.
 pub async fn read(log: &dyn Log, pipeline: &PipelineId) -> Result<PipelineState> {
     log.read(pipeline).await?.ok_or_else(|| {
-        Error::bad_input("unknown-pipeline", "the log has no such pipeline").help("apply its manifest first")
+        Error::bad_input(codes::UNKNOWN_PIPELINE, "the log has no such pipeline")
+            .help("apply its manifest first")
     })
 }
 
@@ -123,7 +124,7 @@ async fn current(plan: &Plan, version: u64, components: &EpochComponents) -> Res
     if state.version != version {
         return Err(Error::new(
             Kind::Fenced,
-            "stale-plan",
+            codes::STALE_PLAN,
             format!("plan version {version} was to run, but {} is current", state.version),
         )
         .help("apply the manifest again"));
@@ -152,12 +153,12 @@ async fn new_incarnation(
             Ok(incarnation)
         }
         Outcome::Refused(why) => {
-            Err(Error::new(Kind::Fenced, "start-refused", "the pipeline was started concurrently")
+            Err(Error::new(Kind::Fenced, codes::START_REFUSED, "the pipeline was started concurrently")
                 .because(why)
                 .help("check whether another process runs this pipeline"))
         }
         other => {
-            Err(Error::runtime("log-answer", format!("the log answered {other:?} to a new incarnation")))
+            Err(Error::runtime(codes::LOG_ANSWER, format!("the log answered {other:?} to a new incarnation")))
         }
     }
 }
@@ -170,7 +171,7 @@ async fn load(plan: &Plan, state: &PipelineState, components: &EpochComponents) 
     if !fits {
         return Err(Error::new(
             Kind::Corrupt,
-            "manifest-mismatch",
+            codes::MANIFEST_MISMATCH,
             format!(
                 "the manifest has format {} epoch {} of {}, but the log has epoch {}",
                 found.format, found.epoch, found.pipeline, committed.epoch

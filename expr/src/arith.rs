@@ -13,6 +13,7 @@ use conveyor_model::dead_letter::RowError;
 use datafusion_expr::Operator;
 
 use crate::checked::Checked;
+use crate::codes;
 
 pub(crate) fn is_arithmetic(op: Operator) -> bool {
     use Operator::{Divide, Minus, Modulo, Multiply, Plus};
@@ -94,9 +95,9 @@ fn row_error<N: std::fmt::Debug>(
 ) -> RowError {
     let made = match error {
         ArrowError::DivideByZero => {
-            RowError::new("division-by-zero", format!("division by zero in {left:?} {op} {right:?}"))
+            RowError::new(codes::DIVISION_BY_ZERO, format!("division by zero in {left:?} {op} {right:?}"))
         }
-        _ => RowError::new("overflow", format!("{left:?} {op} {right:?} does not fit its type")),
+        _ => RowError::new(codes::OVERFLOW, format!("{left:?} {op} {right:?} does not fit its type")),
     };
     RowError { column: column.cloned(), ..made }
 }

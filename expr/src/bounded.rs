@@ -22,6 +22,7 @@ use datafusion_expr::{
 use datafusion_physical_expr::expressions::{BinaryExpr, Column, Literal};
 use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
+use crate::codes;
 use crate::error::ExprError;
 use crate::growth::{self, GROWING};
 use crate::size::Sizes;
@@ -309,8 +310,8 @@ pub(crate) fn check(logical: &Logical) -> std::result::Result<(), ExprError> {
         Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
     match (found, walked) {
-        (Some(text), _) => Err(ExprError::new("value-too-large", text)),
-        (None, Err(error)) => Err(ExprError::new("internal", error.strip_backtrace())),
+        (Some(text), _) => Err(ExprError::new(codes::VALUE_TOO_LARGE, text)),
+        (None, Err(error)) => Err(ExprError::new(codes::INTERNAL, error.strip_backtrace())),
         (None, Ok(_)) => Ok(()),
     }
 }

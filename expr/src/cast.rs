@@ -13,7 +13,7 @@ use datafusion_physical_expr::expressions::{CastExpr, Column};
 use crate::bisect::run;
 use crate::checked::{Checked, Node};
 use crate::expr::Evaluated;
-use crate::narrow;
+use crate::{codes, narrow};
 
 /// Longest value shown in a message, in characters.
 const SHOWN: usize = 100;
@@ -65,7 +65,7 @@ pub(crate) fn lost(from: &ArrayRef, values: ArrayRef, column: Option<&Arc<str>>)
             Ok(formatter) => short(&formatter.value(row).try_to_string().unwrap_or_default()),
             Err(_) => String::new(),
         };
-        let error = RowError::new("cast-failed", format!("'{shown}' is not a valid {to}"));
+        let error = RowError::new(codes::CAST_FAILED, format!("'{shown}' is not a valid {to}"));
         let row = u32::try_from(row).expect("batches have fewer than 2^32 rows");
         failures.push((row, RowError { column: column.cloned(), ..error }));
     }

@@ -26,7 +26,7 @@ use crate::bounded::{TooMuch, refused};
 use crate::cast::lost;
 use crate::compile::only_column;
 use crate::expr::Evaluated;
-use crate::narrow;
+use crate::{codes, narrow};
 
 /// Values of all rows, null where a row failed, and the failures in ascending order.
 pub(crate) struct Checked {
@@ -240,11 +240,11 @@ impl Call {
     fn search(&self, arguments: &RecordBatch) -> Result<Checked, TooMuch> {
         let (values, errors) = bisect(&self.kernel, arguments, &self.data_type)?;
         let code = match &self.rule {
-            Rule::Cast(_) => "cast-failed",
-            Rule::Arithmetic(_) | Rule::Opaque => "expression-failed",
+            Rule::Cast(_) => codes::CAST_FAILED,
+            Rule::Arithmetic(_) | Rule::Opaque => codes::EXPRESSION_FAILED,
         };
         let failures = errors.into_iter().map(|(row, error)| {
-            let code = if refused(&error).is_some() { "value-too-large" } else { code };
+            let code = if refused(&error).is_some() { codes::VALUE_TOO_LARGE } else { code };
             let error = RowError::new(code, format!("{} failed: {}", self.name, sentence(&error)));
             (row, RowError { column: self.column.clone(), ..error })
         });

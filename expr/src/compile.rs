@@ -22,7 +22,7 @@ use datafusion_sql::sqlparser::ast;
 use crate::error::ExprError;
 use crate::functions::{CONFIG, Functions, check_stable, parser_options};
 use crate::numbers::Numbers;
-use crate::{bounded, fence, lints, pattern, workarounds};
+use crate::{bounded, codes, fence, lints, pattern, workarounds};
 
 pub(crate) struct Compiled {
     /// Typed and simplified, over the whole input.
@@ -92,25 +92,26 @@ fn check(logical: Logical, sql: &str) -> Result<Logical, ExprError> {
             Logical::ScalarFunction(call) => check_stable(&call.func, sql).err(),
             Logical::AggregateFunction(_) | Logical::WindowFunction(_) | Logical::GroupingSet(_) => {
                 Some(ExprError::new(
-                    "aggregate",
+                    codes::AGGREGATE,
                     "aggregates and window functions cannot be used in row expressions",
                 ))
             }
             Logical::ScalarSubquery(_)
             | Logical::Exists(_)
             | Logical::InSubquery(_)
-            | Logical::SetComparison(_) => {
-                Some(ExprError::new("subquery", "an expression works on one row and cannot contain a query"))
-            }
+            | Logical::SetComparison(_) => Some(ExprError::new(
+                codes::SUBQUERY,
+                "an expression works on one row and cannot contain a query",
+            )),
             Logical::Unnest(_) => Some(
                 ExprError::new(
-                    "unnest",
+                    codes::UNNEST,
                     "UNNEST turns one row into many and cannot be used in a row expression",
                 )
                 .help("use a `flatten` step, or UNNEST as a whole column of a `sql` step"),
             ),
             Logical::ScalarVariable(..) | Logical::OuterReferenceColumn(..) => {
-                Some(ExprError::new("unsupported", "variables are not supported"))
+                Some(ExprError::new(codes::UNSUPPORTED, "variables are not supported"))
             }
             _ => None,
         };
@@ -159,7 +160,7 @@ pub(crate) fn finish(
     let found = logical.get_type(&whole).map_err(plan_error)?;
     if boolean && found != DataType::Boolean {
         return Err(ExprError::new(
-            "not-boolean",
+            codes::NOT_BOOLEAN,
             format!("a condition must be true or false, but this is {}", type_name(&found)),
         )
         .help(if sql.contains("||") {

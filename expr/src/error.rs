@@ -6,6 +6,7 @@ use arrow_schema::Schema;
 use datafusion_common::{DataFusionError, SchemaError};
 use regex::{Captures, Regex};
 
+use crate::codes;
 use crate::parse::{is_quoted, offset_of, offset_of_word};
 
 /// Why an expression or a query cannot be planned.
@@ -44,29 +45,30 @@ impl ExprError {
         match error.find_root() {
             DataFusionError::SchemaError(schema, _) => match schema.as_ref() {
                 SchemaError::FieldNotFound { field, .. } => unknown_column(field.name(), sql, input),
-                other => ExprError::new("ambiguous-column", first_line(&other.to_string())),
+                other => ExprError::new(codes::AMBIGUOUS_COLUMN, first_line(&other.to_string())),
             },
             DataFusionError::SQL(parser, _) => syntax(&parser.to_string(), sql),
-            DataFusionError::NotImplemented(text) => {
-                ExprError::new("unsupported", format!("not supported here: {}", first_line(&plain(text))))
-            }
+            DataFusionError::NotImplemented(text) => ExprError::new(
+                codes::UNSUPPORTED,
+                format!("not supported here: {}", first_line(&plain(text))),
+            ),
             DataFusionError::ArrowError(arrow, _) => {
-                ExprError::new("invalid-constant", first_line(&plain(&arrow.to_string())))
+                ExprError::new(codes::INVALID_CONSTANT, first_line(&plain(&arrow.to_string())))
                     .help("a constant in the expression does not fit its type")
             }
             DataFusionError::ResourcesExhausted(text) => {
-                ExprError::new("memory-exhausted", first_line(text)).help("give the query more memory")
+                ExprError::new(codes::MEMORY_EXHAUSTED, first_line(text)).help("give the query more memory")
             }
             other => {
                 let text = other.strip_backtrace();
                 let text = plain(&text);
                 let text = text.as_str();
                 if text.starts_with("there is no table") {
-                    return ExprError::new("unknown-table", first_line(text));
+                    return ExprError::new(codes::UNKNOWN_TABLE, first_line(text));
                 }
                 if text.contains("unique expression names") {
                     return ExprError::new(
-                        "duplicate-column",
+                        codes::DUPLICATE_COLUMN,
                         "two columns of the result have the same name",
                     )
                     .help("give one of them another name with AS");
@@ -74,9 +76,9 @@ impl ExprError {
                 let lower = text.to_lowercase();
                 let types = ["coerc", "infer common", "type", "signature", "cast"];
                 let code = if types.iter().any(|word| lower.contains(word)) {
-                    "type-mismatch"
+                    codes::TYPE_MISMATCH
                 } else {
-                    "invalid-expression"
+                    codes::INVALID_EXPRESSION
                 };
                 let error = ExprError::new(code, first_line(text));
                 if text.contains("arithmetic expression") && text.contains("string") {
@@ -192,7 +194,7 @@ pub(crate) fn unknown_column(name: &str, sql: &str, input: &Schema) -> ExprError
             format!("the columns are {}{more}{text}", shown.join(", "))
         }
     };
-    ExprError::new("unknown-column", format!("there is no column `{name}`"))
+    ExprError::new(codes::UNKNOWN_COLUMN, format!("there is no column `{name}`"))
         .at(offset_of_word(sql, name))
         .help(format!("{quotes}{help}"))
 }
@@ -205,12 +207,12 @@ fn syntax(message: &str, sql: &str) -> ExprError {
     });
     let wrong = |message: &str| ExprError {
         help: crate::hints::advice(sql),
-        ..ExprError::new("syntax", first_line(message))
+        ..ExprError::new(codes::SYNTAX, first_line(message))
     };
     match place {
         Some((at, line, column)) => wrong(&text[..at]).at(offset_of(sql, line, column)),
         None if text.contains("recursion limit") => {
-            ExprError::new("too-deep", "the expression is nested too deeply")
+            ExprError::new(codes::TOO_DEEP, "the expression is nested too deeply")
                 .help("nest at most about 20 levels")
         }
         None => wrong(text).at(text.contains("EOF").then_some(sql.len())),

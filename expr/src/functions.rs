@@ -15,10 +15,10 @@ use datafusion_functions_nested as functions_nested;
 use datafusion_functions_window as functions_window;
 use datafusion_sql::planner::ParserOptions;
 
-use crate::equivalents;
 use crate::error::{ExprError, nearest};
 use crate::parse::offset_of_word;
 use crate::times::Types;
+use crate::{codes, equivalents};
 
 const REFERENCE: &str = "https://datafusion.apache.org/user-guide/sql/scalar_functions.html";
 
@@ -89,7 +89,7 @@ impl Functions {
         let at = offset_of_word(sql, &name);
         if OVER_ROWS.contains(&name) {
             let error = ExprError::new(
-                "aggregate",
+                codes::AGGREGATE,
                 format!("`{name}` works on many rows, but an expression works on one"),
             );
             return Some(
@@ -104,12 +104,12 @@ impl Functions {
             let column = column.name();
             let why = format!("`{name}` is read as an SQL function here, not as the column `{column}`");
             return Some(
-                ExprError::new("unknown-function", why)
+                ExprError::new(codes::UNKNOWN_FUNCTION, why)
                     .at(at)
                     .help(format!("write \"{column}\" with its quotes")),
             );
         }
-        let error = ExprError::new("unknown-function", format!("there is no function `{name}`")).at(at);
+        let error = ExprError::new(codes::UNKNOWN_FUNCTION, format!("there is no function `{name}`")).at(at);
         let names = SCALARS.keys().chain(HIGHER_ORDER.keys()).map(String::as_str);
         // The map's order is random; sort so that ties give the same suggestion.
         let mut names: Vec<_> = names.collect();
@@ -133,7 +133,7 @@ pub(crate) fn check_stable(function: &ScalarUDF, sql: &str) -> Result<(), ExprEr
     let aliases = function.aliases().iter().map(String::as_str);
     let at = [name].into_iter().chain(aliases).find_map(|name| offset_of_word(sql, name));
     Err(ExprError::new(
-        "not-deterministic",
+        codes::NOT_DETERMINISTIC,
         format!("`{name}` would give a different result when the row is read again"),
     )
     .at(at)

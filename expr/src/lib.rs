@@ -18,6 +18,7 @@ mod bisect;
 mod bounded;
 mod cast;
 mod checked;
+mod codes;
 mod compile;
 mod days;
 mod digits;

@@ -8,13 +8,11 @@ use datafusion_common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion_common::{DFSchema, ScalarValue};
 use datafusion_expr::{Expr as Logical, ExprSchemable, Operator};
 
+use crate::codes;
 use crate::days::DAY;
 use crate::error::ExprError;
 use crate::numbers::compares;
 use crate::parse::offset_of_word;
-
-/// The code for a valid comparison that is never true.
-const NEVER_TRUE: &str = "never-true";
 
 /// The operands that a node compares; empty if it is not a comparison.
 fn sides(node: &Logical) -> Vec<&Logical> {
@@ -46,7 +44,7 @@ pub(crate) fn check(node: &Logical, schema: &DFSchema) -> Result<(), ExprError> 
         return Ok(());
     };
     Err(ExprError::new(
-        "type-mismatch",
+        codes::TYPE_MISMATCH,
         format!(
             "{} is compared with {date}, which is a subtraction unless it is quoted",
             called(time, "a time")
@@ -96,7 +94,7 @@ fn hours_of_a_date(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprE
     let message =
         format!("{} has no time of day, so a part of the interval would be lost", called(day, "a date"));
     Some(
-        ExprError::new("type-mismatch", message)
+        ExprError::new(codes::TYPE_MISMATCH, message)
             .at(place(day, sql))
             .help("write CAST(… AS TIMESTAMP) around the date"),
     )
@@ -112,7 +110,8 @@ fn one(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
     {
         let not = if binary.op == Operator::NotEq { "NOT " } else { "" };
         let (name, place) = (called(value, "a value"), place(value, sql));
-        let error = ExprError::new(NEVER_TRUE, format!("{name} is compared with NULL, which is never true"));
+        let error =
+            ExprError::new(codes::NEVER_TRUE, format!("{name} is compared with NULL, which is never true"));
         return Some(error.at(place).help(format!("write IS {not}NULL")));
     }
     let typed = sides.iter().filter_map(|side| Some((*side, side.get_type(schema).ok()?)));
@@ -138,7 +137,7 @@ fn one(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
         Logical::Column(_) => format!("{} is {kind} and is compared with {with}", called(value, kind)),
         _ => format!("{kind} is compared with {with}"),
     };
-    Some(ExprError::new("type-mismatch", message).at(place(value, sql)).help(help))
+    Some(ExprError::new(codes::TYPE_MISMATCH, message).at(place(value, sql)).help(help))
 }
 
 /// A quoted date that is not in SQL format: `'01.05.2026'`.
@@ -159,7 +158,7 @@ fn no_date(sides: &[(&Logical, DataType)], sql: &str) -> Option<ExprError> {
         }
     };
     let at = sql.find(&format!("'{wrong}'")).or_else(|| place(time, sql));
-    Some(ExprError::new("type-mismatch", message).at(at).help(help))
+    Some(ExprError::new(codes::TYPE_MISMATCH, message).at(at).help(help))
 }
 
 /// A text in quotes, also where it was given the type of a time next to it.

@@ -22,7 +22,7 @@ use datafusion_sql::sqlparser::ast::{Expr as Tree, Value, VisitMut, VisitorMut};
 
 use crate::error::ExprError;
 use crate::exact::{Number, always, never};
-use crate::times;
+use crate::{codes, times};
 
 /// The type that DataFusion gives a float when unifying it with a decimal.
 const UNITED: DataType = DataType::Decimal128(30, 15);
@@ -59,7 +59,7 @@ impl VisitorMut for Taking {
             Tree::Value(value) => match &value.value {
                 Value::Placeholder(name) => {
                     let message = format!("the placeholder `{name}` has no value here");
-                    return ControlFlow::Break(ExprError::new("placeholder", message));
+                    return ControlFlow::Break(ExprError::new(codes::PLACEHOLDER, message));
                 }
                 Value::Number(text, _) if self.intervals == 0 && text.parse::<u64>().is_err() => {
                     if let Some(number) = Number::parse(text) {

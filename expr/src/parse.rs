@@ -9,6 +9,7 @@ use datafusion_sql::sqlparser::dialect::GenericDialect;
 use datafusion_sql::sqlparser::keywords::Keyword;
 use datafusion_sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
+use crate::codes;
 use crate::error::ExprError;
 
 /// Maximum text length in bytes.
@@ -32,12 +33,13 @@ const PLANNING_STACK: usize = 64 * 1024 * 1024;
 pub(crate) fn planning<T: Send>(plan: impl FnOnce() -> Result<T, ExprError> + Send) -> Result<T, ExprError> {
     let guarded = || {
         catch_unwind(AssertUnwindSafe(plan)).unwrap_or_else(|_| {
-            Err(ExprError::new("internal", "the SQL planner crashed on the expression").help("rephrase it"))
+            Err(ExprError::new(codes::INTERNAL, "the SQL planner crashed on the expression")
+                .help("rephrase it"))
         })
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
-            .name("expr-planning".to_owned())
+            .name(codes::EXPR_PLANNING.to_owned())
             .stack_size(PLANNING_STACK)
             .spawn_scoped(scope, guarded);
         match thread {
@@ -48,7 +50,7 @@ pub(crate) fn planning<T: Send>(plan: impl FnOnce() -> Result<T, ExprError> + Se
                     "it needs {} MiB of address space: raise `ulimit -v`, `ulimit -d` or `ulimit -u`",
                     PLANNING_STACK >> 20
                 );
-                Err(ExprError::new("threads-short", why).help(help))
+                Err(ExprError::new(codes::THREADS_SHORT, why).help(help))
             }
         }
     })
@@ -58,19 +60,23 @@ pub(crate) fn planning<T: Send>(plan: impl FnOnce() -> Result<T, ExprError> + Se
 pub(crate) fn expression(sql: &str) -> Result<ast::Expr, ExprError> {
     let tokens = tokens(sql)?;
     if let Some(at) = tokens.iter().find(|t| is_keyword(t, &[Keyword::SELECT, Keyword::WITH])) {
-        return Err(ExprError::new("subquery", "an expression works on one row and cannot contain a query")
-            .at(offset(sql, at))
-            .help(crate::hints::advice(sql).unwrap_or_else(|| "use a lookup for other tables".to_owned())));
+        return Err(ExprError::new(
+            codes::SUBQUERY,
+            "an expression works on one row and cannot contain a query",
+        )
+        .at(offset(sql, at))
+        .help(crate::hints::advice(sql).unwrap_or_else(|| "use a lookup for other tables".to_owned())));
     }
     let built = DFParserBuilder::new(tokens).with_recursion_limit(PARSER_LEVELS).build();
     let parsed = built.and_then(|mut parser| parser.parse_into_expr());
     let parsed = parsed.map_err(|e| ExprError::planning(&e, sql, &Schema::empty()))?;
     match parsed.alias {
-        Some(alias) => {
-            Err(ExprError::new("syntax", format!("`AS {}` is not allowed in an expression", alias.value))
-                .at(offset_of_word(sql, &alias.value))
-                .help("the column name goes before the expression"))
-        }
+        Some(alias) => Err(ExprError::new(
+            codes::SYNTAX,
+            format!("`AS {}` is not allowed in an expression", alias.value),
+        )
+        .at(offset_of_word(sql, &alias.value))
+        .help("the column name goes before the expression")),
         None => Ok(parsed.expr),
     }
 }
@@ -81,7 +87,7 @@ pub(crate) fn select(sql: &str) -> Result<Box<ast::Query>, ExprError> {
     let parsed = built.and_then(|mut parser| parser.parse_statements());
     let mut parsed = parsed.map_err(|e| ExprError::planning(&e, sql, &Schema::empty()))?;
     let not_one = || {
-        ExprError::new("not-a-select", "this must be exactly one SELECT")
+        ExprError::new(codes::NOT_A_SELECT, "this must be exactly one SELECT")
             .help("write SELECT … FROM input WHERE …")
     };
     match (parsed.pop_front(), parsed.is_empty()) {
@@ -97,14 +103,14 @@ pub(crate) fn select(sql: &str) -> Result<Box<ast::Query>, ExprError> {
 fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
     if sql.len() > MAX_TEXT {
         return Err(ExprError::new(
-            "too-long",
+            codes::TOO_LONG,
             format!("the text is {} bytes long, more than {MAX_TEXT}", sql.len()),
         )
         .help("use a lookup table instead of long lists"));
     }
     let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize_with_location().map_err(|e| {
         let help = crate::hints::advice(sql);
-        ExprError { help, ..ExprError::new("syntax", e.message) }.at(offset_of(
+        ExprError { help, ..ExprError::new(codes::SYNTAX, e.message) }.at(offset_of(
             sql,
             e.location.line,
             e.location.column,
@@ -115,7 +121,7 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
     let mut before = 1;
     for token in &tokens {
         if let Some((sign, word)) = foreign(&token.token) {
-            return Err(ExprError::new("syntax", format!("`{sign}` is not an SQL operator"))
+            return Err(ExprError::new(codes::SYNTAX, format!("`{sign}` is not an SQL operator"))
                 .at(offset(sql, token))
                 .help(format!("write {word}")));
         }
@@ -123,14 +129,17 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
             Token::LParen | Token::LBracket => opened.push(before),
             Token::RParen | Token::RBracket => drop(opened.pop()),
             Token::Word(word) if word.value.len() > MAX_NAME => {
-                return Err(ExprError::new("too-long", format!("a name is longer than {MAX_NAME} bytes"))
-                    .at(offset(sql, token)));
+                return Err(ExprError::new(
+                    codes::TOO_LONG,
+                    format!("a name is longer than {MAX_NAME} bytes"),
+                )
+                .at(offset(sql, token)));
             }
             _ => {}
         }
         if opened.iter().fold(1, |all: u64, ways| all.saturating_mul(*ways)) > MAX_WAYS {
             return Err(ExprError::new(
-                "too-deep",
+                codes::TOO_DEEP,
                 format!("calls such as CAST(…) are nested too deeply: there are more than {MAX_WAYS} ways to parse them"),
             )
             .at(offset(sql, token))
@@ -146,13 +155,16 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
             _ => {}
         }
         if operators > MAX_OPERATORS {
-            return Err(ExprError::new("too-many-operators", format!("more than {MAX_OPERATORS} operators"))
-                .at(offset(sql, token))
-                .help("use IN (…) for many alternatives, or split the step"));
+            return Err(ExprError::new(
+                codes::TOO_MANY_OPERATORS,
+                format!("more than {MAX_OPERATORS} operators"),
+            )
+            .at(offset(sql, token))
+            .help("use IN (…) for many alternatives, or split the step"));
         }
         if open > MAX_PARENTHESES {
             return Err(ExprError::new(
-                "too-deep",
+                codes::TOO_DEEP,
                 format!("more than {MAX_PARENTHESES} parentheses are open"),
             )
             .at(offset(sql, token))
@@ -160,7 +172,7 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
         }
     }
     if tokens.iter().all(|t| matches!(t.token, Token::Whitespace(_) | Token::EOF)) {
-        return Err(ExprError::new("syntax", "the expression is empty"));
+        return Err(ExprError::new(codes::SYNTAX, "the expression is empty"));
     }
     Ok(tokens)
 }

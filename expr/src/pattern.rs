@@ -3,6 +3,7 @@
 use datafusion_expr::{Expr as Logical, Operator};
 use regex::Regex;
 
+use crate::codes;
 use crate::error::ExprError;
 
 /// The pattern that a node of an expression matches with.
@@ -30,7 +31,7 @@ pub(crate) fn check(node: &Logical, sql: &str) -> Result<(), ExprError> {
     }
     let why = error.to_string();
     let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
-    Err(ExprError::new("invalid-pattern", format!("'{text}' is not a valid regular expression: {why}"))
+    Err(ExprError::new(codes::INVALID_PATTERN, format!("'{text}' is not a valid regular expression: {why}"))
         .at(sql.find(&format!("'{}'", text.replace('\'', "''"))))
         .help("escape special characters with a backslash: `\\(`"))
 }

@@ -17,6 +17,7 @@ use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{SessionConfig, SessionContext};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
+use crate::codes;
 use crate::error::ExprError;
 
 /// Target batch size in bytes, estimated from the first rows. External sorts buffer some per spill file.
@@ -75,7 +76,7 @@ pub async fn query(
     let frame = context.sql_with_options(sql, read_only).await.map_err(|error| {
         let made = planning(error);
         if made.message.contains("not supported: ") || made.message.contains("not allowed") {
-            return ExprError::new("read-only", made.message)
+            return ExprError::new(codes::READ_ONLY, made.message)
                 .help("only read-only queries are possible here");
         }
         made
@@ -92,7 +93,7 @@ fn pieces(rows: RecordBatch, most: usize) -> impl Iterator<Item = Result<RecordB
         if rows.num_rows() <= most {
             return Ok(rows.clone());
         }
-        let failed = |e| Error::runtime("query-failed", "the query failed").because(e);
+        let failed = |e| Error::runtime(codes::QUERY_FAILED, "the query failed").because(e);
         credit::detached(&rows, from..rows.num_rows().min(from + most)).map_err(failed)
     })
 }
@@ -102,16 +103,16 @@ fn running(error: DataFusionError, memory: usize) -> Error {
     match error {
         DataFusionError::External(cause) => match cause.downcast::<Error>() {
             Ok(own) => *own,
-            Err(other) => Error::runtime("query-failed", "the query failed").because(other),
+            Err(other) => Error::runtime(codes::QUERY_FAILED, "the query failed").because(other),
         },
         DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => running(*inner, memory),
         other if matches!(other.find_root(), DataFusionError::ResourcesExhausted(_)) => {
             let why = format!("the query exceeds its memory limit of {} MiB", memory >> 20);
-            Error::new(Kind::Exhausted, "memory-exhausted", why)
+            Error::new(Kind::Exhausted, codes::MEMORY_EXHAUSTED, why)
                 .because(other)
                 .help("select fewer columns, or add a condition or a LIMIT")
         }
-        other => Error::runtime("query-failed", "the query failed").because(other),
+        other => Error::runtime(codes::QUERY_FAILED, "the query failed").because(other),
     }
 }
 
@@ -137,10 +138,11 @@ impl PartitionStream for Once {
         let rows = self.rows.lock().ok().and_then(|mut rows| rows.take());
         let name = self.name.clone();
         let rows = rows.unwrap_or_else(|| {
-            let twice = Error::bad_input("table-read-twice", format!("the query reads table `{name}` twice"))
-                .help(
-                    "a table can be read only once here: use CASE or window functions instead of a self-join",
-                );
+            let twice = Error::bad_input(
+                codes::TABLE_READ_TWICE,
+                format!("the query reads table `{name}` twice"),
+            )
+            .help("a table can be read only once here: use CASE or window functions instead of a self-join");
             stream::once(async move { Err(twice) }).boxed()
         });
         let rows = rows.map(|batch| batch.map_err(|e| DataFusionError::External(Box::new(e))));

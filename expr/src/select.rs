@@ -22,8 +22,8 @@ use crate::error::ExprError;
 use crate::expr::Expr;
 use crate::functions::{Functions, parser_options};
 use crate::numbers::Numbers;
-use crate::parse;
 use crate::size::sizes;
+use crate::{codes, parse};
 
 /// Name of the list column before it is unnested; no column of the data may be called so.
 const LIST: &str = "__unnest";
@@ -350,7 +350,7 @@ fn element(list: &DataType) -> Result<DataType, ExprError> {
         | DataType::LargeListView(field)
         | DataType::FixedSizeList(field, _) => Ok(field.data_type().clone()),
         other => Err(ExprError::new(
-            "type-mismatch",
+            codes::TYPE_MISMATCH,
             format!("UNNEST takes a list, but this is {}", type_name(other)),
         )),
     }
@@ -371,7 +371,7 @@ fn unique(fields: &[FieldRef]) -> Result<(), ExprError> {
     let mut seen = BTreeSet::new();
     match fields.iter().find(|field| !seen.insert(field.name())) {
         Some(twice) => {
-            Err(ExprError::new("duplicate-column", format!("two columns are called `{}`", twice.name()))
+            Err(ExprError::new(codes::DUPLICATE_COLUMN, format!("two columns are called `{}`", twice.name()))
                 .help("give one of them another name with AS"))
         }
         None => Ok(()),
@@ -379,20 +379,20 @@ fn unique(fields: &[FieldRef]) -> Result<(), ExprError> {
 }
 
 fn refused(what: &str) -> ExprError {
-    ExprError::new("not-stateless", format!("{what} is not possible in a `sql` step"))
+    ExprError::new(codes::NOT_STATELESS, format!("{what} is not possible in a `sql` step"))
         .help("a `sql` step works on one row at a time: SELECT … FROM input WHERE …")
 }
 
 fn too_many() -> conveyor_model::Error {
     conveyor_model::Error::new(
         conveyor_model::Kind::Exhausted,
-        "too-many-rows",
+        codes::TOO_MANY_ROWS,
         "a batch would have 2^32 rows or more",
     )
     .help("make batches or lists smaller")
 }
 
 fn internal(error: arrow_schema::ArrowError) -> conveyor_model::Error {
-    conveyor_model::Error::runtime("select-failed", "the result of a SELECT cannot be assembled")
+    conveyor_model::Error::runtime(codes::SELECT_FAILED, "the result of a SELECT cannot be assembled")
         .because(error)
 }

@@ -15,6 +15,8 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
+use crate::codes;
+
 /// Maximum accepted message size in bytes.
 const MOST_MESSAGE: usize = 160 << 20;
 
@@ -53,8 +55,9 @@ impl Client {
     /// `BadInput` if the token is malformed.
     pub fn new(channel: Channel, token: Option<&str>) -> Result<Self> {
         let value = |token: &str| {
-            MetadataValue::from_str(&format!("Bearer {token}"))
-                .map_err(|_| Error::bad_input("token-unreadable", "the token contains invalid characters"))
+            MetadataValue::from_str(&format!("Bearer {token}")).map_err(|_| {
+                Error::bad_input(codes::TOKEN_UNREADABLE, "the token contains invalid characters")
+            })
         };
         let inner = FlightServiceClient::new(channel).max_decoding_message_size(MOST_MESSAGE);
         Ok(Self { inner, token: token.map(value).transpose()? })
@@ -77,7 +80,7 @@ impl Client {
     /// `BadInput` if the edge, a column or the condition is wrong; `Unavailable` if the process cannot be reached.
     pub async fn watch(&self, view: &View) -> Result<Passing> {
         let ticket = serde_json::to_vec(view)
-            .map_err(|e| Error::runtime("ticket-unwritten", "a ticket cannot be written").because(e))?;
+            .map_err(|e| Error::runtime(codes::TICKET_UNWRITTEN, "a ticket cannot be written").because(e))?;
         let data = self.inner.clone().do_get(self.request(Ticket::new(ticket))).await.map_err(error_of)?;
         let data = data.into_inner().map_err(|status| FlightError::Tonic(Box::new(status)));
         Ok(Passing(Box::pin(FlightDataDecoder::new(data))))
@@ -102,7 +105,9 @@ impl Passing {
             let Some(data) = self.0.next().await else { return Ok(None) };
             let data = data.map_err(|e| match e {
                 FlightError::Tonic(status) => error_of(*status),
-                other => Error::runtime("rows-unreadable", "rows of the edge cannot be read").because(other),
+                other => {
+                    Error::runtime(codes::ROWS_UNREADABLE, "rows of the edge cannot be read").because(other)
+                }
             })?;
             if let DecodedPayload::RecordBatch(rows) = data.payload {
                 let said: serde_json::Value =
@@ -126,9 +131,9 @@ fn error_of(status: Status) -> Error {
     let coded = message.strip_suffix(']').and_then(|m| m.rsplit_once(" ["));
     let error = match (coded, status.code()) {
         (Some((message, code)), _) => Error::reported(kind, code, message),
-        (None, Code::Unauthenticated) => Error::reported(kind, "unauthenticated", message),
-        (None, Code::PermissionDenied) => Error::reported(kind, "permission-denied", message),
-        (None, _) => Error::reported(kind, "process-refused", message),
+        (None, Code::Unauthenticated) => Error::reported(kind, codes::UNAUTHENTICATED, message),
+        (None, Code::PermissionDenied) => Error::reported(kind, codes::PERMISSION_DENIED, message),
+        (None, _) => Error::reported(kind, codes::PROCESS_REFUSED, message),
     };
     match help {
         Some(help) => error.help(help),

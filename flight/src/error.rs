@@ -4,12 +4,14 @@ use conveyor_model::edge::ChannelId;
 use conveyor_model::{Error, Kind};
 use tonic::{Code, Status};
 
+use crate::codes;
+
 /// The error code when the other end is gone; always a symptom of another failure.
-pub const CLOSED: &str = "edge-closed";
+pub const CLOSED: &str = codes::EDGE_CLOSED;
 /// Code of an error where a newer incarnation has taken over.
-pub const FENCED: &str = "edge-fenced";
+pub const FENCED: &str = codes::EDGE_FENCED;
 /// The error code for a protocol violation.
-pub const PROTOCOL: &str = "edge-protocol";
+pub const PROTOCOL: &str = codes::EDGE_PROTOCOL;
 
 /// Why a channel has failed permanently.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,6 +10,7 @@ use conveyor_model::{Error, Incarnation, PipelineId, Result};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::codes;
 use crate::public::{Public, Taps};
 use crate::receive::{FlightInlet, Registry};
 use crate::send::{Driver, FlightOutlet, Peers, Shared};
@@ -130,7 +131,7 @@ fn check_address(peer: &str) -> Result<()> {
     let parts = peer.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     match parts.and_then(|(_, port)| port.parse::<u16>().ok()) {
         Some(port) if port > 0 => Ok(()),
-        _ => Err(Error::bad_input("edge-address", format!("`{peer}` is not a valid process address"))
+        _ => Err(Error::bad_input(codes::EDGE_ADDRESS, format!("`{peer}` is not a valid process address"))
             .help("write host:port")),
     }
 }

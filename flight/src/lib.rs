@@ -6,6 +6,7 @@
 //! failure, and unacknowledged frames are resent.
 
 mod client;
+mod codes;
 mod error;
 mod exchange;
 mod frame;

@@ -18,7 +18,7 @@ use crate::convert::{self, Meaning, canonical_field, convert_checked};
 use crate::predicate::evaluate;
 use crate::read::{Piece, ReadRequest};
 use crate::unplanned::{self, UnplannedWarner};
-use crate::{RejectedRecord, ndjson, places};
+use crate::{RejectedRecord, codes, ndjson, places};
 
 /// Name of the row number column. The NUL prevents a clash with a file's columns.
 pub const ROW: &str = "\0row";
@@ -33,7 +33,7 @@ pub fn canonical_schema(found: &Schema) -> Result<Schema> {
     for f in found.fields() {
         if !names.insert(f.name()) {
             let message = format!("the file has two columns named `{}`", f.name());
-            return Err(Error::bad_input("column-twice", message).help("write it with different names"));
+            return Err(Error::bad_input(codes::COLUMN_TWICE, message).help("write it with different names"));
         }
         // Other files of the same source may lack the column or have nulls in it.
         let notes = Meaning::of(f).map(Meaning::notes).unwrap_or_default();
@@ -140,12 +140,14 @@ impl Columns {
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let schema = Arc::new(Schema::new(self.needed.clone()));
         let all = RecordBatch::try_new_with_options(schema, columns, &options).map_err(|e| {
-            Error::bad_input("file-schema", "the file's columns do not fit the planned schema").because(e)
+            Error::bad_input(codes::FILE_SCHEMA, "the file's columns do not fit the planned schema")
+                .because(e)
         })?;
         let wanted = self.select(&all, decoded, ids, bad)?;
         let out = all.columns()[..self.projected].to_vec();
         let out = RecordBatch::try_new_with_options(self.schema.clone(), out, &options).map_err(|e| {
-            Error::bad_input("file-schema", "the file's columns do not fit the planned schema").because(e)
+            Error::bad_input(codes::FILE_SCHEMA, "the file's columns do not fit the planned schema")
+                .because(e)
         })?;
         let (out, kept) = match &wanted.keep {
             None => (out, ids.clone()),
@@ -154,7 +156,7 @@ impl Columns {
                 let filtered = filter_record_batch(&out, &BooleanArray::new(keep.clone(), None));
                 (
                     filtered.map_err(|e| {
-                        Error::runtime("filter-failed", "rows could not be filtered").because(e)
+                        Error::runtime(codes::FILTER_FAILED, "rows could not be filtered").because(e)
                     })?,
                     kept,
                 )
@@ -197,7 +199,7 @@ impl Columns {
             );
             rejected.push(RejectedRecord {
                 offset: id(ids, row),
-                error: RowError::new("cast-failed", message).column(field.name()),
+                error: RowError::new(codes::CAST_FAILED, message).column(field.name()),
                 bytes: as_json(&decoded.slice(row, 1)),
             });
         }

@@ -35,7 +35,7 @@ pub use self::types::common;
 use self::types::{changes_meaning, keeps_all, may_lose};
 #[cfg(feature = "avro")]
 pub(crate) use self::unions::marked;
-use crate::ndjson;
+use crate::{codes, ndjson};
 
 /// [`convert`], and the rows in which a value was lost at any depth. A row may be listed twice.
 pub(crate) fn convert_checked(
@@ -74,7 +74,7 @@ pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayR
             type_name(from),
             type_name(to)
         );
-        Error::bad_input("column-type", message)
+        Error::bad_input(codes::COLUMN_TYPE, message)
             .because(e)
             .help("declare another type in `schema`, or leave the column out")
     };

@@ -9,6 +9,8 @@ use std::task::Poll;
 
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
 }
@@ -77,7 +79,7 @@ fn panicked(url: &str, panic: &(dyn Any + Send)) -> Error {
 
 /// The error for bytes that are not valid in the file's format.
 pub fn corrupt(url: &str, message: &str) -> Error {
-    Error::bad_input("file-corrupt", message.to_owned())
+    Error::bad_input(codes::FILE_CORRUPT, message.to_owned())
         .in_split(url)
         .help("write the file again; rows before the damage were read and stay")
 }

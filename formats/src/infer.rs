@@ -24,6 +24,7 @@ use super::text::column::Kind;
 use super::text::number::number_end;
 use super::text::time::{Instant, has_zone, in_unit, timestamp};
 use super::text::write::shown;
+use crate::codes;
 
 /// Above this many keys, an object's keys are probably data.
 const MANY_KEYS: usize = 1000;
@@ -333,9 +334,8 @@ fn declare(inferred: Fields, declared: &[FieldRef], add: bool) -> Result<SchemaR
             None => {
                 let names: Vec<_> = inferred.iter().map(|f| f.name().as_str()).collect();
                 let message = format!("there is no column `{}` among {}", field.name(), names.join(", "));
-                return Err(
-                    Error::bad_input("unknown-column", message).help("declare columns that the file has")
-                );
+                return Err(Error::bad_input(codes::UNKNOWN_COLUMN, message)
+                    .help("declare columns that the file has"));
             }
         }
     }
@@ -362,7 +362,7 @@ pub(crate) fn lines(declared: &[FieldRef]) -> Result<Inferred> {
     if Kind::of(schema.field(0).data_type()) != Kind::Text {
         let message =
             format!("the column `{COLUMN}` of plain lines is text, not {}", schema.field(0).data_type());
-        return Err(Error::bad_input("lines-schema", message).help("cast it in a step"));
+        return Err(Error::bad_input(codes::LINES_SCHEMA, message).help("cast it in a step"));
     }
     Ok(Inferred { schema, notes: Vec::new(), warnings: Vec::new(), empty: Vec::new() })
 }

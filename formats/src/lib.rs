@@ -26,6 +26,7 @@
 
 #[cfg(feature = "avro")]
 pub mod avro;
+mod codes;
 pub mod columnar;
 pub mod convert;
 pub mod csv;
@@ -72,7 +73,7 @@ pub fn check_types(format: &str, schema: &Schema, takes: impl Fn(&DataType) -> b
     }
     let which = if bad.len() == 1 { "column" } else { "columns" };
     let message = format!("{format} cannot hold the {which} {}", bad.join(", "));
-    Err(Error::bad_input("type-unsupported", message)
+    Err(Error::bad_input(codes::TYPE_UNSUPPORTED, message)
         .help(format!("cast the {which} to another type, or leave the {which} out")))
 }
 

@@ -15,6 +15,7 @@ use conveyor_model::{Error, Result};
 use super::text::column::{Cell, Kind, Span};
 use super::text::record::{Records, check_utf8};
 use super::{DecodeOptions, Decoded, TextDecoder};
+use crate::codes;
 
 /// Name of the column.
 pub const COLUMN: &str = "line";
@@ -25,7 +26,7 @@ fn one_text_column(schema: &SchemaRef) -> Result<()> {
         _ => {
             let message =
                 format!("plain lines are one column of text, not {} columns", schema.fields().len());
-            Err(Error::bad_input("lines-schema", message)
+            Err(Error::bad_input(codes::LINES_SCHEMA, message)
                 .help("select one text column, or use another format"))
         }
     }
@@ -124,14 +125,14 @@ impl Encoder {
 impl super::Encoder for Encoder {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
         let column = cast(rows.column(0), &DataType::Utf8View)
-            .map_err(|error| Error::runtime("encode-column", "the column is not text").because(error))?;
+            .map_err(|error| Error::runtime(codes::ENCODE_COLUMN, "the column is not text").because(error))?;
         let lines = column.as_string_view();
         let mut refused = Refused::new();
         for row in 0..lines.len() {
             let line = if lines.is_null(row) { "" } else { lines.value(row) };
             if line.contains('\n') || line.ends_with('\r') {
                 let message = format!("column `{}`: the text contains a line break", self.name);
-                refused.push((row, RowError::new("line-break", message).column(&self.name)));
+                refused.push((row, RowError::new(codes::LINE_BREAK, message).column(&self.name)));
                 continue;
             }
             out.extend_from_slice(line.as_bytes());

@@ -24,8 +24,8 @@ use conveyor_model::sink::Refused;
 use conveyor_model::types::{MEANING, without_views};
 use conveyor_model::{Error, Result};
 
-use crate::check_types;
 use crate::convert::{Meaning, any_leaf};
+use crate::{check_types, codes};
 
 /// A columnar format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,7 +138,7 @@ impl PortableCast {
                  {AVRO_LEVELS}"
             );
             return Err(
-                Error::bad_input("too-deep", why).help("write another format, or split the column up")
+                Error::bad_input(codes::TOO_DEEP, why).help("write another format, or split the column up")
             );
         }
         check_types(form.name(), rows, |kind| form.takes(kind, true))?;
@@ -146,7 +146,7 @@ impl PortableCast {
             if let Some(member) = unnamable(field.data_type()) {
                 let why =
                     format!("`{}` has a field `{member}`, which is not a valid Avro name", field.name());
-                return Err(Error::bad_input("format-type", why).help(
+                return Err(Error::bad_input(codes::FORMAT_TYPE, why).help(
                     "rename it using only Latin letters, digits and `_` (`flatten`, or `named_struct` in \
                      `compute`), or write another format",
                 ));
@@ -159,7 +159,7 @@ impl PortableCast {
                 let (one, two) = (rows.field(other).name(), rows.field(at).name());
                 let message =
                     format!("`{one}` and `{two}` would both be called `{}` in {}", field.name(), form.name());
-                return Err(Error::bad_input("column-twice", message).help("rename one of them"));
+                return Err(Error::bad_input(codes::COLUMN_TWICE, message).help("rename one of them"));
             }
         }
         Ok(Self { form, schema: Arc::new(Schema::new(fields)) })
@@ -204,7 +204,7 @@ impl PortableCast {
         let value = array_value_to_string(column, row).unwrap_or_default();
         let (name, format) = (field.name(), self.form.name());
         let message = format!("column `{name}`: {format} cannot store {value} without loss");
-        RowError::new("format-value", message).column(name)
+        RowError::new(codes::FORMAT_VALUE, message).column(name)
     }
 
     /// Converts a column to the file's type; values that do not fit become null.

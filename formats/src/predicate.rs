@@ -17,6 +17,8 @@ use conveyor_model::floats::canonical;
 use conveyor_model::predicate::{Comparison, Condition, Literal, Predicate};
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 /// Which rows the predicate is true for; never null.
 ///
 /// # Errors
@@ -27,21 +29,20 @@ pub fn evaluate(predicate: &Predicate, rows: &RecordBatch) -> Result<BooleanArra
         let name = condition.column();
         let column = rows.column_by_name(name).ok_or_else(|| {
             Error::bad_input(
-                "column-unknown",
+                codes::COLUMN_UNKNOWN,
                 format!("a pushed condition names the unknown column `{name}`"),
             )
         })?;
         let mask = test(condition, column).map_err(|e| {
             Error::bad_input(
-                "predicate-type",
+                codes::PREDICATE_TYPE,
                 format!("the condition `{condition}` cannot be applied to its column"),
             )
             .because(e)
         })?;
         all = Some(match all {
-            Some(all) => {
-                and(&all, &mask).map_err(|e| Error::runtime("predicate-failed", "masks differ").because(e))?
-            }
+            Some(all) => and(&all, &mask)
+                .map_err(|e| Error::runtime(codes::PREDICATE_FAILED, "masks differ").because(e))?,
             None => mask,
         });
     }

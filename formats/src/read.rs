@@ -10,7 +10,7 @@ use conveyor_model::predicate::Predicate;
 use conveyor_model::source::SourceRows;
 use conveyor_model::{Batch, Error, Origin, Result, RowRef};
 
-use crate::RejectedRecord;
+use crate::{RejectedRecord, codes};
 
 /// The read request shared by all readers of a source.
 #[derive(Clone)]
@@ -50,9 +50,8 @@ impl Piece {
     /// If the reader has lost track of its rows.
     pub fn delivered(self, source: &Arc<str>, split: &Arc<str>, known_as: &Arc<str>) -> Result<SourceRows> {
         if self.rows.num_rows() != self.ids.len() {
-            return Err(
-                Error::runtime("rows-without-place", "a reader lost track of its rows").in_split(known_as)
-            );
+            return Err(Error::runtime(codes::ROWS_WITHOUT_PLACE, "a reader lost track of its rows")
+                .in_split(known_as));
         }
         let rejected = self.rejected.into_iter().map(|bad| Rejected {
             row: RowRef { source: source.clone(), split: known_as.clone(), position: bad.offset, sub: 0 },

@@ -22,6 +22,7 @@ use self::title::Title;
 use super::csv::{CsvOptions, Ending, ending, skip_lines, strip};
 use super::infer::values;
 use super::text::number::number_end;
+use crate::codes;
 
 /// The detected settings, by their manifest names, and warnings for the user.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -48,7 +49,7 @@ const RECORDS: usize = 1_000;
 pub fn encoding(sample: &[u8]) -> Result<Option<&'static str>> {
     match sample {
         [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
-            return Err(Error::bad_input("encoding-unknown", "the file is UTF-32")
+            return Err(Error::bad_input(codes::ENCODING_UNKNOWN, "the file is UTF-32")
                 .help("write it as UTF-8: `iconv -f UTF-32 -t UTF-8`"));
         }
         [0xFF, 0xFE, ..] => return Ok(Some("utf-16le")),
@@ -75,7 +76,7 @@ pub fn check_stream(sample: &[u8], lines: bool) -> Result<()> {
     match encoding(sample)? {
         None => Ok(()),
         Some(label) => {
-            Err(Error::bad_input("encoding-unknown", format!("the text is not UTF-8 but {label}"))
+            Err(Error::bad_input(codes::ENCODING_UNKNOWN, format!("the text is not UTF-8 but {label}"))
                 .help(format!("pass it through `iconv -f {label} -t UTF-8`")))
         }
     }
@@ -102,7 +103,7 @@ pub fn check_utf8(sample: &[u8]) -> Result<()> {
     let Some((number, line)) = first.filter(|_| good == 0 && bad * 20 > lines) else { return Ok(()) };
     let (shown, ..) = encoding_rs::WINDOWS_1252.decode(&line[..line.len().min(60)]);
     let message = format!("the text is not UTF-8: line {number} would be `{}` in windows-1252", shown.trim());
-    Err(Error::bad_input("encoding-unknown", message)
+    Err(Error::bad_input(codes::ENCODING_UNKNOWN, message)
         .help("set `encoding: windows-1252`, or the encoding in which the file was saved"))
 }
 
@@ -306,7 +307,7 @@ fn unsure(rows: &[Row], header: usize, delimiter: u8) -> Error {
         text(&rows[header])
     );
     let free = ['|', ';', '^'].into_iter().find(|c| !rows.iter().any(|row| text(row).contains(*c)));
-    Error::bad_input("csv-title", message).help(format!(
+    Error::bad_input(codes::CSV_TITLE, message).help(format!(
         "set `skipLines: {}` if it is a title above the header, or `delimiter: \"{}\"` if it names a single text column",
         rows[header].line,
         free.unwrap_or('~')

@@ -8,6 +8,8 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
+use crate::codes;
+
 /// Shorthand used by every contract in this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -158,7 +160,7 @@ impl Error {
     pub fn reported(kind: Kind, code: &str, message: impl Into<String>) -> Self {
         match intern(code) {
             Some(code) => Self::new(kind, code, message),
-            None => Self::new(kind, "reported", format!("{} ({code:.64})", message.into())),
+            None => Self::new(kind, codes::REPORTED, format!("{} ({code:.64})", message.into())),
         }
     }
 

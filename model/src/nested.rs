@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Error as JsonError, Map, Value};
 
-use crate::{Error, Result};
+use crate::{Error, Result, codes};
 
 /// Maximum nesting depth of lists, objects and maps in a column. A number has depth 0, a list of numbers 1.
 pub const MAX_LEVELS: usize = 64;
@@ -58,13 +58,14 @@ pub fn too_deep(schema: &Schema) -> Option<String> {
 /// # Errors
 /// `not-json` if the value has no JSON representation, `too-deep` if it nests deeper than [`MAX_BRACKETS`].
 pub fn to_json(what: &str, value: &impl Serialize) -> Result<Vec<u8>> {
-    let bytes = serde_json::to_vec(value)
-        .map_err(|e| Error::runtime("not-json", format!("a {what} cannot be written as JSON")).because(e))?;
+    let bytes = serde_json::to_vec(value).map_err(|e| {
+        Error::runtime(codes::NOT_JSON, format!("a {what} cannot be written as JSON")).because(e)
+    })?;
     match brackets(&bytes) {
         deep if deep > MAX_BRACKETS => {
             let why =
                 format!("a {what} would nest {deep} levels of JSON; at most {MAX_BRACKETS} can be read back");
-            Err(Error::bad_input("too-deep", why).help("nest lists, objects and conditions less deeply"))
+            Err(Error::bad_input(codes::TOO_DEEP, why).help("nest lists, objects and conditions less deeply"))
         }
         _ => Ok(bytes),
     }

@@ -70,7 +70,7 @@ pub use self::table::{Field, bounded};
 pub use self::table::{Role, Table};
 use crate::connector::FieldKind;
 use crate::secret::SecretRef;
-use crate::{Error, Result};
+use crate::{Error, Result, codes};
 
 /// All settings of a connector. Implemented by `#[derive(Settings)]` with `#[setting(connector = "…")]`.
 pub trait ConnectorSettings: Setting + Send + Sync {
@@ -94,7 +94,7 @@ pub trait ConnectorSettings: Setting + Send + Sync {
         let mut settings = Self::parse(config).map_err(|why| {
             let connector = Self::NAME;
             Error::bad_input(
-                "settings-invalid",
+                codes::SETTINGS_INVALID,
                 format!("the settings of connector `{connector}` are not valid"),
             )
             .because(why)

@@ -12,7 +12,7 @@ use crate::life::Holder;
 use crate::manifest::StagedRef;
 use crate::plan::{Delivery, Mode};
 use crate::waits::Waiting;
-use crate::{Batch, Clock, Epoch, Error, Incarnation, PipelineId, Result};
+use crate::{Batch, Clock, Epoch, Error, Incarnation, PipelineId, Result, codes};
 
 /// Rows that a sink rejected: ascending indices into the batch passed to [`Sink::write`], with the reasons.
 pub type Refused = Vec<(usize, RowError)>;
@@ -158,11 +158,11 @@ pub struct NoStaging;
 #[async_trait]
 impl Staging for NoStaging {
     async fn put(&self, _rows: &[RecordBatch]) -> Result<StagedRef> {
-        Err(Error::runtime("no-staging", "this process only inspects the target"))
+        Err(Error::runtime(codes::NO_STAGING, "this process only inspects the target"))
     }
 
     async fn get(&self, _staged: &StagedRef) -> Result<Vec<RecordBatch>> {
-        Err(Error::runtime("no-staging", "this process only inspects the target"))
+        Err(Error::runtime(codes::NO_STAGING, "this process only inspects the target"))
     }
 }
 
@@ -383,5 +383,5 @@ fn not_opened(spec: &ConnectorSpec, context: &SinkContext) -> Error {
         "the sink connector `{}` implements neither `open` nor `open_staged`, or has no matching committer",
         spec.name
     );
-    Error::runtime("sink-not-opened", why).at(&context.name)
+    Error::runtime(codes::SINK_NOT_OPENED, why).at(&context.name)
 }

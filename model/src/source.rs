@@ -12,7 +12,7 @@ use crate::dead_letter::{Rejected, RowError};
 use crate::plan::Mode;
 use crate::predicate::Predicate;
 use crate::waits::Waiting;
-use crate::{Batch, Clock, Epoch, Error, PipelineId, Positions, Result};
+use crate::{Batch, Clock, Epoch, Error, PipelineId, Positions, Result, codes};
 
 /// The result of one read.
 #[derive(Debug)]
@@ -391,7 +391,7 @@ pub trait SourceConnector: Send + Sync {
 
 pub(crate) fn no_rereader(name: &str, context: &SourceContext) -> Error {
     let why = format!("the connector `{name}` cannot replay rejected records");
-    Error::bad_input("no-rereader", why)
+    Error::bad_input(codes::NO_REREADER, why)
         .at(&context.name)
         .help("correct them at their origin, so that they are read again")
 }

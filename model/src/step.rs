@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::secret::SecretRef;
-use crate::{Error, Result};
+use crate::{Error, Result, codes};
 
 /// A step of a plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -270,7 +270,7 @@ impl Extension {
     /// `plan-mismatch` if they have another form.
     pub fn settings<T: DeserializeOwned>(&self) -> Result<T> {
         T::deserialize(&self.settings).map_err(|error| {
-            Error::runtime("plan-mismatch", format!("the settings of `{}` cannot be read", self.keyword))
+            Error::runtime(codes::PLAN_MISMATCH, format!("the settings of `{}` cannot be read", self.keyword))
                 .because(error)
                 .help("compile the plan again with this version")
         })

@@ -14,6 +14,7 @@ use rcgen::{
     KeyUsagePurpose, SanType, date_time_ymd,
 };
 
+use crate::codes;
 use crate::material::provider;
 use crate::peer::{PeerName, Role};
 use crate::tokens::{Access, hash_token, hex};
@@ -108,8 +109,11 @@ fn leaves(certs: &Certs) -> Result<Vec<Leaf>> {
         (Role::Client, &certs.clients, "client-"),
     ] {
         if ids.len() > MAX_EACH {
-            return Err(Error::bad_input("certs-many", format!("{} certificates for a {role}", ids.len()))
-                .help(format!("the limit is {MAX_EACH}")));
+            return Err(Error::bad_input(
+                codes::CERTS_MANY,
+                format!("{} certificates for a {role}", ids.len()),
+            )
+            .help(format!("the limit is {MAX_EACH}")));
         }
         for id in ids {
             leaves.push(Leaf { file: format!("{prefix}{id}"), name: PeerName::new(role, id)? });
@@ -120,7 +124,7 @@ fn leaves(certs: &Certs) -> Result<Vec<Leaf>> {
         // A dot at the start would hide the file, or lead out of the folder.
         if leaf.file.starts_with('.') || !names.insert(&leaf.file) {
             return Err(Error::bad_input(
-                "certs-name",
+                codes::CERTS_NAME,
                 format!("`{}` cannot be used as a certificate's file name", leaf.file),
             )
             .help("give each process its own name, other than `ca` and without a leading dot"));
@@ -143,14 +147,14 @@ fn new_authority(now: u64) -> Result<(Issuer<'static, KeyPair>, String, String)>
 fn read_authority(crt: &Path, key: &Path) -> Result<Issuer<'static, KeyPair>> {
     let read = |path: &Path| {
         fs::read_to_string(path).map_err(|e| {
-            Error::bad_input("certs-no-ca", "there is no CA to renew the certificates with")
+            Error::bad_input(codes::CERTS_NO_CA, "there is no CA to renew the certificates with")
                 .in_split(path.display())
                 .because(e)
                 .help("create one: leave out --renew")
         })
     };
     let wrong = |path: &Path, e: rcgen::Error| {
-        Error::bad_input("certs-bad-ca", "the CA cannot be used").in_split(path.display()).because(e)
+        Error::bad_input(codes::CERTS_BAD_CA, "the CA cannot be used").in_split(path.display()).because(e)
     };
     let pair = KeyPair::from_pem(&read(key)?).map_err(|e| wrong(key, e))?;
     Issuer::from_ca_cert_pem(&read(crt)?, pair).map_err(|e| wrong(crt, e))
@@ -182,7 +186,7 @@ fn host_name(host: &str) -> Result<SanType> {
     }
     let wrong = || {
         Error::bad_input(
-            "certs-host",
+            codes::CERTS_HOST,
             format!("`{}` is neither a host name nor an address", host.escape_debug()),
         )
     };
@@ -204,10 +208,9 @@ fn tokens(certs: &Certs) -> Result<Vec<Out>> {
     let mut files = Vec::new();
     for access in Access::ALL {
         let mut random = [0u8; 32];
-        provider()
-            .secure_random
-            .fill(&mut random)
-            .map_err(|_| Error::runtime("certs-random", "the system's random number generator failed"))?;
+        provider().secure_random.fill(&mut random).map_err(|_| {
+            Error::runtime(codes::CERTS_RANDOM, "the system's random number generator failed")
+        })?;
         // The prefix lets secret scanners recognize a token.
         let token = format!("cnvr_{}", hex(&random));
         lines.push_str(&format!("{access} {access} {}\n", hash_token(&token)));
@@ -221,7 +224,7 @@ fn tokens(certs: &Certs) -> Result<Vec<Out>> {
 fn refuse_overwriting(files: &[Out]) -> Result<()> {
     match files.iter().find(|file| file.path.symlink_metadata().is_ok()) {
         None => Ok(()),
-        Some(file) => Err(Error::bad_input("certs-exist", "the file already exists")
+        Some(file) => Err(Error::bad_input(codes::CERTS_EXIST, "the file already exists")
             .in_split(file.path.display())
             .help("use --renew to keep the CA and reissue the certificates, or --force to start over")),
     }
@@ -245,9 +248,9 @@ fn write(file: &Out) -> std::io::Result<()> {
 }
 
 fn unwritable(path: &Path, e: std::io::Error) -> Error {
-    Error::bad_input("certs-write", "the file cannot be written").in_split(path.display()).because(e)
+    Error::bad_input(codes::CERTS_WRITE, "the file cannot be written").in_split(path.display()).because(e)
 }
 
 fn failed(e: rcgen::Error) -> Error {
-    Error::runtime("certs-make", "a certificate cannot be created").because(e)
+    Error::runtime(codes::CERTS_MAKE, "a certificate cannot be created").because(e)
 }

@@ -11,6 +11,7 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::{Service, service_fn};
 
+use crate::codes;
 use crate::connection::{Connection, buffered};
 use crate::limits::{self, CONNECT_TIMEOUT};
 use crate::peer::{PeerName, Role};
@@ -89,7 +90,7 @@ impl Dialer {
         endpoint.connect_with_connector(self.connector(expect)).await.map_err(|error| {
             ours(&error).unwrap_or_else(|| {
                 let what = format!("{address} cannot be reached");
-                Error::new(Kind::Unavailable, "peer-unreachable", what).because(error)
+                Error::new(Kind::Unavailable, codes::PEER_UNREACHABLE, what).because(error)
             })
         })
     }
@@ -119,7 +120,7 @@ impl Dialer {
             Ok(done) => done,
             Err(_) => Err(Error::new(
                 Kind::Unavailable,
-                "peer-unreachable",
+                codes::PEER_UNREACHABLE,
                 format!("{host}:{port} did not answer within {CONNECT_TIMEOUT:?}"),
             )),
         }
@@ -127,7 +128,7 @@ impl Dialer {
 
     async fn open(&self, host: &str, port: u16, expect: &Expect, protocol: Protocol) -> Result<Connection> {
         let unreachable = |e: std::io::Error| {
-            Error::new(Kind::Unavailable, "peer-unreachable", format!("{host}:{port} cannot be reached"))
+            Error::new(Kind::Unavailable, codes::PEER_UNREACHABLE, format!("{host}:{port} cannot be reached"))
                 .because(e)
         };
         let (stream, address) = Wire::connect(host, port).await.map_err(unreachable)?;
@@ -148,18 +149,19 @@ async fn handshake(
     expect: &Expect,
     protocol: Protocol,
 ) -> Result<Connection> {
-    let server = ServerName::try_from(host.to_owned())
-        .map_err(|e| Error::bad_input("peer-address", format!("`{host}` is not a host name")).because(e))?;
+    let server = ServerName::try_from(host.to_owned()).map_err(|e| {
+        Error::bad_input(codes::PEER_ADDRESS, format!("`{host}` is not a host name")).because(e)
+    })?;
     let stream = TlsConnector::from(tls.client())
         .with_alpn(vec![protocol.alpn().to_vec()]).connect(server, buffered(stream)).await.map_err(|e| {
-        Error::new(Kind::Unavailable, "peer-tls", format!("TLS handshake with {host} ({address}) failed")).because(e).help(
+        Error::new(Kind::Unavailable, codes::PEER_TLS, format!("TLS handshake with {host} ({address}) failed")).because(e).help(
             "check that both sides have certificates from the same CA, and that they are currently valid and name \
              the host",
         )
     })?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let Some(certificate) = certificate else {
-        return Err(Error::bad_input("peer-nameless", format!("{address} presented no certificate")));
+        return Err(Error::bad_input(codes::PEER_NAMELESS, format!("{address} presented no certificate")));
     };
     let name = PeerName::of_certificate(certificate)?;
     let expected = match expect {
@@ -167,7 +169,7 @@ async fn handshake(
         Expect::Name(expected) => (name != *expected).then(|| expected.to_string()),
     };
     if let Some(expected) = expected {
-        return Err(Error::bad_input("peer-other", format!("{address} is {name}, not {expected}"))
+        return Err(Error::bad_input(codes::PEER_OTHER, format!("{address} is {name}, not {expected}"))
             .help("check the address, and that the process there has its own certificate"));
     }
     Ok(Connection::tls(stream.into(), address, Some(name)))
@@ -205,7 +207,7 @@ fn parts(uri: &Uri) -> Result<(&str, u16)> {
 }
 
 fn no_address(address: &str) -> Error {
-    Error::bad_input("peer-address", format!("`{}` is not an address", address.escape_debug()))
+    Error::bad_input(codes::PEER_ADDRESS, format!("`{}` is not an address", address.escape_debug()))
         .help("write host:port, such as 127.0.0.1:7070, [::1]:7070 or router-1.example:7070")
 }
 

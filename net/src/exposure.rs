@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use conveyor_model::{Error, Result};
 
+use crate::codes;
 use crate::listener::Callers;
 
 /// A listening port and its protection.
@@ -43,7 +44,7 @@ pub fn check_exposure(exposure: &Exposure<'_>, tls: bool) -> Result<()> {
         tracing::warn!("{sentence}: allowed by `insecure`");
         return Ok(());
     }
-    Err(Error::bad_input("listen-exposed", sentence).help(format!(
+    Err(Error::bad_input(codes::LISTEN_EXPOSED, sentence).help(format!(
         "listen on 127.0.0.1, or give it {lacks} (`conveyorctl certs` creates both), or pass --insecure"
     )))
 }

@@ -7,6 +7,7 @@ use conveyor_model::Error;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
 
+use crate::codes;
 use crate::connection::PeerInfo;
 use crate::peer::{PeerName, Role};
 use crate::tokens::{Access, Tokens};
@@ -33,8 +34,8 @@ impl Denied {
     /// The stable code.
     pub fn code(&self) -> &'static str {
         match self {
-            Denied::Unauthenticated(_) => "unauthenticated",
-            Denied::Forbidden(_) => "permission-denied",
+            Denied::Unauthenticated(_) => codes::UNAUTHENTICATED,
+            Denied::Forbidden(_) => codes::PERMISSION_DENIED,
         }
     }
 }

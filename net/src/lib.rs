@@ -5,6 +5,7 @@
 //! [`check_exposure`] allows only on loopback unless the settings explicitly say otherwise.
 
 mod authority;
+mod codes;
 mod connection;
 mod dialer;
 mod exposure;

@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
+use crate::codes;
 use crate::connection::{Connection, buffered};
 use crate::exposure::{Exposure, check_exposure};
 use crate::limits::{CERTIFIED_CONNECTIONS, HANDSHAKE_TIMEOUT, MAX_CONNECTIONS, MAX_HANDSHAKES};
@@ -101,7 +102,7 @@ impl Listener {
             tls.server(exposure.callers)?;
         }
         let port = Port::bind(address).await.map_err(|e| {
-            Error::bad_input("listen-bind", format!("{} cannot listen on {address}", exposure.what))
+            Error::bad_input(codes::LISTEN_BIND, format!("{} cannot listen on {address}", exposure.what))
                 .because(e)
                 .help("choose another address or port, or stop the process that uses it")
         })?;
@@ -122,7 +123,7 @@ impl Listener {
     pub fn local_address(&self) -> Result<SocketAddr> {
         self.port
             .local_address()
-            .map_err(|e| Error::runtime("listen-address", "the listener has no address").because(e))
+            .map_err(|e| Error::runtime(codes::LISTEN_ADDRESS, "the listener has no address").because(e))
     }
 
     /// Overrides the connection limits, for tests.

@@ -11,11 +11,12 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use sha2::{Digest, Sha256};
 
+use crate::codes;
 use crate::limits::MAX_IDENTITY_FILE;
 use crate::peer::PeerName;
 
 /// The error code for a certificate outside its validity period.
-pub(crate) const OUTSIDE_VALIDITY: &str = "tls-expired";
+pub(crate) const OUTSIDE_VALIDITY: &str = codes::TLS_EXPIRED;
 
 /// The PEM files with a process's identity and its trusted CAs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,13 +103,13 @@ impl Identity {
         let leaf = &chain[0];
         let name = PeerName::of_certificate(leaf).map_err(|e| e.in_split(cert_path.display()))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| {
-            wrong(key_path, "tls-key", "there is no private key in the file")
+            wrong(key_path, codes::TLS_KEY, "there is no private key in the file")
                 // The cause names the kind of mistake, never the key's bytes.
                 .because(e)
                 .help("it must have a PEM section `PRIVATE KEY`")
         })?;
         let signer = provider().key_provider.load_private_key(key).map_err(|_| {
-            wrong(key_path, "tls-key", "the private key is of a kind that is not supported")
+            wrong(key_path, codes::TLS_KEY, "the private key is of a kind that is not supported")
                 .help("use ECDSA P-256 or P-384, Ed25519 or RSA, in PKCS #8, without a passphrase")
         })?;
         let key = CertifiedKey::new(chain, signer);
@@ -117,7 +118,7 @@ impl Identity {
             Err(_) => {
                 return Err(wrong(
                     key_path,
-                    "tls-key-mismatch",
+                    codes::TLS_KEY_MISMATCH,
                     "the private key does not match the certificate",
                 )
                 .help(format!("use the key that was created together with {}", cert_path.display())));
@@ -134,7 +135,7 @@ fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore> {
     for certificate in certificates(pem, path)? {
         roots
             .add(certificate)
-            .map_err(|e| wrong(path, "tls-ca", "the CA certificate cannot be used").because(e))?;
+            .map_err(|e| wrong(path, codes::TLS_CA, "the CA certificate cannot be used").because(e))?;
     }
     Ok(roots)
 }
@@ -143,9 +144,9 @@ fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore> {
 fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let all: Vec<_> = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()
-        .map_err(|e| wrong(path, "tls-certificate", "the file is not PEM").because(e))?;
+        .map_err(|e| wrong(path, codes::TLS_CERTIFICATE, "the file is not PEM").because(e))?;
     if all.is_empty() {
-        return Err(wrong(path, "tls-certificate", "there is no certificate in the file")
+        return Err(wrong(path, codes::TLS_CERTIFICATE, "there is no certificate in the file")
             .help("it must have a PEM section `CERTIFICATE`"));
     }
     Ok(all)
@@ -153,7 +154,7 @@ fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>>
 
 fn check_dates(leaf: &CertificateDer<'_>, path: &Path, now: i64) -> Result<()> {
     let (_, parsed) = x509_parser::parse_x509_certificate(leaf)
-        .map_err(|e| wrong(path, "tls-certificate", "the certificate cannot be read").because(e))?;
+        .map_err(|e| wrong(path, codes::TLS_CERTIFICATE, "the certificate cannot be read").because(e))?;
     let dates = parsed.validity();
     if (dates.not_before.timestamp()..=dates.not_after.timestamp()).contains(&now) {
         return Ok(());
@@ -166,14 +167,14 @@ fn check_dates(leaf: &CertificateDer<'_>, path: &Path, now: i64) -> Result<()> {
 
 fn read(path: &Path, what: &str) -> Result<Vec<u8>> {
     let failed = |e: std::io::Error| {
-        wrong(path, "tls-file", format!("the {what} cannot be read"))
+        wrong(path, codes::TLS_FILE, format!("the {what} cannot be read"))
             .because(e)
             .help("check the path and that this user may read it")
     };
     let length = std::fs::metadata(path).map_err(failed)?.len();
     if length > MAX_IDENTITY_FILE {
         let sentence = format!("the {what} has {length} bytes; the limit is {MAX_IDENTITY_FILE}");
-        return Err(wrong(path, "tls-file", sentence));
+        return Err(wrong(path, codes::TLS_FILE, sentence));
     }
     std::fs::read(path).map_err(failed)
 }

@@ -7,6 +7,8 @@ use x509_parser::extensions::GeneralName;
 
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 const SCHEME: &str = "conveyor://";
 
 /// Longest id, in bytes.
@@ -58,7 +60,7 @@ impl PeerName {
             && id.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
         if !fits {
             let sentence = format!("`{}` is not the name of a {role}", id.escape_debug());
-            return Err(Error::bad_input("peer-name", sentence)
+            return Err(Error::bad_input(codes::PEER_NAME, sentence)
                 .help("use 1 to 128 letters, digits, `.`, `_` and `-`"));
         }
         Ok(Self { role, id })
@@ -86,7 +88,7 @@ impl PeerName {
         match (role, parts) {
             (Some(role), Some((_, id))) => Self::new(role, id),
             _ => Err(Error::bad_input(
-                "peer-name",
+                codes::PEER_NAME,
                 format!("`{}` names neither a router, a sidecar nor a client", uri.escape_debug()),
             )),
         }
@@ -98,10 +100,11 @@ impl PeerName {
     /// `BadInput` if it is not a certificate or does not have exactly one such name: with two, its holder
     /// could choose.
     pub fn of_certificate(certificate: &CertificateDer<'_>) -> Result<Self> {
-        let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-            .map_err(|e| Error::bad_input("peer-certificate", "the certificate cannot be read").because(e))?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|e| {
+            Error::bad_input(codes::PEER_CERTIFICATE, "the certificate cannot be read").because(e)
+        })?;
         let names = parsed.subject_alternative_name().map_err(|e| {
-            Error::bad_input("peer-certificate", "the certificate's names cannot be read").because(e)
+            Error::bad_input(codes::PEER_CERTIFICATE, "the certificate's names cannot be read").because(e)
         })?;
         let mut ours =
             names.iter().flat_map(|extension| &extension.value.general_names).filter_map(|name| match name {
@@ -111,17 +114,18 @@ impl PeerName {
         match (ours.next(), ours.next()) {
             (Some(uri), None) => Self::parse(uri),
             (None, _) => Err(Error::bad_input(
-                "peer-nameless",
+                codes::PEER_NAMELESS,
                 "the certificate has no name `conveyor://role/id`",
             )
             .help(
                 "create certificates with `conveyorctl certs`, or add the URI to the subject alternative \
                          names",
             )),
-            (Some(_), Some(_)) => {
-                Err(Error::bad_input("peer-names", "the certificate has several names `conveyor://role/id`")
-                    .help("give each process its own certificate"))
-            }
+            (Some(_), Some(_)) => Err(Error::bad_input(
+                codes::PEER_NAMES,
+                "the certificate has several names `conveyor://role/id`",
+            )
+            .help("give each process its own certificate")),
         }
     }
 }

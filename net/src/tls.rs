@@ -12,6 +12,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::UnixTime;
 
+use crate::codes;
 use crate::listener::Callers;
 use crate::material::{Files, Material, OUTSIDE_VALIDITY, Paths, TlsSettings, provider};
 use crate::peer::{PeerName, Role};
@@ -86,7 +87,7 @@ impl Tls {
             return Ok(());
         };
         let why = format!("the certificate belongs to {name}, but this is {role} {id}");
-        Err(Error::bad_input("identity-mismatch", why)
+        Err(Error::bad_input(codes::IDENTITY_MISMATCH, why)
             .help(format!("give the {role}'s own certificate, or the id that its certificate has")))
     }
 
@@ -107,7 +108,7 @@ impl Tls {
             Callers::Rest => &current.rest,
         };
         config.clone().ok_or_else(|| {
-            Error::bad_input("tls-no-identity", "a process without a certificate cannot listen with TLS")
+            Error::bad_input(codes::TLS_NO_IDENTITY, "a process without a certificate cannot listen with TLS")
                 .help("set the paths of certificate and key")
         })
     }
@@ -131,7 +132,7 @@ impl Reload for Tls {
         }
         let configs = Configs::build(&material?)?;
         if configs.name != self.current.load().name {
-            return Err(Error::bad_input("tls-other-name", "the new certificate names another process")
+            return Err(Error::bad_input(codes::TLS_OTHER_NAME, "the new certificate names another process")
                 .help("a process keeps its name as long as it runs; restart it to change the name"));
         }
         self.current.store(Arc::new(configs));
@@ -175,7 +176,7 @@ fn server(material: &Material, callers: Callers) -> Result<Option<Arc<ServerConf
         Callers::Grpc | Callers::Rest => verifier.allow_unauthenticated(),
     };
     let verifier = verifier.build().map_err(|e| {
-        Error::bad_input("tls-ca", "the CA certificates cannot be used to verify peers").because(e)
+        Error::bad_input(codes::TLS_CA, "the CA certificates cannot be used to verify peers").because(e)
     })?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
@@ -192,5 +193,5 @@ fn server(material: &Material, callers: Callers) -> Result<Option<Arc<ServerConf
 }
 
 fn unusable(error: rustls::Error) -> Error {
-    Error::runtime("tls-unusable", "TLS 1.3 cannot be set up").because(error)
+    Error::runtime(codes::TLS_UNUSABLE, "TLS 1.3 cannot be set up").because(error)
 }

@@ -12,6 +12,7 @@ use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
+use crate::codes;
 use crate::limits::{MAX_TOKEN, MAX_TOKEN_FILE};
 use crate::reload::Reload;
 
@@ -191,7 +192,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 }
 
 fn wrong(path: &Path, sentence: impl Into<String>) -> Error {
-    Error::bad_input("tokens-file", sentence)
+    Error::bad_input(codes::TOKENS_FILE, sentence)
         .in_split(path.display())
         .help("a line is `role name sha256`: viewer, operator or admin; a name; the token's SHA-256 in hex")
 }

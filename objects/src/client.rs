@@ -18,7 +18,7 @@ use url::Url;
 use crate::environment::{Cloud, Environment};
 use crate::settings::{StoreOptions, certificates, keys};
 use crate::transport::Connector;
-use crate::{identity, profile};
+use crate::{codes, identity, profile};
 
 /// A Google service account with OAuth disabled.
 const NO_ACCOUNT: &str = r#"{"disable_oauth":true,"client_email":"","private_key":"","private_key_id":""}"#;
@@ -274,10 +274,11 @@ impl<'a> Client<'a> {
             && !allowed
             && !is_loopback(endpoint)
         {
-            return Err(Error::bad_input("plain-http", format!("{} is not encrypted", origin(endpoint)))
-                .help(
-                    "use https; plain http is for servers on this machine, elsewhere set `allowHttp: true`",
-                ));
+            return Err(Error::bad_input(
+                codes::PLAIN_HTTP,
+                format!("{} is not encrypted", origin(endpoint)),
+            )
+            .help("use https; plain http is for servers on this machine, elsewhere set `allowHttp: true`"));
         }
         options = options.with_allow_http(allowed || plain.is_some());
         let bundle = self.environment.get("AWS_CA_BUNDLE").filter(|_| prefix == "AWS_");
@@ -300,7 +301,7 @@ impl<'a> Client<'a> {
     /// The client's own message may quote a key: only its settings are named.
     fn refused(&self, _: object_store::Error) -> Error {
         let store = format!("{}://{}", self.url.scheme(), self.host());
-        Error::bad_input("store-settings", format!("a client for `{store}` cannot be created from the settings")).help(
+        Error::bad_input(codes::STORE_SETTINGS, format!("a client for `{store}` cannot be created from the settings")).help(
             "check `endpoint`, `region`, `accessKeyId` and `secretAccessKey`, or the corresponding environment variables",
         )
     }

@@ -6,6 +6,7 @@ use conveyor_model::{Error, Kind, Result};
 use object_store::path::Path;
 use object_store::{Extensions, GetOptions, ObjectStoreExt};
 
+use crate::codes;
 use crate::errors::store_error;
 use crate::location::Store;
 use crate::objects::PIECE;
@@ -42,7 +43,7 @@ pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Re
             Err(e) => {
                 let error = store_error(e, &store.url(from));
                 // Some servers have limits of their own.
-                if error.code() != "store-refused" {
+                if error.code() != codes::STORE_REFUSED {
                     return Err(error);
                 }
                 tracing::debug!(%error, "the store cannot copy the object; it is copied in parts");
@@ -56,7 +57,7 @@ pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Re
     let mut copied = Upload::new(store, to.clone(), size);
     match append(store, from, &mut copied).await {
         Ok(()) => copied.finish().await.map(|()| true),
-        Err(e) if e.code() == "file-not-found" => Ok(false),
+        Err(e) if e.code() == codes::FILE_NOT_FOUND => Ok(false),
         Err(e) => Err(e),
     }
 }
@@ -87,7 +88,7 @@ async fn await_copy(store: &Store, to: &Path, size: u64) -> Result<CopyOutcome> 
         return Ok(CopyOutcome::Never);
     }
     let message = "the store started copying an object and has not finished";
-    Err(Error::new(Kind::Unavailable, "copy-unfinished", message)
+    Err(Error::new(Kind::Unavailable, codes::COPY_UNFINISHED, message)
         .in_split(store.url(to))
         .help("the original is kept; start again, and the copy is checked again"))
 }

@@ -2,6 +2,7 @@
 
 use conveyor_model::{Error, Kind, cause};
 
+use crate::codes;
 use crate::identity::{self, Missing};
 
 /// Converts an object store error. `url` names the object.
@@ -11,19 +12,20 @@ pub fn store_error(error: object_store::Error, url: &str) -> Error {
     match error {
         E::Precondition { .. } => file_changed(url),
         E::InvalidPath { source: BadSegment { path, .. } | NonUnicode { path, .. } } => Error::bad_input(
-            "file-name-unusable",
+            codes::FILE_NAME_UNUSABLE,
             format!("the path {path:?} contains characters that are not allowed in a file name"),
         )
         .in_split(url)
         .help("rename the file, or move it out of the folder: it prevents the folder from being listed"),
         E::Generic { store: "LocalFileSystem", source } => local_error(source, url),
         // A failed listing gives the reason only in its response body.
-        _ if !url.starts_with("file:") && names_a_bucket(&error) => {
-            Error::bad_input("bucket-not-found", "the bucket or container does not exist at this endpoint")
-                .help("create it, or check its name and `endpoint`")
-                .because(cause::shown(&error))
-                .in_split(url)
-        }
+        _ if !url.starts_with("file:") && names_a_bucket(&error) => Error::bad_input(
+            codes::BUCKET_NOT_FOUND,
+            "the bucket or container does not exist at this endpoint",
+        )
+        .help("create it, or check its name and `endpoint`")
+        .because(cause::shown(&error))
+        .in_split(url),
         E::NotFound { .. } => not_found(url),
         _ => remote_error(&error, url),
     }
@@ -31,7 +33,7 @@ pub fn store_error(error: object_store::Error, url: &str) -> Error {
 
 /// The error for a missing file or folder.
 pub fn not_found(url: &str) -> Error {
-    Error::bad_input("file-not-found", "the file or folder does not exist")
+    Error::bad_input(codes::FILE_NOT_FOUND, "the file or folder does not exist")
         .in_split(url)
         .help("check the path; a relative one is resolved against the working directory of the process that uses it: \
          `conveyorctl run`, or the routers and sidecars of a cluster")
@@ -45,25 +47,25 @@ fn remote_error(error: &object_store::Error, url: &str) -> Error {
     let status = cause::status(error);
     let told = match error {
         E::PermissionDenied { .. } | E::Unauthenticated { .. } => {
-            Error::bad_input("store-denied", "the server does not allow this with these credentials").help(
+            Error::bad_input(codes::STORE_DENIED, "the server does not allow this with these credentials").help(
                 "check `accessKeyId` and `secretAccessKey` (or the cloud's environment variables) and their permissions",
             )
         }
         E::NotSupported { .. } => {
-            Error::bad_input("store-not-able", "the server does not support a required operation").help(
+            Error::bad_input(codes::STORE_NOT_ABLE, "the server does not support a required operation").help(
                 "files are read in ranges: a server of https:// files must answer requests with a `Range`",
             )
         }
         _ if cause::shown(error).contains("certificate") => {
-            Error::bad_input("store-untrusted", "the server's certificate is not trusted").help(
+            Error::bad_input(codes::STORE_UNTRUSTED, "the server's certificate is not trusted").help(
                 "if it is the right server, set `caCert` or SSL_CERT_FILE to a PEM file with its CA certificate",
             )
         }
         _ if status.is_some_and(|s| (300..500).contains(&s) && !matches!(s, 408 | 429)) => {
-            Error::bad_input("store-refused", "the server refuses the request")
+            Error::bad_input(codes::STORE_REFUSED, "the server refuses the request")
                 .help("check the path, `endpoint` and `region`")
         }
-        _ => Error::new(Kind::Unavailable, "store-unavailable", "the server does not respond correctly").help(
+        _ => Error::new(Kind::Unavailable, codes::STORE_UNAVAILABLE, "the server does not respond correctly").help(
             "check that it is running and that `endpoint` is right, then start again: the run resumes from the \
              last committed epoch",
         ),
@@ -89,11 +91,11 @@ fn no_credentials(missing: Missing, url: &str) -> Error {
     let message = "there are no credentials for the object store";
     let (error, identity) = match missing {
         Missing::NotAsked => (
-            Error::bad_input("store-credentials", message),
+            Error::bad_input(codes::STORE_CREDENTIALS, message),
             "`machineIdentity: true` lets a cloud machine use its own role",
         ),
         Missing::Silent => (
-            Error::new(Kind::Unavailable, "store-credentials", message),
+            Error::new(Kind::Unavailable, codes::STORE_CREDENTIALS, message),
             "the cloud returned no role for this machine",
         ),
     };
@@ -110,7 +112,9 @@ fn local_error(source: Box<dyn std::error::Error + Send + Sync>, url: &str) -> E
         }
         cause = c.source();
     }
-    Error::runtime("io-failed", "a local file could not be read or written").because(source).in_split(url)
+    Error::runtime(codes::IO_FAILED, "a local file could not be read or written")
+        .because(source)
+        .in_split(url)
 }
 
 /// Converts a local file system error.
@@ -119,24 +123,24 @@ pub fn io_error(error: std::io::Error, url: &str) -> Error {
     let e = match error.kind() {
         K::NotFound => not_found(url),
         K::PermissionDenied | K::ReadOnlyFilesystem => {
-            Error::bad_input("file-not-accessible", "access to the file or folder is denied")
+            Error::bad_input(codes::FILE_NOT_ACCESSIBLE, "access to the file or folder is denied")
                 .help("check the permissions of the user that runs the pipeline")
         }
         K::NotADirectory | K::IsADirectory => Error::bad_input(
-            "path-invalid",
+            codes::PATH_INVALID,
             "the path names a file where a folder is needed, or the other way round",
         )
         .help("check the path: a part of it is a file, or the whole is a folder"),
         K::StorageFull | K::QuotaExceeded | K::FileTooLarge => {
-            Error::new(Kind::Exhausted, "disk-full", "there is no space left to write")
+            Error::new(Kind::Exhausted, codes::DISK_FULL, "there is no space left to write")
                 .help("free space and start again: nothing half-written is visible")
         }
         // EMFILE
         _ if error.raw_os_error() == Some(24) => {
-            Error::runtime("io-failed", "the process has too many open files")
+            Error::runtime(codes::IO_FAILED, "the process has too many open files")
                 .help("raise `ulimit -n`, or lower `parallelism`")
         }
-        _ => Error::runtime("io-failed", "a local file could not be read or written")
+        _ => Error::runtime(codes::IO_FAILED, "a local file could not be read or written")
             .help("check the disk that the path is on"),
     };
     e.because(error).in_split(url)
@@ -144,7 +148,7 @@ pub fn io_error(error: std::io::Error, url: &str) -> Error {
 
 /// The error for a file that changed after it was listed or first read.
 pub fn file_changed(url: &str) -> Error {
-    Error::bad_input("file-changed", "the file was changed while it was read, or since it was read")
+    Error::bad_input(codes::FILE_CHANGED, "the file was changed while it was read, or since it was read")
         .in_split(url)
         .help("write new files under new names, and set `follow: true` for files that grow. If you move the file away, the rows that were read stay; a reset reads everything again")
 }

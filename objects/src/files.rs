@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use conveyor_model::{Error, Result};
 
-use crate::Created;
 use crate::errors::io_error;
+use crate::{Created, codes};
 
 /// Suffix of temporary files. Listings skip them, so leftovers from a crash are harmless.
 pub const ASIDE: &str = ".tmp~";
@@ -24,9 +24,9 @@ pub async fn aside<T: Send + 'static>(
     let name = path.display().to_string();
     match tokio::task::spawn_blocking(move || work(&path)).await {
         Ok(result) => result.map_err(|e| io_error(e, &name)),
-        Err(e) => {
-            Err(Error::runtime("write-stopped", "a file operation was cancelled").because(e).in_split(name))
-        }
+        Err(e) => Err(Error::runtime(codes::WRITE_STOPPED, "a file operation was cancelled")
+            .because(e)
+            .in_split(name)),
     }
 }
 

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use conveyor_model::{Error, Result};
 use object_store::path::Path;
 
-use crate::Created;
 use crate::copies;
 use crate::errors::{not_found, store_error};
 use crate::files::{self, ASIDE, aside, make_folder, none_if_absent, sync_folder};
@@ -22,6 +21,7 @@ use crate::names::{MAX_NAME, encoded, join};
 use crate::pieces::{Pieces, join_local};
 use crate::upload::Upload;
 use crate::writer::Writer;
+use crate::{Created, codes};
 
 /// Maximum length of a local path in bytes.
 const MAX_PATH: usize = if cfg!(target_os = "linux") { 4095 } else { 1023 };
@@ -49,12 +49,15 @@ impl Folder {
             return Ok(Folder::Local(Arc::new(path)));
         }
         if !location.store.lists {
-            return Err(Error::bad_input("target-read-only", "plain HTTP servers can only be read from")
-                .in_split(&location.store.base)
-                .help("write to a local path, s3://, gs:// or az://"));
+            return Err(Error::bad_input(
+                codes::TARGET_READ_ONLY,
+                "plain HTTP servers can only be read from",
+            )
+            .in_split(&location.store.base)
+            .help("write to a local path, s3://, gs:// or az://"));
         }
         let prefix = Path::parse(&location.path)
-            .map_err(|e| Error::bad_input("path-invalid", "the path cannot be used").because(e))?;
+            .map_err(|e| Error::bad_input(codes::PATH_INVALID, "the path cannot be used").because(e))?;
         Ok(Folder::Remote(location.store, prefix))
     }
 
@@ -79,8 +82,9 @@ impl Folder {
         match self {
             Folder::Local(root) => {
                 let location = local(&root.join(name))?;
-                let path = Path::parse(&location.path)
-                    .map_err(|e| Error::bad_input("path-invalid", "the path cannot be used").because(e))?;
+                let path = Path::parse(&location.path).map_err(|e| {
+                    Error::bad_input(codes::PATH_INVALID, "the path cannot be used").because(e)
+                })?;
                 Ok((location.store, path))
             }
             Folder::Remote(store, prefix) => Ok((store.clone(), join(prefix, name))),

@@ -5,6 +5,7 @@
 //! location whose names are used verbatim. Every operation is durable when it returns.
 
 mod client;
+mod codes;
 mod copies;
 mod environment;
 mod errors;

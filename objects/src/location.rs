@@ -16,7 +16,7 @@ use crate::client::{Client, Kind};
 use crate::environment::Environment;
 use crate::names::{escape, unescape};
 use crate::settings::StoreOptions;
-use crate::upload;
+use crate::{codes, upload};
 
 /// An object store and the base URL of its objects.
 #[derive(Clone)]
@@ -104,11 +104,14 @@ fn client(
     }
     let scheme = base.split("://").next().unwrap_or_default();
     let Some(kind) = Kind::of(scheme) else {
-        return Err(Error::bad_input("scheme-unknown", format!("the scheme `{scheme}://` is not known"))
-            .help("use a local path, file://, s3://, gs://, az:// or (to read) https://"));
+        return Err(Error::bad_input(
+            codes::SCHEME_UNKNOWN,
+            format!("the scheme `{scheme}://` is not known"),
+        )
+        .help("use a local path, file://, s3://, gs://, az:// or (to read) https://"));
     };
     let url = Url::parse(base).map_err(|e| {
-        Error::bad_input("path-invalid", format!("`{path}` is not a usable path or URL")).because(e)
+        Error::bad_input(codes::PATH_INVALID, format!("`{path}` is not a usable path or URL")).because(e)
     })?;
     Client::new(&url, options, secrets, &Environment::of_process())?.build(kind)
 }
@@ -121,7 +124,7 @@ fn client(
 pub fn locate_store(location: &str, options: &StoreOptions, secrets: &dyn Secrets) -> Result<(Store, Path)> {
     no_secret(location)?;
     let bad = || {
-        Error::bad_input("store-url", "the store's location is not a usable URL")
+        Error::bad_input(codes::STORE_URL, "the store's location is not a usable URL")
             .in_split(location)
             .help("use a directory, or s3://bucket/prefix, gs://bucket/prefix, az://container/prefix")
     };
@@ -162,7 +165,7 @@ pub fn no_secret(path: &str) -> Result<()> {
         return Ok(());
     }
     let message = format!("the URL `{scheme}://…@{host}` contains a user name or a password");
-    Err(Error::bad_input("url-with-credentials", message)
+    Err(Error::bad_input(codes::URL_WITH_CREDENTIALS, message)
         .help("remove it; give keys as `accessKeyId` and `secretAccessKey`, each `{secret: {env: NAME}}`"))
 }
 
@@ -172,13 +175,13 @@ pub fn no_secret(path: &str) -> Result<()> {
 /// `BadInput` if it is not UTF-8 or empty.
 pub fn local(path: &FsPath) -> Result<Location> {
     let absolute = std::path::absolute(path).map_err(|e| {
-        Error::bad_input("path-invalid", format!("`{}` is not a usable path", path.display())).because(e)
+        Error::bad_input(codes::PATH_INVALID, format!("`{}` is not a usable path", path.display())).because(e)
     })?;
     let mut parts: Vec<&str> = Vec::new();
     for part in absolute.components() {
         match part {
             std::path::Component::Normal(part) => parts.push(part.to_str().ok_or_else(|| {
-                Error::bad_input("path-invalid", format!("the path `{}` is not UTF-8", path.display()))
+                Error::bad_input(codes::PATH_INVALID, format!("the path `{}` is not UTF-8", path.display()))
             })?),
             std::path::Component::ParentDir => {
                 parts.pop();

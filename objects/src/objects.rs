@@ -10,10 +10,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectMeta, ObjectStoreExt, PutMode, PutPayload};
 
-use crate::Created;
 use crate::errors::{file_changed, store_error};
 use crate::location::Store;
 use crate::upload::Upload;
+use crate::{Created, codes};
 
 /// Bytes per read request, which bounds what a broken connection costs.
 pub(crate) const PIECE: u64 = 8 << 20;
@@ -120,7 +120,7 @@ impl Store {
                 Ok(None) if taken && tries < TRIES => tokio::time::sleep(RETRY_DELAY * tries).await,
                 Ok(None) if taken => {
                     let message = "the store repeatedly refused to create an object: other processes are writing the same name";
-                    return Err(Error::new(Kind::Unavailable, "store-conflict", message)
+                    return Err(Error::new(Kind::Unavailable, codes::STORE_CONFLICT, message)
                         .because(cause::shown(&error))
                         .in_split(self.url(path)));
                 }

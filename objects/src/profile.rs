@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use conveyor_model::{Error, Result};
 
+use crate::codes;
 use crate::environment::Environment;
 
 /// Largest file that is read.
@@ -48,12 +49,11 @@ pub(crate) fn of(environment: &Environment) -> Result<Option<Profile>> {
         (Some(_), Some(_), _) => Ok(Some(found)),
         (_, _, None) => Ok(None),
         (_, _, Some(name)) => {
-            Err(Error::bad_input("aws-profile", format!("the AWS profile `{name}` has no access key")).help(
-                format!(
+            Err(Error::bad_input(codes::AWS_PROFILE, format!("the AWS profile `{name}` has no access key"))
+                .help(format!(
                     "keys are read from ~/.aws/credentials; for a profile with a login or a role run \
                      `eval \"$(aws configure export-credentials --profile {name} --format env)\"` first"
-                ),
-            ))
+                )))
         }
     }
 }

@@ -3,6 +3,8 @@
 use conveyor_model::secret::{SecretPlace, SecretRef, Secrets};
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 /// Longest secret file in bytes.
 const MAX_SECRET_BYTES: u64 = 64 << 10;
 
@@ -16,7 +18,7 @@ impl Secrets for EnvSecrets {
             SecretPlace::Env(name) => match std::env::var_os(name) {
                 Some(value) if !value.is_empty() => Ok(value.into_encoded_bytes()),
                 _ => Err(Error::bad_input(
-                    "secret-missing",
+                    codes::SECRET_MISSING,
                     format!("the environment variable `{name}` of a secret is not set"),
                 )
                 .help("set it in the environment of the process that runs the pipeline; in a cluster, start all routers and sidecars with it")),
@@ -28,12 +30,13 @@ impl Secrets for EnvSecrets {
 
 fn read_file(path: &str) -> Result<Vec<u8>> {
     let unreadable = |e: std::io::Error| {
-        Error::bad_input("secret-unreadable", format!("the secret file `{path}` cannot be read")).because(e)
+        Error::bad_input(codes::SECRET_UNREADABLE, format!("the secret file `{path}` cannot be read"))
+            .because(e)
     };
     let length = std::fs::metadata(path).map_err(unreadable)?.len();
     if length > MAX_SECRET_BYTES {
         return Err(Error::bad_input(
-            "secret-too-long",
+            codes::SECRET_TOO_LONG,
             format!("the secret file `{path}` has {length} bytes; the limit is {MAX_SECRET_BYTES}"),
         ));
     }

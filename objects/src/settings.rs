@@ -8,6 +8,8 @@ use conveyor_model::secret::{SecretRef, Secrets};
 use conveyor_model::{Error, Result};
 use object_store::Certificate;
 
+use crate::codes;
+
 /// A storage location with its connection settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Place {
@@ -56,7 +58,7 @@ pub(crate) fn keys(
         let Some(reference) = reference else { return Ok(None) };
         let value = String::from_utf8(secrets.resolve(reference)?);
         let unusable =
-            |_| Error::bad_input("secret-not-text", "a secret of an object store is not UTF-8 text");
+            |_| Error::bad_input(codes::SECRET_NOT_TEXT, "a secret of an object store is not UTF-8 text");
         value.map(Some).map_err(unusable)
     };
     Ok((text(&options.access_key_id)?, text(&options.secret_access_key)?))
@@ -66,7 +68,7 @@ pub(crate) fn keys(
 pub(crate) fn certificates(options: &StoreOptions, bundle: Option<&str>) -> Result<Vec<Certificate>> {
     let Some(path) = options.ca_cert.as_deref().or(bundle).map(Path::new) else { return Ok(Vec::new()) };
     let unusable = || {
-        Error::bad_input("ca-cert-unusable", "the `caCert` file contains no usable certificate")
+        Error::bad_input(codes::CA_CERT_UNUSABLE, "the `caCert` file contains no usable certificate")
             .in_split(path.display())
             .help("name a file of PEM certificates")
     };

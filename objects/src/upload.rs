@@ -9,6 +9,7 @@ use object_store::{MultipartUpload, ObjectStoreExt, PutPayload, PutPayloadMut, R
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
+use crate::codes;
 use crate::errors::store_error;
 use crate::location::Store;
 
@@ -133,7 +134,7 @@ impl Upload {
             // The upload was either completed with a lost response or aborted externally. A retry helps.
             Error::new(
                 Kind::Unavailable,
-                "upload-lost",
+                codes::UPLOAD_LOST,
                 "the store has no record of an upload that was started",
             )
             .because(cause::shown(&e))

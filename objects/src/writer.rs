@@ -7,6 +7,7 @@ use std::path::{Path as FsPath, PathBuf};
 use conveyor_model::{Error, Kind, Result};
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use crate::codes;
 use crate::errors::io_error;
 use crate::files::aside;
 use crate::upload::Upload;
@@ -83,7 +84,7 @@ async fn settle(
 ) -> Result<Vec<u8>> {
     let Some(running) = pending.take() else { return Ok(Vec::new()) };
     let (handle, mut buffer, result) = running.await.map_err(|e| {
-        Error::runtime("write-stopped", "a write was cancelled").because(e).in_split(path.display())
+        Error::runtime(codes::WRITE_STOPPED, "a write was cancelled").because(e).in_split(path.display())
     })?;
     result.map_err(|e| io_error(e, &path.display().to_string()))?;
     *file = Some(handle);
@@ -92,6 +93,6 @@ async fn settle(
 }
 
 fn lost(path: &FsPath) -> Error {
-    Error::new(Kind::Runtime, "write-failed-before", "an earlier write to this file has failed")
+    Error::new(Kind::Runtime, codes::WRITE_FAILED_BEFORE, "an earlier write to this file has failed")
         .in_split(path.display())
 }

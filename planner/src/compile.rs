@@ -19,6 +19,7 @@ use conveyor_model::plan::Plan;
 use conveyor_model::source::Discovered;
 use conveyor_model::{Error, PipelineId};
 
+use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics};
 use crate::objects::Objects;
 
@@ -83,7 +84,7 @@ pub fn compile(
         let known: Vec<_> = objects.graphs.keys().map(|p| p.to_string()).collect();
         let help = crate::diagnostic::did_you_mean(&pipeline.to_string(), known.iter().map(String::as_str));
         diags.error_help(
-            "unknown-pipeline",
+            codes::UNKNOWN_PIPELINE,
             &At::default(),
             format!("there is no pipeline `{pipeline}`"),
             help,
@@ -105,7 +106,7 @@ pub fn compile(
             // The pruned steps have already been type-checked, so this is a planner bug. Report it rather
             // than panic.
             diags.error_help(
-                "unsound-plan",
+                codes::UNSOUND_PLAN,
                 &At::default(),
                 format!(
                     "the plan is inconsistent after unused columns were removed: {} [{}]",

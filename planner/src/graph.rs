@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use conveyor_model::plan::{Delivery, DlqPlan, Mode, Retry, Wishes};
 
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 use crate::manifest::check::is_name;
 use crate::manifest::defs::{LookupDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
@@ -203,10 +204,10 @@ impl Resolver<'_> {
             .unwrap_or_else(|| format!("add a document of kind {kind} with this name"));
         let message = format!("there is no {kind} `{}` in the namespace `{}`", name.value, self.namespace);
         let code = match kind {
-            "Source" => "unknown-source",
-            "Sink" => "unknown-sink",
-            "Lookup" => "unknown-lookup",
-            _ => "unknown-transform",
+            "Source" => codes::UNKNOWN_SOURCE,
+            "Sink" => codes::UNKNOWN_SINK,
+            "Lookup" => codes::UNKNOWN_LOOKUP,
+            _ => codes::UNKNOWN_TRANSFORM,
         };
         self.diags.error_help(code, &name.at, message, help);
     }
@@ -220,7 +221,7 @@ impl Resolver<'_> {
                 "it is also used in line {}; sources and steps of a pipeline need different names",
                 first.line
             );
-            self.diags.error_help("duplicate-name", &name.at, message, help);
+            self.diags.error_help(codes::DUPLICATE_NAME, &name.at, message, help);
             return false;
         }
         self.names.insert(full, (refs, name.at.clone()));
@@ -259,7 +260,7 @@ impl Resolver<'_> {
             {
                 let help = "add `from:` with the name of a branch".to_owned();
                 self.diags.error_help(
-                    "missing-from",
+                    codes::MISSING_FROM,
                     &def.at,
                     "after a split a step must say where its rows come from",
                     help,
@@ -312,11 +313,11 @@ impl Resolver<'_> {
             let way = self.using.join(" -> ");
             let (code, message) = match self.using.contains(&name.value) {
                 true => (
-                    "transform-cycle",
+                    codes::TRANSFORM_CYCLE,
                     format!("Transforms use each other in a cycle: {way} -> {}", name.value),
                 ),
                 false => (
-                    "too-deep",
+                    codes::TOO_DEEP,
                     format!(
                         "Transforms use each other more than {MAX_NESTING} deep: {way} -> {}",
                         name.value
@@ -388,7 +389,12 @@ impl Resolver<'_> {
             let Some(sink) = self.with_reference(sink) else { continue };
             if all.iter().any(|(s, _)| s.def.name.value == sink.name.value) {
                 let message = format!("two sinks are called `{}`", sink.name.value);
-                self.diags.error_help("duplicate-name", &at, message, "give each its own `name:`".to_owned());
+                self.diags.error_help(
+                    codes::DUPLICATE_NAME,
+                    &at,
+                    message,
+                    "give each its own `name:`".to_owned(),
+                );
                 continue;
             }
             let after_split = self.pending.last().is_some_and(is_split);
@@ -403,7 +409,7 @@ impl Resolver<'_> {
             if refs.is_empty() && after_split {
                 let help = "add `from:` with the name of a branch".to_owned();
                 self.diags.error_help(
-                    "missing-from",
+                    codes::MISSING_FROM,
                     &at,
                     "after a split a sink must say where its rows come from",
                     help,
@@ -433,7 +439,7 @@ impl Resolver<'_> {
             (Some(a), Some(b)) => {
                 let message = "both the Sink object and this use of it have a `when`";
                 let help = format!("combine them into one: ({}) AND ({})", a.value, b.value);
-                self.diags.error_help("conflicting-keys", &b.at, message, help);
+                self.diags.error_help(codes::CONFLICTING_KEYS, &b.at, message, help);
                 None
             }
             (a, b) => b.clone().or_else(|| a.clone()),

@@ -8,6 +8,7 @@
 #[cfg(test)]
 extern crate self as conveyor_planner;
 
+mod codes;
 mod compile;
 mod diagnostic;
 mod diff;

@@ -9,6 +9,7 @@ use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::lookup::LookupRequest;
 use conveyor_model::source::DiscoverRequest;
 
+use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics, Files, Located, did_you_mean};
 use crate::graph::{Graph, resolve};
 use crate::manifest::check::Checker;
@@ -115,7 +116,7 @@ impl Objects {
         for (id, meta) in self.ids.iter().filter(|(id, _)| id.kind != "Pipeline" && !used.contains(id)) {
             let message = format!("no pipeline uses the {} `{}`", id.kind, id.name);
             diags.warning(
-                "unused-object",
+                codes::UNUSED_OBJECT,
                 &meta.at,
                 message,
                 "name it in a pipeline, or leave it out".to_owned(),
@@ -222,7 +223,7 @@ impl Reader<'_> {
         if root.entries().is_empty() {
             let message = format!("expected an object, found {}", root.kind());
             let help = format!("an object has the keys apiVersion: {API_VERSION}, kind, metadata and spec");
-            return self.diags.error_help("not-an-object", &root.at, message, help);
+            return self.diags.error_help(codes::NOT_AN_OBJECT, &root.at, message, help);
         }
         const KEYS: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
         let below = |key: &str| {
@@ -234,7 +235,7 @@ impl Reader<'_> {
         for entry in root.entries().iter().filter(|e| !KEYS.contains(&e.key.as_str())) {
             let help = below(&entry.key).or_else(|| did_you_mean(&entry.key, KEYS));
             self.diags.error_help(
-                "unknown-key",
+                codes::UNKNOWN_KEY,
                 &entry.at,
                 format!("there is no `{}` here", shown(&entry.key)),
                 help,
@@ -244,7 +245,7 @@ impl Reader<'_> {
         let kind = self.kind(root);
         let meta = self.metadata(root);
         let Some(spec) = root.get("spec") else {
-            return self.diags.error("missing-key", &root.at, "`spec` is missing");
+            return self.diags.error(codes::MISSING_KEY, &root.at, "`spec` is missing");
         };
         let Some(kind) = kind else { return };
         let Some((namespace, name, labels)) = meta else {
@@ -260,7 +261,7 @@ impl Reader<'_> {
             let message =
                 format!("the name `{}` is reserved for replays of dead letters", shown(&name.value));
             let help = format!("leave out `{REPLAY}`");
-            self.diags.error_help("reserved-name", &name.at, message, help);
+            self.diags.error_help(codes::RESERVED_NAME, &name.at, message, help);
         }
         let id = ObjectId { kind, namespace: namespace.clone(), name: name.value.clone() };
         if let Some(first) = self.objects.ids.get(&id) {
@@ -271,7 +272,7 @@ impl Reader<'_> {
             };
             let help =
                 format!("the first one is in line {}{file}; give one of them another name", first.at.line);
-            self.diags.error_help("duplicate-object", &name.at, message, help);
+            self.diags.error_help(codes::DUPLICATE_OBJECT, &name.at, message, help);
             self.spec(kind, namespace, name, spec);
             return;
         }
@@ -320,14 +321,14 @@ impl Reader<'_> {
         match root.get("apiVersion") {
             None => {
                 let help = format!("add `apiVersion: {API_VERSION}`");
-                self.diags.error_help("missing-key", &root.at, "`apiVersion` is missing", help);
+                self.diags.error_help(codes::MISSING_KEY, &root.at, "`apiVersion` is missing", help);
             }
             Some(node) if node.text() == Some(API_VERSION) => {}
             Some(node) => {
                 let message =
                     format!("`{}` is not a supported apiVersion", shown(node.scalar().unwrap_or_default()));
                 self.diags.error_help(
-                    "unknown-api-version",
+                    codes::UNKNOWN_API_VERSION,
                     &node.at,
                     message,
                     format!("write `{API_VERSION}`"),
@@ -339,7 +340,7 @@ impl Reader<'_> {
     fn kind(&mut self, root: &Node) -> Option<&'static str> {
         let Some(node) = root.get("kind") else {
             let help = format!("one of {}", KINDS.join(", "));
-            self.diags.error_help("missing-key", &root.at, "`kind` is missing", help);
+            self.diags.error_help(codes::MISSING_KEY, &root.at, "`kind` is missing", help);
             return None;
         };
         let text = node.scalar().unwrap_or_default();
@@ -348,7 +349,7 @@ impl Reader<'_> {
         if found.is_none() {
             let help = did_you_mean(bare, KINDS.iter().copied());
             self.diags.error_help(
-                "unknown-kind",
+                codes::UNKNOWN_KIND,
                 &node.at,
                 format!("there is no kind `{}`", shown(text)),
                 help,
@@ -361,7 +362,7 @@ impl Reader<'_> {
     fn metadata(&mut self, root: &Node) -> Option<(String, Located<String>, BTreeMap<String, String>)> {
         let Some(node) = root.get("metadata") else {
             let help = "add `metadata: {name: ...}`".to_owned();
-            self.diags.error_help("missing-key", &root.at, "`metadata` is missing", help);
+            self.diags.error_help(codes::MISSING_KEY, &root.at, "`metadata` is missing", help);
             return None;
         };
         Checker { registry: self.registry, diags: self.diags }.object(node, &tables::METADATA);

@@ -3,7 +3,7 @@
 
 use crate::diagnostic::{Diagnostics, Files, did_you_mean};
 use crate::yaml::{Node, Value, parse, shown};
-use crate::{Diagnostic, Document};
+use crate::{Diagnostic, Document, codes};
 
 /// A setting of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,29 +28,29 @@ pub fn settings(
     let roots = parse(0, &document.text, &mut diags);
     let mut all = Vec::new();
     if let Some(second) = roots.get(1) {
-        diags.error("settings-two-documents", &second.at, "a settings file must be a single document");
+        diags.error(codes::SETTINGS_TWO_DOCUMENTS, &second.at, "a settings file must be a single document");
     }
     for root in roots.iter().take(1) {
         if !matches!(root.value, Value::Map(_) | Value::Null) {
             let message = format!("settings must be a mapping of names to values, not {}", root.kind());
-            diags.error("settings-form", &root.at, message);
+            diags.error(codes::SETTINGS_FORM, &root.at, message);
         }
         for entry in root.entries() {
             if !known.contains(&entry.key) {
                 let help = did_you_mean(&entry.key, known.iter().map(String::as_str));
                 let message = format!("there is no setting `{}` here", shown(&entry.key));
-                diags.error_help("unknown-key", &entry.at, message, help);
+                diags.error_help(codes::UNKNOWN_KEY, &entry.at, message, help);
                 continue;
             }
             let Some(values) = values(&entry.node) else {
                 let message = format!("`{}` cannot be {}", entry.key, entry.node.kind());
-                diags.error("setting-form", &entry.node.at, message);
+                diags.error(codes::SETTING_FORM, &entry.node.at, message);
                 continue;
             };
             let setting = Setting { name: entry.key.clone(), values };
             match check(&setting) {
                 Ok(()) => all.push(setting),
-                Err(why) => diags.error("setting-value", &entry.node.at, why),
+                Err(why) => diags.error(codes::SETTING_VALUE, &entry.node.at, why),
             }
         }
     }

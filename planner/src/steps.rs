@@ -28,6 +28,7 @@ use conveyor_model::step::Extension;
 use serde::de::DeserializeOwned;
 
 use self::prelude::*;
+use crate::codes;
 use crate::manifest::defs::{LookupDef, Named};
 use crate::manifest::shape::Key;
 
@@ -180,7 +181,7 @@ pub(crate) fn operation(op: &Op) -> Box<dyn Operation + '_> {
 impl Operation for &Extension {
     fn output(&self, _: &Input<'_>) -> Result<SchemaRef, TypeError> {
         type_error(
-            "unsound-plan",
+            codes::UNSOUND_PLAN,
             format!("`{}` is not listed as an extension with these settings", self.keyword),
         )
     }

@@ -6,6 +6,7 @@ mod fixes;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Path};
 
 pub(crate) use fixes::quoted;
@@ -124,7 +125,12 @@ pub(crate) fn parse(file: usize, text: &str, diags: &mut Diagnostics) -> Vec<Nod
     let start = At { file, line: 1, column: 1, length: 1, path: Path::default() };
     if text.len() > MAX_BYTES {
         let message = format!("the document has {} bytes; the limit is {MAX_BYTES}", text.len());
-        diags.error_help("document-too-large", &start, message, "split it into several files".to_owned());
+        diags.error_help(
+            codes::DOCUMENT_TOO_LARGE,
+            &start,
+            message,
+            "split it into several files".to_owned(),
+        );
         return Vec::new();
     }
     let mut builder =
@@ -143,12 +149,12 @@ pub(crate) fn parse(file: usize, text: &str, diags: &mut Diagnostics) -> Vec<Nod
                 // The scanner has its own limit on input that has not yet become an event.
                 let (code, what) = match error.info() {
                     info if info.contains("recursion limit") => {
-                        ("yaml-too-deep", "nested too deeply to be read")
+                        (codes::YAML_TOO_DEEP, "nested too deeply to be read")
                     }
-                    _ => ("yaml-syntax", "this is not valid YAML"),
+                    _ => (codes::YAML_SYNTAX, "this is not valid YAML"),
                 };
                 let line = builder.lines.get(at.line.saturating_sub(1)).copied().unwrap_or_default();
-                let mended = fixes::suggest_fix(text, at.line).filter(|_| code == "yaml-syntax");
+                let mended = fixes::suggest_fix(text, at.line).filter(|_| code == codes::YAML_SYNTAX);
                 match mended {
                     _ if commas::may_end_a_value(line) => {
                         let message = format!("{what}: {}", error.info());
@@ -195,7 +201,7 @@ impl Builder<'_> {
             Event::Alias(_) => {
                 let at = self.place(span);
                 let help = "write the value out; aliases are not expanded".to_owned();
-                self.diags.error_help("yaml-alias", &at, "aliases are not allowed in manifests", help);
+                self.diags.error_help(codes::YAML_ALIAS, &at, "aliases are not allowed in manifests", help);
                 self.value(Node { at, value: Value::Null });
             }
             _ => {}
@@ -207,7 +213,7 @@ impl Builder<'_> {
         let at = self.place(span);
         if anchor != 0 {
             let help = "remove the `&name`; every value is written where it is used".to_owned();
-            self.diags.error_help("yaml-anchor", &at, "anchors are not allowed in manifests", help);
+            self.diags.error_help(codes::YAML_ANCHOR, &at, "anchors are not allowed in manifests", help);
         }
         if tag {
             // If nothing else is on the tag's line, the span is that of the following token.
@@ -216,7 +222,7 @@ impl Builder<'_> {
             let at = if line == at.line { at } else { At { line, column: 1, length: usize::MAX, ..at } };
             let help = "remove the `!tag`; use quotes to make a number text, and NOT to negate a condition"
                 .to_owned();
-            self.diags.error_help("yaml-tag", &at, "tags are not allowed in manifests", help);
+            self.diags.error_help(codes::YAML_TAG, &at, "tags are not allowed in manifests", help);
         }
     }
 
@@ -245,7 +251,7 @@ impl Builder<'_> {
             {
                 let help = format!("write `- {}`", shown(&text[1..]));
                 self.diags.error_help(
-                    "yaml-dash",
+                    codes::YAML_DASH,
                     &at,
                     "a space is missing after the dash that begins an element",
                     help,
@@ -254,7 +260,12 @@ impl Builder<'_> {
             }
             if text == "<<" && style == ScalarStyle::Plain {
                 let help = "write the keys out".to_owned();
-                self.diags.error_help("yaml-merge-key", &at, "merge keys are not allowed in manifests", help);
+                self.diags.error_help(
+                    codes::YAML_MERGE_KEY,
+                    &at,
+                    "merge keys are not allowed in manifests",
+                    help,
+                );
             }
             *key = Some((name.to_owned(), at));
             return;
@@ -276,7 +287,7 @@ impl Builder<'_> {
         let whole = fixes::cut_by_comment(&line[begin..], text)?;
         let message = format!("` #` begins a comment, so the value ends with `{}`", shown(text));
         let help = format!("write `{}{}`", shown(line[..begin].trim_start()), shown(&quoted(whole)));
-        self.diags.error_help("yaml-comment", at, message, help);
+        self.diags.error_help(codes::YAML_COMMENT, at, message, help);
         Some(Value::Text(whole.to_owned()))
     }
 
@@ -285,12 +296,12 @@ impl Builder<'_> {
         at.length = 1;
         if self.stack.len() >= MAX_DEPTH {
             let message = format!("lists and mappings are nested more than {MAX_DEPTH} deep");
-            self.diags.error("yaml-too-deep", &at, message);
+            self.diags.error(codes::YAML_TOO_DEEP, &at, message);
             return false;
         }
         if let Some(Frame { open: Open::Map { key: None, .. }, .. }) = self.stack.last() {
             // Complex keys are hard to distinguish from ordinary ones, and no manifest needs them.
-            self.diags.error("yaml-key", &at, "a key must be text, not a list or a mapping");
+            self.diags.error(codes::YAML_KEY, &at, "a key must be text, not a list or a mapping");
             return false;
         }
         self.stack.push(Frame { at, open });
@@ -312,10 +323,10 @@ impl Builder<'_> {
             None => self.roots.push(node),
             Some(Open::List(items)) => items.push(node),
             Some(Open::Map { entries, key, keys }) => match key.take() {
-                None => self.diags.error("yaml-key", &node.at, "a key must be text"),
+                None => self.diags.error(codes::YAML_KEY, &node.at, "a key must be text"),
                 Some((key, at)) if keys.contains(&key) => {
                     let message = format!("`{}` is given twice", shown(&key));
-                    self.diags.error_help("duplicate-key", &at, message, "keep one of them".to_owned());
+                    self.diags.error_help(codes::DUPLICATE_KEY, &at, message, "keep one of them".to_owned());
                 }
                 Some((key, at)) => {
                     keys.insert(key.clone());

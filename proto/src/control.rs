@@ -7,11 +7,12 @@ use conveyor_model::manifest::{ManifestRef, TaskAck};
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::{Epoch, Error, Incarnation, Kind, NodeId, PipelineId, Result, RowCounters, TaskId};
 
+use crate::codes;
 use crate::v1::{self, task_report::Report as R};
 
 /// The error for a peer's message that lacks a required field.
 fn broken(what: &str, why: &str) -> Error {
-    Error::runtime("peer-malformed", format!("a {what} of another process {why}"))
+    Error::runtime(codes::PEER_MALFORMED, format!("a {what} of another process {why}"))
         .help("do both processes run compatible versions of conveyor?")
 }
 
@@ -174,8 +175,9 @@ impl v1::TaskReport {
             Report::Running { member } => R::Running(v1::MemberId { member: *member }),
             Report::Ack { epoch, ack, sent, codes } => R::Ack(v1::Ack {
                 epoch: epoch.0,
-                ack: serde_json::to_vec(ack)
-                    .map_err(|e| Error::runtime("not-json", "an ack cannot be written as JSON").because(e))?,
+                ack: serde_json::to_vec(ack).map_err(|e| {
+                    Error::runtime(codes::NOT_JSON, "an ack cannot be written as JSON").because(e)
+                })?,
                 sent: sent
                     .iter()
                     .map(|&(edge, rows)| v1::SentRows { edge: u32::try_from(edge).unwrap_or(u32::MAX), rows })

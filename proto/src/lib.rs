@@ -4,6 +4,7 @@
 //! process that misread a newer log would diverge from the agreed history. The messages of `control.proto`
 //! last only as long as a connection and are read leniently where that is harmless.
 
+mod codes;
 mod control;
 mod convert;
 mod history;

@@ -6,7 +6,7 @@ use conveyor_model::log::{Command, Outcome, PipelineState};
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use prost::Message;
 
-use crate::v1;
+use crate::{codes, v1};
 
 /// The state machine's whole state after an entry of the log.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -95,13 +95,13 @@ pub fn decode_known<M: Message + Default>(what: &str, bytes: &[u8]) -> Result<(M
 
 /// The error for a message that lacks a required field.
 pub fn malformed(what: &str, why: &str) -> Error {
-    Error::new(Kind::Corrupt, "proto-malformed", format!("a {what} of the log {why}"))
+    Error::new(Kind::Corrupt, codes::PROTO_MALFORMED, format!("a {what} of the log {why}"))
         .help("the bytes are damaged: restore the data directory from a backup")
 }
 
 /// The error for a format that this version does not know.
 pub fn unknown(what: &str, why: &str) -> Error {
-    Error::new(Kind::Corrupt, "proto-unknown", format!("a {what} of the log {why}"))
+    Error::new(Kind::Corrupt, codes::PROTO_UNKNOWN, format!("a {what} of the log {why}"))
         .help("it was written by a newer version: run that version or a later one")
 }
 

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use conveyor_model::{Error, Kind, Result};
 
+use crate::codes;
+
 /// A directory's files. Nothing is durable before `sync` of the file and `sync_dir` of its directory.
 pub(crate) trait Disk: Send + Sync + 'static {
     /// Names of the files in `dir`.
@@ -139,7 +141,7 @@ fn locked(dir: &Path, file: &mut File) -> Error {
     let mut pid = String::new();
     let known = file.read_to_string(&mut pid).is_ok() && !pid.is_empty();
     let by = if known { format!("process {pid}") } else { "another process".to_owned() };
-    Error::new(Kind::Runtime, "data-dir-locked", format!("the data directory is in use by {by}"))
+    Error::new(Kind::Runtime, codes::DATA_DIR_LOCKED, format!("the data directory is in use by {by}"))
         .in_split(dir.display())
         .help(
             "stop that process (Ctrl-C drains a run), or give this one its own data directory; `get`, `plan` and \

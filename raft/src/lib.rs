@@ -4,6 +4,7 @@
 //! log makes commands durable before applying them. [`SingleVoterLog`] serves one process and
 //! [`ReplicatedLog`] a cluster; both use the same state machine and record format.
 
+mod codes;
 mod disk;
 mod error;
 mod history;

@@ -16,7 +16,7 @@ use crate::disk::{DirLock, Disk, RealDisk, create_dir};
 use crate::record::MAX_PAYLOAD;
 use crate::replicated::refuse_replicated;
 use crate::writer::{Proposal, Writer};
-use crate::{ClusterState, recover};
+use crate::{ClusterState, codes, recover};
 
 /// Settings of a [`SingleVoterLog`].
 #[derive(Debug, Clone)]
@@ -80,7 +80,7 @@ impl Log for SingleVoterLog {
         let bytes = encode_command(&command);
         if bytes.len() > MAX_PAYLOAD {
             let why = format!("a command of {} bytes is over the log's limit of {MAX_PAYLOAD}", bytes.len());
-            return Err(Error::bad_input("command-too-large", why));
+            return Err(Error::bad_input(codes::COMMAND_TOO_LARGE, why));
         }
         let (answer, answered) = oneshot::channel();
         let proposals = self.proposals.as_ref().expect("only taken when the log is dropped");
@@ -110,7 +110,7 @@ impl Drop for SingleVoterLog {
 
 fn stopped() -> Error {
     Error::runtime(
-        "log-stopped",
+        codes::LOG_STOPPED,
         "the log's writer has stopped; the command may or may not have been applied",
     )
     .help("check the log output for the reason, then start again")

@@ -7,7 +7,7 @@ use conveyor_model::log::{Command, Log, Outcome, PipelineState};
 use conveyor_model::{Error, PipelineId, Result};
 
 use crate::disk::{Disk, RealDisk};
-use crate::{ClusterState, recover};
+use crate::{ClusterState, codes, recover};
 
 /// Read attempts before errors in concurrently changing files are treated as corruption.
 const READ_ATTEMPTS: usize = 8;
@@ -47,7 +47,7 @@ impl LogView {
 #[async_trait]
 impl Log for LogView {
     async fn propose(&self, _: Command) -> Result<Outcome> {
-        Err(Error::runtime("log-read-only", "this log was opened read-only, and accepts no commands"))
+        Err(Error::runtime(codes::LOG_READ_ONLY, "this log was opened read-only, and accepts no commands"))
     }
 
     async fn read(&self, pipeline: &PipelineId) -> Result<Option<PipelineState>> {

@@ -7,8 +7,7 @@ use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
 use conveyor_planner::{Diagnostic, Objects};
 use serde_json::Value;
 
-/// Code of the warning.
-const CODE: &str = "relative-path";
+use crate::codes;
 
 /// A warning that names relative paths, and the folder of this process.
 pub(crate) fn warning(objects: &Objects, plan: &Plan, registry: &Registry) -> Option<Diagnostic> {
@@ -18,12 +17,12 @@ pub(crate) fn warning(objects: &Objects, plan: &Plan, registry: &Registry) -> Op
         if paths.len() > 1 { format!(" and {} more paths are", paths.len() - 1) } else { " is".to_owned() };
     let message = format!("`{first}`{more} relative, {}", taken_from(&here));
     let help = "use absolute paths in a folder that all of them can access, or object store URLs";
-    objects.warning(&plan.pipeline, CODE, message, help.to_owned())
+    objects.warning(&plan.pipeline, codes::RELATIVE_PATH, message, help.to_owned())
 }
 
 /// Whether a warning is irrelevant to a user in this folder, because the cluster runs in the same one.
 pub fn is_known_in(folder: &Path, code: &str, message: &str) -> bool {
-    code == CODE && message.ends_with(&taken_from(folder))
+    code == codes::RELATIVE_PATH && message.ends_with(&taken_from(folder))
 }
 
 fn taken_from(folder: &Path) -> String {
@@ -105,9 +104,9 @@ mod tests {
     #[test]
     fn whoever_works_in_the_same_folder_knows_it() {
         let message = format!("`a` is relative, {}", taken_from(Path::new("/srv")));
-        assert!(is_known_in(Path::new("/srv"), CODE, &message));
+        assert!(is_known_in(Path::new("/srv"), codes::RELATIVE_PATH, &message));
         assert!(
-            !is_known_in(Path::new("/data"), CODE, &message)
+            !is_known_in(Path::new("/data"), codes::RELATIVE_PATH, &message)
                 && !is_known_in(Path::new("/srv"), "other", &message)
         );
     }

@@ -6,6 +6,7 @@
 
 mod assignment;
 mod background;
+mod codes;
 mod config;
 pub mod control;
 mod controller;

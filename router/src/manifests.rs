@@ -8,6 +8,8 @@ use conveyor_model::plan::Plan;
 use conveyor_model::{Error, Kind, PipelineId, Positions, Result};
 use conveyor_planner::{Catalog, Compiled, Diagnostic, Document, Objects, Options, Severity};
 
+use crate::codes;
+
 /// Namespace of pipelines that name none.
 pub const NAMESPACE: &str = "default";
 
@@ -114,8 +116,11 @@ fn choose(objects: &Objects, selection: &Selection, clean: bool) -> Result<Vec<P
     let all = objects.pipelines();
     let Some(name) = &selection.pipeline else {
         if all.is_empty() && clean {
-            return Err(Error::bad_input("no-pipeline", "the manifests contain no object of kind Pipeline")
-                .help("give the file or folder that contains it with -f"));
+            return Err(Error::bad_input(
+                codes::NO_PIPELINE,
+                "the manifests contain no object of kind Pipeline",
+            )
+            .help("give the file or folder that contains it with -f"));
         }
         let Some(namespace) = &selection.namespace else { return Ok(all) };
         let of: Vec<_> = all.iter().filter(|id| id.namespace == *namespace).cloned().collect();
@@ -137,7 +142,7 @@ fn choose(objects: &Objects, selection: &Selection, clean: bool) -> Result<Vec<P
 
 fn unknown(what: &str, all: &[PipelineId]) -> Error {
     let names: Vec<_> = all.iter().map(PipelineId::to_string).collect();
-    Error::bad_input("unknown-pipeline", format!("the manifests contain {what}"))
+    Error::bad_input(codes::UNKNOWN_PIPELINE, format!("the manifests contain {what}"))
         .help(format!("they contain: {}", names.join(", ")))
 }
 

@@ -9,6 +9,7 @@ use conveyor_planner::PlanDiff;
 use conveyor_store::Store;
 use sha2::{Digest as _, Sha256};
 
+use crate::codes;
 use crate::control::Accept;
 
 #[doc(hidden)]
@@ -71,7 +72,7 @@ pub async fn migrate(
     if !lost.is_empty() && !accept.state_loss {
         let (id, lost) = (&plan.pipeline, lost.join("\n  - "));
         let why = format!("{id} ran here before, and under this manifest it would lose\n  - {lost}\n");
-        return Err(Error::bad_input("state-would-be-lost", why).in_pipeline(id).help(
+        return Err(Error::bad_input(codes::STATE_WOULD_BE_LOST, why).in_pipeline(id).help(
             "if this is a new pipeline, give it another name; otherwise accept the loss, or reset the pipeline",
         ));
     }
@@ -96,5 +97,5 @@ pub fn fingerprint(plan: &Plan) -> Result<String> {
 fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
     let plan = Plan { forget: Forget::default(), ..plan.clone() };
     serde_json::to_value(plan)
-        .map_err(|e| Error::runtime("plan-json", "the plan cannot be written as JSON").because(e))
+        .map_err(|e| Error::runtime(codes::PLAN_JSON, "the plan cannot be written as JSON").because(e))
 }

@@ -8,6 +8,7 @@ use conveyor_model::{Error, Result};
 use conveyor_raft::{Identity, NodeAddress, ReplicatedLog};
 use tokio_util::sync::CancellationToken;
 
+use crate::codes;
 use crate::config::Config;
 use crate::network::Net;
 use crate::transport::GrpcTransport;
@@ -31,7 +32,7 @@ pub(crate) async fn open(config: &Config, net: Net, disk_name: &str) -> Result<A
     if (found.node, &found.cluster) != (config.node, &config.cluster) {
         let why = format!("the data directory belongs to node {} of cluster {}", found.node, found.cluster);
         log.shutdown().await;
-        return Err(Error::bad_input("node-id-differs", why)
+        return Err(Error::bad_input(codes::NODE_ID_DIFFERS, why)
             .in_split(config.data_dir.display())
             .help("give the id and the cluster that it was created with, or another directory"));
     }
@@ -68,7 +69,7 @@ pub(crate) async fn bootstrap(log: Arc<ReplicatedLog>, peers: Vec<NodeAddress>, 
                 tracing::info!(routers = peers.len(), "the cluster was created");
                 return;
             }
-            Err(error) if error.code() == "cluster-exists" => return,
+            Err(error) if error.code() == codes::CLUSTER_EXISTS => return,
             Err(error) => tracing::info!(%error, "waiting for all routers, to create the cluster"),
         }
         if stop.run_until_cancelled(tokio::time::sleep(TRY_AGAIN)).await.is_none() {

@@ -3,11 +3,13 @@
 use conveyor_model::retry::RetryPolicy;
 use conveyor_model::{Error, Kind};
 
+use crate::codes;
+
 /// Consecutive failures after which a pipeline is degraded.
 pub(crate) const DEGRADED_AFTER: u32 = 5;
 
 /// Error codes for a lost race, which need no backoff.
-const OVERTAKEN: [&str; 3] = ["fenced", "start-refused", "stale-plan"];
+const OVERTAKEN: [&str; 3] = [codes::FENCED, codes::START_REFUSED, codes::STALE_PLAN];
 
 /// Failures of one pipeline since it last committed an epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,7 +48,7 @@ impl Restarts {
             return Verdict::Look;
         }
         self.count(now_us, progressed, error.to_string(), policy);
-        if matches!(error.kind(), Kind::BadInput | Kind::Corrupt) || error.code() == "ledger-ahead" {
+        if matches!(error.kind(), Kind::BadInput | Kind::Corrupt) || error.code() == codes::LEDGER_AHEAD {
             Verdict::Failed
         } else if self.failures >= DEGRADED_AFTER {
             Verdict::Degraded

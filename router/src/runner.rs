@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::assignment::Assignment;
+use crate::codes;
 use crate::deployment::{Deployment, SharedDeployment};
 use crate::sidecars::Outboxes;
 
@@ -116,7 +117,7 @@ impl Job {
             run: self.run,
             deployment: deployment.clone(),
         };
-        self.events.send(began).await.map_err(|_| Error::runtime("term-over", "the term is over"))?;
+        self.events.send(began).await.map_err(|_| Error::runtime(codes::TERM_OVER, "the term is over"))?;
         let first = progress.borrow().committed;
         let tell = async {
             while progress.changed().await.is_ok() {
@@ -185,7 +186,7 @@ fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Opt
     let failed = letters.saturating_sub(counters.values().map(|c| c.expanded).sum()).min(read);
     (failed as f64 > plan.dlq.max_ratio * read as f64).then(|| {
         let allowed = 100.0 * plan.dlq.max_ratio;
-        Error::runtime("dlq-ratio", format!("at least {failed} of {read} rows failed, and dlq.maxRatio allows {allowed:.1} %"))
+        Error::runtime(codes::DLQ_RATIO, format!("at least {failed} of {read} rows failed, and dlq.maxRatio allows {allowed:.1} %"))
             .help("the other rows were written. Inspect the dead letters (`conveyorctl dlq show`), fix the manifest and \
              replay them, or raise dlq.maxRatio")
     })
@@ -195,7 +196,7 @@ fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Opt
 fn start_timeout(within: Duration) -> Error {
     Error::new(
         Kind::Unavailable,
-        "start-late",
+        codes::START_LATE,
         format!("not all of its tasks have recovered within {within:?}"),
     )
     .help("see the sidecars' logs; it is restarted with twice the timeout")

@@ -9,6 +9,8 @@ use conveyor_model::plan::{Node, NodeOutput, Plan, SinkPlan};
 use conveyor_model::sink::{Committer, Holdings, NoStaging, SinkContext};
 use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result};
 
+use crate::codes;
+
 /// A target with an epoch that the log has not published: from another cluster, a `run`, or after a backup.
 /// Pipelines refuse to write to it.
 #[derive(Debug)]
@@ -38,7 +40,7 @@ impl Targets<'_> {
     ) -> Result<Box<dyn Committer>> {
         let Some(connector) = self.registry.sinks.get(sink.connector.as_str()) else {
             let why = format!("this process has no sink connector {}", sink.connector);
-            return Err(Error::bad_input("unknown-connector", why).at(&sink.name));
+            return Err(Error::bad_input(codes::UNKNOWN_CONNECTOR, why).at(&sink.name));
         };
         let context = SinkContext {
             pipeline: plan.pipeline.clone(),
@@ -83,7 +85,7 @@ impl Targets<'_> {
             Ok(Some(Ahead { sink, epoch, place })) => {
                 let ours = after.forgotten.map_or("none".to_owned(), |epoch| epoch.to_string());
                 let why = format!("the target's ledger is at epoch {epoch}, but this pipeline is at {ours}");
-                let error = Error::new(Kind::Fenced, "ledger-ahead", why).at(sink).help(
+                let error = Error::new(Kind::Fenced, codes::LEDGER_AHEAD, why).at(sink).help(
                     "nothing was reset: another data directory or cluster has written there; give the sink another target, or move \
                      this one away together with its ledger",
                 );
@@ -111,7 +113,7 @@ impl Targets<'_> {
             let is_foreign = committer.owner().await.ok().flatten().is_some_and(|life| life != state.life);
             if is_foreign || committer.ledger().await.is_ok_and(|epoch| epoch > state.newest_published()) {
                 let why = "another data directory, or a newer copy of this one, has written to the target";
-                return Err(Error::new(Kind::Fenced, "target-taken", why)
+                return Err(Error::new(Kind::Fenced, codes::TARGET_TAKEN, why)
                     .at(&sink.name)
                     .help("nothing was replayed: use the data directory that writes there, or give the sink another target"));
             }

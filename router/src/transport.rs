@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use crate::codes;
 use crate::network::Net;
 
 /// Traffic classes with separate connections, so that a 1 MiB snapshot chunk cannot delay a heartbeat.
@@ -89,7 +90,7 @@ fn kind(rpc: Rpc) -> v1::RpcKind {
 
 fn unreachable(to: &NodeAddress, status: &Status) -> Error {
     let why = format!("router {} at {} does not answer", to.id, to.address);
-    Error::new(Kind::Unavailable, "router-unreachable", why)
+    Error::new(Kind::Unavailable, codes::ROUTER_UNREACHABLE, why)
         .because(status.message().to_owned())
         .help("is it running, is that its gRPC port (GRPC_PORT), and do both sides use TLS?")
 }

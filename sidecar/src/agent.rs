@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
+use crate::codes;
 use crate::host::Host;
 use crate::members::{MemberEvent, Members};
 use search::Search;
@@ -80,7 +81,7 @@ impl Agent {
         let ended = tokio::select! {
             () = self.serve(&drain) => Ok(()),
             () = stop.cancelled() => Ok(()),
-            () = late => Err(Error::new(Kind::Unavailable, "drain-timeout", "the routers did not release this sidecar in time")
+            () = late => Err(Error::new(Kind::Unavailable, codes::DRAIN_TIMEOUT, "the routers did not release this sidecar in time")
                 .help("its tasks restart elsewhere; check `conveyorctl cluster status`")),
         };
         self.members.stop_all().await;
@@ -202,7 +203,7 @@ async fn store_id(host: &Host) -> Option<String> {
 
 fn alone(reasons: &str) -> Error {
     let what = format!("no router accepts this sidecar ({reasons})");
-    Error::new(Kind::Unavailable, "no-router", what)
+    Error::new(Kind::Unavailable, codes::NO_ROUTER, what)
         .help("it keeps retrying; are the routers up, is CLUSTER_ENDPOINT right, and do both sides use TLS?")
 }
 
@@ -227,7 +228,7 @@ impl From<tonic::Status> for Refused {
     fn from(status: tonic::Status) -> Self {
         let leader = status.metadata().get(LEADER).and_then(|v| v.to_str().ok()).map(str::to_owned);
         let error =
-            Error::new(Kind::Unavailable, "router-refused", "the router does not accept this sidecar")
+            Error::new(Kind::Unavailable, codes::ROUTER_REFUSED, "the router does not accept this sidecar")
                 .because(status.message().to_owned());
         Self { error, leader }
     }

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
+use crate::codes;
 use crate::routers::Routers;
 
 /// Time for one router to answer.
@@ -27,8 +28,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const AT_A_TIME: usize = 16;
 /// A cached plan is evicted after being unused for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
-/// The code for an error returned by a router itself.
-const REFUSED: &str = "router-refused";
 
 pub(crate) struct RouterDirectory {
     dialer: Dialer,
@@ -58,19 +57,19 @@ impl RouterDirectory {
                 Ok(Ok(found)) => return Ok(found),
                 // All routers would reject the same request, but a wrong peer at one address says nothing
                 // about the others.
-                Ok(Err(error)) if error.kind() == Kind::BadInput && error.code() == REFUSED => {
+                Ok(Err(error)) if error.kind() == Kind::BadInput && error.code() == codes::ROUTER_REFUSED => {
                     return Err(error);
                 }
                 Ok(Err(error)) => last = Some(error),
                 Err(_) => {
                     let what = format!("{address} did not answer within {ANSWER_WITHIN:?}");
-                    last = Some(Error::new(Kind::Unavailable, "router-silent", what));
+                    last = Some(Error::new(Kind::Unavailable, codes::ROUTER_SILENT, what));
                 }
             }
         }
         let error = Error::new(
             Kind::Unavailable,
-            "cluster-unreachable",
+            codes::CLUSTER_UNREACHABLE,
             "no router reports what is running in the cluster",
         );
         Err(match last {
@@ -91,7 +90,7 @@ impl RouterDirectory {
         let reply = client.running(request).await.map_err(|status| {
             let kind =
                 if status.code() == Code::InvalidArgument { Kind::BadInput } else { Kind::Unavailable };
-            Error::new(kind, REFUSED, format!("{address}: {}", status.message()))
+            Error::new(kind, codes::ROUTER_REFUSED, format!("{address}: {}", status.message()))
         })?;
         Ok(reply.into_inner().pipelines)
     }
@@ -276,7 +275,11 @@ mod tests {
         };
         assert_eq!(ask(&[&other, &good]).await.unwrap().len(), 1);
         let refused = ask(&[&other, &strict, &good]).await.unwrap_err();
-        assert_eq!((refused.kind(), refused.code()), (Kind::BadInput, REFUSED), "a router has said so");
+        assert_eq!(
+            (refused.kind(), refused.code()),
+            (Kind::BadInput, codes::ROUTER_REFUSED),
+            "a router has said so"
+        );
         assert_eq!(
             ask(&[&other]).await.unwrap_err().kind(),
             Kind::Unavailable,

@@ -9,6 +9,8 @@ use conveyor_expr::Expr;
 use conveyor_flight::{Filter, Filters};
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 /// Longest predicate, in bytes.
 const MAX_SQL: usize = 16 << 10;
 
@@ -19,7 +21,7 @@ impl Filters for SqlFilters {
     fn compile(&self, schema: &SchemaRef, predicate: &str) -> Result<Filter> {
         if predicate.len() > MAX_SQL {
             let what = format!("the predicate has {} bytes; {MAX_SQL} are the most", predicate.len());
-            return Err(Error::bad_input("predicate-too-long", what));
+            return Err(Error::bad_input(codes::PREDICATE_TOO_LONG, what));
         }
         let expr = Expr::compile_boolean(predicate, schema).map_err(|e| {
             let mut error = Error::bad_input(e.code, format!("the predicate cannot be used: {}", e.message));
@@ -36,7 +38,7 @@ impl Filters for SqlFilters {
             // A row for which the predicate raises an error does not match.
             let holds = expr.evaluate(rows).values;
             filter_record_batch(rows, holds.as_boolean()).map_err(|e| {
-                Error::runtime("predicate-failed", "rows cannot be selected for a viewer").because(e)
+                Error::runtime(codes::PREDICATE_FAILED, "rows cannot be selected for a viewer").because(e)
             })
         }))
     }

@@ -13,6 +13,7 @@ use conveyor_proto::{committed_from_wire, object_from_wire, pipeline_from_wire, 
 use conveyor_store::{DeadLetterStore, Store};
 use tokio::sync::watch;
 
+use crate::codes;
 use crate::config::{Config, SidecarComponents};
 use crate::routers::Routers;
 use crate::status::ProcessStatus;
@@ -70,7 +71,7 @@ impl Host {
         let plan = self.store.get_plan(&object_from_wire("deployment", deploy.plan)?).await?;
         if plan.pipeline != *id {
             return Err(Error::runtime(
-                "plan-foreign",
+                codes::PLAN_FOREIGN,
                 format!("the plan belongs to the pipeline {}", plan.pipeline),
             ));
         }

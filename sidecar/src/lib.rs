@@ -6,6 +6,7 @@
 
 mod agent;
 mod clients;
+mod codes;
 mod config;
 mod directory;
 mod discover;

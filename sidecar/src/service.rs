@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::codes;
 use crate::feed::Feeds;
 use crate::filters::SqlFilters;
 use crate::guard::GuardLayer;
@@ -138,7 +139,7 @@ impl Serving {
     /// Waits for the server to stop unexpectedly. Cancel-safe.
     pub(crate) async fn broken(&mut self) -> Error {
         let served = (&mut self.served).await;
-        Error::runtime("server-ended", "the Arrow Flight service ended")
+        Error::runtime(codes::SERVER_ENDED, "the Arrow Flight service ended")
             .because(served.map_or_else(|e| e.to_string(), |s| format!("{s:?}")))
     }
 

@@ -9,7 +9,7 @@ use conveyor_objects::Place;
 use sha2::{Digest as _, Sha256};
 
 use crate::objects::{self, Objects};
-use crate::{Store, paths};
+use crate::{Store, codes, paths};
 
 /// A backup location.
 #[derive(Clone)]
@@ -42,18 +42,20 @@ impl Backups {
         let key = paths::backup(name);
         objects::create_same(self.objects.as_ref(), &key, bytes.clone()).await.map_err(|e| {
             match e.kind() {
-                Kind::Fenced => {
-                    Error::new(Kind::Fenced, "backup-exists", format!("a backup named {name} already exists"))
-                        .in_split(self.place(name))
-                        .help("give this one another name, or none to name it by its time")
-                }
+                Kind::Fenced => Error::new(
+                    Kind::Fenced,
+                    codes::BACKUP_EXISTS,
+                    format!("a backup named {name} already exists"),
+                )
+                .in_split(self.place(name))
+                .help("give this one another name, or none to name it by its time"),
                 _ => e,
             }
         })?;
         if self.objects.get(&key).await?.as_ref() == Some(&bytes) {
             return Ok(());
         }
-        Err(Error::runtime("backup-unwritten", "the stored backup differs from what was written")
+        Err(Error::runtime(codes::BACKUP_UNWRITTEN, "the stored backup differs from what was written")
             .in_split(self.place(name)))
     }
 
@@ -65,7 +67,7 @@ impl Backups {
         let all = self.objects.list(paths::BACKUPS).await?;
         // Object stores have no folders, so an empty location looks the same as a misspelt one.
         if all.is_empty() {
-            return Err(Error::bad_input("no-backups", "there are no backups")
+            return Err(Error::bad_input(codes::NO_BACKUPS, "there are no backups")
                 .in_split(self.objects.location())
                 .help("check the location; `backup create` makes the first one"));
         }
@@ -78,7 +80,7 @@ impl Backups {
     /// `unknown-backup` if there is none of this name.
     pub async fn read(&self, name: &str) -> Result<Bytes> {
         self.objects.get(&paths::backup(name)).await?.ok_or_else(|| {
-            Error::bad_input("unknown-backup", format!("there is no backup {name}"))
+            Error::bad_input(codes::UNKNOWN_BACKUP, format!("there is no backup {name}"))
                 .in_split(self.place(name))
                 .help("`conveyorctl backup list` lists the backups")
         })

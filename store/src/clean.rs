@@ -6,7 +6,7 @@ use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::{Kind, PipelineId, Result};
 
 use crate::objects::Objects;
-use crate::{Store, paths};
+use crate::{Store, codes, paths};
 
 /// Keeps the last `keep` committed manifests and everything they refer to.
 pub(crate) async fn clean_up(
@@ -73,7 +73,7 @@ async fn retained(
             }
             Err(e) if e.kind() == Kind::Corrupt && !chain.is_empty() => {
                 // No run will resume from it. Report the damage, but do not let it block clean-up forever.
-                if e.code() != "object-missing" {
+                if e.code() != codes::OBJECT_MISSING {
                     tracing::warn!("an earlier epoch cannot be read any more: {e}");
                 }
             }

@@ -6,6 +6,7 @@
 mod backups;
 mod blocking;
 mod clean;
+mod codes;
 pub mod dlq;
 mod holder;
 mod newest;

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
 use crate::objects::{self, Objects};
-use crate::{clean, holder, paths};
+use crate::{clean, codes, holder, paths};
 
 /// Prefix of a checksum that is a CRC-32 rather than SHA-256.
 const CRC32: &str = "crc32:";
@@ -88,7 +88,7 @@ impl Store {
         let reference = Self::reference_of(plan)?;
         let create = || objects::create_same(self.objects.as_ref(), &reference.key, bytes.clone());
         let mut created = create().await;
-        if created.as_ref().is_err_and(|e| e.code() == "object-exists") {
+        if created.as_ref().is_err_and(|e| e.code() == codes::OBJECT_EXISTS) {
             // The key is a content hash, so the existing object must be damaged.
             self.objects.delete(&reference.key).await?;
             created = create().await;
@@ -160,7 +160,7 @@ impl Store {
     async fn verified(&self, what: &str, key: &str, hash: &str, length: Option<u64>) -> Result<Bytes> {
         let Some(bytes) = self.objects.get(key).await? else {
             return Err(self.corrupt(
-                "object-missing",
+                codes::OBJECT_MISSING,
                 key,
                 format!("a {what} that is still needed is gone"),
             ));
@@ -168,7 +168,7 @@ impl Store {
         let checksum = if hash.starts_with(CRC32) { crc32 } else { sha256 };
         if length.is_some_and(|l| l != bytes.len() as u64) || checksum(&bytes) != hash {
             return Err(self.corrupt(
-                "hash-mismatch",
+                codes::HASH_MISMATCH,
                 key,
                 format!("a {what} differs from what was written"),
             ));
@@ -187,11 +187,12 @@ impl Store {
         struct Format {
             format: u32,
         }
-        let bad = |e| self.corrupt("object-malformed", key, format!("a {what} cannot be read")).because(e);
+        let bad =
+            |e| self.corrupt(codes::OBJECT_MALFORMED, key, format!("a {what} cannot be read")).because(e);
         let Format { format } = nested::from_json(bytes).map_err(bad)?;
         if !(1..=known).contains(&format) {
             let why = format!("a {what} has the unknown format version {format}");
-            return Err(Error::new(Kind::Corrupt, "format-unknown", why)
+            return Err(Error::new(Kind::Corrupt, codes::FORMAT_UNKNOWN, why)
                 .in_split(format!("{}/{key}", self.objects.location()))
                 .help("it was written by another version of conveyor: run that version or a later one"));
         }
@@ -223,7 +224,7 @@ impl Manifests for Store {
                 self.parse("manifest", &reference.key, &bytes, conveyor_model::manifest::FORMAT)?;
             if manifest.pipeline != *pipeline {
                 let why = format!("a manifest belongs to the pipeline {}", manifest.pipeline);
-                return Err(self.corrupt("manifest-foreign", &reference.key, why));
+                return Err(self.corrupt(codes::MANIFEST_FOREIGN, &reference.key, why));
             }
             Ok(manifest)
         };

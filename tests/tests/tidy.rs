@@ -138,6 +138,54 @@ fn nothing_is_unwrapped_outside_tests() {
 }
 
 #[test]
+fn error_codes_are_constants() {
+    let uses = [
+        "bad_input(",
+        "runtime(",
+        "Error::new(",
+        "error_help(",
+        "code() ==",
+        "code() !=",
+        "code ==",
+        "code !=",
+    ];
+    let mut wrong = Vec::new();
+    for (path, text) in rust_files() {
+        if path.ends_with("src/codes.rs") {
+            for (name, value) in
+                text.lines().filter_map(|line| line.split_once("const ")?.1.split_once(": &str = "))
+            {
+                assert_eq!(
+                    format!("\"{}\";", name.to_lowercase().replace('_', "-")),
+                    value,
+                    "{}",
+                    short(&path)
+                );
+            }
+        }
+        if is_test_code(&path)
+            || path.ends_with("testing.rs")
+            || short(&path).contains("examples/")
+            || short(&path).contains("conformance")
+        {
+            continue;
+        }
+        let code = code_only(text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default());
+        for (at, found) in uses.iter().flat_map(|call| code.match_indices(call)) {
+            let after = text[at + found.len()..].trim_start();
+            let after = after
+                .strip_prefix("Kind::")
+                .and_then(|rest| rest.split_once(','))
+                .map_or(after, |(_, rest)| rest);
+            if after.trim_start().starts_with('"') {
+                wrong.push(format!("{}:{}", short(&path), code[..at].lines().count()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "declare these codes in the crate's `codes.rs`: {wrong:#?}");
+}
+
+#[test]
 fn no_file_names_a_place_on_one_machine() {
     let places = ["root", "work", "home"].map(|p| format!("/{p}/"));
     let mut wrong = Vec::new();

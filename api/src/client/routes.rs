@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{Client, Rejection};
+use crate::codes;
 use crate::open::{AppliedPipeline, History, PipelineStatus, PipelineSummary};
 use crate::status::{ClusterStatus, LineFilter, LogLine, Restored, SidecarStatus};
 use crate::views::{ApplyBody, ObjectKind, PlanBody, PlanDocument, PlanObject, RollbackBody, RouterBody};
@@ -33,8 +34,9 @@ impl<T> Deref for Typed<T> {
 impl<T: DeserializeOwned> Typed<T> {
     /// Parses a document. Fails with `answer-malformed` if it is not a `T`.
     pub fn parse(json: Value) -> Result<Self> {
-        let value = T::deserialize(&json)
-            .map_err(|e| Error::runtime("answer-malformed", "a router's answer cannot be read").because(e))?;
+        let value = T::deserialize(&json).map_err(|e| {
+            Error::runtime(codes::ANSWER_MALFORMED, "a router's answer cannot be read").because(e)
+        })?;
         Ok(Self { value, json })
     }
 
@@ -198,7 +200,7 @@ impl Client {
     pub async fn backup(&self) -> Result<Value> {
         match self.get("/v1/cluster/backup?format=2").await {
             // A first-release router supports only one format.
-            Err(error) if error.code() == "query-invalid" => self.get("/v1/cluster/backup").await,
+            Err(error) if error.code() == codes::QUERY_INVALID => self.get("/v1/cluster/backup").await,
             document => document,
         }
     }

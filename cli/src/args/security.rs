@@ -6,6 +6,8 @@ use clap::Args as ClapArgs;
 use conveyor_model::{Error, Result};
 use conveyor_net::TlsSettings;
 
+use crate::codes;
+
 /// A process's TLS identity and trusted CAs: give all three or none. `conveyorctl certs` creates them.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub struct TlsArgs {
@@ -32,7 +34,7 @@ impl TlsArgs {
                 Ok(Some(TlsSettings { ca: ca.clone(), cert: cert.clone(), key: key.clone() }))
             }
             _ => Err(Error::bad_input(
-                "tls-incomplete",
+                codes::TLS_INCOMPLETE,
                 "TLS requires a CA certificate, a certificate and a key",
             )
             .help("give all of --tls-ca, --tls-cert and --tls-key, or none of them")),

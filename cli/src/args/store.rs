@@ -9,6 +9,7 @@ use conveyor_store::{Place, StoreOptions};
 use serde_json::{Map, Value, json};
 
 use super::{DataDir, parse_duration};
+use crate::codes;
 
 /// One setting, `KEY=VALUE`.
 #[derive(Debug, Clone)]
@@ -56,7 +57,7 @@ pub fn place(location: String, settings: &[StoreSetting]) -> Result<Place, Error
         let key = secret.key;
         let message = format!("the store setting `{key}` is not a reference to a secret");
         let help = format!("write `{key}=env:NAME` or `{key}=file:PATH`");
-        return Err(Error::bad_input("bad-secret", message).help(help));
+        return Err(Error::bad_input(codes::BAD_SECRET, message).help(help));
     }
     let said: Map<String, Value> = settings.iter().map(|s| (s.key.to_owned(), s.value.clone())).collect();
     Ok(Place { location, options: StoreOptions::of(&said.into())? })

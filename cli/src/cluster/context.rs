@@ -8,6 +8,7 @@ use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::args::{ClusterArgs, DataDir};
+use crate::codes;
 
 pub use conveyor_api::Target;
 
@@ -31,7 +32,7 @@ fn path() -> Result<PathBuf> {
     }
     let folder = set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")));
     let folder = folder.ok_or_else(|| {
-        Error::bad_input("no-home", "there is no folder for settings: HOME is not set")
+        Error::bad_input(codes::NO_HOME, "there is no folder for settings: HOME is not set")
             .help("set CONVEYOR_CONTEXTS to a file")
     })?;
     Ok(folder.join("conveyor").join("contexts.json"))
@@ -80,8 +81,9 @@ impl Contexts {
     pub fn save(&self) -> Result<()> {
         use std::os::unix::fs::OpenOptionsExt as _;
         let path = path()?;
-        let text = serde_json::to_string_pretty(self)
-            .map_err(|e| Error::runtime("contexts", "the contexts cannot be written as JSON").because(e))?;
+        let text = serde_json::to_string_pretty(self).map_err(|e| {
+            Error::runtime(codes::CONTEXTS, "the contexts cannot be written as JSON").because(e)
+        })?;
         let write = || {
             if let Some(folder) = path.parent() {
                 std::fs::create_dir_all(folder)?;
@@ -102,7 +104,8 @@ impl Contexts {
 }
 
 fn unusable(path: &Path, how: &str) -> Error {
-    Error::bad_input("contexts-file", format!("the contexts file cannot be {how}")).in_split(path.display())
+    Error::bad_input(codes::CONTEXTS_FILE, format!("the contexts file cannot be {how}"))
+        .in_split(path.display())
 }
 
 /// Whether a flag names the cluster.
@@ -148,7 +151,7 @@ fn named(name: Option<&str>) -> Result<Option<Target>> {
         Some(target) => Ok(Some(target)),
         None => {
             let known: Vec<_> = all.contexts.into_keys().collect();
-            let error = Error::bad_input("unknown-context", format!("there is no context {name}"));
+            let error = Error::bad_input(codes::UNKNOWN_CONTEXT, format!("there is no context {name}"));
             Err(if known.is_empty() {
                 error.help("`conveyorctl context set NAME --endpoint URL` creates one")
             } else {

@@ -12,6 +12,7 @@ use super::plan_file::{ApplySet, Candidate};
 use super::wait::Until;
 use crate::args::{ApplyArgs, Format, Global};
 use crate::cluster::Client;
+use crate::codes;
 use crate::manifests::{self, Failure};
 use crate::output::{self, talk};
 
@@ -21,7 +22,7 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
         [path] if args.files.files.is_empty() && ApplySet::is_in(path) => {
             if args.files.pipeline.is_some() || args.files.namespace.is_some() {
                 let why = "a saved plan is applied as a whole, so `--pipeline` and `--namespace` cannot be used with it";
-                return Err(Error::bad_input("apply-flags", why)
+                return Err(Error::bad_input(codes::APPLY_FLAGS, why)
                     .in_split(path.display())
                     .help("plan only that pipeline")
                     .into());

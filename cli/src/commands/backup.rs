@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::args::{BackupCommand, ClusterArgs, Format, Global, NAMESPACE, pipeline_id};
+use crate::codes;
 use crate::manifests::Failure;
 use crate::output::{self, or_dash, talk};
 
@@ -47,7 +48,7 @@ fn pipeline_ids(names: &[String]) -> Result<Vec<PipelineId>> {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '/';
     if let Some(wrong) = ids.iter().map(ToString::to_string).find(|id| !id.chars().all(plain)) {
         let why = format!("`{}` is not a valid pipeline name", wrong.escape_debug());
-        return Err(Error::bad_input("name-invalid", why).help("write `name` or `namespace/name`"));
+        return Err(Error::bad_input(codes::NAME_INVALID, why).help("write `name` or `namespace/name`"));
     }
     Ok(ids)
 }
@@ -62,7 +63,7 @@ async fn create(
     let backup = Backup::read(super::client(cluster)?.backup().await?)?;
     let name = name.map_or_else(|| name_of(&backup), str::to_owned);
     let bytes = serde_json::to_vec(&backup)
-        .map_err(|e| Error::runtime("not-json", "a backup cannot be written as JSON").because(e))?;
+        .map_err(|e| Error::runtime(codes::NOT_JSON, "a backup cannot be written as JSON").because(e))?;
     let size = bytes.len();
     Backups::create(location)?.write(&name, bytes.into()).await?;
     if format != Format::Text {
@@ -145,11 +146,11 @@ async fn restore(
     let bytes = Backups::open(location)?.read(name).await?;
     let backup = Backup::parse(&bytes).map_err(|e| e.in_split(name))?;
     let document = serde_json::to_value(&backup)
-        .map_err(|e| Error::runtime("not-json", "a backup cannot be written as JSON").because(e))?;
+        .map_err(|e| Error::runtime(codes::NOT_JSON, "a backup cannot be written as JSON").because(e))?;
     loop {
         match client.restore(&document, only, except, validate_only).await {
             // The restore outlasts a request. Repeating the request keeps waiting.
-            Err(error) if error.code() == "restore-goes-on" => {
+            Err(error) if error.code() == codes::RESTORE_GOES_ON => {
                 if !global.quiet {
                     talk(format_args!("{}", error.message()));
                 }

@@ -6,7 +6,7 @@ use conveyor_model::Error;
 
 use crate::args::help;
 use crate::manifests::Failure;
-use crate::output;
+use crate::{codes, output};
 
 /// Prints the script.
 pub(super) fn run(shell: clap_complete::Shell) -> Result<(), Failure> {
@@ -20,7 +20,8 @@ pub(super) fn run(shell: clap_complete::Shell) -> Result<(), Failure> {
 pub(super) fn man(folder: &Path) -> Result<(), Failure> {
     let written =
         std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(help::command(), folder));
-    let failed =
-        |e| Error::runtime("man", "the manual pages cannot be written").in_split(folder.display()).because(e);
+    let failed = |e| {
+        Error::runtime(codes::MAN, "the manual pages cannot be written").in_split(folder.display()).because(e)
+    };
     Ok(written.map_err(failed)?)
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::args::{ClusterArgs, ContextCommand, Format, Global};
 use crate::cluster::{Client, Contexts, Target};
+use crate::codes;
 use crate::manifests::Failure;
 use crate::output::{self, talk};
 
@@ -92,6 +93,6 @@ fn list(all: &Contexts, format: Format) -> Result<(), Failure> {
 
 fn unknown(all: &Contexts, name: &str) -> Error {
     let known: Vec<_> = all.contexts.keys().cloned().collect();
-    Error::bad_input("unknown-context", format!("there is no context {name}"))
+    Error::bad_input(codes::UNKNOWN_CONTEXT, format!("there is no context {name}"))
         .help(format!("there are: {}", known.join(", ")))
 }

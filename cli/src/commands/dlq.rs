@@ -13,6 +13,7 @@ use conveyor_store::dlq::schema;
 use futures::StreamExt;
 
 use crate::args::{DlqArgs, DlqCommand, Format, Global};
+use crate::codes;
 use crate::letters::lines::Lines;
 use crate::letters::{PassedOver, places};
 use crate::manifests::Failure;
@@ -151,7 +152,7 @@ async fn purge(args: &DlqArgs, filter: Option<&str>, yes: bool) -> Result<()> {
 fn confirmed(rows: u64, files: usize) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
         return Err(Error::bad_input(
-            "not-confirmed",
+            codes::NOT_CONFIRMED,
             format!("{rows} dead letters in {files} files would be deleted permanently"),
         )
         .help("pass --yes"));
@@ -162,6 +163,6 @@ fn confirmed(rows: u64, files: usize) -> Result<bool> {
         let mut answer = String::new();
         std::io::stdin().lock().read_line(&mut answer).map(|_| answer)
     });
-    let answer = asked.map_err(|e| Error::runtime("stdin", "the answer cannot be read").because(e))?;
+    let answer = asked.map_err(|e| Error::runtime(codes::STDIN, "the answer cannot be read").because(e))?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }

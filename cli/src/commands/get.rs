@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::args::{Format, GetArgs, Listed};
 use crate::cluster::{Client, context};
+use crate::codes;
 use crate::manifests::Failure;
 use crate::node::Node;
 use crate::output::{self, Listing, or_dash, talk};
@@ -171,7 +172,7 @@ fn select(args: &GetArgs, all: Vec<Row>) -> Result<Vec<Row>> {
     let others: Vec<String> = others.iter().map(|other| other.id.to_string()).collect();
     let others = if others.is_empty() { "none at all".to_owned() } else { others.join(", ") };
     if let Some(one) = args.one() {
-        return Err(Error::bad_input("unknown-pipeline", format!("there is no pipeline {one}"))
+        return Err(Error::bad_input(codes::UNKNOWN_PIPELINE, format!("there is no pipeline {one}"))
             .help(format!("there are: {others}")));
     }
     if let Some(namespace) = &args.namespace {

@@ -9,7 +9,7 @@ use conveyor_model::plan::Plan;
 use crate::args::{Files, GraphArgs, GraphFormat, NAMESPACE, is_manifest, pipeline_id};
 use crate::cluster::context;
 use crate::manifests::{self, Failure};
-use crate::output;
+use crate::{codes, output};
 
 /// Draws every pipeline.
 pub(super) async fn run(args: &GraphArgs, registry: &Registry) -> Result<(), Failure> {
@@ -45,14 +45,15 @@ async fn of_cluster(args: &GraphArgs, name: &str) -> Result<Plan, Failure> {
         let why = format!(
             "`--pipeline` and `--parallelism` apply to manifests, but {name} is a pipeline in a cluster"
         );
-        return Err(Error::bad_input("graph-flags", why)
+        return Err(Error::bad_input(codes::GRAPH_FLAGS, why)
             .help("leave them out, or give the manifest with -f")
             .into());
     }
     let id = pipeline_id(name, args.files.namespace.as_deref().unwrap_or(NAMESPACE));
     let document = super::client(&args.cluster)?.plan(&id).await?.value;
     serde_json::from_value(document.plan).map_err(|e| {
-        let error = Error::runtime("plan-unreadable", "the cluster's plan cannot be understood").because(e);
+        let error =
+            Error::runtime(codes::PLAN_UNREADABLE, "the cluster's plan cannot be understood").because(e);
         error.help("is the cluster newer than this program?").into()
     })
 }

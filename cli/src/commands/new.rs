@@ -7,6 +7,7 @@ use conveyor_model::{Error, Result};
 use serde_json::json;
 
 use crate::args::{Format, Global};
+use crate::codes;
 use crate::output::{self, talk};
 
 const MANIFEST: &str = include_str!("new/pipeline.yaml.in");
@@ -30,13 +31,15 @@ pub(super) fn run(global: &Global, name: &str, format: Format) -> Result<()> {
 fn create(parent: &Path, name: &str) -> Result<[String; 2]> {
     if !conveyor_planner::is_name(name) {
         let why = format!("`{}` is not a valid pipeline name", name.escape_debug());
-        return Err(Error::bad_input("name-invalid", why)
+        return Err(Error::bad_input(codes::NAME_INVALID, why)
             .help("use 1 to 63 lower-case letters, digits and `-`, with no `-` at either end"));
     }
     let failed = |e: std::io::Error| match e.kind() {
-        ErrorKind::AlreadyExists => Error::bad_input("folder-exists", format!("`{name}` already exists"))
-            .help("nothing was overwritten: choose another name, or move it away"),
-        _ => Error::bad_input("folder-unwritable", format!("the folder `{name}` cannot be written"))
+        ErrorKind::AlreadyExists => {
+            Error::bad_input(codes::FOLDER_EXISTS, format!("`{name}` already exists"))
+                .help("nothing was overwritten: choose another name, or move it away")
+        }
+        _ => Error::bad_input(codes::FOLDER_UNWRITABLE, format!("the folder `{name}` cannot be written"))
             .because(e)
             .help("run the command in a directory where you have write permission"),
     };

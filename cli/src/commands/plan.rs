@@ -15,7 +15,7 @@ use crate::cluster::{Client, context};
 use crate::machine::{self, Machine};
 use crate::manifests::{self, Bundle, Failure};
 use crate::node::Node;
-use crate::{exit, output, probes};
+use crate::{codes, exit, output, probes};
 
 /// Shows plans. With `--detailed-exitcode`: 0 nothing to do, 1 error, 2 changes.
 pub(super) async fn run(global: &Global, args: &PlanArgs, registry: &Registry) -> u8 {
@@ -51,7 +51,7 @@ async fn check(args: &PlanArgs, registry: &Registry) -> Result<(), Failure> {
 async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
     if args.files.parallelism.is_some() {
         let why = "--parallelism applies to pipelines that run in this process: a cluster's routers have their own setting";
-        return Err(Error::bad_input("plan-parallelism", why)
+        return Err(Error::bad_input(codes::PLAN_PARALLELISM, why)
             .help("leave it out, or set `parallelism` in the manifest")
             .into());
     }
@@ -114,7 +114,7 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
         return remote(&Client::new(&target)?, args, registry).await;
     }
     if args.out.is_some() {
-        return Err(Error::bad_input("plan-out", "--out requires a cluster to plan for")
+        return Err(Error::bad_input(codes::PLAN_OUT, "--out requires a cluster to plan for")
             .help("give --endpoint or --context")
             .into());
     }
@@ -142,7 +142,7 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
             output::line(diff.to_string().trim_end())?;
         } else {
             let plan = serde_json::to_value(plan)
-                .map_err(|e| Error::runtime("plan-json", "the plan cannot be shown").because(e))?;
+                .map_err(|e| Error::runtime(codes::PLAN_JSON, "the plan cannot be shown").because(e))?;
             documents.push(json!({"plan": plan, "changes": !diff.is_empty(), "diff": diff.to_string()}));
         }
     }

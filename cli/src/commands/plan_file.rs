@@ -10,6 +10,7 @@ use conveyor_planner::{Diagnostic, Document};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::codes;
 use crate::manifests::{self, Bundle, Checked, Failure};
 
 /// File format version.
@@ -72,10 +73,10 @@ impl ApplySet {
     /// If it cannot be read, or is not a plan.
     pub(super) fn read(path: &Path, registry: &Registry) -> Result<Self, Failure> {
         let bytes = std::fs::read(path).map_err(|e| {
-            Error::bad_input("plan-file", "the plan cannot be read").in_split(path.display()).because(e)
+            Error::bad_input(codes::PLAN_FILE, "the plan cannot be read").in_split(path.display()).because(e)
         })?;
         let no_plan = || {
-            Error::bad_input("plan-file", "the file is not a plan from `conveyorctl plan --out`")
+            Error::bad_input(codes::PLAN_FILE, "the file is not a plan from `conveyorctl plan --out`")
                 .in_split(path.display())
                 .help("manifests are given with -f")
         };
@@ -113,7 +114,9 @@ impl ApplySet {
         let pipelines: Vec<_> = planned.iter().map(baseline).collect();
         let file = json!({"format": FORMAT, "manifest": manifest, "pipelines": pipelines});
         std::fs::write(path, format!("{file:#}\n")).map_err(|e| {
-            Error::bad_input("plan-file", "the plan cannot be written").in_split(path.display()).because(e)
+            Error::bad_input(codes::PLAN_FILE, "the plan cannot be written")
+                .in_split(path.display())
+                .because(e)
         })
     }
 }

@@ -19,7 +19,7 @@ use crate::manifests::{self, Failure};
 use crate::node::Node;
 use crate::output::talk;
 use crate::replay::{Checkpoint, LetterChoice, Observer, Replay};
-use crate::{exit, progress, summary};
+use crate::{codes, exit, progress, summary};
 
 /// Runs the replay.
 pub(super) async fn run(
@@ -95,13 +95,13 @@ fn check_folder(storage: &ClusterStorage, plan: &Plan, registry: &Registry) -> R
     };
     let Some(path) = relative_outputs(plan, registry).into_iter().next() else { return Ok(()) };
     let why = format!("`{path}` is relative, and the cluster resolves it against {}", there.display());
-    Err(Error::bad_input("replay-folder", why).help(
+    Err(Error::bad_input(codes::REPLAY_FOLDER, why).help(
         "nothing was replayed: run the command in that folder, or give it a manifest with absolute paths",
     ))
 }
 
 fn nothing_to_replay(data: &DataDir) -> Error {
-    Error::bad_input("no-data-dir", "there is no data directory with a log")
+    Error::bad_input(codes::NO_DATA_DIR, "there is no data directory with a log")
         .in_split(data.data_dir.display())
         .help("give the run's data directory with --data-dir")
 }
@@ -109,8 +109,8 @@ fn nothing_to_replay(data: &DataDir) -> Error {
 /// A replay runs sinks and commits epochs, which only one process at a time may do.
 fn explain_lock(error: Error) -> Error {
     match error.code() {
-        "data-dir-locked" => {
-            Error::new(error.kind(), "data-dir-locked", "a replay cannot run while another process uses its data directory")
+        codes::DATA_DIR_LOCKED => {
+            Error::new(error.kind(), codes::DATA_DIR_LOCKED, "a replay cannot run while another process uses its data directory")
                 .because(error.message().to_owned())
                 .in_split(error.place().split.clone().unwrap_or_default())
                 .help("wait if it is another replay; otherwise drain that run (Ctrl-C or SIGTERM), replay, and start it \

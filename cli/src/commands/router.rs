@@ -11,7 +11,7 @@ use conveyor_router::{Config, RouterComponents, Settings};
 
 use crate::args::RouterArgs;
 use crate::manifests::Failure;
-use crate::signals;
+use crate::{codes, signals};
 
 /// Runs until Ctrl-C or SIGTERM.
 pub(super) async fn run(args: &RouterArgs, registry: &Registry) -> Result<(), Failure> {
@@ -30,14 +30,14 @@ fn config(args: &RouterArgs) -> Result<Config> {
     let own = args.peers.iter().find(|(id, _)| *id == args.node_id).map(|(_, address)| address.clone());
     if own.is_none() && !args.peers.is_empty() {
         let why = format!("--peers has no router {}", args.node_id);
-        return Err(Error::bad_input("peers-without-self", why).help(
+        return Err(Error::bad_input(codes::PEERS_WITHOUT_SELF, why).help(
             "list this router with its own address too, or omit --peers if it is to be added to a cluster",
         ));
     }
     if let Some((id, _)) =
         args.peers.iter().enumerate().find_map(|(i, p)| args.peers[..i].iter().find(|q| q.0 == p.0))
     {
-        return Err(Error::bad_input("peers-twice", format!("--peers names router {id} twice"))
+        return Err(Error::bad_input(codes::PEERS_TWICE, format!("--peers names router {id} twice"))
             .help("give each router its own id"));
     }
     let settings = Settings {
@@ -49,7 +49,7 @@ fn config(args: &RouterArgs) -> Result<Config> {
         ..Settings::default()
     };
     if settings.lease < settings.heartbeat * 2 {
-        return Err(Error::bad_input("lease-too-short", "the lease must be at least two heartbeats"));
+        return Err(Error::bad_input(codes::LEASE_TOO_SHORT, "the lease must be at least two heartbeats"));
     }
     Ok(Config {
         grpc,

@@ -26,7 +26,7 @@ use crate::manifests::{self, Failure, Known};
 use crate::node::Node;
 use crate::output::talk;
 use crate::signals::Signals;
-use crate::{metrics_server, output, progress, summary};
+use crate::{codes, metrics_server, output, progress, summary};
 
 /// Default address for `flight` sources: the sidecars' port.
 const FLIGHT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7070);
@@ -143,7 +143,7 @@ async fn serve_clients(args: &RunArgs, all: &[Compiled]) -> Result<Option<Client
     };
     let plans = all.iter().map(|compiled| compiled.plan.clone()).collect();
     let clients = Clients::serve(listen, Arc::new(SystemClock::new()), plans).await.map_err(|e| {
-        if e.code() == "listen-bind" { e.help("give another address with --flight ADDR") } else { e }
+        if e.code() == codes::LISTEN_BIND { e.help("give another address with --flight ADDR") } else { e }
     })?;
     tracing::info!("Arrow Flight at {}", clients.uri());
     Ok(Some(clients))
@@ -161,7 +161,7 @@ fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Resul
     let manifest = args.files.all().iter().any(|f| f.as_os_str() == "-");
     if let Some((id, name)) = reader.filter(|_| manifest) {
         return Err(Error::bad_input(
-            "stdin-taken",
+            codes::STDIN_TAKEN,
             "the manifest is read from standard input, so no source can read from it",
         )
         .in_pipeline(id)
@@ -176,7 +176,7 @@ fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Resul
     });
     match writer.filter(|_| args.output != Format::Text) {
         Some((id, name)) => Err(Error::bad_input(
-            "stdout-taken",
+            codes::STDOUT_TAKEN,
             "a sink writes to standard output, so the summary cannot go there",
         )
         .in_pipeline(id)
@@ -214,7 +214,7 @@ fn conclude(
                     Some(error) => error,
                     None if done.finished || done.drained => continue,
                     None => Error::runtime(
-                        "stopped",
+                        codes::STOPPED,
                         "the run was stopped immediately; nothing after its last epoch is committed",
                     )
                     .help("the next run resumes from the last committed epoch"),

@@ -11,6 +11,7 @@ use futures::future::select_all;
 
 use crate::args::{Format, Global, TapArgs};
 use crate::cluster::{Client, context as contexts};
+use crate::codes;
 use crate::manifests::Failure;
 use crate::output::{self, talk};
 
@@ -28,7 +29,7 @@ pub(super) async fn run(global: &Global, args: &TapArgs) -> Result<(), Failure> 
         None => super::client(&args.cluster)?,
     };
     if args.output == Format::Json && args.limit.is_none() {
-        return Err(Error::bad_input("no-end", "a single JSON document requires a limit on the rows")
+        return Err(Error::bad_input(codes::NO_END, "a single JSON document requires a limit on the rows")
             .help("give --limit, or -o ndjson for one object per line")
             .into());
     }
@@ -87,7 +88,7 @@ enum TapState {
 fn tap_state(id: &PipelineId, status: &PipelineStatus, watched: bool) -> Result<TapState> {
     let phase = &status.summary.phase;
     let reason = status.summary.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
-    let stopped = || Error::bad_input("not-running", format!("{id} is {phase}{reason}")).in_pipeline(id);
+    let stopped = || Error::bad_input(codes::NOT_RUNNING, format!("{id} is {phase}{reason}")).in_pipeline(id);
     match phase {
         Open::Known(Phase::Failed) => Err(stopped().help("fix the cause, then `apply` or `resume` it")),
         Open::Known(Phase::Finished | Phase::Paused) if watched => {
@@ -110,7 +111,7 @@ impl Tap {
                     watched |= !streams.is_empty();
                     self.show(streams, args).await?;
                 }
-                Err(error) if error.kind() != Kind::Unavailable && error.code() != "edge-unknown" => {
+                Err(error) if error.kind() != Kind::Unavailable && error.code() != codes::EDGE_UNKNOWN => {
                     return Err(error);
                 }
                 // An edge is unavailable while it moves between sidecars.
@@ -152,7 +153,7 @@ impl Tap {
         loop {
             match flight.watch(&self.view).await {
                 Ok(rows) => return self.show(vec![rows], args).await,
-                Err(error) if error.code() == "edge-unknown" && looks < MAX_ATTEMPTS => looks += 1,
+                Err(error) if error.code() == codes::EDGE_UNKNOWN && looks < MAX_ATTEMPTS => looks += 1,
                 Err(error) => return Err(error),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -178,12 +179,12 @@ impl Tap {
             };
             match found {
                 Err(error) if error.kind() == Kind::Unavailable => last = Some(error),
-                Err(error) if error.code() == "flight-unknown" => return Err(self.unknown().await?),
+                Err(error) if error.code() == codes::FLIGHT_UNKNOWN => return Err(self.unknown().await?),
                 found => return found,
             }
         }
         Err(last.unwrap_or_else(|| {
-            Error::new(Kind::Unavailable, "no-sidecars", "the cluster has no sidecar to ask")
+            Error::new(Kind::Unavailable, codes::NO_SIDECARS, "the cluster has no sidecar to ask")
         }))
     }
 
@@ -192,9 +193,14 @@ impl Tap {
         let document = self.client.plan(&self.id).await?;
         let names = document.edge_names();
         if names.contains(&self.view.edge.as_str()) {
-            return Ok(Error::new(Kind::Unavailable, "edge-moves", "the edge is not running on any sidecar"));
+            return Ok(Error::new(
+                Kind::Unavailable,
+                codes::EDGE_MOVES,
+                "the edge is not running on any sidecar",
+            ));
         }
-        let error = Error::bad_input("unknown-edge", format!("{} has no edge `{}`", self.id, self.view.edge));
+        let error =
+            Error::bad_input(codes::UNKNOWN_EDGE, format!("{} has no edge `{}`", self.id, self.view.edge));
         Ok(match names.is_empty() {
             true => error.help("its steps run together in one task, so it has no edges"),
             false => error.help(format!("its edges are {}", names.join(", "))),

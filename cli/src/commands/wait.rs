@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::Client;
 use crate::manifests::Failure;
-use crate::output;
+use crate::{codes, output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long an idle pipeline must stay healthy: a source may idle before a remote sink fails to open.
@@ -48,7 +48,7 @@ pub(super) async fn wait(
         if *phase == Phase::Failed || (*phase == Phase::Paused && until == Until::Done && ran) {
             let reason = reason.as_deref().unwrap_or("no reason is known");
             let why = format!("the pipeline has stopped and is {phase}: {reason}");
-            return Err(Error::runtime("pipeline-stopped", why).in_pipeline(id).into());
+            return Err(Error::runtime(codes::PIPELINE_STOPPED, why).in_pipeline(id).into());
         }
         if matches!(phase, Open::Known(Phase::Finished | Phase::Paused)) {
             return Ok(());
@@ -74,7 +74,7 @@ pub(super) async fn wait(
                 "{so_far} after {}, the pipeline is {phase}{reason}",
                 output::span(within.as_secs_f64())
             );
-            return Err(Error::runtime("not-there-yet", why)
+            return Err(Error::runtime(codes::NOT_THERE_YET, why)
                 .in_pipeline(id)
                 .help("the change was accepted and is still in progress; `conveyorctl describe` shows its status")
                 .into());

@@ -10,7 +10,7 @@ use conveyor_model::{Error, Kind, Result};
 use parking_lot::Mutex;
 
 use super::{Bound, Machine};
-use crate::exit;
+use crate::{codes, exit};
 
 /// Time between two samples.
 const EVERY: Duration = Duration::from_millis(20);
@@ -98,7 +98,7 @@ fn out_of_memory(used: u64, bound: &Bound) -> Error {
         bound.by,
         bound.bytes >> 20
     );
-    Error::new(Kind::Exhausted, "memory-short", why).help(
+    Error::new(Kind::Exhausted, codes::MEMORY_SHORT, why).help(
         "raise that limit, or lower `--parallelism`; a pipeline resumes from its last committed epoch when it is run again",
     )
 }
@@ -147,5 +147,5 @@ pub fn no_thread(machine: &Machine, cause: &str, there: usize, needed: usize) ->
         true => "stop other programs, or lower `--parallelism`".to_owned(),
         false => format!("raise the limit that was reached, or lower `--parallelism`; {}", limits.join(", ")),
     };
-    Error::new(Kind::Exhausted, "threads-short", why).help(help)
+    Error::new(Kind::Exhausted, codes::THREADS_SHORT, why).help(help)
 }

@@ -9,6 +9,7 @@ use conveyor_model::{Error, Result};
 use super::readable::readable;
 use super::{line, raw, rows};
 use crate::args::Format;
+use crate::codes;
 
 /// Rows that are turned into text at a time.
 const AT_ONCE: usize = 1024;
@@ -84,7 +85,7 @@ impl Rows {
         writer
             .write(&readable(part))
             .and_then(|()| writer.finish())
-            .map_err(|e| Error::runtime("show-rows", "the rows cannot be shown").because(e))?;
+            .map_err(|e| Error::runtime(codes::SHOW_ROWS, "the rows cannot be shown").because(e))?;
         if format == Format::Json {
             // Line breaks within an object are escaped.
             let between = if self.begun { b',' } else { b'[' };

@@ -80,7 +80,7 @@ fn print(output: &Output, gathered: &Shared) -> Result<u64> {
     }
     let options = FormatOptions::default().with_null("null").with_display_error(true);
     let table = pretty_format_batches_with_options(&waiting, &options)
-        .map_err(|e| Error::runtime("print-failed", "the rows cannot be shown as a table").because(e))?;
+        .map_err(|e| Error::runtime(codes::PRINT_FAILED, "the rows cannot be shown as a table").because(e))?;
     let text = format!("{table}\n");
     output.write(text.as_bytes())?;
     Ok(text.len() as u64)
@@ -180,5 +180,6 @@ impl TypedSink for Console {
     }
 }
 
+mod codes;
 #[cfg(test)]
 mod tests;

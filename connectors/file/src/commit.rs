@@ -26,13 +26,11 @@ use conveyor_objects::Pieces;
 use self::ledger::Ledger;
 use crate::base::decompress::Compression;
 use crate::base::store::locate;
+use crate::codes;
 use crate::write::config::{Encoding, Existing, SinkConfig, SinkPlan};
 use crate::write::layout::{Layout, STAGING};
 use crate::write::publish::publish;
 use crate::write::target::Target;
-
-/// Error code for an existing file that this sink did not create.
-const EXISTS: &str = "target-exists";
 
 /// Commits epochs of one file sink.
 pub(crate) struct FileCommitter {
@@ -76,7 +74,7 @@ impl FileCommitter {
         match newest {
             Some((epoch, incarnation)) if incarnation > self.context.incarnation => Err(Error::new(
                 Kind::Fenced,
-                "ledger-fenced",
+                codes::LEDGER_FENCED,
                 format!(
                     "the target's ledger was written by incarnation {incarnation} (epoch {epoch}); this is {}",
                     self.context.incarnation
@@ -113,7 +111,9 @@ impl FileCommitter {
         let Some(name) = &self.plan.single else { return self.check_types().await };
         let ours = self.target.exists(name).await? && self.has_made(name).await?;
         let help = "move it away, or set `existing: append` or `existing: replace`";
-        self.check_there(name, ours).await.map_err(|e| if e.code() == EXISTS { e.help(help) } else { e })
+        self.check_there(name, ours)
+            .await
+            .map_err(|e| if e.code() == codes::TARGET_EXISTS { e.help(help) } else { e })
     }
 
     async fn check_there(&self, name: &str, ours: bool) -> Result<()> {
@@ -126,7 +126,7 @@ impl FileCommitter {
         // If a base exists, the file is from one of our runs that died while assembling it.
         let base = self.layout.base(self.context.forgotten);
         if self.plan.config.existing == Existing::Error && !self.target.exists(&base).await? {
-            return Err(Error::bad_input(EXISTS, "the sink's output file already exists")
+            return Err(Error::bad_input(codes::TARGET_EXISTS, "the sink's output file already exists")
                 .in_split(self.target.display(name))
                 .help(
                     "something else created it meanwhile: move it away and start this pipeline again, its rows \
@@ -186,7 +186,7 @@ impl FileCommitter {
                 (format!("has `{}`", names(there.fields())), names(ours.fields()))
             }
         };
-        Err(Error::bad_input("target-columns", "the file to append to has different columns")
+        Err(Error::bad_input(codes::TARGET_COLUMNS, "the file to append to has different columns")
             .because(format!("it {there}, and the sink writes `{ours}`"))
             .in_split(self.target.display(name))
             .help("give the sink another path, or write the same columns in the same order"))

@@ -4,6 +4,7 @@
 //! source, `write` and `commit` for the sink. The modules beside the groups implement the connector traits.
 
 mod base;
+mod codes;
 mod commit;
 mod edit;
 mod lookup;

@@ -18,6 +18,7 @@ use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 
 use crate::base::config::SourceConfig;
+use crate::codes;
 use crate::read::discover::{self, Found};
 use crate::read::quarantine::Known;
 use crate::read::split::Split;
@@ -92,7 +93,7 @@ impl FileLookup {
 
 fn bad_row(url: &str, bad: &RejectedRecord) -> Error {
     let column = bad.error.column.as_ref().map_or_else(String::new, |c| format!(", column `{c}`"));
-    Error::bad_input("lookup-row", "a row of the lookup table cannot be read")
+    Error::bad_input(codes::LOOKUP_ROW, "a row of the lookup table cannot be read")
         .because(format!("{} [{}]{column}", bad.error.message, bad.error.code))
         .in_split(url)
         .at_position(bad.offset)

@@ -14,6 +14,7 @@ use conveyor_objects::files::aside;
 use crate::base::config::SourceConfig;
 use crate::base::listing::is_pattern;
 use crate::base::store::{StoreOptions, locate};
+use crate::codes;
 
 /// Checks that a source's watched folders exist, when they have no files yet.
 ///
@@ -28,7 +29,7 @@ pub(crate) async fn watched(config: &SourceConfig, secrets: &dyn Secrets) -> Res
         let folder =
             if fixed == path && !pattern.ends_with('/') { fixed.parent().unwrap_or(&fixed) } else { &fixed };
         if !folder.is_dir() {
-            return Err(Error::bad_input("folder-not-found", "the folder to watch does not exist")
+            return Err(Error::bad_input(codes::FOLDER_NOT_FOUND, "the folder to watch does not exist")
                 .in_split(folder.display())
                 .help("create it, or correct `path`"));
         }
@@ -79,15 +80,17 @@ async fn local(path: PathBuf) -> Result<Probe> {
     };
     let (code, why, help) = match error.kind() {
         ErrorKind::NotADirectory => (
-            "target-not-folder",
+            codes::TARGET_NOT_FOLDER,
             "a file exists where the sink's folder should be",
             "move it away, or give the sink another `path`",
         ),
-        ErrorKind::StorageFull => {
-            ("disk-full", "the disk of the sink is full", "free some space, or give the sink another `path`")
-        }
+        ErrorKind::StorageFull => (
+            codes::DISK_FULL,
+            "the disk of the sink is full",
+            "free some space, or give the sink another `path`",
+        ),
         _ => (
-            "target-not-writable",
+            codes::TARGET_NOT_WRITABLE,
             "the sink cannot write here",
             "give this user permission to list and write the folder, or give the sink another `path`",
         ),

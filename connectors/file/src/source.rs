@@ -18,6 +18,7 @@ use serde_json::Value;
 
 use super::{edit, overlap, probe};
 use crate::base::config::SourceConfig;
+use crate::codes;
 use crate::read::quarantine::Known;
 use crate::read::{discover, replay};
 use crate::tail::LogSource;
@@ -68,7 +69,7 @@ impl TypedSource for FileSourceConnector {
         let aside = Known::of(restored);
         match self.examine_without(config, request, &aside).await {
             // The column may be declared for a skipped file.
-            Err(e) if e.code() == "column-unknown" && !aside.is_empty() => {
+            Err(e) if e.code() == codes::COLUMN_UNKNOWN && !aside.is_empty() => {
                 self.examine_without(config, request, &Known::default()).await
             }
             examined => examined,

@@ -29,6 +29,7 @@ use self::layout::Layout;
 use self::spill::SpillBuffer;
 use self::target::Target;
 use crate::base::store::locate;
+use crate::codes;
 
 /// Encoded bytes buffered before they are written to the target.
 const FLUSH: usize = 1 << 20;
@@ -231,7 +232,7 @@ impl FileSink {
 }
 
 fn unreachable_folder() -> Error {
-    Error::runtime("sink-lost-file", "a file sink lost track of an open file")
+    Error::runtime(codes::SINK_LOST_FILE, "a file sink lost track of an open file")
 }
 
 #[async_trait]
@@ -262,7 +263,7 @@ impl FileSink {
         let Some((kind, why)) = &self.broken else { return Ok(()) };
         let e = Error::new(
             if *kind == Kind::Unavailable { Kind::Runtime } else { *kind },
-            "sink-broken",
+            codes::SINK_BROKEN,
             "an earlier write has failed, so rows of this epoch may be missing",
         );
         let e = e.because(why.clone());
@@ -275,7 +276,7 @@ impl FileSink {
         if rows.num_rows() == 0 {
             return Ok(Refused::new());
         }
-        let failed = |e| Error::runtime("project-failed", "columns could not be selected").because(e);
+        let failed = |e| Error::runtime(codes::PROJECT_FAILED, "columns could not be selected").because(e);
         let in_file = rows.project(&self.plan.file_columns).map_err(failed)?;
         if self.plan.partition_columns.is_empty() {
             return self.write_to("", &in_file).await;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::ledger::{Ledger, Share, Verdict, subtask_of};
+use crate::codes;
 
 /// Batches of at least this many bytes are converted off the async threads.
 const LARGE: usize = 256 << 10;
@@ -178,7 +179,7 @@ impl Mailbox {
         let schema = self.schema.clone();
         let fitted = tokio::task::spawn_blocking(move || fit(&schema, &rows)).await;
         fitted.unwrap_or_else(|e| {
-            Err(Error::runtime("rows-unfit", "converting what a client put ended in a panic").because(e))
+            Err(Error::runtime(codes::ROWS_UNFIT, "converting what a client put ended in a panic").because(e))
         })
     }
 
@@ -283,6 +284,6 @@ impl Mailbox {
 }
 
 fn ended() -> Error {
-    Error::new(Kind::Unavailable, "source-ended", "the source no longer accepts rows here")
+    Error::new(Kind::Unavailable, codes::SOURCE_ENDED, "the source no longer accepts rows here")
         .help("resend what was not acknowledged once the pipeline runs; GetFlightInfo says where")
 }

@@ -10,6 +10,8 @@ use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Kind, Position, Positions, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
+use crate::codes;
+
 /// The split for anonymous batches at the first subtask; other subtasks append a slash and their number.
 const NAMELESS: &str = "puts";
 /// Prefix of a producer's split id.
@@ -109,7 +111,7 @@ fn split_of(name: &str) -> Result<Arc<str>> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-@:".contains(c);
     if name.is_empty() || name.len() > MOST_NAME || !name.chars().all(plain) {
         let what = "a producer's name must have 1 to 128 letters, digits and `.`, `_`, `-`, `@`, `:`";
-        return Err(Error::bad_input("producer-name", what));
+        return Err(Error::bad_input(codes::PRODUCER_NAME, what));
     }
     Ok(format!("{PRODUCER}{name}").into())
 }
@@ -123,7 +125,7 @@ impl Ledger {
         let mut lines = BTreeMap::new();
         for (split, state) in positions.iter().filter(|(split, _)| share.has(split)) {
             let mark: Mark = serde_json::from_value(state.position.0.clone()).map_err(|e| {
-                Error::new(Kind::Corrupt, "position-unreadable", "a restored position cannot be read")
+                Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, "a restored position cannot be read")
                     .in_split(split)
                     .because(e)
             })?;
@@ -154,7 +156,7 @@ impl Ledger {
         let known = self.lines.get(split);
         if known.is_none() && self.lines.len() > MOST_PRODUCERS {
             let what = format!("{MOST_PRODUCERS} producers have already put rows");
-            return Err(Error::new(Kind::Exhausted, "too-many-producers", what)
+            return Err(Error::new(Kind::Exhausted, codes::TOO_MANY_PRODUCERS, what)
                 .help("reuse an earlier name instead of one per session; names are kept until the pipeline is reset"));
         }
         let line = known.copied().unwrap_or_default();
@@ -162,13 +164,13 @@ impl Ledger {
         match sequence.unwrap_or(next) {
             s if s == next => Ok(Verdict::Next { sequence: next, start: line.taken.rows }),
             0 => Err(Error::bad_input(
-                "sequence-wrong",
+                codes::SEQUENCE_WRONG,
                 "the first batch of a producer must have the number 1",
             )),
             s if s <= line.committed => Ok(Verdict::Committed),
             s if s < next => Ok(Verdict::Pending),
             s => Err(Error::bad_input(
-                "sequence-gap",
+                codes::SEQUENCE_GAP,
                 format!("received batch {s}, but expected batch {next}"),
             )
             .help(format!("resend from batch {next}: what was not acknowledged may be lost"))),

@@ -4,6 +4,7 @@
 //! memory, until the source task reads them, and each is acknowledged once its epoch commits. Batches still
 //! uncommitted when the task ends are dropped, and their clients are notified so that they can resend.
 
+mod codes;
 mod intake;
 mod ledger;
 mod source;
@@ -68,7 +69,7 @@ impl TypedSource for FlightSource {
     async fn discover(&self, _: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         if request.declared.is_empty() {
             return Err(Error::bad_input(
-                "schema-needed",
+                codes::SCHEMA_NEEDED,
                 "the schema of what clients will put is not known yet",
             )
             .at(&request.name)
@@ -76,7 +77,7 @@ impl TypedSource for FlightSource {
         }
         if request.mode == Mode::Job {
             return Err(Error::bad_input(
-                "endless-source",
+                codes::ENDLESS_SOURCE,
                 "what clients put is unbounded, but a job needs bounded input",
             )
             .at(&request.name)
@@ -89,7 +90,7 @@ impl TypedSource for FlightSource {
     async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
         let intake = self.intake.as_ref().ok_or_else(|| {
             Error::bad_input(
-                "no-flight-service",
+                codes::NO_FLIGHT_SERVICE,
                 "this process does not serve Arrow Flight, so clients cannot put rows",
             )
             .at(&context.name)

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::intake::{Intake, Mailbox};
 use super::ledger::{Ledger, Share};
+use crate::codes;
 
 /// Longest wait before [`Read::Idle`].
 const IDLE: Duration = Duration::from_millis(100);
@@ -22,7 +23,7 @@ pub(super) fn open(intake: &Intake, context: SourceContext, room: u64) -> Result
     let full = &context.full_schema;
     let fields = context.projection.iter().map(|name| {
         full.field_with_name(name).cloned().map_err(|e| {
-            Error::bad_input("column-unknown", format!("the source has no column `{name}`")).because(e)
+            Error::bad_input(codes::COLUMN_UNKNOWN, format!("the source has no column `{name}`")).because(e)
         })
     });
     let schema = Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?));

@@ -5,6 +5,7 @@
 //! which bounds the number of positions. With a rate, each row has a fixed due time whichever subtask
 //! generates it, so that event time advances evenly.
 
+mod codes;
 mod nexmark;
 mod random;
 mod records;
@@ -63,7 +64,7 @@ impl Config {
             "nexmark-person" => Ok(nexmark::schema(nexmark::Kind::Person)),
             "nexmark-auction" => Ok(nexmark::schema(nexmark::Kind::Auction)),
             "nexmark-bid" => Ok(nexmark::schema(nexmark::Kind::Bid)),
-            other => Err(Error::bad_input("generator-kind", format!("the generator has no `{other}`"))
+            other => Err(Error::bad_input(codes::GENERATOR_KIND, format!("the generator has no `{other}`"))
                 .help(format!("use one of {}", KINDS.join(", ")))),
         }
     }
@@ -116,7 +117,7 @@ impl TypedSource for Generator {
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let schema = config.schema().map_err(|e| e.at(&request.name))?;
         if request.mode == Mode::Job && config.rows.is_none() {
-            return Err(Error::bad_input("rows-missing", "a generator without `rows` never ends")
+            return Err(Error::bad_input(codes::ROWS_MISSING, "a generator without `rows` never ends")
                 .at(&request.name)
                 .help("set `rows`, or `mode: streaming`"));
         }
@@ -125,7 +126,7 @@ impl TypedSource for Generator {
                 schema.field_with_name(declared.name()).is_ok_and(|f| f.data_type() == declared.data_type());
             if !same {
                 return Err(Error::bad_input(
-                    "column-type",
+                    codes::COLUMN_TYPE,
                     format!(
                         "the generator has no column `{}` of type {}",
                         declared.name(),
@@ -145,7 +146,7 @@ impl TypedSource for Generator {
         let fields = context.projection.iter().map(|name| match full.field_with_name(name) {
             Ok(field) => Ok(Arc::new(field.clone())),
             Err(_) => {
-                Err(Error::bad_input("column-unknown", format!("the generator has no column `{name}`")))
+                Err(Error::bad_input(codes::COLUMN_UNKNOWN, format!("the generator has no column `{name}`")))
             }
         });
         let schema = Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?));
@@ -182,7 +183,7 @@ impl TypedSource for Generator {
 }
 
 fn unreadable(id: &str) -> Error {
-    Error::new(Kind::Corrupt, "position-unreadable", "a restored position cannot be read").in_split(id)
+    Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, "a restored position cannot be read").in_split(id)
 }
 
 /// Rows of a lane from `next` on.
@@ -241,7 +242,8 @@ impl GeneratorSource {
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let batch =
             RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(|e| {
-                Error::runtime("generator-failed", "the generated columns do not form a batch").because(e)
+                Error::runtime(codes::GENERATOR_FAILED, "the generated columns do not form a batch")
+                    .because(e)
             })?;
         let behind = start + rows as u64;
         let lane = &mut self.lanes[lane];

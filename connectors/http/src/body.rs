@@ -22,6 +22,7 @@ use hyper::HeaderMap;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
 
 use super::{ipc, json};
+use crate::codes;
 
 /// Suffix of the split name in CSV dead letters, so that a replay knows their format.
 const CSV_SPLIT: &str = ".csv";
@@ -87,7 +88,7 @@ impl Bodies {
     /// `BadInput` if the encoding is unknown, or the body is damaged or too large.
     pub(super) fn decompress(&self, headers: &HeaderMap, body: Bytes) -> Result<Bytes> {
         let damaged = |e: std::io::Error| {
-            Error::bad_input("http-body", "the body cannot be decompressed")
+            Error::bad_input(codes::HTTP_BODY, "the body cannot be decompressed")
                 .because(e)
                 .help("check `Content-Encoding`")
         };
@@ -100,7 +101,7 @@ impl Bodies {
             Some(b"zstd") => Box::new(zstd::Decoder::with_buffer(&body[..]).map_err(damaged)?),
             Some(_) => {
                 return Err(Error::bad_input(
-                    "http-media-type",
+                    codes::HTTP_MEDIA_TYPE,
                     "the `Content-Encoding` of the body is not supported",
                 )
                 .help("use gzip, deflate, zstd or none"));
@@ -127,15 +128,21 @@ impl Bodies {
 
     /// The error of a body that is longer than `maxBodyBytes`.
     pub(super) fn too_long(&self) -> Error {
-        Error::bad_input("http-too-large", format!("the body has more than {} bytes", self.max_body_bytes))
-            .help("put fewer rows into one body, or raise `maxBodyBytes`")
+        Error::bad_input(
+            codes::HTTP_TOO_LARGE,
+            format!("the body has more than {} bytes", self.max_body_bytes),
+        )
+        .help("put fewer rows into one body, or raise `maxBodyBytes`")
     }
 }
 
 /// The error of a body that grows beyond `maxDecompressedBytes`.
 pub(super) fn too_large(limit: usize) -> Error {
-    Error::bad_input("http-too-large", format!("the body takes more than {limit} bytes when it is decoded"))
-        .help("put fewer rows into one body, or raise `maxDecompressedBytes`")
+    Error::bad_input(
+        codes::HTTP_TOO_LARGE,
+        format!("the body takes more than {limit} bytes when it is decoded"),
+    )
+    .help("put fewer rows into one body, or raise `maxDecompressedBytes`")
 }
 
 /// The full and the projected schema of the records.
@@ -150,7 +157,8 @@ impl Columns {
     /// `BadInput` if the projection names a column that is not there.
     pub(super) fn new(full: &SchemaRef, projection: &[String]) -> Result<Self> {
         let fields = projection.iter().map(|name| {
-            let unknown = || Error::bad_input("column-unknown", format!("the source has no column `{name}`"));
+            let unknown =
+                || Error::bad_input(codes::COLUMN_UNKNOWN, format!("the source has no column `{name}`"));
             full.fields().find(name).map(|(_, field)| field.clone()).ok_or_else(unknown)
         });
         Ok(Self { full: full.clone(), wanted: Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?)) })
@@ -206,7 +214,7 @@ impl Records {
             })?;
         } else {
             parts = self.decode_text(columns, &mut rows).map_err(|error| match error.code() {
-                "csv-header" => {
+                codes::CSV_HEADER => {
                     error.help("send comma-separated values, with a header whose names are in `schema`")
                 }
                 _ => error,
@@ -250,7 +258,7 @@ impl Records {
 pub(super) fn declared_schema(declared: &[FieldRef]) -> Result<SchemaRef> {
     if declared.is_empty() {
         return Err(Error::bad_input(
-            "schema-needed",
+            codes::SCHEMA_NEEDED,
             "the columns of the bodies cannot be inferred in advance",
         )
         .help("declare the columns under `schema`"));
@@ -319,7 +327,7 @@ pub(super) async fn decode_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|e| Error::runtime("http-stopped", "the decoding of a body was cancelled").because(e))?
+    done.map_err(|e| Error::runtime(codes::HTTP_STOPPED, "the decoding of a body was cancelled").because(e))?
 }
 
 /// Creates a decoder for replaying a split's rejected records.

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::body::{Bodies, Format, Records, decode_blocking};
 use super::endpoint::{Endpoint, shown};
+use crate::codes;
 
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A request that takes longer is reported as a wait.
@@ -84,14 +85,17 @@ impl Response {
     fn unexpected(&self) -> Error {
         let (url, reason) = (shown(&self.url), self.reason());
         if let Some(to) = self.location() {
-            return Error::bad_input("http-redirect", format!("{url} redirects to {}", shown(&to)))
+            return Error::bad_input(codes::HTTP_REDIRECT, format!("{url} redirects to {}", shown(&to)))
                 .help("if that is the right server, write its address as `url`");
         }
         if self.is_denial() {
-            return Error::bad_input("http-denied", format!("{url} refuses the credentials with {reason}"))
-                .help("check `token`, `password` or `secretHeaders`, and their permissions");
+            return Error::bad_input(
+                codes::HTTP_DENIED,
+                format!("{url} refuses the credentials with {reason}"),
+            )
+            .help("check `token`, `password` or `secretHeaders`, and their permissions");
         }
-        Error::bad_input("http-status", format!("{url} answers {reason}"))
+        Error::bad_input(codes::HTTP_STATUS, format!("{url} answers {reason}"))
             .help("check `url`; name an expected status in `retryOn`, `rejectOn` or `missOn`")
     }
 
@@ -167,7 +171,7 @@ impl Client {
             } else if answer.is_denial() && self.known.load(Relaxed) {
                 Error::new(
                     Kind::Unavailable,
-                    "http-denied",
+                    codes::HTTP_DENIED,
                     format!("{url} no longer accepts the credentials: {}", answer.reason()),
                 )
                 .help("renew the secret; a secret file is read again for each attempt")
@@ -180,7 +184,7 @@ impl Client {
 
     /// The error for a server that asks to retry later.
     pub(super) fn busy(&self, reason: &str) -> Error {
-        Error::new(Kind::Unavailable, "http-busy", format!("{} answers {reason}", shown(&self.url)))
+        Error::new(Kind::Unavailable, codes::HTTP_BUSY, format!("{} answers {reason}", shown(&self.url)))
             .help("check the server; requests are retried for `retryTimeout`")
     }
 
@@ -236,7 +240,7 @@ impl Client {
         if ["certificate", "fatal alert", "corrupt message"].iter().any(|word| why.contains(word)) {
             if !self.known.load(Relaxed) {
                 return Error::bad_input(
-                    "http-tls",
+                    codes::HTTP_TLS,
                     format!("a TLS connection to {url} cannot be established"),
                 )
                 .because(why)
@@ -247,7 +251,7 @@ impl Client {
                 *self.http.lock() = http;
             }
         }
-        Error::new(Kind::Unavailable, "http-unreachable", format!("{url} does not answer"))
+        Error::new(Kind::Unavailable, codes::HTTP_UNREACHABLE, format!("{url} does not answer"))
             .because(why)
             .help("check `url` and that the server is running; a slow one needs a longer `timeout`")
     }
@@ -259,14 +263,16 @@ pub(super) fn for_good(error: Error) -> Error {
     if error.kind() != Kind::Unavailable {
         return error;
     }
-    Error::runtime("http-gave-up", "a request kept failing until `retryTimeout` expired")
+    Error::runtime(codes::HTTP_GAVE_UP, "a request kept failing until `retryTimeout` expired")
         .because(error)
         .help("the next start resumes from the last committed epoch")
 }
 
 fn build(endpoint: &Endpoint, url: &Url) -> Result<reqwest::Client> {
     let builder = endpoint.tls.http_client(url)?.timeout(endpoint.timeout);
-    builder.build().map_err(|e| Error::runtime("http-client", "the HTTP client cannot be set up").because(e))
+    builder
+        .build()
+        .map_err(|e| Error::runtime(codes::HTTP_CLIENT, "the HTTP client cannot be set up").because(e))
 }
 
 /// The retry state of one request. The wait is reported until this is dropped.

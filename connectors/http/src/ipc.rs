@@ -7,6 +7,7 @@ use conveyor_formats::ipc::decompressed;
 use conveyor_model::{Error, Result};
 
 use super::body::too_large;
+use crate::codes;
 
 /// Passes each batch of a stream or file to `take`. Buffers may decompress to `limit` bytes in total.
 ///
@@ -51,6 +52,6 @@ fn check(mut rest: &[u8], limit: usize) -> Result<usize> {
 }
 
 fn damaged() -> Error {
-    Error::bad_input("http-body", "the body is not a complete Arrow IPC stream or file")
+    Error::bad_input(codes::HTTP_BODY, "the body is not a complete Arrow IPC stream or file")
         .help("check `Content-Type`, or the setting `format`")
 }

@@ -10,6 +10,8 @@ use serde::Deserializer as _;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use crate::codes;
+
 /// The byte order mark.
 pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
 
@@ -56,14 +58,14 @@ pub(super) fn lines(document: &[u8], records: Option<&str>) -> Result<Vec<u8>> {
             .try_for_each(|one| one.map(drop))
     };
     checked.map_err(|e| {
-        Error::bad_input("http-body", "the body is not JSON")
+        Error::bad_input(codes::HTTP_BODY, "the body is not JSON")
             .because(e)
             .help("check `Content-Type`, or the setting `format`")
     })?;
     let found = match records {
         None => document,
         Some(place) => find(document, place).ok_or_else(|| {
-            Error::bad_input("http-body", format!("the body has nothing at `{place}`"))
+            Error::bad_input(codes::HTTP_BODY, format!("the body has nothing at `{place}`"))
                 .help("name a member of the body, or a path such as `/data/items`")
         })?,
     };
@@ -88,7 +90,7 @@ pub(super) fn refuse_envelope(object: &[u8], columns: &[FieldRef]) -> Result<()>
     }
     let Some(place) = place_of_records(&members, columns, ENVELOPE_DEPTH) else { return Ok(()) };
     Err(Error::bad_input(
-        "http-body",
+        codes::HTTP_BODY,
         format!("the body has none of the columns; its records seem to be at `{place}`"),
     )
     .help(format!("set `records: {place}`")))

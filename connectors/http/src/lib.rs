@@ -4,6 +4,7 @@
 
 mod body;
 mod client;
+mod codes;
 mod endpoint;
 mod ipc;
 mod json;
@@ -33,7 +34,10 @@ const STATUSES: FieldKind = FieldKind::List(&FieldKind::Integer { min: 400, max:
 
 /// The error for settings that are well-typed but unusable.
 fn invalid(why: impl std::fmt::Display) -> Error {
-    Error::bad_input("settings-invalid", format!("the settings of connector `http` are not valid: {why}"))
+    Error::bad_input(
+        codes::SETTINGS_INVALID,
+        format!("the settings of connector `http` are not valid: {why}"),
+    )
 }
 
 /// The first `N` bytes of the SHA-256 of some bytes.

@@ -26,6 +26,7 @@ use super::client::{Client, Request, for_good};
 use super::endpoint::{Endpoint, shown};
 use super::paging::{Page, Paging};
 use super::{STATUSES, invalid};
+use crate::codes;
 
 /// Everything except the characters that are unreserved in every part of a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -231,7 +232,7 @@ fn all_rows(records: &Records, columns: &Columns, url: &Url) -> Result<RecordBat
     let rows = records.decode(columns).map_err(|e| e.in_split(shown(url)))?;
     let Some(bad) = rows.rejected.first() else { return Ok(rows.rows) };
     Err(Error::bad_input(
-        "http-lookup-record",
+        codes::HTTP_LOOKUP_RECORD,
         format!("a record of {} does not fit the table's columns", shown(url)),
     )
     .because(bad.error.message.clone())

@@ -11,6 +11,7 @@ use super::body::Records;
 use super::client::Response;
 use super::endpoint::shown;
 use super::{invalid, json};
+use crate::codes;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum By {
@@ -92,7 +93,7 @@ impl Paging {
         let (url, content) = (page.url(&answer.url)?, Some(fnv1a(&records.bytes)));
         if count > 0 && content == page.before {
             return Err(Error::bad_input(
-                "http-paging",
+                codes::HTTP_PAGING,
                 format!("{} returns the same records for the next page", shown(&url)),
             )
             .help("check `paging.param` and `paging.first`"));
@@ -163,8 +164,11 @@ fn next_link(links: &str) -> Option<String> {
 }
 
 fn elsewhere(home: &Url) -> Error {
-    Error::bad_input("http-paging", format!("the next page of {} is not on the same server", shown(home)))
-        .help("write `url` with the scheme, host and port that the server uses in its links")
+    Error::bad_input(
+        codes::HTTP_PAGING,
+        format!("the next page of {} is not on the same server", shown(home)),
+    )
+    .help("write `url` with the scheme, host and port that the server uses in its links")
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ use super::endpoint::{Endpoint, shown};
 use super::paging::{Page, Paging, paging_warning, with_param};
 use super::source::{IDLE, restored, stored};
 use super::{invalid, json};
+use crate::codes;
 
 /// The only split.
 const SPLIT: &str = "pages";
@@ -188,7 +189,7 @@ impl Api {
         let (page, mut reached) = state.next.take().unwrap_or_else(first);
         let request = Request::get(page.url(&self.client.url)?);
         let answer = self.client.send(&request, &[]).await.map_err(|error| match error.code() {
-            "http-status" if !is_first => error.help(
+            codes::HTTP_STATUS if !is_first => error.help(
                 "check `paging`; if the saved page has expired, `paging.resume: false` restarts this poll",
             ),
             _ => error,
@@ -275,8 +276,9 @@ impl Source for Poller {
             });
         }
         let Ok(Some(fetched)) = timeout(IDLE, self.fetch.join_next()).await else { return Ok(Read::Idle) };
-        let fetched = fetched
-            .map_err(|e| Error::runtime("http-stopped", "the request for a page was cancelled").because(e))?;
+        let fetched = fetched.map_err(|e| {
+            Error::runtime(codes::HTTP_STOPPED, "the request for a page was cancelled").because(e)
+        })?;
         let (rows, state) = fetched.map_err(for_good)?;
         Ok(self.deliver(rows, state))
     }

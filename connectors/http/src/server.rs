@@ -31,6 +31,7 @@ use super::body::{Bodies, Columns, declared_schema};
 use super::endpoint::header_name;
 use super::invalid;
 use super::source::{IDLE, restored, stored, unreadable};
+use crate::codes;
 
 /// The only split.
 const SPLIT: &str = "requests";
@@ -102,7 +103,7 @@ impl Config {
         let address = self.check()?;
         if request.mode == Mode::Job {
             return Err(Error::bad_input(
-                "endless-source",
+                codes::ENDLESS_SOURCE,
                 "what clients post is unbounded, but a job needs bounded input",
             )
             .help("set `mode: streaming`"));

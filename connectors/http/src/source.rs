@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::body::{self, Columns};
 use super::{invalid, poll, server};
+use crate::codes;
 
 /// Longest wait before [`Read::Idle`].
 pub(super) const IDLE: Duration = Duration::from_millis(100);
@@ -138,7 +139,8 @@ pub(super) fn restored<T: DeserializeOwned>(positions: &Positions, split: &str) 
 
 /// The error for a corrupt position.
 pub(super) fn unreadable(split: &str) -> Error {
-    Error::new(Kind::Corrupt, "position-unreadable", "a restored position cannot be read").in_split(split)
+    Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, "a restored position cannot be read")
+        .in_split(split)
 }
 
 /// An idle subtask: a port or a chain of pages has only one reader, the first subtask.

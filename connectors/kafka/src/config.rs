@@ -12,6 +12,7 @@ use conveyor_objects::EnvSecrets;
 use super::registry::RegistryConfig;
 use super::retry::Retry;
 use super::wire::is_topic_name;
+use crate::codes;
 
 /// Settings for connecting to a cluster.
 #[derive(Debug, Clone, Settings)]
@@ -191,7 +192,7 @@ impl Format {
 }
 
 pub(super) fn invalid(message: impl Into<String>) -> Error {
-    Error::bad_input("kafka-settings", message)
+    Error::bad_input(codes::KAFKA_SETTINGS, message)
 }
 
 pub(super) fn check_topic(name: &str) -> Result<()> {
@@ -203,7 +204,7 @@ pub(super) fn check_topic(name: &str) -> Result<()> {
 }
 
 pub(super) fn topic_missing(name: &str) -> Error {
-    Error::bad_input("kafka-topic-missing", format!("there is no topic `{name}`"))
+    Error::bad_input(codes::KAFKA_TOPIC_MISSING, format!("there is no topic `{name}`"))
         .help("check its name and `brokers`, or create it")
 }
 

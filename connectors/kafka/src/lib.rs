@@ -3,6 +3,7 @@
 //!
 //! Guarantees and required permissions are in `docs/systems/kafka.md`, and the rationale is in ADR 20.
 
+mod codes;
 mod config;
 mod registry;
 mod retry;

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::config::{invalid, reveal};
 use super::values::renumbered;
+use crate::codes;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_ANSWER: usize = 16 << 20;
@@ -74,7 +75,7 @@ struct Id {
 
 fn incompatible(subject: &str) -> Error {
     Error::bad_input(
-        "registry-incompatible",
+        codes::REGISTRY_INCOMPATIBLE,
         format!("the subject `{subject}` does not accept the schema of these rows"),
     )
     .help("keep the columns' types, change the subject's compatibility, or name another `registry.subject`")
@@ -199,7 +200,7 @@ impl Registry {
             // Credentials expire and are renewed.
             401 | 403 => Err(Error::new(
                 Kind::Unavailable,
-                "registry-denied",
+                codes::REGISTRY_DENIED,
                 format!("the schema registry {} denies access", self.url),
             )
             .because(said)
@@ -243,15 +244,18 @@ impl Registry {
     fn unavailable(&self) -> Error {
         Error::new(
             Kind::Unavailable,
-            "registry-unreachable",
+            codes::REGISTRY_UNREACHABLE,
             format!("the schema registry {} does not answer", self.url),
         )
         .help("check that it is running, and check `registry.url`")
     }
 
     fn bad_response(&self, cause: &str) -> Error {
-        Error::bad_input("registry-answer", format!("{} does not respond like a schema registry", self.url))
-            .because(cause.to_owned())
-            .help("check `registry.url`: `/subjects` must be directly under it")
+        Error::bad_input(
+            codes::REGISTRY_ANSWER,
+            format!("{} does not respond like a schema registry", self.url),
+        )
+        .because(cause.to_owned())
+        .help("check `registry.url`: `/subjects` must be directly under it")
     }
 }

@@ -8,6 +8,8 @@ use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result};
 use tokio::time::Instant;
 
+use crate::codes;
+
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(5), Duration::from_secs(2));
 /// Shorter failures, such as a leader change, are not logged.
 const LOGGED_AFTER: Duration = Duration::from_secs(2);
@@ -78,7 +80,7 @@ pub(super) async fn retry_until_ready<T, F: Future<Output = Result<T>>>(work: im
     loop {
         match work().await {
             Err(error)
-                if matches!(error.code(), "kafka-not-ready" | "kafka-topic-away")
+                if matches!(error.code(), codes::KAFKA_NOT_READY | codes::KAFKA_TOPIC_AWAY)
                     && began.elapsed() < READY_TIMEOUT => {}
             outcome => return outcome,
         }

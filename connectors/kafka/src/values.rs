@@ -15,6 +15,8 @@ use arrow::error::ArrowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 pub(super) use self::protobuf_schema::renumbered;
 pub(super) use json::{JsonReader, json_line};
 pub(super) use registered::{SchemaReader, WriterSchema};
@@ -74,7 +76,7 @@ pub(super) fn batch(
 
 /// The error for a failure not caused by any single row.
 pub(super) fn internal(cause: ArrowError) -> Error {
-    Error::runtime("kafka-columns", "columns and records do not match").because(cause)
+    Error::runtime(codes::KAFKA_COLUMNS, "columns and records do not match").because(cause)
 }
 
 /// The schema id of a value in Confluent's wire format, and what follows it.

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use super::connection::Connection;
 use super::sql::TableName;
 use super::types::Type;
+use crate::codes;
 
 /// A table, plain or partitioned.
 #[derive(Debug, Clone, PartialEq)]
@@ -85,7 +86,7 @@ impl Table {
         let query = format!("SELECT oid::int8, relkind {}", name.in_catalog());
         let Some(Class { oid, relkind }) = connection.records(&query).await?.pop() else { return Ok(None) };
         if !matches!(relkind, 'r' | 'p') {
-            return Err(Error::bad_input("postgres-no-table", format!("`{name}` is not a table"))
+            return Err(Error::bad_input(codes::POSTGRES_NO_TABLE, format!("`{name}` is not a table"))
                 .in_split(&connection.server.place)
                 .help("name a table; views and foreign tables can be read with `mode: query`"));
         }
@@ -98,7 +99,7 @@ impl Table {
     /// Looks up a table that must exist.
     pub(super) async fn get(connection: &Connection, name: &TableName) -> Result<Self> {
         Self::find(connection, name).await?.ok_or_else(|| {
-            Error::bad_input("postgres-no-table", format!("there is no table `{name}`"))
+            Error::bad_input(codes::POSTGRES_NO_TABLE, format!("there is no table `{name}`"))
                 .in_split(&connection.server.place)
                 .help("create it, or check its name and the database in `url`; a name with capital letters needs its quotes: 'public.\"Orders\"'")
         })

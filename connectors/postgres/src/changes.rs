@@ -33,6 +33,7 @@ use super::rows::Untyped;
 use super::source::Feed;
 use super::sql::TableName;
 use super::types::{Builtin, Type};
+use crate::codes;
 
 /// `insert`, `update`, `delete` or `truncate`.
 pub(super) const CHANGE: &str = "_change";
@@ -109,7 +110,7 @@ impl Settings {
             tables.iter().flat_map(Table::replicated).map(|c| (c.name.clone(), c.base)).collect();
         match columns.iter().find(|(name, _)| is_added(name)) {
             Some((name, _)) => Err(Error::bad_input(
-                "postgres-settings",
+                codes::POSTGRES_SETTINGS,
                 format!("a table has a column `{name}`, which the source adds itself"),
             )
             .help("rename the column, or read the table with `mode: query`")),
@@ -147,7 +148,7 @@ pub(super) fn warnings(mode: Mode) -> Vec<String> {
 /// The dead letter of an update that lacks values.
 pub(super) fn missing(columns: &str) -> RowError {
     RowError::new(
-        "postgres-value-missing",
+        codes::POSTGRES_VALUE_MISSING,
         format!(
             "the server has not sent the large unchanged value of {columns}: to replay the record, add the value and remove `_missing`"
         ),

@@ -14,6 +14,7 @@ use tokio_postgres::{Client, CopyInSink, NoTls, SimpleQueryMessage, SimpleQueryR
 use super::fault::{Fault, malformed};
 use super::server::{SESSION, Server};
 use super::types::Type;
+use crate::codes;
 
 /// Oldest supported major version: the first to publish partition changes under the parent table's name.
 const OLDEST: u32 = 13;
@@ -49,9 +50,12 @@ impl Connection {
         let version = driver.parameter("server_version").and_then(|v| v.split(' ').next());
         let version = version.unwrap_or_default().to_owned();
         if version.split('.').next().and_then(|major| major.parse::<u32>().ok()).is_some_and(|v| v < OLDEST) {
-            return Err(Error::bad_input("postgres-version", format!("the server is PostgreSQL {version}"))
-                .in_split(&server.place)
-                .help("use version 13 or newer"));
+            return Err(Error::bad_input(
+                codes::POSTGRES_VERSION,
+                format!("the server is PostgreSQL {version}"),
+            )
+            .in_split(&server.place)
+            .help("use version 13 or newer"));
         }
         let driver = AbortOnDrop(tokio::spawn(async move {
             if let Err(error) = driver.await {

@@ -3,6 +3,8 @@
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Kind};
 
+use crate::codes;
+
 /// Why a statement failed.
 #[derive(Debug)]
 pub(super) enum Fault {
@@ -84,7 +86,7 @@ impl Refusal {
     /// The reason of a dead letter.
     pub(super) fn row_error(&self) -> RowError {
         let message = format!("PostgreSQL refuses the row: {:.1000} (SQLSTATE {})", self.reason, self.state);
-        let error = RowError::new("postgres-row-refused", message);
+        let error = RowError::new(codes::POSTGRES_ROW_REFUSED, message);
         let in_context = || self.context.split_once(", column ")?.1.split(':').next();
         match self.column.as_deref().or_else(in_context) {
             Some(column) => error.column(column),
@@ -106,16 +108,18 @@ impl From<Fault> for Error {
             Fault::Other(error) => return error,
         };
         let error = match (refusal.class(), refusal.state.as_str()) {
-            ("28" | "3D", _) => Error::bad_input("postgres-login", "PostgreSQL refuses the login")
+            ("28" | "3D", _) => Error::bad_input(codes::POSTGRES_LOGIN, "PostgreSQL refuses the login")
                 .help("check user and database in `url`, `password`, and the server's pg_hba.conf"),
-            (_, "42501") => Error::bad_input("postgres-rights", "the user lacks a privilege in PostgreSQL")
-                .help("grant it: docs/systems/postgres.md lists what is required"),
+            (_, "42501") => {
+                Error::bad_input(codes::POSTGRES_RIGHTS, "the user lacks a privilege in PostgreSQL")
+                    .help("grant it: docs/systems/postgres.md lists what is required")
+            }
             // Connections, deadlocks, resources such as the disk, shutdowns, locks, and a standby after a failover.
             ("08" | "40" | "53" | "57" | "58", _) | (_, "55006" | "55P03" | "25006" | "25P03") => {
-                Error::new(Kind::Unavailable, "postgres-busy", "PostgreSQL is temporarily unavailable")
+                Error::new(Kind::Unavailable, codes::POSTGRES_BUSY, "PostgreSQL is temporarily unavailable")
                     .help("it is retried for `retryTimeout`; the server's log has the details")
             }
-            _ => Error::bad_input("postgres-statement", "PostgreSQL refuses a statement")
+            _ => Error::bad_input(codes::POSTGRES_STATEMENT, "PostgreSQL refuses a statement")
                 .help("correct the query, the table or the server's setting that the reason names"),
         };
         error.because(format!("{} (SQLSTATE {})", refusal.reason, refusal.state)).in_split(refusal.place)
@@ -124,7 +128,7 @@ impl From<Fault> for Error {
 
 /// The error for a connection that failed or was lost.
 pub(super) fn unreachable(place: &str, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::new(Kind::Unavailable, "postgres-unreachable", "PostgreSQL cannot be reached")
+    Error::new(Kind::Unavailable, codes::POSTGRES_UNREACHABLE, "PostgreSQL cannot be reached")
         .in_split(place)
         .because(cause)
         .help("check `url`, and that the server is running")
@@ -132,7 +136,7 @@ pub(super) fn unreachable(place: &str, cause: impl Into<Box<dyn std::error::Erro
 
 /// The error for a protocol violation by the server.
 pub(super) fn malformed(what: impl std::fmt::Display) -> Error {
-    Error::runtime("postgres-protocol", format!("a response from PostgreSQL cannot be read: {what}"))
+    Error::runtime(codes::POSTGRES_PROTOCOL, format!("a response from PostgreSQL cannot be read: {what}"))
         .help("check that `url` points to PostgreSQL 13 or newer, and not to a connection pooler")
 }
 

@@ -4,6 +4,7 @@
 
 mod catalog;
 mod changes;
+mod codes;
 mod connection;
 mod fault;
 mod lookup;

@@ -19,6 +19,7 @@ use super::server::{self, Outage, READER, Server};
 use super::sql::{TableName, list, literal, names, subquery};
 use super::types::{self, Type};
 use super::{query, values};
+use crate::codes;
 
 /// Maximum keys per statement.
 const KEYS: usize = 500;
@@ -69,7 +70,7 @@ impl Relation {
             (None, Some(query)) => subquery(query),
             _ => {
                 return Err(Error::bad_input(
-                    "postgres-settings",
+                    codes::POSTGRES_SETTINGS,
                     "a lookup needs either `table` or `query`",
                 )
                 .help("give one of them"));
@@ -96,7 +97,7 @@ impl Relation {
         match typed.rejected.into_iter().next() {
             None => Ok(typed.rows),
             Some((_, error, _)) => {
-                Err(Error::bad_input("postgres-lookup-value", "a row of the lookup cannot be read")
+                Err(Error::bad_input(codes::POSTGRES_LOOKUP_VALUE, "a row of the lookup cannot be read")
                     .in_split(&self.server.place)
                     .because(error.message)
                     .help("correct the row, or leave it out with `query`"))

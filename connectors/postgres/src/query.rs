@@ -21,6 +21,7 @@ use super::server::READER;
 use super::source::Feed;
 use super::sql::{digest, list, literal, names, quoted, subquery};
 use super::types::{Type, no_column};
+use crate::codes;
 
 /// Maximum rows with one value that a position lists individually.
 const TIES: usize = 10_000;
@@ -74,8 +75,11 @@ pub(super) async fn columns(connection: &Connection, from: &str) -> Result<Vec<(
     let columns = connection.describe(&format!("SELECT * FROM {from}")).await?;
     let mut seen = BTreeSet::new();
     if let Some((name, _)) = columns.iter().find(|(name, _)| !seen.insert(name)) {
-        return Err(Error::bad_input("postgres-settings", format!("the query has two columns `{name}`"))
-            .help("rename one with `AS`"));
+        return Err(Error::bad_input(
+            codes::POSTGRES_SETTINGS,
+            format!("the query has two columns `{name}`"),
+        )
+        .help("rename one with `AS`"));
     }
     Ok(columns)
 }
@@ -167,7 +171,7 @@ impl Query<'_> {
         }
         if skipped != self.at.sum {
             return Err(Error::bad_input(
-                "postgres-query-changed",
+                codes::POSTGRES_QUERY_CHANGED,
                 "the query no longer begins with the rows that were read before it was interrupted",
             )
             .help(

@@ -21,6 +21,7 @@ use conveyor_model::{Error, Result};
 use serde_json::{Map, Value};
 
 use super::changes::{EXTRA, MISSING, missing};
+use crate::codes;
 
 /// A batch ends at this many bytes of text, however few rows it has.
 pub(super) const BATCH_BYTES: usize = 4 << 20;
@@ -112,7 +113,7 @@ pub(super) fn project(schema: &Schema, names: &[String]) -> Result<SchemaRef> {
 
 /// The error for Arrow rejecting data that should be valid by construction.
 pub(super) fn broken(error: ArrowError) -> Error {
-    Error::runtime("postgres-columns", "columns cannot be converted for PostgreSQL").because(error)
+    Error::runtime(codes::POSTGRES_COLUMNS, "columns cannot be converted for PostgreSQL").because(error)
 }
 
 fn record(columns: &[(String, ArrayRef)], row: usize) -> Result<Vec<u8>> {
@@ -137,7 +138,7 @@ fn parse_column(
                 "column `{name}`: {kind} cannot hold `{:.60}`; declare the column as a string to keep such values",
                 texts.value(row)
             );
-            errors.entry(row).or_insert(RowError::new("postgres-value", message).column(name));
+            errors.entry(row).or_insert(RowError::new(codes::POSTGRES_VALUE, message).column(name));
         }
     }
     Ok(values)
@@ -230,7 +231,7 @@ impl Rereader for Records {
         let mut object = serde_json::from_slice::<Map<String, Value>>(record).unwrap_or_else(|error| {
             row.errors.insert(
                 0,
-                RowError::new("postgres-value", format!("the record is not a JSON object: {error}")),
+                RowError::new(codes::POSTGRES_VALUE, format!("the record is not a JSON object: {error}")),
             );
             Map::new()
         });

@@ -20,6 +20,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, SslMode};
 
 use super::fault::{Fault, unreachable};
+use crate::codes;
 
 /// Makes values' text form the same on every server, and keeps a role's timeouts from ending a long read.
 pub(super) const SESSION: &str = "
@@ -145,10 +146,10 @@ impl Server {
     /// A login that worked before is retryable: passwords expire and are renewed.
     pub(super) fn login_failed(&self, fault: Fault) -> Error {
         let error = Error::from(fault);
-        if error.code() != "postgres-login" || !self.has_logged_in.load(Relaxed) {
+        if error.code() != codes::POSTGRES_LOGIN || !self.has_logged_in.load(Relaxed) {
             return error;
         }
-        Error::new(Kind::Unavailable, "postgres-login-expired", "PostgreSQL no longer accepts the login")
+        Error::new(Kind::Unavailable, codes::POSTGRES_LOGIN_EXPIRED, "PostgreSQL no longer accepts the login")
             .in_split(&self.place)
             .because(error.cause_text().unwrap_or_default())
             .help("renew the password; a secret file is read again at each attempt")
@@ -172,7 +173,7 @@ impl Server {
             .map_err(failed)?;
         let Some(tls) = &self.settings.tls else { return Ok(Box::new(socket)) };
         self.connecting(self.encrypt(socket, tls.client_config()?)).await?.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => Error::bad_input("postgres-tls", "the connection to PostgreSQL cannot be encrypted")
+            io::ErrorKind::InvalidData => Error::bad_input(codes::POSTGRES_TLS, "the connection to PostgreSQL cannot be encrypted")
                 .in_split(&self.place)
                 .because(error)
                 .help("set `tls.caCert` to the server's CA certificate, and use the host name in its certificate; or \
@@ -223,7 +224,7 @@ impl Server {
     pub(super) fn silent(&self, limit: Duration) -> Error {
         Error::new(
             Kind::Unavailable,
-            "postgres-timeout",
+            codes::POSTGRES_TIMEOUT,
             format!("PostgreSQL has not answered for {} s", limit.as_secs()),
         )
         .in_split(&self.place)
@@ -251,7 +252,7 @@ impl Server {
 }
 
 fn bad_url(why: &str) -> Error {
-    Error::bad_input("postgres-url", format!("the setting `url` {why}"))
+    Error::bad_input(codes::POSTGRES_URL, format!("the setting `url` {why}"))
         .help("write `postgres://USER@HOST:PORT/DATABASE`, with `password: {secret: {env: NAME}}` and `tls` as separate settings")
 }
 

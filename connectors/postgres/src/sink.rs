@@ -35,6 +35,7 @@ use super::connection::Connection;
 use super::server::{self, Server, WRITER};
 use super::sql::{NAME_BYTES, TableName};
 use super::types::{declaration, no_column};
+use crate::codes;
 
 /// Writes to a PostgreSQL table exactly once: appends rows, upserts them by key, or applies CDC changes.
 #[derive(Settings)]
@@ -143,7 +144,7 @@ impl TypedSink for PostgresSink {
         }
         if let Some(name) = names().find(|name| !(1..=NAME_BYTES).contains(&name.len())) {
             return Err(Error::bad_input(
-                "postgres-settings",
+                codes::POSTGRES_SETTINGS,
                 format!("`{name}` is not a valid column name in PostgreSQL"),
             )
             .help("rename it to 63 bytes at most"));
@@ -153,7 +154,7 @@ impl TypedSink for PostgresSink {
             && !matches!(change, Ok(DataType::Utf8View | DataType::Utf8 | DataType::LargeUtf8))
         {
             let message = format!("`mode: changes` needs the string column `{}`", settings.change_column);
-            return Err(Error::bad_input("postgres-settings", message)
+            return Err(Error::bad_input(codes::POSTGRES_SETTINGS, message)
                 .help("keep it in the steps before the sink, name another one in `changeColumn`, or use `mode: upsert`"));
         }
         conveyor_formats::check_types("PostgreSQL", schema, |kind| {

@@ -21,6 +21,7 @@ use super::server::{self, READER, Server};
 use super::sql::{TableName, list};
 use super::types::{self, Builtin};
 use super::{changes, query};
+use crate::codes;
 
 /// Change data capture (CDC) from PostgreSQL tables, starting with a snapshot; or the rows of a query.
 #[derive(Settings)]
@@ -52,12 +53,15 @@ impl Config {
         };
         let help = "write `mode: changes` with `tables`, or `mode: query` with `query`";
         if written[own[0]].is_null() || written[own[0]] == json!([]) {
-            return Err(Error::bad_input("postgres-settings", format!("`mode: {mode}` needs `{}`", own[0]))
-                .help(help));
+            return Err(Error::bad_input(
+                codes::POSTGRES_SETTINGS,
+                format!("`mode: {mode}` needs `{}`", own[0]),
+            )
+            .help(help));
         }
         if let Some(other) = others.iter().find(|setting| has(setting)) {
             return Err(Error::bad_input(
-                "postgres-settings",
+                codes::POSTGRES_SETTINGS,
                 format!("`{other}` has no meaning with `mode: {mode}`"),
             )
             .help(help));

@@ -3,6 +3,8 @@
 use std::fmt;
 
 use conveyor_model::{Error, Result};
+
+use crate::codes;
 pub(super) use postgres_protocol::escape::{escape_identifier as quoted, escape_literal as literal};
 
 /// Maximum identifier length in bytes. The server would truncate longer ones.
@@ -33,7 +35,7 @@ impl TableName {
         let fits = |name: &str| (1..=NAME_BYTES).contains(&name.len()) && !name.contains('\0');
         if in_quotes || !parts.is_empty() || !fits(&schema) || !fits(&part) {
             return Err(Error::bad_input(
-                "postgres-settings",
+                codes::POSTGRES_SETTINGS,
                 format!("`{text}` is not a valid table name"),
             )
             .help(

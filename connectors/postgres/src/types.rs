@@ -7,6 +7,8 @@ use conveyor_model::types::{MEANING, type_name};
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Kind;
+
+use crate::codes;
 pub(super) use tokio_postgres::types::Type as Builtin;
 
 /// Microseconds from 1970 to 2000, which is PostgreSQL's time origin.
@@ -118,7 +120,7 @@ pub(super) fn fields(columns: &[(String, Type)], declared: &[FieldRef]) -> Resul
         if !is_readable(wanted.data_type()) {
             let (name, kind) = (wanted.name(), type_name(wanted.data_type()));
             return Err(Error::bad_input(
-                "type-unsupported",
+                codes::TYPE_UNSUPPORTED,
                 format!("PostgreSQL's column `{name}` cannot be read as {kind}"),
             )
             .help("read it as a string, and convert it in a step"));
@@ -130,7 +132,7 @@ pub(super) fn fields(columns: &[(String, Type)], declared: &[FieldRef]) -> Resul
 
 /// The error for a setting that names a missing column.
 pub(super) fn no_column<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> Error {
-    Error::bad_input("postgres-no-column", format!("there is no column `{name}`"))
+    Error::bad_input(codes::POSTGRES_NO_COLUMN, format!("there is no column `{name}`"))
         .help(format!("use one of these: {}", super::sql::list(known)))
 }
 

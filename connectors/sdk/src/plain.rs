@@ -9,6 +9,8 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::Committer;
 use conveyor_model::{Epoch, Error, Result};
 
+use crate::codes;
+
 /// The committer for a write-through sink: it only remembers the newest epoch.
 #[derive(Debug, Default)]
 pub struct NoLedger {
@@ -44,7 +46,7 @@ impl Output {
     pub fn write(&self, bytes: &[u8]) -> Result<()> {
         let mut stream = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stream.write_all(bytes).and_then(|()| stream.flush()).map_err(|e| {
-            Error::runtime("output-closed", "standard output cannot be written")
+            Error::runtime(codes::OUTPUT_CLOSED, "standard output cannot be written")
                 .because(e)
                 .help("keep the reader of the pipe open, or write to a file")
         })

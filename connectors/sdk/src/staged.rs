@@ -9,6 +9,8 @@ use conveyor_model::sink::Staging;
 use conveyor_model::{Epoch, Error, Incarnation, Kind, Result};
 use serde::{Deserialize, Serialize};
 
+use crate::codes;
+
 /// Rows are staged at this many bytes, without waiting for the barrier.
 pub const PART_BYTES: usize = 8 << 20;
 
@@ -128,7 +130,7 @@ impl Entry {
             let Holder { life, incarnation, start } = by.clone();
             return Ok(Self { format: FORMAT, life, incarnation, start, epoch: self.epoch });
         };
-        Err(Error::new(Kind::Fenced, "target-taken", why).help(format!(
+        Err(Error::new(Kind::Fenced, codes::TARGET_TAKEN, why).help(format!(
             "run the pipeline with the data directory that wrote there, or give it another name; to write all rows again, {release}"
         )))
     }
@@ -154,7 +156,7 @@ impl Entry {
                 "another incarnation of the pipeline, number {}, is now writing the target",
                 self.incarnation
             );
-            return Err(Error::new(Kind::Fenced, "ledger-fenced", why).help(
+            return Err(Error::new(Kind::Fenced, codes::LEDGER_FENCED, why).help(
                 "this process must not write any more; if the other one should not be running, stop it",
             ));
         }
@@ -174,7 +176,7 @@ impl Entry {
         }
         let why =
             format!("the target's ledger has version {}, but this release supports {FORMAT}", self.format);
-        Err(Error::new(Kind::Corrupt, "ledger-version", why).help("use the release that wrote it"))
+        Err(Error::new(Kind::Corrupt, codes::LEDGER_VERSION, why).help("use the release that wrote it"))
     }
 }
 

@@ -11,6 +11,7 @@ use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+use crate::codes;
 use crate::settings::Settings;
 
 /// A certificate with its chain, and its private key.
@@ -55,13 +56,16 @@ impl Tls {
             (None, None) => return Ok(None),
             (Some(cert), Some(key)) => (cert, key),
             _ => {
-                return Err(Error::bad_input("tls-incomplete", "`tls` has only one of `cert` and `key`")
-                    .help("give both, or neither"));
+                return Err(Error::bad_input(
+                    codes::TLS_INCOMPLETE,
+                    "`tls` has only one of `cert` and `key`",
+                )
+                .help("give both, or neither"));
             }
         };
         // The parser's own error may quote a line of the key.
         let key = PrivateKeyDer::from_pem_slice(&EnvSecrets.resolve(key)?).map_err(|_| {
-            Error::bad_input("tls-key-unusable", "the secret of `tls.key` contains no private key")
+            Error::bad_input(codes::TLS_KEY_UNUSABLE, "the secret of `tls.key` contains no private key")
                 .help("give the key in PEM form, without a password")
         })?;
         Ok(Some((certificates(cert)?, key)))
@@ -124,7 +128,7 @@ pub(crate) fn client_builder() -> ConfigBuilder<ClientConfig, rustls::WantsVerif
 
 /// The error for a key that does not match its certificate.
 pub fn key_mismatch(cause: rustls::Error) -> Error {
-    Error::bad_input("tls-key-unusable", "`tls.key` cannot be used with `tls.cert`")
+    Error::bad_input(codes::TLS_KEY_UNUSABLE, "`tls.key` cannot be used with `tls.cert`")
         .because(cause)
         .help("give the key that the certificate was made for")
 }
@@ -143,6 +147,6 @@ fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>> {
 }
 
 fn unusable(path: &str) -> Error {
-    Error::bad_input("tls-cert-unusable", format!("no certificate can be read from `{path}`"))
+    Error::bad_input(codes::TLS_CERT_UNUSABLE, format!("no certificate can be read from `{path}`"))
         .help("name a file of PEM certificates that the process may read")
 }

@@ -23,6 +23,7 @@ use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, RowRef, 
 use tokio::sync::mpsc;
 
 use super::Text;
+use crate::codes;
 
 /// Bytes requested at a time.
 const CHUNK: usize = 1 << 20;
@@ -96,9 +97,12 @@ impl TypedSource for Stdin {
         let schema = match format {
             TextFormat::Lines => format.infer(&[], true, &request.declared)?.schema,
             _ if request.declared.is_empty() => {
-                return Err(Error::bad_input("schema-needed", "standard input cannot be sampled in advance")
-                    .at(&request.name)
-                    .help("declare its columns under `schema`"));
+                return Err(Error::bad_input(
+                    codes::SCHEMA_NEEDED,
+                    "standard input cannot be sampled in advance",
+                )
+                .at(&request.name)
+                .help("declare its columns under `schema`"));
             }
             _ => Arc::new(arrow::datatypes::Schema::new(request.declared.clone())),
         };
@@ -121,7 +125,7 @@ impl TypedSource for Stdin {
             Some(state) => state.position.0.as_u64().ok_or_else(|| {
                 Error::new(
                     conveyor_model::Kind::Corrupt,
-                    "position-unreadable",
+                    codes::POSITION_UNREADABLE,
                     "a restored position cannot be read",
                 )
                 .in_split(SPLIT)
@@ -210,9 +214,9 @@ impl StdinSource {
                 self.eof = true;
                 Ok(true)
             }
-            Ok(Some(Err(e))) => {
-                Err(Error::runtime("stdin-failed", "standard input cannot be read").because(e).at(&self.name))
-            }
+            Ok(Some(Err(e))) => Err(Error::runtime(codes::STDIN_FAILED, "standard input cannot be read")
+                .because(e)
+                .at(&self.name)),
             Ok(Some(Ok(bytes))) => {
                 if self.input.is_empty() {
                     self.input = bytes;

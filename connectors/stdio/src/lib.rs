@@ -1,5 +1,6 @@
 //! Standard input as a source and standard output as a sink.
 
+mod codes;
 mod input;
 mod output;
 
@@ -46,7 +47,12 @@ impl Text {
             (Format::Lines, _) => return Ok(TextFormat::Lines),
             (Format::Csv, b"\\t") => b'\t',
             (Format::Csv, [byte]) if byte.is_ascii() => *byte,
-            _ => return Err(Error::bad_input("settings-invalid", "`delimiter` must be one ASCII character")),
+            _ => {
+                return Err(Error::bad_input(
+                    codes::SETTINGS_INVALID,
+                    "`delimiter` must be one ASCII character",
+                ));
+            }
         };
         Ok(TextFormat::Csv(CsvOptions { header: self.header, delimiter, ..csv }))
     }

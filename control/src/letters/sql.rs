@@ -7,6 +7,7 @@ use conveyor_store::dlq::schema;
 use futures::stream::{BoxStream, StreamExt};
 
 use super::Place;
+use crate::codes;
 
 /// Runs a query over the table `dead_letters`, which holds the letters of all `places`, in at most `memory` bytes.
 ///
@@ -28,7 +29,7 @@ pub async fn query(
     #[cfg(not(feature = "query"))]
     return {
         drop((sql, tables, memory));
-        Err(Error::bad_input("query-not-built", "this program was built without SQL over dead letters")
+        Err(Error::bad_input(codes::QUERY_NOT_BUILT, "this program was built without SQL over dead letters")
             .help("build it without `--no-default-features`, or list the dead letters with `dlq show`"))
     };
     #[cfg(feature = "query")]

@@ -11,6 +11,7 @@ use conveyor_store::dlq::schema::{ATTEMPTS, OPERATOR_ID, POSITION, RAW, ROW_INDE
 use conveyor_store::dlq::{LetterId, LetterKey, retype};
 use serde_json::Value;
 
+use crate::codes;
 use crate::letters::readable::edited;
 
 /// The dead letters in a corrections file. Only these are replayed, as edited.
@@ -40,7 +41,7 @@ impl Corrections {
     /// `corrections` if it cannot be read, or contains anything but dead letters.
     pub fn read(path: &Path) -> Result<Self> {
         let wrong = |why: String| {
-            Error::bad_input("corrections", why).in_split(path.display()).help(
+            Error::bad_input(codes::CORRECTIONS, why).in_split(path.display()).help(
                 "`dlq show -o ndjson` writes dead letters in the expected format; edit `raw` or `row_json`",
             )
         };
@@ -131,7 +132,7 @@ impl Corrections {
             }
         });
         let fixed = RecordBatch::try_new(schema.clone(), columns.collect()).map_err(|e| {
-            Error::runtime("correction-unfit", "corrected dead letters cannot be stored").because(e)
+            Error::runtime(codes::CORRECTION_UNFIT, "corrected dead letters cannot be stored").because(e)
         })?;
         for row in 0..fixed.num_rows() {
             // One by one, so that the error can name the row that does not fit.
@@ -139,7 +140,7 @@ impl Corrections {
                 let number = corrected(row).map_or(0, |c| c.number);
                 let why =
                     format!("the row of dead letter {number} no longer matches the types of its columns");
-                Error::bad_input("correction-unfit", why)
+                Error::bad_input(codes::CORRECTION_UNFIT, why)
                     .because(e)
                     .in_split(self.file.display())
                     .help("`row_schema` gives the type of each column")

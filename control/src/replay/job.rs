@@ -22,6 +22,7 @@ use futures::future::BoxFuture;
 use super::corrections::Corrections;
 use super::letters_file::Writer;
 use super::plan::Entry;
+use crate::codes;
 use crate::letters::{Condition, Lives, all_eras, filtered, of_pipeline};
 use crate::node::Node;
 
@@ -188,7 +189,7 @@ impl Replay<'_> {
         if meant.is_empty() && !all.is_empty() {
             let there = names(&all.iter().collect::<Vec<_>>());
             return Err(Error::bad_input(
-                "unknown-life",
+                codes::UNKNOWN_LIFE,
                 "the pipeline has no dead letters with this life id",
             )
             .help(format!("there are dead letters of: {there}")));
@@ -224,7 +225,7 @@ impl Replay<'_> {
                 let attempts =
                     batch.column_by_name(schema::ATTEMPTS).and_then(|c| c.as_primitive_opt::<Int64Type>());
                 let Some(attempts) = attempts else {
-                    return Err(Error::runtime("dead-letter-column", "dead letters without `attempts`")
+                    return Err(Error::runtime(codes::DEAD_LETTER_COLUMN, "dead letters without `attempts`")
                         .in_split(&file.key));
                 };
                 let ids = LetterKey::of(&batch)?;
@@ -306,7 +307,7 @@ impl Replay<'_> {
             "the step `{operator}` now needs the columns {}, which {few} of its {all} dead letters do not have",
             names.join(", ")
         );
-        Err(Error::bad_input("replay-columns", message).help(help))
+        Err(Error::bad_input(codes::REPLAY_COLUMNS, message).help(help))
     }
 }
 

@@ -11,6 +11,8 @@ use arrow::ipc::writer::FileWriter;
 use conveyor_model::{Epoch, Error, Result};
 use conveyor_store::dlq::{Era, schema};
 
+use crate::codes;
+
 /// Metadata key for the last epoch before the pipeline's reset, as of when the dead letters were selected.
 const SINCE: &str = "conveyor.since";
 /// Metadata key for the dead letters' life; omitted if they have none.
@@ -76,7 +78,7 @@ impl Drop for Writer {
 }
 
 fn unwritable(path: &Path, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::runtime("replay-file", "the dead letters of a replay cannot be written")
+    Error::runtime(codes::REPLAY_FILE, "the dead letters of a replay cannot be written")
         .in_split(path.display())
         .because(cause)
 }
@@ -94,7 +96,7 @@ pub type Letters = FileReader<BufReader<File>>;
 /// `replay-file` if it is gone or damaged.
 pub fn open(path: &Path) -> Result<Letters> {
     let failed = |e: Box<dyn std::error::Error + Send + Sync>| {
-        Error::runtime("replay-file", "the dead letters of a replay cannot be read")
+        Error::runtime(codes::REPLAY_FILE, "the dead letters of a replay cannot be read")
             .in_split(path.display())
             .because(e)
             .help("the file is missing from the data directory: the dead letters themselves are untouched")
@@ -128,7 +130,7 @@ pub fn keep(path: &Path, batches: usize) -> Result<()> {
 
 /// The error for dead letters that cannot be read back.
 pub fn unreadable(cause: ArrowError) -> Error {
-    Error::runtime("replay-file", "the dead letters of a replay cannot be read").because(cause)
+    Error::runtime(codes::REPLAY_FILE, "the dead letters of a replay cannot be read").because(cause)
 }
 
 #[cfg(test)]

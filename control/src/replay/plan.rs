@@ -11,6 +11,7 @@ use conveyor_model::predicate::Predicate;
 use conveyor_model::{Error, NodeId, PipelineId, Result};
 
 use super::source::{CONNECTOR, Config};
+use crate::codes;
 
 /// Where rows re-enter.
 #[derive(Debug, Clone, PartialEq)]
@@ -51,7 +52,7 @@ impl Entry {
             }
         }
         Err(Error::bad_input(
-            "step-gone",
+            codes::STEP_GONE,
             format!("the current manifest has no step `{operator}` to replay the rows into"),
         )
         .in_pipeline(&plan.pipeline)
@@ -112,7 +113,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
     let connector = source.map(|s| s.connector.clone()).unwrap_or_default();
     let config = Config { file, source: source.map(|s| s.config.clone()), connector };
     let config = serde_json::to_value(config)
-        .map_err(|e| Error::runtime("replay-config", "a replay cannot be planned").because(e))?;
+        .map_err(|e| Error::runtime(codes::REPLAY_CONFIG, "a replay cannot be planned").because(e))?;
     let (full_schema, projection) = match &entry.source {
         Some(source) => (source.full_schema.clone(), source.projection.clone()),
         None => (entry.schema.clone(), entry.schema.fields().iter().map(|f| f.name().clone()).collect()),

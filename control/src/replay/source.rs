@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::letters_file;
+use crate::codes;
 
 /// Name of the connector in plans of replays.
 pub const CONNECTOR: &str = "dead-letters";
@@ -58,7 +59,7 @@ fn first_release_connector() -> String {
 /// # Errors
 /// If the settings are not those of this source.
 pub fn set_file(settings: &mut serde_json::Value, file: &str) -> Result<()> {
-    let damaged = || Error::runtime("replay-config", "the plan of a replay is damaged");
+    let damaged = || Error::runtime(codes::REPLAY_CONFIG, "the plan of a replay is damaged");
     settings.as_object_mut().ok_or_else(damaged)?.insert("file".to_owned(), file.into());
     Ok(())
 }
@@ -89,7 +90,7 @@ impl DeadLetterSource {
     fn connector(&self, name: &str) -> Result<Arc<dyn SourceConnector>> {
         self.registry.sources.get(name).cloned().ok_or_else(|| {
             let why = format!("this process has no connector {name}, whose records are to be replayed");
-            Error::bad_input("connector-missing", why)
+            Error::bad_input(codes::CONNECTOR_MISSING, why)
         })
     }
 }
@@ -107,13 +108,14 @@ impl SourceConnector for DeadLetterSource {
     }
 
     async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
-        let config: Config = serde_json::from_value(context.config.clone())
-            .map_err(|e| Error::runtime("replay-config", "the plan of a replay is damaged").because(e))?;
+        let config: Config = serde_json::from_value(context.config.clone()).map_err(|e| {
+            Error::runtime(codes::REPLAY_CONFIG, "the plan of a replay is damaged").because(e)
+        })?;
         let columns =
             context.projection.iter().map(|name| context.full_schema.field_with_name(name).cloned());
-        let columns: Vec<_> = columns
-            .collect::<Result<_, _>>()
-            .map_err(|e| Error::runtime("replay-config", "the plan of a replay is damaged").because(e))?;
+        let columns: Vec<_> = columns.collect::<Result<_, _>>().map_err(|e| {
+            Error::runtime(codes::REPLAY_CONFIG, "the plan of a replay is damaged").because(e)
+        })?;
         let schema: SchemaRef = Arc::new(arrow::datatypes::Schema::new(columns));
         // There is only one file, whatever its path was when the epoch was committed.
         let next = context.restore.values().map(next_batch).max().unwrap_or(0);
@@ -157,7 +159,7 @@ impl Source for Letters {
             return Ok(Read::End);
         }
         let damaged =
-            |e| Error::runtime("replay-file", "the dead letters of a replay cannot be read").because(e);
+            |e| Error::runtime(codes::REPLAY_FILE, "the dead letters of a replay cannot be read").because(e);
         batches.set_index(self.next).map_err(damaged)?;
         let Some(letters) = batches.next().transpose().map_err(damaged)? else { return Ok(Read::End) };
         self.next += 1;
@@ -191,9 +193,8 @@ impl Letters {
     /// filled in: null would be wrong data.
     fn typed(&self, letters: &RecordBatch, rows: &[RowRef]) -> Result<Batch> {
         let Some(was) = retype(letters)? else {
-            return Err(
-                Error::runtime("replay-mixed", "a replay mixes records and typed rows").in_split(&self.file)
-            );
+            return Err(Error::runtime(codes::REPLAY_MIXED, "a replay mixes records and typed rows")
+                .in_split(&self.file));
         };
         let mut columns: Vec<ArrayRef> = Vec::with_capacity(self.schema.fields().len());
         for field in self.schema.fields() {
@@ -207,7 +208,7 @@ impl Letters {
                             field.name(),
                             error.message
                         );
-                        return Err(Error::bad_input("replay-type", why)
+                        return Err(Error::bad_input(codes::REPLAY_TYPE, why)
                             .in_split(&rows[*row].split)
                             .at_position(rows[*row].position));
                     }
@@ -215,13 +216,13 @@ impl Letters {
                 }
                 None => {
                     let why = format!("the dead letters do not have the column `{}`", field.name());
-                    return Err(Error::bad_input("replay-columns", why).in_split(&self.file));
+                    return Err(Error::bad_input(codes::REPLAY_COLUMNS, why).in_split(&self.file));
                 }
             };
             columns.push(column);
         }
         let batch = RecordBatch::try_new(self.schema.clone(), columns).map_err(|e| {
-            Error::bad_input("replay-type", "dead letters no longer fit the step's input").because(e)
+            Error::bad_input(codes::REPLAY_TYPE, "dead letters no longer fit the step's input").because(e)
         })?;
         Ok(Batch::new(batch, origin(rows)))
     }
@@ -235,9 +236,8 @@ impl Letters {
     ) -> Result<(Batch, Vec<Rejected>)> {
         let raw = letters.column_by_name(schema::RAW).and_then(|c| c.as_binary_opt::<i32>());
         let Some(raw) = raw else {
-            return Err(
-                Error::runtime("replay-file", "dead letters without the column `raw`").in_split(&self.file)
-            );
+            return Err(Error::runtime(codes::REPLAY_FILE, "dead letters without the column `raw`")
+                .in_split(&self.file));
         };
         let (mut parts, mut picked, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
         for (i, row) in rows.iter().enumerate() {
@@ -251,7 +251,7 @@ impl Letters {
             rejected.extend(read.rejected.into_iter().map(again));
         }
         let batch = arrow::compute::concat_batches(&self.schema, &parts).map_err(|e| {
-            Error::runtime("replay-type", "decoded dead letters cannot be combined").because(e)
+            Error::runtime(codes::REPLAY_TYPE, "decoded dead letters cannot be combined").because(e)
         })?;
         let picked = UInt32Array::from(picked);
         Ok((Batch::new(batch, origin(rows).take(picked.values())), rejected))
@@ -260,7 +260,7 @@ impl Letters {
 
 /// The origins of the dead letters' rows.
 fn origins(letters: &RecordBatch) -> Result<Vec<RowRef>> {
-    let missing = || Error::runtime("replay-file", "dead letters without source, split or position");
+    let missing = || Error::runtime(codes::REPLAY_FILE, "dead letters without source, split or position");
     let text = |name| letters.column_by_name(name).and_then(|c| c.as_string_view_opt()).ok_or_else(missing);
     let number = |name| {
         letters.column_by_name(name).and_then(|c| c.as_primitive_opt::<Int64Type>()).ok_or_else(missing)

@@ -13,6 +13,7 @@ use conveyor_model::plan::{Edge, Partition};
 use conveyor_model::{Batch, Columns, Error, Frame, Result, Watermark};
 
 use super::local::cost;
+use crate::codes;
 use crate::compact::compact;
 use crate::metrics::ChannelMetrics;
 use crate::operator::{Failed, StepInfo};
@@ -101,7 +102,7 @@ impl OutEdge {
                 let there = Columns::of(schema);
                 let place = |column: &str| {
                     there.place(column).ok_or_else(|| {
-                        Error::bad_input("edge-column", "an edge sends a column that does not exist")
+                        Error::bad_input(codes::EDGE_COLUMN, "an edge sends a column that does not exist")
                             .because(format!("`{column}`"))
                             .at(&edge.name)
                     })
@@ -188,7 +189,7 @@ impl OutEdge {
         let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
         let rows =
             RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(|e| {
-                Error::runtime("edge-schema", "rows do not have the columns that the edge declares")
+                Error::runtime(codes::EDGE_SCHEMA, "rows do not have the columns that the edge declares")
                     .because(e)
                     .at(&self.name)
             })?;
@@ -198,8 +199,11 @@ impl OutEdge {
 
 fn compile(sql: &str, schema: &SchemaRef) -> Result<Expr> {
     Expr::compile_boolean(sql, schema).map_err(|e| {
-        Error::bad_input("edge-condition", format!("the condition `{sql}` cannot be used: {}", e.message))
-            .help(e.help.unwrap_or_default())
+        Error::bad_input(
+            codes::EDGE_CONDITION,
+            format!("the condition `{sql}` cannot be used: {}", e.message),
+        )
+        .help(e.help.unwrap_or_default())
     })
 }
 
@@ -215,9 +219,9 @@ fn by_key(encoder: &KeyEncoder, batch: Batch, channels: usize) -> Result<Vec<(us
             return Ok(vec![(to, batch)]);
         }
         if !rows.is_empty() {
-            let part = batch
-                .take(&UInt32Array::from(rows))
-                .map_err(|e| Error::runtime("partition", "rows cannot be partitioned by key").because(e))?;
+            let part = batch.take(&UInt32Array::from(rows)).map_err(|e| {
+                Error::runtime(codes::PARTITION, "rows cannot be partitioned by key").because(e)
+            })?;
             parts.push((to, part));
         }
     }
@@ -333,5 +337,5 @@ fn only_true(mask: BooleanArray) -> BooleanArray {
 }
 
 fn picked(error: ArrowError) -> Error {
-    Error::runtime("edge-filter", "rows cannot be selected for an edge").because(error)
+    Error::runtime(codes::EDGE_FILTER, "rows cannot be selected for an edge").because(error)
 }

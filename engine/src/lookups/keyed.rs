@@ -10,6 +10,8 @@ use conveyor_model::plan::Retry;
 use conveyor_model::{Error, Result};
 use tokio::runtime::Handle;
 
+use crate::codes;
+
 /// Queries a table by key.
 #[derive(Clone)]
 pub struct Keyed {
@@ -49,7 +51,7 @@ impl Keyed {
         });
         let found = asked
             .await
-            .map_err(|e| Error::runtime("lookup-stopped", "a table lookup was cancelled").because(e));
+            .map_err(|e| Error::runtime(codes::LOOKUP_STOPPED, "a table lookup was cancelled").because(e));
         found.and_then(|found| found).map_err(|e| e.at(format!("lookup {}", self.name)))
     }
 }

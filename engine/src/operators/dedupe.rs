@@ -20,6 +20,7 @@ use super::event_time;
 use super::failed::Failed;
 use super::layout::{column_index, kernel, with_schema};
 use super::state::Snapshot;
+use crate::codes;
 use crate::operator::{BuildContext, Emitter, Operator, StateCopy};
 use crate::partition::{KeyEncoder, hash_key, subtask_of};
 use crate::state::{Changes, KeyedState, Layout, SHARDS, WARM_KEYS, is_part};
@@ -166,7 +167,7 @@ impl Dedupe {
 
     fn overflow(&self) -> Error {
         let message = format!("more than {} keys are within the `dedupe` window", self.max_keys);
-        Error::new(Kind::Exhausted, "dedupe-keys", message)
+        Error::new(Kind::Exhausted, codes::DEDUPE_KEYS, message)
             .at(&self.name)
             .help("raise `maxKeys`, shorten `within`, or check that the watermark advances")
     }
@@ -280,7 +281,7 @@ impl Operator for Dedupe {
             if times.is_null(row) {
                 failed.add_row(row, || {
                     RowError::new(
-                        "event-time-null",
+                        codes::EVENT_TIME_NULL,
                         "a row without an event time cannot be assigned to a window",
                     )
                     .column(&self.time_name)

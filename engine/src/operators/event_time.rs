@@ -7,6 +7,7 @@ use conveyor_model::step::Step;
 use conveyor_model::{Error, Result};
 
 use super::layout::{column_index, kernel};
+use crate::codes;
 
 /// Index of the step's event-time column.
 ///
@@ -17,7 +18,7 @@ pub(super) fn column(step: &Step, name: &str) -> Result<usize> {
     let of = step.input.field(index).data_type();
     if !matches!(of, DataType::Timestamp(_, _) | DataType::Date32 | DataType::Date64) {
         return Err(Error::bad_input(
-            "event-time-type",
+            codes::EVENT_TIME_TYPE,
             format!("`{name}` is {of}, which is not an event time"),
         )
         .at(&step.name)

@@ -9,6 +9,7 @@ use conveyor_model::{Batch, Error, Result, RowRef};
 
 use super::layout::{column_index, conform, kernel};
 use super::plan_error;
+use crate::codes;
 use crate::operator::{Emitter, Operator};
 
 /// Makes one row of each element of a list column; a null or empty list gives one row with null.
@@ -29,9 +30,12 @@ impl Explode {
         let index = column_index(step, column)?;
         let of = step.input.field(index).data_type();
         if !matches!(of, DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(_, _)) {
-            return Err(Error::bad_input("not-a-list", format!("`{column}` is {of}, which has no elements"))
-                .at(&step.name)
-                .help("name a list column"));
+            return Err(Error::bad_input(
+                codes::NOT_A_LIST,
+                format!("`{column}` is {of}, which has no elements"),
+            )
+            .at(&step.name)
+            .help("name a list column"));
         }
         let names = |schema: &SchemaRef| schema.fields().iter().map(|f| f.name().clone()).collect::<Vec<_>>();
         if names(&step.input) != names(&step.output) {
@@ -80,7 +84,9 @@ fn elements(column: &ArrayRef, step: &str) -> Result<Elements> {
             let size = list.value_length() as u64;
             Ok(spread(column, list.values().clone(), |row| (row as u64 * size, (row as u64 + 1) * size)))
         }
-        other => Err(Error::runtime("plan-mismatch", format!("expected a list, found {other}")).at(step)),
+        other => {
+            Err(Error::runtime(codes::PLAN_MISMATCH, format!("expected a list, found {other}")).at(step))
+        }
     }
 }
 

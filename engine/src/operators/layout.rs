@@ -12,6 +12,8 @@ use arrow::datatypes::{DataType, SchemaRef};
 use conveyor_model::step::Step;
 use conveyor_model::{Columns, Error, Result};
 
+use crate::codes;
+
 /// The source of one output column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Slot {
@@ -74,7 +76,7 @@ fn check_type(step: &Step, column: &str, found: &DataType, planned: &DataType) -
         return Ok(());
     }
     Err(Error::runtime(
-        "plan-mismatch",
+        codes::PLAN_MISMATCH,
         format!("step `{}` produces column `{column}` as {found}, but the plan says {planned}", step.name),
     )
     .at(&step.name)
@@ -84,7 +86,7 @@ fn check_type(step: &Step, column: &str, found: &DataType, planned: &DataType) -
 /// The error for a column that plan and operator do not agree on.
 pub(super) fn no_such_column(step: &Step, column: &str) -> Error {
     Error::runtime(
-        "plan-mismatch",
+        codes::PLAN_MISMATCH,
         format!("step `{}` and its plan disagree on column `{column}`", step.name),
     )
     .at(&step.name)
@@ -127,7 +129,7 @@ pub(super) fn with_schema(rows: RecordBatch, schema: &SchemaRef) -> Result<Recor
 
 /// The error for an Arrow kernel that fails on validated rows, which is not the data's fault.
 pub(super) fn kernel(error: arrow::error::ArrowError) -> Error {
-    Error::runtime("kernel-failed", "a batch could not be computed").because(error)
+    Error::runtime(codes::KERNEL_FAILED, "a batch could not be computed").because(error)
 }
 
 /// Index of a column that the plan names.

@@ -19,6 +19,7 @@ use self::index::{Index, MISS};
 use self::key::KeyTypes;
 use super::failed::{Failed, describe};
 use super::layout::{Layout, column_index, kernel, no_such_column};
+use crate::codes;
 use crate::lookups::IndexHandle;
 use crate::operator::{BuildContext, Emitter, Fetch, Operator};
 
@@ -123,7 +124,7 @@ impl Lookup {
         let columns: Vec<_> = self.keys.iter().map(|&i| rows.column(i).clone()).collect();
         let key = key::describe(self.step.on.iter().map(|(_, table)| table.as_str()), &columns, row);
         let message = format!("no row of table `{}` has {key}", self.step.table);
-        let error = RowError::new("lookup-miss", message);
+        let error = RowError::new(codes::LOOKUP_MISS, message);
         match self.step.on.as_slice() {
             [(column, _)] => error.column(column),
             _ => error,
@@ -133,7 +134,7 @@ impl Lookup {
     fn stop(&self, batch: &Batch, row: usize) -> Error {
         let at = batch.origin().get(row);
         let text = describe(batch.rows(), row);
-        Error::runtime("lookup-miss", format!("{}: {text}", self.miss(batch.rows(), row).message))
+        Error::runtime(codes::LOOKUP_MISS, format!("{}: {text}", self.miss(batch.rows(), row).message))
             .at(&self.name)
             .in_split(&at.split)
             .at_position(at.position)
@@ -170,7 +171,7 @@ fn made_columns(step: &Step, lookup: &LookupStep, table: &RecordBatch) -> Result
         let schema = table.schema_ref();
         let field = schema.field_with_name(column).map_err(|_| {
             Error::bad_input(
-                "lookup-column-missing",
+                codes::LOOKUP_COLUMN_MISSING,
                 format!("table `{}` has no column `{column}`", lookup.table),
             )
             .at(&step.name)

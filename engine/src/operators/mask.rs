@@ -11,6 +11,7 @@ use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
 
 use super::layout::{Layout, column_index, kernel};
+use crate::codes;
 use crate::operator::{BuildContext, Emitter, Operator};
 
 /// Characters of a token after its prefix: 132 bits of the HMAC.
@@ -117,7 +118,7 @@ impl Keyed {
 fn check(step: &Step, column: &MaskColumn, from: &DataType, digest: &Keyed) -> Result<()> {
     if column.method == MaskMethod::Tokenize && matches!(digest, Keyed::Plain) {
         return Err(Error::bad_input(
-            "mask-key-missing",
+            codes::MASK_KEY_MISSING,
             format!("`{}` cannot be tokenized without a key", column.name),
         )
         .at(&step.name)
@@ -128,7 +129,7 @@ fn check(step: &Step, column: &MaskColumn, from: &DataType, digest: &Keyed) -> R
     let has_text = is_text(from) || (!is_binary(from) && can_cast_types(from, &DataType::Utf8View));
     if needs_text && !has_text {
         return Err(Error::bad_input(
-            "mask-type",
+            codes::MASK_TYPE,
             format!("`{}` is {from}, which has no text form", column.name),
         )
         .at(&step.name)

@@ -9,6 +9,7 @@ use conveyor_model::step::Step;
 use conveyor_model::{Batch, Clock, Error, Result};
 
 use super::layout::with_schema;
+use crate::codes;
 use crate::operator::{BuildContext, Emitter, Operator};
 
 /// One token per row; the balance may go negative.
@@ -34,7 +35,7 @@ impl RateLimit {
     ) -> Result<Self> {
         if !(rows_per_second.is_finite() && rows_per_second > 0.0) {
             let message = format!("{rows_per_second} rows per second is not a rate");
-            return Err(Error::bad_input("rate-limit", message)
+            return Err(Error::bad_input(codes::RATE_LIMIT, message)
                 .at(&step.name)
                 .help("give a number above zero"));
         }

@@ -14,6 +14,8 @@ use bytes::Bytes;
 use conveyor_model::nested::MAX_LEVELS;
 use conveyor_model::{Error, Kind, Result};
 
+use crate::codes;
+
 /// Metadata key of the snapshot's kind and version, `dedupe/1`.
 const FORM: &str = "conveyor.state";
 
@@ -36,7 +38,7 @@ impl Snapshot {
     /// If the columns cannot be written as Arrow IPC.
     pub(crate) fn write(&self) -> Result<Bytes> {
         self.stream().map(Bytes::from).map_err(|e| {
-            Error::runtime("state-not-written", format!("the state {} cannot be written", self.form))
+            Error::runtime(codes::STATE_NOT_WRITTEN, format!("the state {} cannot be written", self.form))
                 .because(e)
         })
     }
@@ -69,7 +71,8 @@ impl Snapshot {
     /// `state-form` if it is of another kind or version, or its columns are others; `state-damaged` if it is no snapshot.
     pub(crate) fn read(bytes: &[u8], form: &'static str, schema: &SchemaRef) -> Result<Self> {
         let damaged = |e: ArrowError| {
-            Error::new(Kind::Corrupt, "state-damaged", format!("the state {form} cannot be read")).because(e)
+            Error::new(Kind::Corrupt, codes::STATE_DAMAGED, format!("the state {form} cannot be read"))
+                .because(e)
         };
         let (found, reader) = open(bytes).map_err(damaged)?;
         let mut facts = found.metadata().clone();
@@ -120,7 +123,7 @@ fn same_columns(a: &Schema, b: &Schema) -> bool {
 fn other_form(wanted: &str, written: &str) -> Error {
     let message =
         format!("the saved state is `{written}` or has different columns; this step needs `{wanted}`");
-    Error::bad_input("state-form", message)
+    Error::bad_input(codes::STATE_FORM, message)
         .help("run the plan that wrote it, or rename this step to discard its state")
 }
 

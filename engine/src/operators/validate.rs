@@ -11,6 +11,7 @@ use conveyor_model::{Batch, Error, Result};
 use super::compile_error;
 use super::failed::{Failed, describe};
 use super::layout::{kernel, with_schema};
+use crate::codes;
 use crate::operator::{Emitter, Operator};
 
 /// Checks every rule on the whole batch. Null does not break a rule.
@@ -59,14 +60,14 @@ impl Validate {
     }
 
     fn error(&self, rule: &Rule) -> RowError {
-        RowError::new("validate-failed", format!("rule `{}` is violated: {}", rule.name, rule.expr))
+        RowError::new(codes::VALIDATE_FAILED, format!("rule `{}` is violated: {}", rule.name, rule.expr))
     }
 
     fn stop(&self, rule: &Rule, batch: &Batch, row: usize) -> Error {
         let at = batch.origin().get(row);
         let text = describe(batch.rows(), row);
         Error::runtime(
-            "validate-failed",
+            codes::VALIDATE_FAILED,
             format!("a row violates rule `{}` ({}): {text}", rule.name, rule.expr),
         )
         .at(&self.name)

@@ -11,6 +11,7 @@ use conveyor_model::{Error, Result};
 
 use super::merge::Sorted;
 use super::table::{Record, write_record};
+use crate::codes;
 use crate::partition::hash_key;
 
 /// Bytes read for one key lookup.
@@ -39,7 +40,7 @@ impl Folder {
     }
 
     fn failed(&self, e: io::Error) -> Error {
-        Error::runtime("state-on-disk", "keys that do not fit in memory cannot be spilled to disk")
+        Error::runtime(codes::STATE_ON_DISK, "keys that do not fit in memory cannot be spilled to disk")
             .because(e)
             .in_split(self.0.display())
             .help("free some space there, or give the process more memory")

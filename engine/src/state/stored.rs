@@ -15,6 +15,7 @@ use conveyor_model::{Error, Result};
 use super::disk::{Reader, RecordFilter, Run};
 use super::merge::{Merge, Sorted, SortedLog};
 use super::table::{records, write_record};
+use crate::codes;
 use crate::operators::state::{Snapshot, facts};
 use crate::partition::KeyEncoder;
 
@@ -50,7 +51,7 @@ impl Layout {
     /// Serializes a log of records in the layout of [`write_record`].
     fn write(&self, facts: &HashMap<String, String>, log: &[u8]) -> Result<Bytes> {
         let failed =
-            |e| Error::runtime("state-not-written", "keys cannot be decoded into columns").because(e);
+            |e| Error::runtime(codes::STATE_NOT_WRITTEN, "keys cannot be decoded into columns").because(e);
         let converter = self.encoder.converter();
         let parser = converter.parser();
         let keys = records(log).map(|(_, record)| parser.parse(record.key));
@@ -240,7 +241,7 @@ pub(crate) struct Compaction {
     log: Vec<u8>,
 }
 
-/// The next I/O that a [`Join`] needs.
+/// The next I/O that a [`Compaction`] needs.
 pub(crate) enum Next {
     /// This object is to be read, and handed to [`Join::give`] with the number.
     Read(usize, StateRef),

@@ -11,6 +11,7 @@ use conveyor_model::{Batch, Epoch, Error, Result};
 
 use super::Shared;
 use super::uncommitted::add_codes;
+use crate::codes;
 use crate::error_ratio::{FailureCount, Record, record, records};
 use crate::event_time::times;
 use crate::metrics::NodeMetrics;
@@ -104,7 +105,7 @@ impl DeadLetterOutput {
         );
         let help =
             "has the data changed? Inspect the dead letters, then fix the manifest or raise dlq.maxRatio";
-        self.shared.report(Report::Ratio(Error::runtime("dlq-ratio", what).at(&step.name).help(help)));
+        self.shared.report(Report::Ratio(Error::runtime(codes::DLQ_RATIO, what).at(&step.name).help(help)));
     }
 
     /// Closes what holds rows.
@@ -140,7 +141,7 @@ fn refuse(step: &StepInfo, error: &RowError, shown: &str, row: &conveyor_model::
         message.push_str(&format!(", column {column}"));
     }
     message.push_str(&format!("; the row: {shown}"));
-    Error::bad_input("row-failed", message)
+    Error::bad_input(codes::ROW_FAILED, message)
         .at(&step.name)
         .in_split(&row.split)
         .at_position(row.position)

@@ -12,6 +12,7 @@ use conveyor_model::{Batch, Epoch, Error, Frame, Result};
 use tokio::sync::watch;
 
 use super::sink_retry::{Attempts, Failure, with_deadline};
+use crate::codes;
 use crate::edge::fan_out::{FanOut, Sent};
 use crate::operator::{Failed, StepInfo};
 
@@ -61,7 +62,7 @@ impl Output {
         }
     }
 
-    /// Marks this task as idle or active; see [`FanOut::rest`].
+    /// Marks this task as idle or active; see [`FanOut::set_idle`].
     ///
     /// # Errors
     /// If a receiver is gone.
@@ -129,9 +130,9 @@ impl SinkOutput {
         if !refused.is_empty() {
             let (rows, errors): (Vec<u32>, Vec<_>) = refused.into_iter().map(|(r, e)| (r as u32, e)).unzip();
             sent.rows -= rows.len() as u64;
-            let rows = batch
-                .take(&UInt32Array::from(rows))
-                .map_err(|e| Error::runtime("sink-refused", "rejected rows cannot be selected").because(e))?;
+            let rows = batch.take(&UInt32Array::from(rows)).map_err(|e| {
+                Error::runtime(codes::SINK_REFUSED, "rejected rows cannot be selected").because(e)
+            })?;
             sent.failed.push((self.info.clone(), Failed { rows, errors }));
         }
         Ok(sent)

@@ -9,6 +9,8 @@ use conveyor_model::progress::Progress;
 use conveyor_model::{Error, Kind, Result};
 use tokio::sync::watch;
 
+use crate::codes;
+
 /// The incarnation ends after a task fails this many epochs in a row, over at least this long.
 const REFUSED: (u32, Duration) = (5, Duration::from_secs(5 * 60));
 /// A sink call is considered hung after this many aborted epochs, over at least this long. A large file on a
@@ -105,7 +107,7 @@ pub(crate) async fn with_deadline<T>(
             let (epochs, time) = UNANSWERED;
             let minutes = time.as_secs() / 60;
             let what = format!("the sink has not answered for {minutes} minutes, in which {epochs} epochs were aborted");
-            let error = Error::new(Kind::Unavailable, "sink-silent", what)
+            let error = Error::new(Kind::Unavailable, codes::SINK_SILENT, what)
                 .help("check the target; the pipeline resumes from its committed epoch when it is started again");
             Err(Failure { error, fatal: true })
         }

@@ -12,6 +12,7 @@ use conveyor_model::{Batch, Epoch, Error, Positions, Result, RowCounters, plante
 
 use super::worker::{SourceProgress, Worker};
 use crate::batch_size::BatchSizer;
+use crate::codes;
 use crate::event_time::{EventTimes, times};
 use crate::failpoints::{self, pass};
 use crate::operator::{Failed, StepInfo};
@@ -221,7 +222,7 @@ impl SourceTask {
             return Ok(batch);
         };
         let settings = events.settings();
-        let picked = |e| Error::runtime("late-rows", "late rows cannot be selected").because(e);
+        let picked = |e| Error::runtime(codes::LATE_ROWS, "late rows cannot be selected").because(e);
         let on_time = arrow::compute::not(&late).map_err(picked)?;
         match settings.late {
             Late::Keep => return Ok(batch),
@@ -267,7 +268,7 @@ impl SourceTask {
 fn late_error(time_us: Option<i64>, column: &str, allowed_ms: u64) -> RowError {
     let time = conveyor_model::Watermark(time_us.unwrap_or_default());
     RowError::new(
-        "late",
+        codes::LATE,
         format!("event time {time} is more than {allowed_ms} ms before the newest of its split"),
     )
     .column(column)

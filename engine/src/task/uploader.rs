@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 
 use super::Shared;
+use crate::codes;
 use crate::failpoints::{self, pass};
 use crate::operator::StateCopy;
 use crate::restore::{Run, part_key};
@@ -256,7 +257,7 @@ impl PendingUpload {
             Some(made) => made.clone(),
             None => {
                 let Some(mut changes) = self.changes.take() else {
-                    return Err(Error::runtime("state-lost", "state changes are missing"));
+                    return Err(Error::runtime(codes::STATE_LOST, "state changes are missing"));
                 };
                 let (changes, made) = store
                     .compute(move || {
@@ -283,7 +284,7 @@ fn series(step: &str, kind: char, size: u64) -> String {
 
 fn stopped(cause: JoinError) -> Error {
     let kind = if cause.is_cancelled() { Kind::Unavailable } else { Kind::Runtime };
-    Error::new(kind, "state-not-written", "saving the state was cancelled").because(cause)
+    Error::new(kind, codes::STATE_NOT_WRITTEN, "saving the state was cancelled").because(cause)
 }
 
 /// A handle to the state store.

@@ -17,6 +17,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::rows::Rows;
 use super::{Flight, Public, Put, pipeline_of, status};
+use crate::codes;
 use crate::service::PUBLIC_MESSAGE_BYTES;
 
 /// Maximum batches awaiting their commit, at about 100 bytes each. For small batches, this and the checkpoint
@@ -49,7 +50,7 @@ pub(crate) async fn feed(
         [pipeline, source] => (pipeline, source, None),
         [pipeline, source, producer] => (pipeline, source, Some(producer.clone())),
         _ => {
-            let error = Error::bad_input("descriptor-unreadable", "the descriptor names no source");
+            let error = Error::bad_input(codes::DESCRIPTOR_UNREADABLE, "the descriptor names no source");
             let help = "its path is the pipeline, the name of a `flight` source, and the producer if batches are numbered";
             return Err(status(&error.help(help)));
         }
@@ -158,7 +159,7 @@ impl Intake {
     async fn put(&mut self, mut data: FlightData) -> Result<Option<Waiting>, Status> {
         let label = std::mem::take(&mut data.app_metadata);
         let rows = self.read_rows(data).await.map_err(|what| {
-            status(&Error::bad_input("rows-unreadable", format!("the rows cannot be read: {what}")))
+            status(&Error::bad_input(codes::ROWS_UNREADABLE, format!("the rows cannot be read: {what}")))
         })?;
         let Some(rows) = rows else { return Ok(None) };
         let sequence = self.sequence(&label).map_err(|e| status(&e))?;
@@ -191,7 +192,7 @@ impl Intake {
     /// The batch's number: there if and only if there is a producer.
     fn sequence(&self, label: &[u8]) -> Result<Option<u64>> {
         let help = r#"the batches of a producer have the metadata {"sequence":1}, 2 and so on; those without have none"#;
-        let wrong = |what: String| Error::bad_input("sequence-unreadable", what).help(help);
+        let wrong = |what: String| Error::bad_input(codes::SEQUENCE_UNREADABLE, what).help(help);
         match (&self.producer, label.is_empty()) {
             (None, true) => Ok(None),
             (None, false) => {
@@ -226,10 +227,12 @@ async fn elsewhere(public: &Public, source: FlightDescriptor) -> Error {
         Ok(flight) if flight.source => {
             let Flight { pipeline, name, at, .. } = flight;
             let what = format!("the source `{name}` of {pipeline} does not currently accept these rows here");
-            Error::new(Kind::Unavailable, "source-elsewhere", what)
+            Error::new(Kind::Unavailable, codes::SOURCE_ELSEWHERE, what)
                 .help(format!("put them at {}, as GetFlightInfo for the same path says", at.join(" or ")))
         }
-        Ok(edge) => Error::bad_input("source-unknown", format!("`{}` is an edge, not a source", edge.name)),
+        Ok(edge) => {
+            Error::bad_input(codes::SOURCE_UNKNOWN, format!("`{}` is an edge, not a source", edge.name))
+        }
         Err(error) => error,
     }
 }
@@ -240,7 +243,7 @@ fn told(broken: Status) -> Status {
         return broken;
     }
     let what = format!("a message has more than {} MiB", PUBLIC_MESSAGE_BYTES >> 20);
-    status(&Error::bad_input("message-too-large", what).help("put the rows in smaller batches"))
+    status(&Error::bad_input(codes::MESSAGE_TOO_LARGE, what).help("put the rows in smaller batches"))
 }
 
 async fn read(data: &mut Streaming<FlightData>) -> Result<Option<FlightData>, Status> {

@@ -7,6 +7,7 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 use serde_json::json;
 
 use super::{Public, pipeline_of};
+use crate::codes;
 
 /// An edge or a `flight` source of a running pipeline.
 #[derive(Debug, Clone, PartialEq)]
@@ -56,7 +57,7 @@ pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> 
         [pipeline, name, producer] => (pipeline_of(pipeline), name, Some(producer)),
         _ => {
             return Err(Error::bad_input(
-                "descriptor-unreadable",
+                codes::DESCRIPTOR_UNREADABLE,
                 "the descriptor names no edge and no source",
             )
             .help("its path is the pipeline, and the name of the edge or the source"));
@@ -68,7 +69,7 @@ pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> 
     let found = flights.into_iter().find(|f| f.pipeline == pipeline && f.name == *name);
     let mut flight = found.ok_or_else(|| {
         let what = format!("no pipeline {pipeline} with an edge or a `flight` source `{name}` is running");
-        let error = Error::bad_input("flight-unknown", what);
+        let error = Error::bad_input(codes::FLIGHT_UNKNOWN, what);
         match others.is_empty() {
             true => error.help("ListFlights lists what is available"),
             false => error.help(format!("it has {}", others.join(", "))),
@@ -79,7 +80,7 @@ pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> 
             "the pipeline {pipeline} is not running, so `{name}` is unavailable: it is about to start, paused or \
              failed"
         );
-        return Err(Error::new(Kind::Unavailable, "flight-starts", what).help("ask again once it runs"));
+        return Err(Error::new(Kind::Unavailable, codes::FLIGHT_STARTS, what).help("ask again once it runs"));
     }
     if let Some(producer) = producer.filter(|_| flight.source) {
         let subtasks = u32::try_from(flight.at.len()).unwrap_or(u32::MAX);
@@ -108,7 +109,9 @@ fn info_of(flight: &Flight) -> Result<FlightInfo> {
     let pipeline = flight.pipeline.to_string();
     let mut info = FlightInfo::new()
         .try_with_schema(&flight.public_schema())
-        .map_err(|e| Error::runtime("schema-unsent", "the schema of a flight cannot be written").because(e))?
+        .map_err(|e| {
+            Error::runtime(codes::SCHEMA_UNSENT, "the schema of a flight cannot be written").because(e)
+        })?
         .with_descriptor(FlightDescriptor::new_path(vec![pipeline.clone(), flight.name.clone()]))
         .with_app_metadata(json!({"kind": if flight.source { "source" } else { "edge" }}).to_string())
         .with_total_records(-1)

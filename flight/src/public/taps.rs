@@ -12,6 +12,8 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::codes;
+
 /// Maximum bytes queued for one viewer.
 const VIEWER_BYTES: u64 = 4 << 20;
 /// Maximum viewers per edge.
@@ -57,7 +59,7 @@ impl Taps {
     pub(crate) fn find(&self, pipeline: &PipelineId, edge: &str) -> Result<Arc<EdgeTap>> {
         let key = (pipeline.clone(), edge.to_owned());
         self.edges.lock().get(&key).and_then(Weak::upgrade).ok_or_else(|| {
-            Error::bad_input("edge-unknown", format!("no edge `{edge}` of {pipeline} starts here"))
+            Error::bad_input(codes::EDGE_UNKNOWN, format!("no edge `{edge}` of {pipeline} starts here"))
                 .help("GetFlightInfo says where it starts")
         })
     }
@@ -96,7 +98,7 @@ impl EdgeTap {
         let mut viewers = self.viewers.lock();
         if viewers.len() >= MOST_VIEWERS {
             let what = format!("{MOST_VIEWERS} viewers are already watching the edge");
-            return Err(Error::new(Kind::Exhausted, "too-many-viewers", what));
+            return Err(Error::new(Kind::Exhausted, codes::TOO_MANY_VIEWERS, what));
         }
         viewers.push(queue.clone());
         self.watched.store(viewers.len(), Ordering::Relaxed);

@@ -14,6 +14,7 @@ use tonic::Status;
 
 use super::taps::Viewer;
 use super::{Public, pipeline_of, status};
+use crate::codes;
 use crate::ipc::{Encoder, Message, schema_message};
 use crate::settings::Compression;
 
@@ -76,10 +77,10 @@ pub(crate) async fn view(
 /// Explains why an edge cannot be watched here. One that starts elsewhere or is moving will soon be
 /// available.
 async fn elsewhere(public: &Public, ticket: &[u8], error: Error) -> Error {
-    let asked = serde_json::from_slice::<Ask>(ticket).ok().filter(|_| error.code() == "edge-unknown");
+    let asked = serde_json::from_slice::<Ask>(ticket).ok().filter(|_| error.code() == codes::EDGE_UNKNOWN);
     let Some(Ask { pipeline, edge, .. }) = asked else { return error };
     match super::describe(public, &FlightDescriptor::new_path(vec![pipeline, edge])).await {
-        Ok(flight) => Error::new(Kind::Unavailable, "edge-unknown", error.message().to_owned())
+        Ok(flight) => Error::new(Kind::Unavailable, codes::EDGE_UNKNOWN, error.message().to_owned())
             .help(format!("watch it at {}, as GetFlightInfo says", flight.at.join(" or "))),
         Err(gone) if gone.kind() == Kind::Unavailable => gone,
         Err(_) => error,
@@ -112,7 +113,7 @@ struct Sight {
 impl Watch {
     fn new(public: &Public, ticket: &[u8]) -> Result<(Self, SchemaRef)> {
         let bad =
-            |e: String| Error::bad_input("ticket-unreadable", format!("the ticket cannot be read: {e}"));
+            |e: String| Error::bad_input(codes::TICKET_UNREADABLE, format!("the ticket cannot be read: {e}"));
         if ticket.len() > MOST_TICKET {
             return Err(bad(format!("it has {} bytes; the limit is {MOST_TICKET}", ticket.len())));
         }
@@ -127,7 +128,7 @@ impl Watch {
         let index = |name: &String| {
             full.index_of(name).map_err(|_| {
                 let names: Vec<&str> = full.fields().iter().map(|f| f.name().as_str()).collect();
-                Error::bad_input("unknown-column", format!("the edge has no column `{name}`"))
+                Error::bad_input(codes::UNKNOWN_COLUMN, format!("the edge has no column `{name}`"))
                     .help(format!("its columns are {}", names.join(", ")))
             })
         };
@@ -220,9 +221,9 @@ impl Sight {
 }
 
 fn failed() -> Error {
-    Error::runtime("view-failed", "a viewer's request ended in a panic")
+    Error::runtime(codes::VIEW_FAILED, "a viewer's request ended in a panic")
 }
 
 fn unsent(error: arrow_schema::ArrowError) -> Error {
-    Error::runtime("rows-unsent", "rows of the edge cannot be shown").because(error)
+    Error::runtime(codes::ROWS_UNSENT, "rows of the edge cannot be shown").because(error)
 }

@@ -18,7 +18,7 @@ use super::state::Shared;
 use crate::error::Failure;
 use crate::receive::fenced;
 use crate::settings::{FlightComponents, Lane, Settings};
-use crate::{message, wire};
+use crate::{codes, message, wire};
 
 type Outlets = Arc<Mutex<HashMap<u64, Weak<Shared>>>>;
 type Dialing = SharedFuture<BoxFuture<'static, Result<Connection, Arc<Error>>>>;
@@ -91,7 +91,7 @@ struct Way {
 impl Way {
     async fn connect(&self, lane: Lane) -> Result<Connection, Error> {
         let unavailable = |what: &str| {
-            Error::new(Kind::Unavailable, "peer-unreachable", format!("{}: {what}", self.address))
+            Error::new(Kind::Unavailable, codes::PEER_UNREACHABLE, format!("{}: {what}", self.address))
         };
         let opening = async {
             let wire = self.components.dial.dial(&self.address, lane).await?;

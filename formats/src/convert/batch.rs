@@ -12,6 +12,7 @@ use conveyor_model::{Error, Result};
 use super::nested::first_nanoseconds;
 use super::size;
 use super::types::widens_deeply;
+use crate::codes;
 
 /// Maximum size of a converted column. One that is already larger may grow by [`MOST_GROWTH`] times.
 const MOST_BYTES: u64 = 64 << 20;
@@ -30,14 +31,14 @@ pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
     for field in given.fields() {
         if declared.index_of(field.name()).is_err() {
             return Err(wrong(
-                "unknown-column",
+                codes::UNKNOWN_COLUMN,
                 format!("the source has no column `{}`", field.name()),
                 declared,
             ));
         }
         if given.fields().iter().filter(|f| f.name() == field.name()).count() > 1 {
             return Err(wrong(
-                "column-twice",
+                codes::COLUMN_TWICE,
                 format!("the column `{}` appears twice", field.name()),
                 declared,
             ));
@@ -45,13 +46,14 @@ pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
     }
     let columns = declared.fields().iter().map(|field| {
         let column = rows.column_by_name(field.name()).ok_or_else(|| {
-            wrong("missing-column", format!("the column `{}` is missing", field.name()), declared)
+            wrong(codes::MISSING_COLUMN, format!("the column `{}` is missing", field.name()), declared)
         })?;
-        let column = convert(field.name(), column, field.data_type())
-            .map_err(|why| wrong("column-type", format!("the column `{}`: {why}", field.name()), declared))?;
+        let column = convert(field.name(), column, field.data_type()).map_err(|why| {
+            wrong(codes::COLUMN_TYPE, format!("the column `{}`: {why}", field.name()), declared)
+        })?;
         if !field.is_nullable() && column.null_count() > 0 {
             return Err(wrong(
-                "null-value",
+                codes::NULL_VALUE,
                 format!("the column `{}` must not be null", field.name()),
                 declared,
             ));
@@ -61,7 +63,7 @@ pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
     let columns = columns.collect::<Result<Vec<_>>>()?;
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
     RecordBatch::try_new_with_options(declared.clone(), columns, &options)
-        .map_err(|e| wrong("column-type", e.to_string(), declared))
+        .map_err(|e| wrong(codes::COLUMN_TYPE, e.to_string(), declared))
 }
 
 fn wrong(code: &'static str, what: String, declared: &Schema) -> Error {
@@ -102,14 +104,15 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
 /// If a column is missing, which means that the plan is not for this source.
 pub fn pick(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
     let column = |name: &String| {
-        rows.column_by_name(name)
-            .cloned()
-            .ok_or_else(|| Error::bad_input("column-unknown", format!("the source has no column `{name}`")))
+        rows.column_by_name(name).cloned().ok_or_else(|| {
+            Error::bad_input(codes::COLUMN_UNKNOWN, format!("the source has no column `{name}`"))
+        })
     };
     let columns = schema.fields().iter().map(|f| column(f.name())).collect::<Result<Vec<_>>>()?;
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-    RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)
-        .map_err(|e| Error::runtime("column-type", "the rows do not have the declared columns").because(e))
+    RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options).map_err(|e| {
+        Error::runtime(codes::COLUMN_TYPE, "the rows do not have the declared columns").because(e)
+    })
 }
 
 #[cfg(test)]

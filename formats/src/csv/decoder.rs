@@ -18,7 +18,7 @@ use crate::infer::header_names;
 use crate::ndjson::readable;
 use crate::text::column::{Cell, Kind, Span};
 use crate::text::record::{Records, Slot};
-use crate::{DecodeOptions, Decoded, TextDecoder};
+use crate::{DecodeOptions, Decoded, TextDecoder, codes};
 
 /// Decoder of CSV.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ impl Decoder {
                 Ending::Line(n) => (at + n, at + n + 1),
                 Ending::Text => (text.len(), text.len()),
                 Ending::Unseen if text.len() - at > most => {
-                    return Err(Error::bad_input("csv-header", "the header is too long"));
+                    return Err(Error::bad_input(codes::CSV_HEADER, "the header is too long"));
                 }
                 Ending::Unseen => return Ok(None),
             };
@@ -153,7 +153,7 @@ impl Decoder {
     fn named_again(&mut self, position: u64, line: &[u8]) {
         if self.full.fields().iter().all(|field| Kind::of(field.data_type()) == Kind::Text) {
             let why = "the record repeats the header, as in concatenated files";
-            self.reject(position, RowError::new("csv-header", why), line);
+            self.reject(position, RowError::new(codes::CSV_HEADER, why), line);
         }
     }
 
@@ -242,7 +242,7 @@ impl TextDecoder for Decoder {
             {
                 match self.record.read(&mut self.records, text, start, start + line.len(), position) {
                     Ok(true) => {}
-                    Err(error) if error.code == OPEN => {
+                    Err(error) if error.code == codes::CSV_OPEN => {
                         match self.spanning(text, (start, end), position, last) {
                             Some(end) => at = (end + 1).min(text.len()),
                             None => break,
@@ -342,7 +342,7 @@ impl Record {
             let field = match field {
                 Ok(field) => field,
                 Err(Malformed::Open) if self.csv.multiline == Multiline::Auto => {
-                    return Err(RowError::new(OPEN, ""));
+                    return Err(RowError::new(codes::CSV_OPEN, ""));
                 }
                 Err(malformed) => return Err(quotes(malformed)),
             };
@@ -356,7 +356,7 @@ impl Record {
         }
         if count < self.slot_of.len() || beyond {
             let message = format!("expected {} values, found {count}", self.slot_of.len());
-            return Err(RowError::new("csv-columns", message));
+            return Err(RowError::new(codes::CSV_COLUMNS, message));
         }
         if self.has_nowhere { self.check_nowhere(&text[start..end]) } else { Ok(()) }
     }
@@ -370,7 +370,7 @@ impl Record {
             let value = record[field.start..field.end].trim_ascii();
             if *nowhere && !value.is_empty() {
                 let message = format!("value {} has no column: the header ends before it", number + 1);
-                return Err(RowError::new("csv-columns", message));
+                return Err(RowError::new(codes::CSV_COLUMNS, message));
             }
         }
         Ok(())
@@ -417,9 +417,6 @@ impl Record {
     }
 }
 
-/// Provisional code for a record whose first line leaves a quote open.
-const OPEN: &str = "csv-open";
-
 fn quotes(malformed: Malformed) -> RowError {
-    RowError::new("csv-quote", malformed.message())
+    RowError::new(codes::CSV_QUOTE, malformed.message())
 }

@@ -8,6 +8,7 @@ use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 
 use super::CsvOptions;
+use crate::codes;
 use crate::ndjson::{EncodeError, Value, writable};
 use crate::text::column::Kind;
 use crate::text::write::TextWriter;
@@ -39,7 +40,7 @@ impl Source {
     fn new(array: &arrow::array::ArrayRef) -> Result<Self> {
         let to = |data_type: &DataType| {
             cast(array, data_type).map_err(|error| {
-                Error::runtime("encode-column", "a column could not be converted for CSV").because(error)
+                Error::runtime(codes::ENCODE_COLUMN, "a column could not be converted for CSV").because(error)
             })
         };
         Ok(match array.data_type() {
@@ -215,7 +216,7 @@ fn write_quoted(csv: &CsvOptions, text: &[u8], pen: &mut TextWriter) -> bool {
 #[cold]
 fn unquoted(name: &str) -> RowError {
     let message = format!("column `{name}`: the value needs quotes, but the format has no quote character");
-    RowError::new("csv-quote", message).column(name)
+    RowError::new(codes::CSV_QUOTE, message).column(name)
 }
 
 impl crate::Encoder for Encoder {

@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use arrow::datatypes::Schema;
 use conveyor_model::{Error, Result};
 
-use crate::unplanned;
+use crate::{codes, unplanned};
 
 /// The schema index of each of a file's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,12 +81,12 @@ fn unknown(name: &str, names: &[String], known: &[&str]) -> Error {
     if let ([only], Some((_, delimiter))) = (names, separated.iter().find(|(c, _)| name.contains(*c))) {
         let message =
             format!("the header is one value, `{only}`, but the schema was made for the columns {known}");
-        return Error::bad_input("csv-header", message).help(format!(
+        return Error::bad_input(codes::CSV_HEADER, message).help(format!(
             "the values seem to be separated by another character: set `delimiter: \"{delimiter}\"`"
         ));
     }
     let message = format!("the file has a column `{name}`, but the schema was made for {known}");
-    Error::bad_input("csv-header", message).help(format!(
+    Error::bad_input(codes::CSV_HEADER, message).help(format!(
         "declare it (`schema: {{{name}: string}}`), or read files with different columns as a separate source"
     ))
 }

@@ -5,6 +5,7 @@ use conveyor_model::types::type_name;
 
 use super::CsvOptions;
 use super::numerals::may_be_thousands;
+use crate::codes;
 use crate::infer::exact_type;
 use crate::text::column::{Cell, Kind};
 use crate::text::date::{self, evidence};
@@ -21,7 +22,7 @@ pub(super) fn misfit(csv: &CsvOptions, slot: &Slot, cell: Cell, text: &[u8]) -> 
     };
     let why = why(csv, slot, value.trim_ascii()).map_or(String::new(), |why| format!(": {why}"));
     let message = format!("column `{}`: {} is not {}{why}", slot.name, shown(value), slot.kind.name());
-    RowError::new("cast-failed", message).column(&slot.name)
+    RowError::new(codes::CAST_FAILED, message).column(&slot.name)
 }
 
 fn why(csv: &CsvOptions, slot: &Slot, value: &[u8]) -> Option<String> {

@@ -6,6 +6,7 @@ use arrow::datatypes::FieldRef;
 use conveyor_model::{Error, Result};
 
 use super::{Common, Inferred, Members, Outliers, declare, notes};
+use crate::codes;
 use crate::csv::{
     CsvOptions, Ending, Fields, ending, is_blank, may_be_thousands, skip_lines, strip, unnamed, unquote,
 };
@@ -39,7 +40,7 @@ pub(crate) fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool
 /// `BadInput` if the header is not UTF-8, its quotes are wrong, or two columns have the same name.
 pub(crate) fn header_names(csv: &CsvOptions, line: &[u8]) -> Result<Vec<String>> {
     let broken =
-        |why: String| Error::bad_input("csv-header", why).help("fix the header, or set `header: false`");
+        |why: String| Error::bad_input(codes::CSV_HEADER, why).help("fix the header, or set `header: false`");
     let values = values(csv, line).ok_or_else(|| broken("the quotes of the header are wrong".into()))?;
     let mut seen = HashSet::new();
     let mut names = Vec::with_capacity(values.len());
@@ -173,7 +174,7 @@ pub(crate) fn csv(
         return Err(uneven(columns.len(), found));
     }
     let Some(mut columns) = columns else {
-        return Err(Error::bad_input("schema-unknown", "there is no record to infer the columns from")
+        return Err(Error::bad_input(codes::SCHEMA_UNKNOWN, "there is no record to infer the columns from")
             .help("check that the file is not empty, or that its first record is not too long"));
     };
     // Trailing delimiters on every line create phantom columns.
@@ -219,7 +220,7 @@ fn uneven(names: usize, values: usize) -> Error {
     } else {
         "check `delimiter`, `quote` and `skipLines`"
     };
-    Error::bad_input("csv-columns", message).help(help)
+    Error::bad_input(codes::CSV_COLUMNS, message).help(help)
 }
 
 /// A sample's records without line breaks, including the header but not comments or blank lines. A record

@@ -7,6 +7,7 @@ use conveyor_model::nested::{MAX_LEVELS, brackets};
 use conveyor_model::{Error, Result};
 
 use super::{Common, Inferred, MANY_KEYS, Members, Outliers, declare, notes, whole};
+use crate::codes;
 use crate::ndjson::{Json, JsonField};
 use crate::sniff::split_lines;
 use crate::text::number::{NOT_FINITE, float, whole as whole_number};
@@ -60,13 +61,13 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
                     "record {line} nests lists and objects {levels} levels deep; the limit for a column is \
                      {MAX_LEVELS}"
                 );
-                return Err(Error::bad_input("json-depth", why)
+                return Err(Error::bad_input(codes::JSON_DEPTH, why)
                     .help("write what nests deeper as text within the record, or leave it out"));
             }
             (0, None) => "there is no record to infer the columns from".to_string(),
             _ => format!("none of the first {skipped} lines is a JSON object"),
         };
-        return Err(Error::bad_input("schema-unknown", message)
+        return Err(Error::bad_input(codes::SCHEMA_UNKNOWN, message)
             .help("check the format, or declare the columns under `schema`"));
     }
     let empty = members.empty();

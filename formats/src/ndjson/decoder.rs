@@ -14,7 +14,7 @@ use crate::text::record::Records;
 use crate::text::scan::{
     MAX_DEPTH, SkipError, blanks, byte, is_plain_rest, nested_end, string_end, unescape, value_end,
 };
-use crate::{DecodeOptions, Decoded, TextDecoder};
+use crate::{DecodeOptions, Decoded, TextDecoder, codes};
 
 const BOM: &[u8] = b"\xEF\xBB\xBF";
 
@@ -76,13 +76,13 @@ impl LineError {
         let at = at - start + 1;
         match broken {
             Broken::Syntax(what) => {
-                RowError::new("json-syntax", format!("invalid JSON at byte {at}: {what}"))
+                RowError::new(codes::JSON_SYNTAX, format!("invalid JSON at byte {at}: {what}"))
             }
             Broken::Depth => {
                 let message = format!("a value nests deeper than {MAX_DEPTH} at byte {at}");
-                RowError::new("json-depth", message)
+                RowError::new(codes::JSON_DEPTH, message)
             }
-            Broken::KeyUtf8 => RowError::new("invalid-utf8", format!("a key is not UTF-8 at byte {at}")),
+            Broken::KeyUtf8 => RowError::new(codes::INVALID_UTF8, format!("a key is not UTF-8 at byte {at}")),
         }
     }
 }

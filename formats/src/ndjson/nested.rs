@@ -16,6 +16,7 @@ use conveyor_model::{Error, Result};
 use super::cell::read_value;
 use super::members::{MemberIndex, Places};
 use super::tree::Json;
+use crate::codes;
 use crate::text::column::{Cell, Column, Kind, Span, parse_temporal};
 use crate::text::record::Slot;
 use crate::text::write::shown;
@@ -52,7 +53,7 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
         Err((wanted, found)) => {
             let (wanted, found) = (type_name(&wanted), shown(found.as_bytes()));
             let message = format!("column `{name}`: expected {wanted}, found {found}");
-            Err(RowError::new("json-type", message).column(name))
+            Err(RowError::new(codes::JSON_TYPE, message).column(name))
         }
     }
 }
@@ -70,7 +71,7 @@ pub(crate) fn value_in_text(slot: &Slot, text: &[u8]) -> Result<Json, RowError> 
         Ok(()) => Ok(found),
         Err(_) => {
             let message = format!("column `{}`: {} is not base64", slot.name, shown(text));
-            Err(RowError::new("cast-failed", message).column(&slot.name))
+            Err(RowError::new(codes::CAST_FAILED, message).column(&slot.name))
         }
     }
 }
@@ -175,7 +176,7 @@ pub(crate) fn nested_array(data_type: &DataType, values: &[Option<&Json>]) -> Re
 }
 
 fn unbuilt(error: arrow::error::ArrowError) -> Error {
-    Error::runtime("decode-column", "a nested column could not be built from its values").because(error)
+    Error::runtime(codes::DECODE_COLUMN, "a nested column could not be built from its values").because(error)
 }
 
 fn struct_array(fields: &Fields, values: &[Option<&Json>], nulls: Option<NullBuffer>) -> Result<ArrayRef> {
@@ -206,7 +207,7 @@ fn map_array(
 ) -> Result<ArrayRef> {
     let (Some((key, item)), DataType::Struct(fields)) = (entry_fields(entries), entries.data_type()) else {
         let message = format!("a map is made of pairs, not of {}", type_name(entries.data_type()));
-        return Err(Error::runtime("decode-column", message));
+        return Err(Error::runtime(codes::DECODE_COLUMN, message));
     };
     let objects = values.iter().map(|v| match v {
         Some(Json::Object(members)) => members.as_slice(),

@@ -5,6 +5,7 @@ use conveyor_model::types::type_name;
 
 use super::nested;
 use super::tree::TWICE;
+use crate::codes;
 use crate::text::column::{Cell, Column, Kind, Span, decimal, parse_temporal};
 use crate::text::number::{NumberError, number_end, whole};
 use crate::text::record::{Slot, check_utf8};
@@ -30,7 +31,7 @@ pub(super) fn resolve(slot: &Slot, cell: Cell, column: &mut Column, text: &[u8])
             }
             let written = column.push_text(|out| unescape(raw, out));
             written.map_err(|(_, what)| {
-                let code = if what == "lone surrogate" { "invalid-utf8" } else { "json-syntax" };
+                let code = if what == "lone surrogate" { codes::INVALID_UTF8 } else { codes::JSON_SYNTAX };
                 RowError::new(code, format!("column `{}`: {what}", slot.name)).column(&slot.name)
             })?;
         }
@@ -66,11 +67,11 @@ fn misfit(slot: &Slot, token: &[u8]) -> RowError {
     };
     let error = if too_wide {
         let message = format!("column `{name}`: {shown} does not fit into {}", type_name(&slot.data_type));
-        RowError::new("json-number-range", message)
+        RowError::new(codes::JSON_NUMBER_RANGE, message)
     } else if !is_json(token) && !slot.kind.is_temporal() {
-        RowError::new("json-syntax", format!("column `{name}`: {shown} is not JSON"))
+        RowError::new(codes::JSON_SYNTAX, format!("column `{name}`: {shown} is not JSON"))
     } else {
-        RowError::new("json-type", format!("column `{name}`: expected {wanted}, found {shown}"))
+        RowError::new(codes::JSON_TYPE, format!("column `{name}`: expected {wanted}, found {shown}"))
     };
     error.column(name)
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Display, Write as _};
 
+use crate::codes;
 use crate::text::number::{NOT_FINITE, number_end};
 use crate::text::scan::{MAX_DEPTH, string_end, unescape, value_end};
 use crate::text::write::shown;
@@ -27,12 +28,12 @@ pub(crate) struct ParseError {
 
 impl ParseError {
     fn syntax(why: impl Into<String>) -> Self {
-        Self { code: "json-syntax", why: why.into() }
+        Self { code: codes::JSON_SYNTAX, why: why.into() }
     }
 }
 
 /// Error code for records with a duplicate key.
-pub(crate) const TWICE: &str = "json-key-twice";
+pub(crate) const TWICE: &str = codes::JSON_KEY_TWICE;
 
 /// A member of a record.
 pub(crate) struct JsonField<'a> {
@@ -90,7 +91,7 @@ fn gap(text: &[u8], at: usize) -> usize {
 
 fn read(text: &[u8], at: usize, depth: usize) -> Result<(Json, usize), ParseError> {
     if depth > MAX_DEPTH {
-        return Err(ParseError { code: "json-depth", why: format!("it nests deeper than {MAX_DEPTH}") });
+        return Err(ParseError { code: codes::JSON_DEPTH, why: format!("it nests deeper than {MAX_DEPTH}") });
     }
     match text.get(at) {
         Some(b'"') => string(text, at).map(|(text, end)| (Json::Text(text), end)),
@@ -125,7 +126,7 @@ fn string(text: &[u8], at: usize) -> Result<(Box<str>, usize), ParseError> {
     let bytes = if end.escaped {
         let mut plain = Vec::with_capacity(raw.len());
         unescape(raw, &mut plain).map_err(|(_, what)| {
-            let code = if what == "lone surrogate" { "invalid-utf8" } else { "json-syntax" };
+            let code = if what == "lone surrogate" { codes::INVALID_UTF8 } else { codes::JSON_SYNTAX };
             ParseError { code, why: what.to_owned() }
         })?;
         plain
@@ -134,7 +135,7 @@ fn string(text: &[u8], at: usize) -> Result<(Box<str>, usize), ParseError> {
     };
     let utf8 = String::from_utf8(bytes);
     let utf8 =
-        utf8.map_err(|_| ParseError { code: "invalid-utf8", why: "a string is not UTF-8".to_owned() })?;
+        utf8.map_err(|_| ParseError { code: codes::INVALID_UTF8, why: "a string is not UTF-8".to_owned() })?;
     Ok((utf8.into(), end.at + 1))
 }
 

@@ -17,6 +17,7 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Result};
 use wide::u8x16;
 
+use crate::codes;
 use crate::text::number::NOT_FINITE;
 use crate::text::scan::sixteen;
 use crate::text::time::{from_unit, write_date, write_timestamp};
@@ -47,12 +48,12 @@ impl EncodeError {
     #[cold]
     pub(crate) fn error(self, column: &str) -> RowError {
         let (code, why) = match self {
-            EncodeError::NotFinite => ("json-nan", "JSON has no NaN and no infinite numbers"),
+            EncodeError::NotFinite => (codes::JSON_NAN, "JSON has no NaN and no infinite numbers"),
             EncodeError::FarAway => (
-                "text-year",
+                codes::TEXT_YEAR,
                 "dates in text have years from 0000 to 9999, and the value is outside that range",
             ),
-            EncodeError::Formless => ("text-value", "the value cannot be written as text"),
+            EncodeError::Formless => (codes::TEXT_VALUE, "the value cannot be written as text"),
         };
         RowError::new(code, format!("column `{column}`: {why}")).column(column)
     }
@@ -132,7 +133,7 @@ pub(crate) fn writable(data_type: &DataType) -> bool {
 }
 
 fn unwritable(data_type: &DataType) -> Error {
-    Error::bad_input("type-unsupported", format!("JSON cannot hold values of type {data_type}"))
+    Error::bad_input(codes::TYPE_UNSUPPORTED, format!("JSON cannot hold values of type {data_type}"))
 }
 
 impl Value {

@@ -2,6 +2,8 @@
 
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 /// Magic bytes, the kind of file that they indicate, and a suggested fix.
 const KINDS: [(&[u8], &str, &str); 14] = [
     (b"\x1F\x8B", "compressed with gzip", "set `compression: gzip`, or name it `.gz`"),
@@ -43,13 +45,13 @@ pub fn check_text(sample: &[u8], lines: bool) -> Result<()> {
     };
     if !lines && is_drawn(text) {
         return Err(Error::bad_input(
-            "file-format",
+            codes::FILE_FORMAT,
             "the file is a table formatted for display, with lines between its cells",
         )
         .help("write it as CSV, as with `psql --csv`, `mysql --batch` or `sqlite3 -csv`"));
     }
     let Some((_, what, help)) = KINDS.iter().find(|(with, ..)| begins(with)) else { return Ok(()) };
-    Err(Error::bad_input("file-format", format!("the file is not text: it is {what}")).help(*help))
+    Err(Error::bad_input(codes::FILE_FORMAT, format!("the file is not text: it is {what}")).help(*help))
 }
 
 /// Whether a ruled line is drawn above or below the column names.

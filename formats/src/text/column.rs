@@ -16,6 +16,7 @@ use conveyor_model::{Error, Result};
 use super::number::{NumberError, number_end, scaled};
 use super::time;
 use super::views::Texts;
+use crate::codes;
 use crate::ndjson::Json;
 
 /// How the text of a column is read.
@@ -339,7 +340,7 @@ impl Column {
 }
 
 pub(crate) fn broken_invariant(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::runtime("decode-column", "a column could not be built from its values").because(error)
+    Error::runtime(codes::DECODE_COLUMN, "a column could not be built from its values").because(error)
 }
 
 fn convert(array: ArrayRef, data_type: &DataType) -> Result<ArrayRef> {

@@ -11,6 +11,7 @@ use conveyor_model::{Error, Result};
 use super::column::{Cell, Kind, Span};
 use super::scan::unescape;
 use super::time::from_unit;
+use crate::codes;
 
 /// A constant in the form of its column's cells.
 #[derive(Debug, Clone)]
@@ -58,7 +59,7 @@ impl Constant {
             _ => {
                 let name = kind.name();
                 let message = format!("the condition on column `{column}` compares {name} with {literal}");
-                return Err(Error::bad_input("predicate-type", message)
+                return Err(Error::bad_input(codes::PREDICATE_TYPE, message)
                     .help("compare it with a constant of its type"));
             }
         })

@@ -13,7 +13,7 @@ use super::column::{Cell, Column, Kind, Span};
 use super::predicate::ColumnFilter;
 use crate::ndjson::MemberIndex;
 use crate::unplanned::UnplannedWarner;
-use crate::{DecodeOptions, Decoded, OVERLONG_KEPT, RejectedRecord};
+use crate::{DecodeOptions, Decoded, OVERLONG_KEPT, RejectedRecord, codes};
 
 /// A call returns after this many rejected bytes, which bounds memory for a file of only bad records.
 const REJECTED_BYTES: usize = 1 << 20;
@@ -77,7 +77,7 @@ pub fn places(schema: &Schema) -> HashMap<&str, usize> {
 fn unknown_column(name: &str, schema: &Schema) -> Error {
     let names: Vec<_> = schema.fields().iter().map(|f| f.name().as_str()).collect();
     let message = format!("there is no column `{name}` among {}", names.join(", "));
-    Error::bad_input("unknown-column", message).help("name an existing column")
+    Error::bad_input(codes::UNKNOWN_COLUMN, message).help("name an existing column")
 }
 
 impl Records {
@@ -217,7 +217,7 @@ impl Records {
         let message = format!("the record is longer than {} bytes (`maxRecordBytes`)", self.max_record_bytes);
         // Keep only what is available however the input is cut.
         let kept = &bytes[..bytes.len().min(OVERLONG_KEPT).min(self.max_record_bytes)];
-        self.reject(offset, RowError::new("record-too-long", message), kept);
+        self.reject(offset, RowError::new(codes::RECORD_TOO_LONG, message), kept);
     }
 
     /// Everything gathered since [`Records::begin`].
@@ -226,7 +226,7 @@ impl Records {
         let options = RecordBatchOptions::new().with_row_count(Some(self.at.len()));
         let rows =
             RecordBatch::try_new_with_options(self.schema.clone(), columns?, &options).map_err(|error| {
-                Error::runtime("decode-batch", "the decoded columns do not form a batch").because(error)
+                Error::runtime(codes::DECODE_BATCH, "the decoded columns do not form a batch").because(error)
             })?;
         self.rejected_bytes = 0;
         Ok(Decoded {
@@ -250,7 +250,7 @@ pub(crate) fn check_utf8(slot: &Slot, text: &[u8]) -> Result<(), RowError> {
         Err(error) => {
             let at = error.valid_up_to() + 1;
             let message = format!("column `{}` is not UTF-8 at byte {at} of its value", slot.name);
-            Err(RowError::new("invalid-utf8", message).column(&slot.name))
+            Err(RowError::new(codes::INVALID_UTF8, message).column(&slot.name))
         }
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::FieldSpec;
 use crate::secret::SecretRef;
 use crate::settings::{Setting, Settings};
-use crate::{Error, Result};
+use crate::{Error, Result, codes};
 
 /// How the object store behind a URL is reached. Ignored for local paths.
 #[derive(Debug, Clone, PartialEq, Settings)]
@@ -57,7 +57,8 @@ impl StoreOptions {
     /// `settings-invalid` if they are not valid.
     pub fn of(config: &Value) -> Result<Self> {
         Self::parse(config).map_err(|why| {
-            Error::bad_input("settings-invalid", "these are not valid object store settings").because(why)
+            Error::bad_input(codes::SETTINGS_INVALID, "these are not valid object store settings")
+                .because(why)
         })
     }
 

@@ -9,6 +9,7 @@ use conveyor_model::Columns;
 use conveyor_model::step::Op;
 use conveyor_model::types::like;
 
+use crate::codes;
 use crate::steps::operation;
 
 /// Schemas of lookup tables, by name.
@@ -53,7 +54,7 @@ impl Input<'_> {
     pub(crate) fn field(&self, name: &str) -> Result<&FieldRef, TypeError> {
         match self.columns.get(name) {
             Some(field) => Ok(field),
-            None => type_error("unknown-column", format!("there is no column `{name}`")),
+            None => type_error(codes::UNKNOWN_COLUMN, format!("there is no column `{name}`")),
         }
     }
 
@@ -98,7 +99,7 @@ impl Fields {
 
     pub(crate) fn finish(self) -> Result<SchemaRef, TypeError> {
         if self.all.is_empty() {
-            return type_error("no-columns", "no column is left".into());
+            return type_error(codes::NO_COLUMNS, "no column is left".into());
         }
         Ok(Arc::new(Schema::new(self.all)))
     }

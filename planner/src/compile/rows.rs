@@ -9,6 +9,7 @@ use std::sync::Arc;
 use arrow_schema::{DataType, Schema, SchemaRef};
 use conveyor_expr::{Expr, ExprError};
 
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 
 /// Schema as far as known.
@@ -49,7 +50,7 @@ impl Rows {
         if self.known && !self.untyped.contains(&name.value) {
             let names = self.schema.fields().iter().map(|f| f.name().as_str());
             let message = format!("there is no column `{}` here", name.value);
-            diags.error_help("unknown-column", &name.at, message, did_you_mean(&name.value, names));
+            diags.error_help(codes::UNKNOWN_COLUMN, &name.at, message, did_you_mean(&name.value, names));
         }
         None
     }
@@ -75,7 +76,7 @@ impl Rows {
     ) -> Option<T> {
         let result = result.and_then(|value| match doubt(&value).cloned() {
             // Its meaning is clear, even if probably unintended.
-            Some(doubt) if doubt.code == "never-true" => {
+            Some(doubt) if doubt.code == codes::NEVER_TRUE => {
                 diags.warning(doubt.code, &place(diags, sql, doubt.offset), doubt.message, doubt.help);
                 Ok(value)
             }
@@ -114,7 +115,7 @@ impl Rows {
             Ok(value) => return Some(value),
             Err(error) => error,
         };
-        if ["syntax", "unknown-column"].contains(&error.code)
+        if [codes::SYNTAX, codes::UNKNOWN_COLUMN].contains(&error.code)
             && let Some((name, first)) = self.bare_name(&sql.value)
         {
             let fixed =
@@ -123,11 +124,11 @@ impl Rows {
             let message =
                 format!("`{name}` is not a plain identifier, so the column name needs double quotes here");
             let line = diags.files().rewritten(&sql.at, &sql.value, &fixed).unwrap_or(fixed);
-            diags.error_help("unquoted-column", &sql.at, message, format!("write `{line}`"));
+            diags.error_help(codes::UNQUOTED_COLUMN, &sql.at, message, format!("write `{line}`"));
             return None;
         }
-        let follows =
-            error.code != "syntax" && (!self.known || self.untyped.iter().any(|d| mentions(&sql.value, d)));
+        let follows = error.code != codes::SYNTAX
+            && (!self.known || self.untyped.iter().any(|d| mentions(&sql.value, d)));
         if !follows {
             let at = place(diags, sql, error.offset);
             diags.error_help(error.code, &at, error.message, error.help);

@@ -14,6 +14,7 @@ use super::output::{normal, output};
 use super::rows::Rows;
 use super::union::{Origin, unite};
 use super::{Catalog, Options};
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located};
 use crate::graph::{From, Graph, GraphSink, GraphStep, Input};
 use crate::manifest::defs::ConnectorDef;
@@ -141,7 +142,7 @@ impl Typing<'_> {
         }
         for warning in self.catalog.warnings.get(&name).into_iter().flatten() {
             let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
-            self.diags.warning("data-unclear", at, format!("{name}: {warning}"), None);
+            self.diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);
         }
         if let Some(event_time) = &def.event_time {
             let column = Located { value: event_time.value.column.clone(), at: event_time.at.clone() };
@@ -154,7 +155,7 @@ impl Typing<'_> {
                         type_name(&other)
                     );
                     let help = format!("declare it: `schema: {{{}: timestamp}}`", column.value);
-                    self.diags.error_help("type-mismatch", &column.at, message, help);
+                    self.diags.error_help(codes::TYPE_MISMATCH, &column.at, message, help);
                 }
             }
         }
@@ -169,7 +170,7 @@ impl Typing<'_> {
     fn check_depth(&mut self, schema: &SchemaRef, at: &At) {
         if let Some(why) = nested::too_deep(schema) {
             let help = "keep its inner part as text, or split the column up";
-            self.diags.error_help("too-deep", at, why, help.to_owned());
+            self.diags.error_help(codes::TOO_DEEP, at, why, help.to_owned());
         }
     }
 
@@ -178,7 +179,7 @@ impl Typing<'_> {
         if let Some(field) = schema.fields().iter().find(|f| !seen.insert(f.name())) {
             let message = format!("the source `{name}` has two columns called `{}`", field.name());
             self.diags.error_help(
-                "duplicate-column",
+                codes::DUPLICATE_COLUMN,
                 at,
                 message,
                 "rename one of them in the data".to_owned(),
@@ -332,12 +333,12 @@ impl Typing<'_> {
                 "make `{sink}` write to a place that `{source}` does not read, or narrow what `{source}` reads: \
                  for files, with a glob such as `in/*.csv`"
             );
-            self.diags.error_help("reads-own-output", &connector.at, message, help);
+            self.diags.error_help(codes::READS_OWN_OUTPUT, &connector.at, message, help);
         }
         if only && let Some(other) = self.made.insert(name, sink.to_owned()) {
             let message = format!("the sinks `{other}` and `{sink}` write the same file");
             let help = "give one of them another path, or let one sink take the rows of both with `from`";
-            self.diags.error_help("target-twice", &connector.at, message, help.to_owned());
+            self.diags.error_help(codes::TARGET_TWICE, &connector.at, message, help.to_owned());
         }
     }
 }

@@ -11,6 +11,7 @@ use conveyor_model::types::like;
 
 use super::output::column;
 use super::rows::Rows;
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics};
 use crate::types::type_name;
 
@@ -61,7 +62,7 @@ pub(crate) fn unite(
                             type_name(&wide)
                         );
                         let help = "declare the same type in both schemas";
-                        diags.warning("lossy-union", at, message, help.to_owned());
+                        diags.warning(codes::LOSSY_UNION, at, message, help.to_owned());
                     }
                     have.1 = wide;
                 }
@@ -76,7 +77,7 @@ pub(crate) fn unite(
                     );
                     let help =
                         "cast one of them before they are merged, or declare the same type in both schemas";
-                    diags.error_help("schema-conflict", at, message, help.to_owned());
+                    diags.error_help(codes::SCHEMA_CONFLICT, at, message, help.to_owned());
                     rows.untyped.insert(field.name().clone());
                 }
             }
@@ -110,7 +111,7 @@ fn disjoint(origins: &[Origin], common: &[(String, DataType, &str)], at: &At, di
     let names: Vec<_> = sure.iter().map(|o| format!("`{}`", o.name)).collect();
     let message = format!("the rows of {} have no column in common", names.join(", "));
     let help = "give them common columns with `select`, or keep them apart with `from`";
-    diags.error_help("schema-conflict", at, message, help.to_owned());
+    diags.error_help(codes::SCHEMA_CONFLICT, at, message, help.to_owned());
 }
 
 /// Steps from the rows of one origin to the common schema.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{MAX_NESTING, Resolver};
+use crate::codes;
 use crate::manifest::defs::{PipelineDef, StepDef};
 use crate::steps::Link;
 
@@ -19,7 +20,7 @@ impl Resolver<'_> {
             if total > MAX_STEPS {
                 let message = format!("the pipeline has more than {MAX_STEPS} steps");
                 let help = "the count grows quickly when Transforms use other Transforms more than once";
-                self.diags.error_help("too-many-steps", &step.at, message, help.to_owned());
+                self.diags.error_help(codes::TOO_MANY_STEPS, &step.at, message, help.to_owned());
                 return false;
             }
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{From, Graph, GraphStep};
+use crate::codes;
 use crate::diagnostic::Diagnostics;
 use crate::steps::merge::MERGE;
 
@@ -36,7 +37,7 @@ pub(super) fn order(steps: &[GraphStep], diags: &mut Diagnostics) -> Vec<usize> 
             false => format!("steps read from each other in a cycle: {}", names.join(", ")),
         };
         diags.error_help(
-            "step-cycle",
+            codes::STEP_CYCLE,
             &steps[i].at,
             message,
             "change a `from` so that rows only go forward".to_owned(),
@@ -62,11 +63,11 @@ pub(super) fn unused(graph: &Graph, diags: &mut Diagnostics) {
     let help = "let a sink or a step take them with `from`, or leave it out".to_owned();
     for (i, source) in graph.sources.iter().enumerate().filter(|(i, _)| !used.contains(&From::Source(*i))) {
         let message = format!("no sink gets the rows of the source `{}`", graph.sources[i].name.value);
-        diags.warning("unused-source", &source.name.at, message, help.clone());
+        diags.warning(codes::UNUSED_SOURCE, &source.name.at, message, help.clone());
     }
     for (i, step) in graph.steps.iter().enumerate() {
         if !used.contains(&From::Step(i)) && step.kind != MERGE {
-            diags.warning("unused-step", &step.at, "no sink gets the rows of this step", help.clone());
+            diags.warning(codes::UNUSED_STEP, &step.at, "no sink gets the rows of this step", help.clone());
         }
     }
 }

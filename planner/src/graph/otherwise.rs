@@ -1,6 +1,7 @@
 //! `otherwise` sinks: their conditions derive from the other sinks', so plans need no new concept.
 
 use super::{From, GraphSink, GraphStep, Input};
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located};
 use crate::steps::Link;
 
@@ -22,7 +23,7 @@ pub(super) fn expand(sinks: &mut [GraphSink], steps: &[GraphStep], diags: &mut D
                 "a sink with `otherwise` cannot have a `when`: it takes all remaining rows".to_owned();
             let help =
                 "leave out one of them; a `filter` step before the sinks drops rows for all".to_owned();
-            diags.error_help("conflicting-keys", &when.at, message, help);
+            diags.error_help(codes::CONFLICTING_KEYS, &when.at, message, help);
             continue;
         }
         for (n, input) in sink.inputs.iter().enumerate() {
@@ -34,7 +35,7 @@ pub(super) fn expand(sinks: &mut [GraphSink], steps: &[GraphStep], diags: &mut D
                     let message =
                         format!("nothing is left for `{}`: `{other}` takes all rows", sink.def.name.value);
                     let help = format!("give `{other}` a `when`, or leave out `otherwise`");
-                    diags.error_help("nothing-left", at, message, help);
+                    diags.error_help(codes::NOTHING_LEFT, at, message, help);
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! References to sources and steps, looked up once all names are known.
 
 use super::{GraphSink, GraphStep, Input, MAX_NESTING, Ref, Resolver};
+use crate::codes;
 use crate::diagnostic::did_you_mean;
 
 impl Resolver<'_> {
@@ -23,7 +24,7 @@ impl Resolver<'_> {
                     Some((refs, _)) if depth < MAX_NESTING => self.inputs(refs, depth + 1),
                     Some(_) => {
                         self.diags.error(
-                            "step-cycle",
+                            codes::STEP_CYCLE,
                             &name.at,
                             format!("`{}` reads from itself", name.value),
                         );
@@ -37,7 +38,7 @@ impl Resolver<'_> {
                             .filter(|n| !n.contains('.'));
                         let help = did_you_mean(&name.value, local);
                         let message = format!("no source or step is called `{}`", name.value);
-                        self.diags.error_help("unknown-step", &name.at, message, help);
+                        self.diags.error_help(codes::UNKNOWN_STEP, &name.at, message, help);
                         Vec::new()
                     }
                 },

@@ -7,6 +7,7 @@ use serde_json::{Map, Value as Json};
 use super::other_tools::suggest_connector;
 use super::shape::{Forms, Role, Shape, Table};
 use super::tables::STEP;
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
 use crate::yaml::{Node, Value, shown};
 
@@ -31,7 +32,7 @@ impl Checker<'_> {
                         format!("write `{{{}: {}}}`", shown(name.trim()), shown(value.trim()))
                     });
                     self.diags.error_help(
-                        "wrong-type",
+                        codes::WRONG_TYPE,
                         &node.at,
                         format!("expected a mapping, found {}", node.kind()),
                         help,
@@ -60,7 +61,7 @@ impl Checker<'_> {
         let help =
             node.scalar().filter(|_| forms.list.is_some()).map(|text| format!("write `[{}]`", shown(text)));
         let message = format!("expected {}, found {}", allowed.join(" or "), node.kind());
-        self.diags.error_help("wrong-type", &node.at, message, help);
+        self.diags.error_help(codes::WRONG_TYPE, &node.at, message, help);
     }
 
     fn scalar(&mut self, node: &Node, shape: &Shape) {
@@ -70,7 +71,7 @@ impl Checker<'_> {
                     && !is_name(name)
                 {
                     let message = format!("`{}` is not a valid name", shown(name));
-                    self.diags.error_help("bad-name", &node.at, message, name_help(name));
+                    self.diags.error_help(codes::BAD_NAME, &node.at, message, name_help(name));
                 }
             }
             Shape::Sql => {
@@ -84,7 +85,7 @@ impl Checker<'_> {
                     let help = (!whole.is_empty())
                         .then(|| format!("write it as text: {}", shown(&crate::yaml::quoted(&whole))));
                     self.diags.error_help(
-                        "wrong-type",
+                        codes::WRONG_TYPE,
                         &node.at,
                         format!("expected an SQL expression, found {}", node.kind()),
                         help,
@@ -95,7 +96,7 @@ impl Checker<'_> {
                 if let Some(name) = self.wanted_text(node)
                     && let Err(message) = crate::types::parse_type(name)
                 {
-                    self.diags.error("unknown-type", &node.at, message);
+                    self.diags.error(codes::UNKNOWN_TYPE, &node.at, message);
                 }
             }
             Shape::Integer { min, max } => {
@@ -106,7 +107,7 @@ impl Checker<'_> {
                     && !(*min..=*max).contains(&value)
                 {
                     self.diags.error(
-                        "out-of-bounds",
+                        codes::OUT_OF_BOUNDS,
                         &node.at,
                         format!("{value} is not between {min} and {max}"),
                     );
@@ -145,7 +146,7 @@ impl Checker<'_> {
             } else if table.connector.is_none() {
                 let help = did_you_mean(&entry.key, table.fields.iter().map(|f| f.name));
                 self.diags.error_help(
-                    "unknown-key",
+                    codes::UNKNOWN_KEY,
                     &entry.at,
                     format!("there is no `{}` here", shown(&entry.key)),
                     help,
@@ -162,7 +163,7 @@ impl Checker<'_> {
 
     fn missing(&mut self, at: &At, name: &str, doc: &str) {
         let at = At { path: at.path.key(name), ..at.clone() };
-        self.diags.error_help("missing-key", &at, format!("`{name}` is missing"), doc.to_owned());
+        self.diags.error_help(codes::MISSING_KEY, &at, format!("`{name}` is missing"), doc.to_owned());
     }
 
     /// Keys outside the table: there must be one, and it must name a connector.
@@ -177,17 +178,17 @@ impl Checker<'_> {
                 if found > 1 {
                     let message =
                         format!("a {} has one connector; `{}` is a second one", role.word(), entry.key);
-                    self.diags.error("two-connectors", &entry.at, message);
+                    self.diags.error(codes::TWO_CONNECTORS, &entry.at, message);
                 }
                 continue;
             }
             let keys = table.fields.iter().map(|f| f.name).chain(known.iter().map(|s| s.name));
             let (code, message) = match entry.node.value {
                 Value::Map(_) => (
-                    "unknown-connector",
+                    codes::UNKNOWN_CONNECTOR,
                     format!("there is no {} connector `{}`", role.word(), shown(&entry.key)),
                 ),
-                _ => ("unknown-key", format!("there is no `{}` here", shown(&entry.key))),
+                _ => (codes::UNKNOWN_KEY, format!("there is no `{}` here", shown(&entry.key))),
             };
             let named = |spec: &&&ConnectorSpec| others.iter().any(|other| other.key == spec.name);
             let has = |spec: &&&ConnectorSpec| spec.fields.iter().any(|f| f.name == entry.key);
@@ -205,7 +206,7 @@ impl Checker<'_> {
                         shown(&entry.key)
                     )
                 }
-                (Some(help), _) if code == "unknown-connector" => help,
+                (Some(help), _) if code == codes::UNKNOWN_CONNECTOR => help,
                 (_, Some(near)) => format!("did you mean `{near}`?"),
                 _ => known_connectors(&known),
             };
@@ -218,17 +219,17 @@ impl Checker<'_> {
                 Role::InlineLookup => "`table` is missing".to_owned(),
                 _ => format!("the {} names no connector", role.word()),
             };
-            self.diags.error_help("missing-connector", &node.at, message, known_connectors(&known));
+            self.diags.error_help(codes::MISSING_CONNECTOR, &node.at, message, known_connectors(&known));
         }
         if found > 0 && named {
             let message = "both a name and a connector are given; give only one";
-            self.diags.error("two-connectors", &node.at, message);
+            self.diags.error(codes::TWO_CONNECTORS, &node.at, message);
         }
     }
 
     fn wrong_type(&mut self, node: &Node, wanted: &str) {
         let message = format!("expected {wanted}, found {}", node.kind());
-        self.diags.error("wrong-type", &node.at, message);
+        self.diags.error(codes::WRONG_TYPE, &node.at, message);
     }
 
     /// Reports a value given instead of a settings mapping; `first` is the setting most likely meant.
@@ -236,7 +237,7 @@ impl Checker<'_> {
         let message = format!("expected a mapping, found {}", node.kind());
         let help =
             node.scalar().zip(first).map(|(text, first)| format!("write `{{{first}: {}}}`", shown(text)));
-        self.diags.error_help("wrong-type", &node.at, message, help);
+        self.diags.error_help(codes::WRONG_TYPE, &node.at, message, help);
     }
 
     fn no_list(&mut self, node: &Node) {
@@ -248,7 +249,7 @@ impl Checker<'_> {
             (_, Some(text)) => Some(format!("write `[{}]`", shown(text))),
             _ => None,
         };
-        self.diags.error_help("wrong-type", &node.at, message, help);
+        self.diags.error_help(codes::WRONG_TYPE, &node.at, message, help);
     }
 
     fn truth(&mut self, node: &Node) -> Option<bool> {
@@ -261,7 +262,7 @@ impl Checker<'_> {
             _ => None,
         };
         let message = format!("expected `true` or `false`, found {}", described(node));
-        self.diags.error_help("wrong-type", &node.at, message, meant);
+        self.diags.error_help(codes::WRONG_TYPE, &node.at, message, meant);
         None
     }
 
@@ -271,7 +272,7 @@ impl Checker<'_> {
         }
         let message = format!("expected text, found {}", node.kind());
         let help = node.scalar().map(|s| format!("write it in quotes: \"{}\"", shown(s)));
-        self.diags.error_help("wrong-type", &node.at, message, help);
+        self.diags.error_help(codes::WRONG_TYPE, &node.at, message, help);
         None
     }
 
@@ -283,7 +284,7 @@ impl Checker<'_> {
         if (min..=max).contains(&value) {
             return Some(value);
         }
-        self.diags.error("out-of-bounds", &node.at, format!("{value} is not between {min} and {max}"));
+        self.diags.error(codes::OUT_OF_BOUNDS, &node.at, format!("{value} is not between {min} and {max}"));
         None
     }
 
@@ -308,7 +309,7 @@ impl Checker<'_> {
                 None => format!("one of {}", all.join(", ")),
             };
             self.diags.error_help(
-                "unknown-word",
+                codes::UNKNOWN_WORD,
                 &node.at,
                 format!("`{}` is not known here", shown(text)),
                 help,
@@ -322,7 +323,7 @@ impl Checker<'_> {
         if value.is_none() {
             let message = format!("expected a duration, found {}", described(node));
             self.diags.error_help(
-                "wrong-type",
+                codes::WRONG_TYPE,
                 &node.at,
                 message,
                 "write it like `250ms`, `10s`, `5m`, `1h`".to_owned(),
@@ -339,7 +340,7 @@ impl Checker<'_> {
         if value.is_none() {
             let message = format!("expected a size, found {}", described(node));
             self.diags.error_help(
-                "wrong-type",
+                codes::WRONG_TYPE,
                 &node.at,
                 message,
                 "write it like `64KiB`, `128MB` or `4096`".to_owned(),
@@ -357,7 +358,12 @@ impl Checker<'_> {
             return Some(serde_json::json!({ "secret": { entry.key.as_str(): text } }));
         }
         let help = "use a secret reference: `{secret: {env: NAME}}` or `{secret: {file: PATH}}`";
-        self.diags.error_help("bad-secret", &node.at, "this is not a reference to a secret", help.to_owned());
+        self.diags.error_help(
+            codes::BAD_SECRET,
+            &node.at,
+            "this is not a reference to a secret",
+            help.to_owned(),
+        );
         None
     }
 
@@ -379,7 +385,7 @@ impl Checker<'_> {
             let Some(field) = forms.min_by_key(|f| f.kind.is_mapping() != is_map) else {
                 let help = did_you_mean(&entry.key, fields.iter().map(|f| f.name));
                 let message = format!("there is no setting `{}` here", shown(&entry.key));
-                self.diags.error_help("unknown-key", &entry.at, message, help);
+                self.diags.error_help(codes::UNKNOWN_KEY, &entry.at, message, help);
                 continue;
             };
             if matches!(entry.node.value, Value::Null) && !field.required {

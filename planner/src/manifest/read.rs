@@ -14,6 +14,7 @@ use super::defs::{ConnectorDef, LookupDef, Named, PipelineDef, SinkDef, SourceDe
 use super::shape::{Role, Table};
 use super::steps::steps;
 use super::tables;
+use crate::codes;
 use crate::diagnostic::Located;
 use crate::steps::Definition;
 use crate::steps::merge::MergeDef;
@@ -198,7 +199,7 @@ pub(crate) fn transform(cx: &mut Checker<'_>, node: &Node) -> TransformDef {
     if let Some(list) = node.get("steps")
         && list.items().is_empty()
     {
-        cx.diags.error("empty-transform", &list.at, "a Transform needs at least one step");
+        cx.diags.error(codes::EMPTY_TRANSFORM, &list.at, "a Transform needs at least one step");
     }
     TransformDef { steps: steps(cx, node.get("steps")) }
 }
@@ -260,7 +261,7 @@ fn one_or_many<'n>(cx: &mut Checker<'_>, node: &'n Node, one: &str, many: &str) 
         if let Some(first) = all.first() {
             let message = format!("`{one}` and `{many}` are both given");
             cx.diags.error_help(
-                "conflicting-keys",
+                codes::CONFLICTING_KEYS,
                 &first.at,
                 message,
                 format!("put all of them into `{many}`"),
@@ -272,7 +273,7 @@ fn one_or_many<'n>(cx: &mut Checker<'_>, node: &'n Node, one: &str, many: &str) 
     if all.is_empty() && node.get(many).is_none_or(|given| matches!(given.value, Value::List(_))) {
         let message = format!("the pipeline has no {one}");
         cx.diags.error_help(
-            "missing-key",
+            codes::MISSING_KEY,
             &node.at,
             message,
             format!("add `{one}: name` or `{many}: [...]`"),
@@ -285,7 +286,7 @@ fn checkpoint(cx: &mut Checker<'_>, node: &Node) -> u64 {
     let interval = node.get("checkpoint").and_then(|c| c.get("interval"));
     let ms = interval.and_then(Node::text).and_then(duration_ms);
     if let (Some(node), Some(0)) = (interval, ms) {
-        cx.diags.error("out-of-bounds", &node.at, "the checkpoint interval must be greater than zero");
+        cx.diags.error(codes::OUT_OF_BOUNDS, &node.at, "the checkpoint interval must be greater than zero");
     }
     ms.unwrap_or(DEFAULT_CHECKPOINT_MS)
 }
@@ -308,7 +309,7 @@ fn store(cx: &mut Checker<'_>, node: &Node) -> Option<Json> {
     if !said.is_empty() && node.get("path").is_none() {
         let message = "`dlq` has object store settings, but names no object store";
         let help = "set its `path`; without one, dead letters go to the store of the process, which has its own settings";
-        cx.diags.error_help("missing-key", &node.at, message, help.to_owned());
+        cx.diags.error_help(codes::MISSING_KEY, &node.at, message, help.to_owned());
     }
     (!said.is_empty()).then_some(Json::Object(said))
 }

@@ -8,6 +8,7 @@ use super::check::Checker;
 use super::defs::StepDef;
 use super::read::{names, text};
 use super::tables::STEP;
+use crate::codes;
 use crate::compile::lower::Context;
 use crate::compile::rows::Rows;
 use crate::steps::{Definition, KINDS, Link, StepKind, USE};
@@ -31,7 +32,7 @@ fn step(cx: &mut Checker<'_>, node: &Node) -> StepDef {
         {
             let all: Vec<_> = KINDS.iter().map(|k| k.key.name).collect();
             cx.diags.error_help(
-                "missing-key",
+                codes::MISSING_KEY,
                 &node.at,
                 "the step has no operation",
                 format!("one of: {}", all.join(", ")),
@@ -42,7 +43,7 @@ fn step(cx: &mut Checker<'_>, node: &Node) -> StepDef {
     for (other, _) in found {
         let message =
             format!("a step has one operation; this one has both `{}` and `{}`", other.key, entry.key);
-        cx.diags.error_help("two-steps", &other.at, message, "make it a separate step".to_owned());
+        cx.diags.error_help(codes::TWO_STEPS, &other.at, message, "make it a separate step".to_owned());
     }
     def.at = entry.at.clone();
     read(cx, kind, &entry.node, def)

@@ -3,6 +3,7 @@
 use conveyor_model::step::CastColumn;
 
 use super::prelude::*;
+use crate::codes;
 use crate::types::parse_type;
 use crate::yaml::Entry;
 
@@ -44,7 +45,7 @@ impl Definition for Written {
                     type_name(&from),
                     type_name(to)
                 );
-                cx.diags.error("type-mismatch", &name.at, message);
+                cx.diags.error(codes::TYPE_MISMATCH, &name.at, message);
                 continue;
             }
             casts.push(CastColumn { name: name.value.clone(), to: to.clone() });

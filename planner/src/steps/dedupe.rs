@@ -4,6 +4,7 @@ use conveyor_model::step::Dedupe;
 use conveyor_model::units::show_duration;
 
 use super::prelude::*;
+use crate::codes;
 
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "dedupe",
@@ -58,7 +59,7 @@ impl Definition for Written {
             cx.column(key);
         }
         if self.keys.is_empty() {
-            cx.diags.error("missing-key", cx.at, "`key` names no column");
+            cx.diags.error(codes::MISSING_KEY, cx.at, "`key` names no column");
         }
         let event_time = match &self.event_time {
             Some(column) => column.clone(),
@@ -73,7 +74,7 @@ impl Definition for Written {
                     };
                     let help =
                         "add `eventTime: {column: ...}` to the source, or `eventTime: column` to the step";
-                    cx.diags.error_help("missing-event-time", cx.at, message, help.to_owned());
+                    cx.diags.error_help(codes::MISSING_EVENT_TIME, cx.at, message, help.to_owned());
                     return None;
                 };
                 Located { value: (*column).clone(), at: cx.at.clone() }
@@ -85,14 +86,14 @@ impl Definition for Written {
                 let message =
                     format!("the event time `{}` is {}, not timestamp", event_time.value, type_name(&other));
                 let help = format!("cast it first: `cast: {{{}: timestamp}}`", event_time.value);
-                cx.diags.error_help("type-mismatch", &event_time.at, message, help);
+                cx.diags.error_help(codes::TYPE_MISMATCH, &event_time.at, message, help);
                 return None;
             }
         }
         if cx.event_times.iter().any(Option::is_none) {
             let help = "add `eventTime: {column: ...}` to the source".to_owned();
             cx.diags.warning(
-                "no-watermark",
+                codes::NO_WATERMARK,
                 cx.at,
                 "with a source that has no event time, `dedupe` can never expire its keys",
                 help,

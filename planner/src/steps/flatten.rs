@@ -5,6 +5,7 @@ use conveyor_model::nested::MAX_LEVELS;
 use conveyor_model::step::Flatten;
 
 use super::prelude::*;
+use crate::codes;
 
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "flatten",
@@ -39,7 +40,7 @@ impl Definition for Written {
         let (flatten, columns) = match (text(node, "explode"), columns.first()) {
             (Some(_), Some(other)) => {
                 cx.diags.error(
-                    "conflicting-keys",
+                    codes::CONFLICTING_KEYS,
                     &other.at,
                     "`explode` and `columns` must be separate steps",
                 );
@@ -70,7 +71,7 @@ impl Definition for Written {
                 Some(other) => {
                     let wanted = if structs { "a struct" } else { "a list" };
                     let message = format!("`{}` is {}, not {wanted}", name.value, type_name(&other));
-                    cx.diags.error("type-mismatch", &name.at, message);
+                    cx.diags.error(codes::TYPE_MISMATCH, &name.at, message);
                     good = false;
                 }
                 None => good = false,
@@ -114,7 +115,7 @@ impl Operation for &Flatten {
                         other => {
                             let name = type_name(other);
                             return type_error(
-                                "type-mismatch",
+                                codes::TYPE_MISMATCH,
                                 format!("`explode` takes a list, and `{list}` is {name}"),
                             );
                         }
@@ -125,7 +126,7 @@ impl Operation for &Flatten {
         let mut seen = std::collections::HashSet::new();
         match fields.iter().find(|f| !seen.insert(f.name().clone())) {
             Some(twice) => {
-                type_error("duplicate-column", format!("two columns would be called `{}`", twice.name()))
+                type_error(codes::DUPLICATE_COLUMN, format!("two columns would be called `{}`", twice.name()))
             }
             None => Ok(Arc::new(Schema::new(fields))),
         }
@@ -166,7 +167,7 @@ fn lift(
             }
         }
         DataType::Struct(_) => {
-            return type_error("too-deep", format!("`{name}` nests more than {MAX_LEVELS} levels deep"));
+            return type_error(codes::TOO_DEEP, format!("`{name}` nests more than {MAX_LEVELS} levels deep"));
         }
         _ => out.push(Arc::new(like(name, field))),
     }

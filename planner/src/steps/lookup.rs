@@ -4,6 +4,7 @@ use conveyor_model::Columns;
 use conveyor_model::step::{LookupResult, LookupStep, OnMiss};
 
 use super::prelude::*;
+use crate::codes;
 use crate::diagnostic::did_you_mean;
 use crate::manifest::defs::{LookupDef, Named};
 use crate::manifest::read::connector;
@@ -80,7 +81,7 @@ impl Definition for Written {
             let name = name.clone().map(|n| n.value);
             if name.is_none() {
                 cx.diags.error(
-                    "missing-key",
+                    codes::MISSING_KEY,
                     &node.at,
                     "`as` is missing: the name of the struct column, or the prefix",
                 );
@@ -145,7 +146,7 @@ impl Definition for Written {
                         format!("the lookup's `{0}` replaces the column `{0}` of the rows", field.name());
                     let help =
                         "list the columns to take in `select`, or keep them apart with `result: prefix`";
-                    cx.diags.warning("column-replaced", cx.at, message, help.to_owned());
+                    cx.diags.warning(codes::COLUMN_REPLACED, cx.at, message, help.to_owned());
                 }
                 rest.map(|f| (f.name().clone(), f.name().clone())).collect()
             }
@@ -186,7 +187,7 @@ impl Written {
                     type_name(theirs)
                 );
                 cx.diags.error_help(
-                    "type-mismatch",
+                    codes::TYPE_MISMATCH,
                     &row.at,
                     message,
                     "cast one of them, or declare the type in `schema`".to_owned(),
@@ -195,7 +196,7 @@ impl Written {
             on.push((row.value.clone(), key.value.clone()));
         }
         if on.is_empty() {
-            cx.diags.error("missing-key", cx.at, "`on` names no column");
+            cx.diags.error(codes::MISSING_KEY, cx.at, "`on` names no column");
         }
         on
     }
@@ -220,7 +221,7 @@ fn table_column(
         }
         None => did_you_mean(&name.value, schema.fields().iter().map(|f| f.name().as_str())),
     };
-    cx.diags.error_help("unknown-column", &name.at, message, help);
+    cx.diags.error_help(codes::UNKNOWN_COLUMN, &name.at, message, help);
     None
 }
 
@@ -235,19 +236,22 @@ fn comparable(a: &DataType, b: &DataType) -> bool {
 impl Operation for &LookupStep {
     fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
         let Some(table) = input.tables.get(&self.table) else {
-            return type_error("unknown-lookup", format!("there is no lookup `{}`", self.table));
+            return type_error(codes::UNKNOWN_LOOKUP, format!("there is no lookup `{}`", self.table));
         };
         let (table, mut taken) = (Columns::of(table), Fields::default());
         for (new, from) in &self.select {
             let Some(field) = table.get(from) else {
                 return type_error(
-                    "unknown-column",
+                    codes::UNKNOWN_COLUMN,
                     format!("the lookup `{}` has no column `{from}`", self.table),
                 );
             };
             let name = prefixed(self, new);
             if taken.put(Arc::new(like(&name, field))) {
-                return type_error("duplicate-column", format!("two looked-up columns are called `{name}`"));
+                return type_error(
+                    codes::DUPLICATE_COLUMN,
+                    format!("two looked-up columns are called `{name}`"),
+                );
             }
         }
         let made = match &self.result {

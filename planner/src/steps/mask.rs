@@ -4,6 +4,7 @@ use conveyor_model::secret::{SecretPlace, SecretRef};
 use conveyor_model::step::{MaskColumn, MaskMethod};
 
 use super::prelude::*;
+use crate::codes;
 
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "mask",
@@ -53,7 +54,7 @@ impl Definition for Written {
                 } else {
                     let help = "put the key next to the columns: `key: {secret: {env: NAME}}`";
                     cx.diags.error_help(
-                        "bad-secret",
+                        codes::BAD_SECRET,
                         &entry.at,
                         "a column cannot have a secret",
                         help.to_owned(),
@@ -76,7 +77,7 @@ impl Definition for Written {
                 "nullify" => MaskMethod::Nullify,
                 "tokenize" => MaskMethod::Tokenize,
                 "" => {
-                    cx.diags.error("missing-key", at, "`method` is missing");
+                    cx.diags.error(codes::MISSING_KEY, at, "`method` is missing");
                     continue;
                 }
                 // Reported when the word was checked.
@@ -87,7 +88,7 @@ impl Definition for Written {
         if let (None, Some((column, _))) = (&secret, columns.iter().find(|(_, m)| *m == MaskMethod::Tokenize))
         {
             let help = "add `key: {secret: {env: NAME}}` next to the columns";
-            cx.diags.error_help("missing-key", &column.at, "`tokenize` needs a key", help.to_owned());
+            cx.diags.error_help(codes::MISSING_KEY, &column.at, "`tokenize` needs a key", help.to_owned());
         }
         Some(Self(columns, secret))
     }
@@ -111,7 +112,7 @@ fn secret_ref(cx: &mut Checker<'_>, place: &Node) -> Option<SecretRef> {
         _ => {
             let help = "`{secret: {env: NAME}}` or `{secret: {file: PATH}}`";
             cx.diags.error_help(
-                "bad-secret",
+                codes::BAD_SECRET,
                 &place.at,
                 "a secret needs exactly one of `env` and `file`",
                 help.to_owned(),

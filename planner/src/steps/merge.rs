@@ -3,6 +3,7 @@
 use conveyor_model::units::{show_size, size_bytes};
 
 use super::prelude::*;
+use crate::codes;
 
 /// Kind and name of the step.
 pub(crate) const MERGE: &str = "merge";
@@ -33,7 +34,7 @@ impl Definition for MergeDef {
         let [Some(column)] = cx.event_times else {
             let message = "merging by event time needs an `eventTime` of the same name in every source";
             let help = "add `eventTime: {column: ...}` to each source, or merge by `arrival`";
-            cx.diags.error_help("missing-event-time", cx.at, message, help.to_owned());
+            cx.diags.error_help(codes::MISSING_EVENT_TIME, cx.at, message, help.to_owned());
             return None;
         };
         cx.notes.push("rows merged in event-time order stay in one subtask, so that the order holds".into());

@@ -3,6 +3,7 @@
 use conveyor_model::step::{Parse, ParseFormat};
 
 use super::prelude::*;
+use crate::codes;
 
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "parse",
@@ -39,7 +40,7 @@ impl Definition for Written {
         if fields.is_empty()
             && let Some(given) = node.get("fields")
         {
-            cx.diags.error("missing-key", &given.at, "`fields` names no column");
+            cx.diags.error(codes::MISSING_KEY, &given.at, "`fields` names no column");
         }
         let format = match word(node, "format") {
             "json" => ParseFormat::Json,
@@ -50,7 +51,7 @@ impl Definition for Written {
                     _ => {
                         let at = delimiter.as_ref().map_or(&node.at, |d| &d.at);
                         cx.diags.error(
-                            "bad-delimiter",
+                            codes::BAD_DELIMITER,
                             at,
                             "the delimiter of `csv` must be one ASCII character",
                         );
@@ -60,7 +61,11 @@ impl Definition for Written {
             }
             "regex" => {
                 let Some(pattern) = text(node, "pattern") else {
-                    cx.diags.error("missing-key", &node.at, "`pattern` is missing: the regular expression");
+                    cx.diags.error(
+                        codes::MISSING_KEY,
+                        &node.at,
+                        "`pattern` is missing: the regular expression",
+                    );
                     return None;
                 };
                 check_pattern(cx, &pattern, &fields)?;
@@ -97,7 +102,7 @@ fn check_pattern(cx: &mut Checker<'_>, pattern: &Located<String>, fields: &[Fiel
         Err(error) => {
             let reason = error.to_string().lines().last().unwrap_or_default().replace("error: ", "");
             cx.diags.error(
-                "bad-pattern",
+                codes::BAD_PATTERN,
                 &pattern.at,
                 format!("the pattern is not a valid regular expression: {reason}"),
             );
@@ -108,7 +113,7 @@ fn check_pattern(cx: &mut Checker<'_>, pattern: &Located<String>, fields: &[Fiel
     if let Some(field) = missing {
         let message = format!("the pattern has no group for the field `{}`", field.name());
         cx.diags.error_help(
-            "bad-pattern",
+            codes::BAD_PATTERN,
             &pattern.at,
             message,
             format!("write the group as (?P<{}>...)", field.name()),
@@ -124,7 +129,7 @@ impl Operation for &Parse {
         if *kind != DataType::Utf8View {
             let name = type_name(kind);
             return type_error(
-                "type-mismatch",
+                codes::TYPE_MISMATCH,
                 format!("`parse` takes text, and `{}` is {name}", self.column),
             );
         }

@@ -1,6 +1,7 @@
 //! `select`: picks, orders and renames columns. `drop` and `rename` are planned as the same operation.
 
 use super::prelude::*;
+use crate::codes;
 
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "select",
@@ -44,7 +45,7 @@ impl Operation for Project<'_> {
         let mut fields = Fields::default();
         for (new, old) in self.0 {
             if fields.put(Arc::new(like(new, input.field(old)?))) {
-                return type_error("duplicate-column", format!("two columns are called `{new}`"));
+                return type_error(codes::DUPLICATE_COLUMN, format!("two columns are called `{new}`"));
             }
         }
         fields.finish()

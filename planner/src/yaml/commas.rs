@@ -3,6 +3,7 @@
 //! avoid follow-on errors.
 
 use super::{Entry, Node, Value, shown};
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics};
 
 pub(super) const HELP: &str =
@@ -55,7 +56,7 @@ fn report(whole: &str, at: &At, diags: &mut Diagnostics) {
     let cut = whole.split(',').next().unwrap_or_default();
     let message = format!("the value ends at its first comma: `{}`", shown(cut));
     let quoted = format!("write \"{}\": {HELP}", shown(whole));
-    diags.error_help("yaml-comma", at, message, quoted);
+    diags.error_help(codes::YAML_COMMA, at, message, quoted);
 }
 
 /// The entries of a mapping, with comma-split values rejoined.

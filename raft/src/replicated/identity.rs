@@ -11,7 +11,7 @@ use conveyor_proto::{decode, encode, v1};
 use super::wal;
 use crate::disk::Disk;
 use crate::sealed::{self, Form};
-use crate::{error, segment};
+use crate::{codes, error, segment};
 
 const FILE: &str = "node.id";
 const FORM: Form = Form { magic: b"CNVYNOD", version: 1, what: "the node's identity" };
@@ -72,7 +72,7 @@ pub(crate) fn refuse_replicated(disk: &dyn Disk, dir: &Path) -> Result<()> {
 }
 
 fn wrong_use(dir: &Path, why: &str) -> Error {
-    Error::new(Kind::BadInput, "data-dir-in-other-use", format!("the data directory {why}"))
+    Error::new(Kind::BadInput, codes::DATA_DIR_IN_OTHER_USE, format!("the data directory {why}"))
         .in_split(dir.display())
         .help("give this process its own data directory")
 }

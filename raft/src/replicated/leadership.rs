@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::types::Peer;
 use super::{NodeAddress, ReplicatedLog, stopped};
+use crate::codes;
 
 /// This node's view of the leadership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -107,7 +108,7 @@ impl ReplicatedLog {
         let seen: &openraft::RaftMetrics<u64, Peer> = &metrics.borrow();
         let node = seen.membership_config.membership().get_node(&id);
         let found = node.map(|peer| NodeAddress { id, address: peer.address.clone() });
-        found.ok_or_else(|| Error::bad_input("unknown-member", format!("the cluster has no node {id}")))
+        found.ok_or_else(|| Error::bad_input(codes::UNKNOWN_MEMBER, format!("the cluster has no node {id}")))
     }
 }
 

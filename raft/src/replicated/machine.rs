@@ -23,7 +23,7 @@ use super::types::{
 };
 use crate::disk::Disk;
 use crate::sealed::{self, Form};
-use crate::{ClusterState, error};
+use crate::{ClusterState, codes, error};
 
 type Snapshot = openraft::Snapshot<Types>;
 
@@ -116,7 +116,7 @@ impl Files {
             return Ok(());
         }
         if self.closed {
-            return Err(conveyor_model::Error::runtime("log-stopped", "the log's node has stopped"));
+            return Err(conveyor_model::Error::runtime(codes::LOG_STOPPED, "the log's node has stopped"));
         }
         fail::fail_point!("raft-before-raft-snapshot");
         sealed::write_bytes(self.disk.as_ref(), &self.dir, FILE, FORM.what, &bytes)?;
@@ -291,7 +291,8 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(cause) => {
-            Err(conveyor_model::Error::runtime("log-stopped", "a snapshot was not finished").because(cause))
+            Err(conveyor_model::Error::runtime(codes::LOG_STOPPED, "a snapshot was not finished")
+                .because(cause))
         }
     }
 }

@@ -16,6 +16,7 @@ use super::reach::Reach;
 use super::transport::{failed, unexpected_response};
 use super::types::Peer;
 use super::{NodeAddress, ReplicatedLog, Rpc, in_time, stopped, term, unanswered};
+use crate::codes;
 
 /// A node's role in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,12 +104,12 @@ impl ReplicatedLog {
         match self.raft.initialize(nodes).await {
             Ok(()) => Ok(()),
             Err(RaftError::APIError(InitializeError::NotAllowed(cause))) => Err(Error::bad_input(
-                "cluster-exists",
+                codes::CLUSTER_EXISTS,
                 "this node already has a log: its cluster was already created",
             )
             .because(cause)),
             Err(RaftError::APIError(cause)) => {
-                Err(Error::bad_input("cluster-members", "the initial members do not include this node")
+                Err(Error::bad_input(codes::CLUSTER_MEMBERS, "the initial members do not include this node")
                     .because(cause))
             }
             Err(RaftError::Fatal(fatal)) => Err(stopped().because(fatal)),
@@ -127,16 +128,15 @@ impl ReplicatedLog {
         if knows.is_some_and(|knows| knows < level) {
             let why =
                 format!("node {} runs an older version, which cannot read this cluster's log", member.id);
-            return Err(
-                Error::new(Kind::Fenced, "node-too-old", why).help("upgrade it to the version of the others")
-            );
+            return Err(Error::new(Kind::Fenced, codes::NODE_TOO_OLD, why)
+                .help("upgrade it to the version of the others"));
         }
         // A stale read is safe: while a membership change is unapplied, further changes are rejected anyway.
         let known = self.machine.applied().read().ever.get(&member.id).cloned();
         if known.is_some_and(|known| known.disk != disk) {
             let why =
                 format!("node id {} belongs to another data directory, which is or was a member", member.id);
-            return Err(Error::new(Kind::Fenced, "node-id-known", why)
+            return Err(Error::new(Kind::Fenced, codes::NODE_ID_KNOWN, why)
                 .help("remove that member if it is one, start a router with an empty data directory and an id that was never used, and add that"));
         }
         let peer = Peer { address: member.address.clone(), disk };
@@ -278,8 +278,11 @@ impl ReplicatedLog {
     fn change_failed(&self, cause: ChangeError) -> Error {
         match cause {
             RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
-                let error =
-                    Error::new(Kind::Unavailable, "not-leader", "this node is not the leader of the log");
+                let error = Error::new(
+                    Kind::Unavailable,
+                    codes::NOT_LEADER,
+                    "this node is not the leader of the log",
+                );
                 match (to.leader_id, to.leader_node) {
                     (Some(id), Some(peer)) => {
                         error.help(format!("ask the leader: node {id} at {}", peer.address))
@@ -288,7 +291,7 @@ impl ReplicatedLog {
                 }
             }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(cause)) => {
-                Error::bad_input("membership-refused", "this membership change is not possible")
+                Error::bad_input(codes::MEMBERSHIP_REFUSED, "this membership change is not possible")
                     .because(cause)
             }
             RaftError::Fatal(fatal) => stopped().because(fatal),

@@ -55,8 +55,8 @@ use self::transport::{Clients, Link, failed, unexpected_response};
 use self::types::{Peer, Types};
 use self::wal::Wal;
 use crate::disk::{DirLock, Disk, RealDisk, create_dir};
-use crate::error;
 use crate::record::MAX_PAYLOAD;
+use crate::{codes, error};
 
 pub use self::identity::Identity;
 pub use self::leadership::{Changes, Leadership};
@@ -225,7 +225,7 @@ impl ReplicatedLog {
         }
         let why =
             "the data directory was deleted while the router was running: what it acknowledges would be lost";
-        Err(Error::new(Kind::Corrupt, "data-dir-gone", why).help(error::REPLACE_NODE))
+        Err(Error::new(Kind::Corrupt, codes::DATA_DIR_GONE, why).help(error::REPLACE_NODE))
     }
 
     /// Stops the node and releases its data directory. Acknowledged entries remain durable.
@@ -337,7 +337,7 @@ impl ReplicatedLog {
                 Ok(Some(_)) => return Err(unexpected_response()),
                 // The leader is gone. Reads are safe to retry, and another leader may be elected before the
                 // deadline.
-                Err(error) if error.code() == "log-unanswered" => return Ok(false),
+                Err(error) if error.code() == codes::LOG_UNANSWERED => return Ok(false),
                 Err(error) => return Err(error),
             }
         };
@@ -348,7 +348,7 @@ impl ReplicatedLog {
             Ok(Err(_)) => Err(stopped()),
             Err(_) => Err(Error::new(
                 Kind::Unavailable,
-                "log-behind",
+                codes::LOG_BEHIND,
                 "this node has not caught up with the leader",
             )),
         }
@@ -379,7 +379,7 @@ impl Log for ReplicatedLog {
         let bytes = encode_command(&command).len();
         if bytes > MAX_COMMAND {
             let why = format!("a command of {bytes} bytes is over the log's limit of {MAX_COMMAND}");
-            return Err(Error::bad_input("command-too-large", why));
+            return Err(Error::bad_input(codes::COMMAND_TOO_LARGE, why));
         }
         let deadline = Instant::now() + self.settings.answer_within;
         loop {
@@ -413,7 +413,7 @@ pub(crate) fn create_on(disk: Arc<dyn Disk>, dir: &Path, identity: &Identity) ->
     identity::refuse_single(disk.as_ref(), dir)?;
     if let Some(found) = identity::read(disk.as_ref(), dir)? {
         let why = format!("the data directory belongs to node {} of cluster {}", found.node, found.cluster);
-        return Err(Error::bad_input("data-dir-in-use", why)
+        return Err(Error::bad_input(codes::DATA_DIR_IN_USE, why)
             .in_split(dir.display())
             .help("start it with that identity, or give the new node an empty directory"));
     }
@@ -430,9 +430,12 @@ pub(crate) fn open_files(
 ) -> Result<(Identity, LogStore, Machine)> {
     identity::refuse_single(disk.as_ref(), dir)?;
     let Some(identity) = identity::read(disk.as_ref(), dir)? else {
-        return Err(Error::bad_input("data-dir-without-node", "the data directory has no node of a cluster")
-            .in_split(dir.display())
-            .help("create a new node with a new id; a node whose disk was lost also joins as a new one"));
+        return Err(Error::bad_input(
+            codes::DATA_DIR_WITHOUT_NODE,
+            "the data directory has no node of a cluster",
+        )
+        .in_split(dir.display())
+        .help("create a new node with a new id; a node whose disk was lost also joins as a new one"));
     };
     let Some((wal, entries)) = recover::recover(&disk, dir, segment_bytes)? else {
         return Err(error::corrupt(dir, 0, "the node has an identity, but its log is gone"));
@@ -457,17 +460,20 @@ fn remove(disk: &dyn Disk, dir: &Path, which: impl Fn(&str) -> bool) -> Result<(
 }
 
 fn stopped() -> Error {
-    Error::runtime("log-stopped", "the log's node has stopped; the command may or may not have been applied")
-        .help("check the node's log output for the reason, then start it again")
+    Error::runtime(
+        codes::LOG_STOPPED,
+        "the log's node has stopped; the command may or may not have been applied",
+    )
+    .help("check the node's log output for the reason, then start it again")
 }
 
 fn unanswered() -> Error {
     let why = "no answer in time; the command may or may not have been applied";
-    Error::new(Kind::Unavailable, "log-unanswered", why).help("read the state before trying again")
+    Error::new(Kind::Unavailable, codes::LOG_UNANSWERED, why).help("read the state before trying again")
 }
 
 fn no_leader() -> Error {
-    Error::new(Kind::Unavailable, "no-leader", "the log has no leader that a majority follows")
+    Error::new(Kind::Unavailable, codes::NO_LEADER, "the log has no leader that a majority follows")
         .help("check that a majority of the voters are running and can reach each other")
 }
 

@@ -21,7 +21,7 @@ use super::transport::{Link, Reply};
 use super::types::{LogId, Peer, Types, batch_from_wire, node_to_wire};
 use super::wal::Reached;
 use super::wire;
-use crate::error;
+use crate::{codes, error};
 
 type ReadError = RaftError<u64, CheckIsLeaderError<u64, Peer>>;
 
@@ -53,8 +53,13 @@ impl Server {
     pub(crate) fn check_halted(&self) -> Result<()> {
         match &*self.halted.lock() {
             None => Ok(()),
-            Some((kind, code, why)) => Err(Error::new(*kind, code, why.clone())
-                .help(if *code == "proto-unknown" { "run a newer version" } else { error::REPLACE_NODE })),
+            Some((kind, code, why)) => {
+                Err(Error::new(*kind, code, why.clone()).help(if *code == codes::PROTO_UNKNOWN {
+                    "run a newer version"
+                } else {
+                    error::REPLACE_NODE
+                }))
+            }
         }
     }
 
@@ -96,7 +101,7 @@ impl Server {
                     Err(e) => return Err(self.unreadable(&e).await),
                 };
                 if let Some(why) = self.contradiction(&rpc) {
-                    self.halt(Kind::Corrupt, "committed-entries-contradicted", &why).await;
+                    self.halt(Kind::Corrupt, codes::COMMITTED_ENTRIES_CONTRADICTED, &why).await;
                     return Err(failure(v1::FailureKind::Refused, why));
                 }
                 let reply = self.raft.append_entries(rpc).await.map_err(|e| stopped(&e))?;
@@ -135,7 +140,7 @@ impl Server {
             let why = format!("node {} is a member with a different data directory than this one", me.node);
             if self.reader.reached() == Reached::default() {
                 // An empty disk under the id of a node that has voted: it must never participate.
-                self.halt(Kind::Fenced, "node-disk-lost", &why).await;
+                self.halt(Kind::Fenced, codes::NODE_DISK_LOST, &why).await;
             }
             return Err(refused(why));
         }
@@ -218,8 +223,8 @@ impl Server {
 
     /// Entries from a newer version cannot be skipped, so this node halts.
     async fn unreadable(&self, cause: &Error) -> v1::Failure {
-        if cause.code() == "proto-unknown" {
-            self.halt(Kind::Corrupt, "proto-unknown", &cause.to_string()).await;
+        if cause.code() == codes::PROTO_UNKNOWN {
+            self.halt(Kind::Corrupt, codes::PROTO_UNKNOWN, &cause.to_string()).await;
         }
         bad(cause)
     }

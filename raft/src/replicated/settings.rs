@@ -6,6 +6,7 @@ use conveyor_model::{Error, Result};
 use openraft::{Config, SnapshotPolicy};
 
 use super::level::NEWEST;
+use crate::codes;
 
 /// Settings of a [`ReplicatedLog`](super::ReplicatedLog). All nodes of a cluster should have the same.
 #[derive(Debug, Clone)]
@@ -73,7 +74,8 @@ impl Settings {
             ..Config::default()
         };
         config.validate().map_err(|cause| {
-            Error::bad_input("log-settings", "the log's timing settings contradict each other").because(cause)
+            Error::bad_input(codes::LOG_SETTINGS, "the log's timing settings contradict each other")
+                .because(cause)
         })
     }
 }

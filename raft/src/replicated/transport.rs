@@ -24,7 +24,7 @@ use super::reach::Answers;
 use super::silence::Silence;
 use super::types::{Peer, Types};
 use super::wire;
-use crate::error;
+use crate::{codes, error};
 
 /// A node's id and address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,15 +112,15 @@ impl Link {
 pub(crate) fn failed(failure: v1::Failure) -> Error {
     use v1::FailureKind as F;
     let (kind, code) = match failure.kind() {
-        F::NotLeader => (Kind::Unavailable, "not-leader"),
-        F::Refused => (Kind::Fenced, "node-refused"),
-        F::Unreadable => (Kind::Unavailable, "request-unreadable"),
-        _ => (Kind::Unavailable, "log-unanswered"),
+        F::NotLeader => (Kind::Unavailable, codes::NOT_LEADER),
+        F::Refused => (Kind::Fenced, codes::NODE_REFUSED),
+        F::Unreadable => (Kind::Unavailable, codes::REQUEST_UNREADABLE),
+        _ => (Kind::Unavailable, codes::LOG_UNANSWERED),
     };
     let error = Error::new(kind, code, failure.message);
     match failure.leader {
         Some(leader) => error.help(format!("ask the leader: node {} at {}", leader.id, leader.address)),
-        None if code == "request-unreadable" => {
+        None if code == codes::REQUEST_UNREADABLE => {
             error.help("the other node runs an older version: upgrade it")
         }
         None => error,
@@ -160,7 +160,7 @@ impl Client {
     ) -> Result<T, Unreachable> {
         if matches!(rpc, Rpc::Append | Rpc::Snapshot) && self.link.silence.holds() {
             let why = "no majority answers this leader: it stops sending, so that another one can be elected";
-            return Err(Unreachable::new(&Error::new(Kind::Unavailable, "leader-silent", why)));
+            return Err(Unreachable::new(&Error::new(Kind::Unavailable, codes::LEADER_SILENT, why)));
         }
         let answer = self.link.ask(self.target, &self.peer, rpc, body).await;
         let answer = answer.and_then(|answer| match answer {
@@ -183,7 +183,8 @@ impl Client {
     fn has_lost_entries(&self) -> Error {
         let (node, address) = (self.target, &self.peer.address);
         let why = format!("node {node} at {address} has lost entries that it had acknowledged");
-        let error = Error::new(Kind::Corrupt, "acknowledged-entries-lost", why).help(error::REPLACE_NODE);
+        let error =
+            Error::new(Kind::Corrupt, codes::ACKNOWLEDGED_ENTRIES_LOST, why).help(error::REPLACE_NODE);
         tracing::error!("{error}");
         error
     }

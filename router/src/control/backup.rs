@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::Control;
+use crate::codes;
 
 pub use conveyor_api::status::Restored;
 
@@ -168,7 +169,7 @@ fn json(value: &impl Serialize) -> Result<Value> {
 }
 
 fn not_json() -> Error {
-    Error::runtime("not-json", "a backup cannot be written as JSON")
+    Error::runtime(codes::NOT_JSON, "a backup cannot be written as JSON")
 }
 
 /// A value without the fields that its model does not have.
@@ -189,12 +190,12 @@ fn like(value: Value, model: &Value) -> Value {
 }
 
 pub(super) fn damaged(why: &str) -> Error {
-    Error::bad_input("backup-damaged", format!("the backup is damaged: {why}"))
+    Error::bad_input(codes::BACKUP_DAMAGED, format!("the backup is damaged: {why}"))
         .help("nothing was restored; use another copy or an older backup")
 }
 
 fn later(why: String) -> Error {
-    Error::bad_input("backup-format", why)
+    Error::bad_input(codes::BACKUP_FORMAT, why)
         .help("restore it with the version of conveyor that made it, or a later one")
 }
 

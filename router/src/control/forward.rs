@@ -24,6 +24,7 @@ use tonic::{Request, Response, Status};
 
 use super::queries::cluster_status;
 use super::types::ClusterStatus;
+use crate::codes;
 use crate::controller::view;
 use crate::hub::{Hub, Leading};
 use crate::input::Input;
@@ -72,7 +73,7 @@ impl Question {
     fn may_retry(&self, error: &Error) -> bool {
         let changes =
             matches!(self, Self::AddRouter { .. } | Self::PromoteRouter { .. } | Self::RemoveRouter { .. });
-        error.code() == "not-leader" || (!changes && error.code() == "router-unanswered")
+        error.code() == codes::NOT_LEADER || (!changes && error.code() == codes::ROUTER_UNANSWERED)
     }
 }
 
@@ -140,7 +141,7 @@ impl LeaderClient {
         let Some(leading) = self.hub.leading() else { return Ok(None) };
         let answer = look(&leading, question).await?;
         serde_json::from_value(answer).map(Some).map_err(|e| {
-            Error::runtime("answer-malformed", "the control loop's answer cannot be read").because(e)
+            Error::runtime(codes::ANSWER_MALFORMED, "the control loop's answer cannot be read").because(e)
         })
     }
 
@@ -191,14 +192,14 @@ impl LeaderClient {
         deadline: Instant,
     ) -> Result<Vec<u8>> {
         let request = serde_json::to_vec(question)
-            .map_err(|e| Error::runtime("not-json", "a request cannot be written as JSON").because(e))?;
+            .map_err(|e| Error::runtime(codes::NOT_JSON, "a request cannot be written as JSON").because(e))?;
         let mut client = ForwardClient::new(self.channel(router)?)
             .max_decoding_message_size(MAX_CONTROL_MESSAGE)
             .max_encoding_message_size(MAX_CONTROL_MESSAGE);
         let reply = timeout_at(deadline, client.ask(v1::Question { request })).await;
         let away = || {
             let why = format!("router {} at {} does not answer", router.id, router.address);
-            Error::new(Kind::Unavailable, "router-unanswered", why)
+            Error::new(Kind::Unavailable, codes::ROUTER_UNANSWERED, why)
         };
         let reply =
             reply.map_err(|_| away())?.map_err(|status| away().because(status.message().to_owned()))?;
@@ -254,7 +255,7 @@ impl LeaderClient {
         let turn = self.turns.acquire().await.map_err(|_| not_leader())?;
         match expect {
             Some(expect) if expect != cluster_status(self.hub.log()).tag() => {
-                Err(Error::new(Kind::Fenced, "stale-cluster", "the set of routers has changed"))
+                Err(Error::new(Kind::Fenced, codes::STALE_CLUSTER, "the set of routers has changed"))
             }
             _ => Ok(turn),
         }
@@ -271,25 +272,25 @@ async fn look(leading: &Leading, question: view::Question) -> Result<serde_json:
 
 fn read<T: DeserializeOwned>(answer: &[u8]) -> Result<T> {
     serde_json::from_slice(answer)
-        .map_err(|e| Error::runtime("answer-malformed", "a router's answer cannot be read").because(e))
+        .map_err(|e| Error::runtime(codes::ANSWER_MALFORMED, "a router's answer cannot be read").because(e))
 }
 
 fn json(value: &impl Serialize) -> Result<Vec<u8>> {
     serde_json::to_vec(value)
-        .map_err(|e| Error::runtime("not-json", "an answer cannot be written as JSON").because(e))
+        .map_err(|e| Error::runtime(codes::NOT_JSON, "an answer cannot be written as JSON").because(e))
 }
 
 fn removed(me: u64, cluster: &ClusterStatus) -> Error {
     let left: Vec<_> = cluster.routers.iter().map(|r| format!("router {} at {}", r.id, r.address)).collect();
     let why = format!("router {me} was removed from the cluster and no longer has its state");
-    Error::new(Kind::Unavailable, "router-removed", why).help(format!(
+    Error::new(Kind::Unavailable, codes::ROUTER_REMOVED, why).help(format!(
         "ask a current member, and stop this router; the members are (gRPC addresses): {}",
         left.join(", ")
     ))
 }
 
 fn not_leader() -> Error {
-    Error::new(Kind::Unavailable, "not-leader", "no router leads the cluster now")
+    Error::new(Kind::Unavailable, codes::NOT_LEADER, "no router leads the cluster now")
         .help("check that a majority of the routers are running and can reach each other")
 }
 
@@ -306,7 +307,8 @@ impl ForwardService {
 
     async fn answer(&self, request: &[u8]) -> Result<Vec<u8>> {
         let question: Question = serde_json::from_slice(request).map_err(|e| {
-            Error::runtime("question-malformed", "a request from another router cannot be read").because(e)
+            Error::runtime(codes::QUESTION_MALFORMED, "a request from another router cannot be read")
+                .because(e)
         })?;
         match &question {
             Question::Logs(wanted) => return json(&self.leader_client.hub.lines(wanted)),

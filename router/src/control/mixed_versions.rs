@@ -7,6 +7,7 @@ use conveyor_model::{Error, Kind, Result, level};
 use tokio::time::Instant;
 
 use super::Control;
+use crate::codes;
 
 /// How long a new cluster may take to determine the version that all its processes support.
 const KNOWN_WITHIN: Duration = Duration::from_secs(5);
@@ -33,7 +34,7 @@ impl Control {
         let newer: Vec<String> =
             conveyor_planner::newer(plan, &self.0.registry).iter().map(ToString::to_string).collect();
         let why = format!("not all processes of this cluster support {}", newer.join(", "));
-        Err(Error::new(Kind::Unavailable, "upgrade-under-way", why)
+        Err(Error::new(Kind::Unavailable, codes::UPGRADE_UNDER_WAY, why)
             .in_pipeline(&plan.pipeline)
             .help("upgrade them first: `conveyorctl cluster status` names them"))
     }

@@ -28,6 +28,7 @@ use self::forward::LeaderClient;
 pub use self::plans::{Accept, Apply, ApplyResult, PlanProposal};
 pub(crate) use self::queries::MetricsSnapshot;
 use crate::background::Background;
+use crate::codes;
 
 /// The façade of a router. Clones share their state.
 #[derive(Clone)]
@@ -75,7 +76,7 @@ impl Control {
 }
 
 fn unknown(id: &PipelineId) -> Error {
-    Error::bad_input("unknown-pipeline", format!("the cluster has no pipeline {id}"))
+    Error::bad_input(codes::UNKNOWN_PIPELINE, format!("the cluster has no pipeline {id}"))
         .in_pipeline(id)
         .help("apply its manifest first; `get` lists the pipelines")
 }
@@ -87,13 +88,14 @@ fn refused(id: &PipelineId, what: &str, outcome: &Outcome) -> Error {
             stale(*got, *current).because(why.clone())
         }
         Outcome::Refused(why @ Refusal::UnknownPipeline) => {
-            Error::bad_input("unknown-pipeline", format!("the cluster has no pipeline {id}"))
+            Error::bad_input(codes::UNKNOWN_PIPELINE, format!("the cluster has no pipeline {id}"))
                 .because(why.clone())
         }
         Outcome::Refused(why) => {
-            Error::new(Kind::Fenced, "log-refused", format!("the log refused {what}")).because(why.clone())
+            Error::new(Kind::Fenced, codes::LOG_REFUSED, format!("the log refused {what}"))
+                .because(why.clone())
         }
-        other => Error::runtime("log-answer", format!("the log answered {other:?} to {what}")),
+        other => Error::runtime(codes::LOG_ANSWER, format!("the log answered {other:?} to {what}")),
     };
     error.in_pipeline(id)
 }
@@ -108,5 +110,6 @@ pub(crate) fn stale(got: u64, current: u64) -> Error {
         }
         _ => format!("version {got} of the pipeline was expected, and it has version {current}"),
     };
-    Error::new(Kind::Fenced, "stale-plan", why).help("check its history for what has changed, and plan again")
+    Error::new(Kind::Fenced, codes::STALE_PLAN, why)
+        .help("check its history for what has changed, and plan again")
 }

@@ -6,6 +6,7 @@ use conveyor_model::log::{Command, Expected, Outcome, Phase, PipelineState, Refu
 use conveyor_model::{Error, Kind, PipelineId, Result};
 
 use super::{Control, refused, stale};
+use crate::codes;
 
 /// Attempts when a pipeline changes concurrently.
 pub(super) const TRIES: usize = 8;
@@ -103,7 +104,7 @@ impl Control {
             }
             match self.request_stop(id, "drained to be deleted", expect).await {
                 // It has ended meanwhile; check again.
-                Err(error) if error.code() == "not-running" => {}
+                Err(error) if error.code() == codes::NOT_RUNNING => {}
                 done => done?,
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -150,7 +151,7 @@ impl Control {
                 other => return Err(refused(id, "the phase", &other)),
             }
         }
-        Err(Error::runtime("busy-pipeline", "the pipeline keeps changing").in_pipeline(id))
+        Err(Error::runtime(codes::BUSY_PIPELINE, "the pipeline keeps changing").in_pipeline(id))
     }
 }
 
@@ -158,7 +159,7 @@ impl Control {
 fn not_published(id: &PipelineId, state: PipelineState) -> Error {
     let phase = format!("{:?}", state.visible_phase()).to_lowercase();
     let why = format!("the pipeline is {phase}, and its last committed rows may not be in all targets yet");
-    let error = Error::new(Kind::Unavailable, "not-published", why).in_pipeline(id).help(
+    let error = Error::new(Kind::Unavailable, codes::NOT_PUBLISHED, why).in_pipeline(id).help(
         "fix the cause, resume it, and delete it again; or force the deletion, which discards what the targets do not have yet",
     );
     if state.reason.is_empty() { error } else { error.because(state.reason) }
@@ -174,7 +175,7 @@ fn can_stop(id: &PipelineId, state: &PipelineState) -> Result<bool> {
         Phase::Failed | Phase::Finished => {
             let phase = if state.phase == Phase::Failed { "failed" } else { "finished" };
             let why = format!("the pipeline has {phase}: nothing is running");
-            Err(Error::bad_input("not-running", why).in_pipeline(id))
+            Err(Error::bad_input(codes::NOT_RUNNING, why).in_pipeline(id))
         }
     }
 }
@@ -184,8 +185,10 @@ fn can_resume(id: &PipelineId, state: &PipelineState) -> Result<bool> {
     match state.visible_phase() {
         Phase::Paused | Phase::Failed | Phase::Finished => Ok(true),
         Phase::Pending | Phase::Running | Phase::Degraded => Ok(false),
-        Phase::Draining => Err(Error::bad_input("still-draining", "the pipeline is still being drained")
-            .in_pipeline(id)
-            .help("wait until it is paused")),
+        Phase::Draining => {
+            Err(Error::bad_input(codes::STILL_DRAINING, "the pipeline is still being drained")
+                .in_pipeline(id)
+                .help("wait until it is paused"))
+        }
     }
 }

@@ -15,10 +15,10 @@ use tokio::time::timeout;
 use super::ledgers::Ahead;
 use super::phases::TRIES;
 use super::{Control, refused, stale, unknown};
-use crate::folders;
 use crate::manifests::{self, Failure, Selection};
 use crate::migration;
 use crate::reconcile::is_untried;
+use crate::{codes, folders};
 
 /// Timeout for reading the ledgers of a new pipeline's targets.
 const LEDGERS_WITHIN: Duration = Duration::from_secs(5);
@@ -207,7 +207,7 @@ impl Control {
                 return Ok(version);
             }
         }
-        Err(Error::runtime("busy-pipeline", "the pipeline keeps changing").in_pipeline(&id))
+        Err(Error::runtime(codes::BUSY_PIPELINE, "the pipeline keeps changing").in_pipeline(&id))
     }
 
     /// Like [`Control::put`]; `None` if a concurrent commit changes the resulting plan.
@@ -334,7 +334,7 @@ impl Control {
 fn plan_mismatch(id: &PipelineId) -> Error {
     let why = "the plan no longer matches the saved one: a source or lookup has different columns, or the routers have \
      different settings";
-    Error::new(Kind::Fenced, "plan-differs", why)
+    Error::new(Kind::Fenced, codes::PLAN_DIFFERS, why)
         .in_pipeline(id)
         .help("plan again, and review the differences")
 }
@@ -348,7 +348,7 @@ fn reused_name_warning(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Opti
     );
     let help = "move the existing output away or give the sinks new targets: otherwise rows are duplicated, and rows since \
      deleted from a source remain";
-    objects.warning(id, "deleted-before", message, help.to_owned())
+    objects.warning(id, codes::DELETED_BEFORE, message, help.to_owned())
 }
 
 /// The warning for a target that another pipeline of this name has written to, and that this one will refuse.
@@ -360,7 +360,7 @@ fn foreign_ledger_warning(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> 
         ahead.sink, ahead.epoch
     );
     let help = "move the target away together with its ledger, or give the sink a new one";
-    objects.warning(id, "ledger-ahead", message, help.to_owned())
+    objects.warning(id, codes::LEDGER_AHEAD, message, help.to_owned())
 }
 
 /// Warnings about standard input and output, which belong to whichever sidecar runs the task.
@@ -386,6 +386,6 @@ fn stdio_warnings(objects: &Objects, plan: &Plan, registry: &Registry) -> Vec<Di
     }
     let help =
         "`conveyorctl run` has a terminal; in a cluster use files, or `conveyorctl tap` to look at rows";
-    let warning = |message| objects.warning(&plan.pipeline, "no-terminal", message, help.to_owned());
+    let warning = |message| objects.warning(&plan.pipeline, codes::NO_TERMINAL, message, help.to_owned());
     found.into_iter().filter_map(warning).collect()
 }

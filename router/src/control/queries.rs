@@ -17,7 +17,7 @@ use super::types::{
 use crate::assignment::Assignment;
 use crate::controller::view::{self, PipelineView};
 use crate::logs::{LineFilter, LogLine};
-use crate::migration;
+use crate::{codes, migration};
 
 impl Control {
     /// All pipelines, by namespace and name.
@@ -62,7 +62,7 @@ impl Control {
         else {
             let kept: Vec<_> = state.plans.iter().map(|v| v.version.to_string()).collect();
             let why = format!("version {version} of the plan is not kept");
-            return Err(Error::bad_input("unknown-version", why)
+            return Err(Error::bad_input(codes::UNKNOWN_VERSION, why)
                 .in_pipeline(id)
                 .help(format!("these are: {}", kept.join(", "))));
         };
@@ -157,7 +157,7 @@ impl Control {
             };
             if !known {
                 let why = format!("the cluster has no process `{}`", process.escape_debug());
-                return Err(Error::bad_input("unknown-process", why)
+                return Err(Error::bad_input(codes::UNKNOWN_PROCESS, why)
                     .help("`cluster status` shows them; a router is called `router 1`"));
             }
         }
@@ -174,7 +174,7 @@ impl Control {
                     Some(node) => format!("that step runs in the node {}", node.name),
                     None => format!("these are: {}", names.join(", ")),
                 };
-                Err(Error::bad_input("unknown-node", why).in_pipeline(&id).help(help))
+                Err(Error::bad_input(codes::UNKNOWN_NODE, why).in_pipeline(&id).help(help))
             }
             _ => Ok(()),
         }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::Control;
 use super::plans::{Accept, PlanProposal};
-use crate::targets;
+use crate::{codes, targets};
 
 /// Timeout for querying targets while planning.
 const TARGETS_WITHIN: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ impl Control {
             None => None,
         };
         let doubled = self.targets().doubled(&planned.plan, old.as_ref(), state).await;
-        doubled.into_iter().map(|(why, help)| ("rows-stay", why, help)).collect()
+        doubled.into_iter().map(|(why, help)| (codes::ROWS_STAY, why, help)).collect()
     }
 
     /// Rows processed by the previous version.

@@ -18,6 +18,7 @@ use self::intent::RestoreIntent;
 use self::under_way::RestoreStatus;
 use super::Control;
 use super::backup::{Backup, Restored, SavedPipeline};
+use crate::codes;
 
 /// The log level that supports everything in a backup.
 const WHOLE: u32 = 2;
@@ -44,7 +45,7 @@ impl Choice {
             None => Ok(()),
             Some(id) => {
                 let names: Vec<_> = there.iter().map(PipelineId::to_string).collect();
-                Err(Error::bad_input("not-in-backup", format!("the backup has no pipeline {id}"))
+                Err(Error::bad_input(codes::NOT_IN_BACKUP, format!("the backup has no pipeline {id}"))
                     .help(format!("it has: {}", names.join(", "))))
             }
         }
@@ -75,7 +76,7 @@ impl Control {
         let own = &self.log().identity().cluster;
         if backup.cluster != *own {
             let why = format!("the backup is from the cluster {}, but this one is {own}", backup.cluster);
-            return Err(Error::new(Kind::Fenced, "backup-other-cluster", why)
+            return Err(Error::new(Kind::Fenced, codes::BACKUP_OTHER_CLUSTER, why)
                 .help("restore it into routers that have the same --cluster-name"));
         }
         choice.check(&backup)?;

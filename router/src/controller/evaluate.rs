@@ -14,6 +14,7 @@ use tracing::Instrument as _;
 use super::Controller;
 use super::entry::{Load, Run};
 use crate::assignment::{Assignee, Assignment};
+use crate::codes;
 use crate::reconcile::{Decision, Runner, Situation, decide, wants_run};
 use crate::runner::{Event, Job, StartMode};
 
@@ -283,7 +284,7 @@ impl Controller {
 fn too_slow() -> Error {
     Error::new(
         Kind::Unavailable,
-        "store-silent",
+        codes::STORE_SILENT,
         format!("the plan could not be read from the store within {PLAN_WITHIN:?}"),
     )
 }

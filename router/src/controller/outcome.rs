@@ -8,6 +8,7 @@ use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId, Result};
 
 use super::Controller;
+use crate::codes;
 use crate::deployment::SharedDeployment;
 use crate::restarts::Verdict;
 use crate::runner::{Ended, Event, RunId};
@@ -130,7 +131,7 @@ impl Controller {
 
 /// Replaces the engine's advice about a standalone data directory with advice for a cluster.
 fn with_cluster_help(error: Error) -> Error {
-    if error.code() != "ledger-ahead" {
+    if error.code() != codes::LEDGER_AHEAD {
         return error;
     }
     error.help(

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use conveyor_net::{Access, Denied, Guard};
 
 use super::problem::Problem;
+use crate::codes;
 
 /// Paths that need no token: health probes and API documentation.
 fn is_public(path: &str) -> bool {
@@ -66,5 +67,5 @@ fn is_from_another_site(request: &Request) -> bool {
 }
 
 fn cross_origin() -> Problem {
-    Problem::new(StatusCode::FORBIDDEN, "cross-origin", "a cross-site request may not make changes")
+    Problem::new(StatusCode::FORBIDDEN, codes::CROSS_ORIGIN, "a cross-site request may not make changes")
 }

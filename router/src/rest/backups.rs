@@ -17,6 +17,7 @@ use utoipa_axum::routes;
 use super::extract::{ExpectedVersion, IfMatch, JsonBody, NoQuery, QueryParams};
 use super::problem::{ChangeWithBodyErrors, Problem, ReadErrors};
 use super::routers::checked_cluster;
+use crate::codes;
 use crate::control::Control;
 use crate::control::backup::{Backup, NEWEST, Restored};
 use crate::control::restore::Choice;
@@ -59,7 +60,7 @@ async fn backup(
     if !(1..=NEWEST).contains(&query.format) {
         let sentence = format!("there is no format {} of backups", query.format);
         return Err(
-            Problem::bad_request("query-invalid", sentence).help(format!("{NEWEST} is the newest one"))
+            Problem::bad_request(codes::QUERY_INVALID, sentence).help(format!("{NEWEST} is the newest one"))
         );
     }
     Ok(Json(control.backup(query.format).await?))
@@ -141,6 +142,10 @@ fn still_running(phase: RestorePhase, checked: u64, entered: u64, all: u64) -> P
         RestorePhase::Entering => format!("{entered} of {all} pipelines are entered"),
         _ => format!("{checked} of {all} pipelines are checked, and nothing is changed yet"),
     };
-    Problem::new(StatusCode::GATEWAY_TIMEOUT, "restore-goes-on", format!("the restore is in progress: {far}"))
-        .help("repeat the request to wait until it finishes; GET /v1/cluster/restore shows its progress")
+    Problem::new(
+        StatusCode::GATEWAY_TIMEOUT,
+        codes::RESTORE_GOES_ON,
+        format!("the restore is in progress: {far}"),
+    )
+    .help("repeat the request to wait until it finishes; GET /v1/cluster/restore shows its progress")
 }

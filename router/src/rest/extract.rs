@@ -16,6 +16,7 @@ use utoipa::IntoParams;
 
 use super::problem::Problem;
 use super::views::MAX_NUMBER;
+use crate::codes;
 
 /// The pipeline that the path names.
 #[derive(Debug, Clone, Deserialize, IntoParams)]
@@ -48,11 +49,11 @@ impl<S: Send + Sync> FromRequestParts<S> for PathId {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path = Path::<PipelinePath>::from_request_parts(parts, state)
             .await
-            .map_err(|e: PathRejection| Problem::bad_request("path-invalid", e.body_text()))?;
+            .map_err(|e: PathRejection| Problem::bad_request(codes::PATH_INVALID, e.body_text()))?;
         for part in [&path.namespace, &path.name] {
             if !is_name(part) {
                 let sentence = format!("`{}` is not a valid name", part.escape_debug());
-                return Err(Problem::bad_request("name-invalid", sentence).help(
+                return Err(Problem::bad_request(codes::NAME_INVALID, sentence).help(
                     "names have 1 to 63 lower-case letters, digits and `-`, with no `-` at either end",
                 ));
             }
@@ -76,12 +77,12 @@ impl<S: Send + Sync> FromRequestParts<S> for RouterPath {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path = Path::<String>::from_request_parts(parts, state)
             .await
-            .map_err(|e: PathRejection| Problem::bad_request("path-invalid", e.body_text()))?;
+            .map_err(|e: PathRejection| Problem::bad_request(codes::PATH_INVALID, e.body_text()))?;
         let plain = path.bytes().all(|b| b.is_ascii_digit());
         match path.parse() {
             Ok(id) if plain && (1..=MAX_NUMBER).contains(&id) => Ok(Self { id }),
             _ => Err(Problem::bad_request(
-                "path-invalid",
+                codes::PATH_INVALID,
                 format!("`{}` is not a router's id", path.escape_debug()),
             )),
         }
@@ -95,9 +96,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T>
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
-        let query = Query::<T>::from_request_parts(parts, state)
-            .await
-            .map_err(|e: QueryRejection| Problem::bad_request("query-invalid", reason(&e.body_text())))?;
+        let query = Query::<T>::from_request_parts(parts, state).await.map_err(|e: QueryRejection| {
+            Problem::bad_request(codes::QUERY_INVALID, reason(&e.body_text()))
+        })?;
         Ok(Self(query.0))
     }
 }
@@ -149,14 +150,15 @@ impl<T: DeserializeOwned, S: Send + Sync, const MOST: usize> FromRequest<S> for 
             Ok(Json(body)) => Ok(Self(body)),
             Err(JsonRejection::MissingJsonContentType(_)) => Err(Problem::new(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "body-not-json",
+                codes::BODY_NOT_JSON,
                 "the body's content type is not application/json",
             )
             .help("/docs shows what each route accepts; send a manifest as {\"manifest\": \"...\"}")),
             Err(e) if e.status() == StatusCode::PAYLOAD_TOO_LARGE => Err(too_large(MOST)),
-            Err(e) => {
-                Err(Problem::bad_request("body-invalid", format!("the body: {}", reason(&e.body_text()))))
-            }
+            Err(e) => Err(Problem::bad_request(
+                codes::BODY_INVALID,
+                format!("the body: {}", reason(&e.body_text())),
+            )),
         }
     }
 }
@@ -168,7 +170,7 @@ fn reason(text: &str) -> &str {
 
 fn too_large(most: usize) -> Problem {
     let sentence = format!("the body has over {most} bytes");
-    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", sentence)
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, codes::BODY_TOO_LARGE, sentence)
 }
 
 /// How `If-Match` is described; [`ExpectedVersion`] reads it.
@@ -219,7 +221,7 @@ fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
             Ok(Some(0))
         } else {
             Err(Problem::bad_request(
-                "if-none-match-invalid",
+                codes::IF_NONE_MATCH_INVALID,
                 "`If-None-Match` can only be `*` here, without `If-Match`",
             ))
         };
@@ -238,7 +240,7 @@ fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let digits = version.filter(|v| v.bytes().all(|b| b.is_ascii_digit()) && (1..=16).contains(&v.len()));
     match (digits.and_then(|v| v.parse().ok()), values.next()) {
         (Some(version), None) => Ok(Some(version)),
-        _ => Err(Problem::bad_request("if-match-invalid", "`If-Match` is not one ETag of a pipeline")
+        _ => Err(Problem::bad_request(codes::IF_MATCH_INVALID, "`If-Match` is not one ETag of a pipeline")
             .help("send the ETag as it was received: \"7\", with the quotes")),
     }
 }
@@ -266,7 +268,11 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         let principal = parts.extensions.get::<Principal>().ok_or_else(|| {
-            Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "unguarded", "the request did not pass the guard")
+            Problem::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                codes::UNGUARDED,
+                "the request did not pass the guard",
+            )
         })?;
         Ok(Self(principal.name.clone()))
     }

@@ -10,6 +10,7 @@ use utoipa_axum::routes;
 use super::extract::QueryParams;
 use super::problem::{Problem, ReadOneErrors};
 use super::views::MAX_NUMBER;
+use crate::codes;
 use crate::control::Control;
 use crate::logs::{LineFilter, LogLine};
 
@@ -83,7 +84,7 @@ async fn logs(
     QueryParams(query): QueryParams<LogQuery>,
 ) -> Result<Json<LogLines>, Problem> {
     if let Some(wrong) = query.validation_error() {
-        return Err(Problem::bad_request("query-invalid", wrong));
+        return Err(Problem::bad_request(codes::QUERY_INVALID, wrong));
     }
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
     let wanted = LineFilter {

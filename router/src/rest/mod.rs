@@ -31,6 +31,7 @@ use utoipa::{Modify, OpenApi};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_swagger_ui::SwaggerUi;
 
+use crate::codes;
 use crate::control::Control;
 
 pub use conveyor_api::views::{self, Page};
@@ -100,13 +101,13 @@ pub fn router(control: Control, guard: Guard) -> axum::Router {
 
 async fn not_found(uri: Uri) -> Problem {
     let sentence = format!("there is nothing at {}", uri.path());
-    Problem::new(StatusCode::NOT_FOUND, "route-unknown", sentence)
+    Problem::new(StatusCode::NOT_FOUND, codes::ROUTE_UNKNOWN, sentence)
         .help("/docs shows all routes, and /openapi.json describes them")
 }
 
 async fn method_not_allowed(method: Method, uri: Uri) -> Problem {
     let sentence = format!("{} does not allow {method}", uri.path());
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", sentence)
+    Problem::new(StatusCode::METHOD_NOT_ALLOWED, codes::METHOD_NOT_ALLOWED, sentence)
 }
 
 /// Applies the request timeout, and sets headers that disable content sniffing and caching.
@@ -115,7 +116,7 @@ async fn timeout_and_headers(request: Request, next: Next) -> Response {
         Ok(response) => response,
         Err(_) => Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
-            "too-slow",
+            codes::TOO_SLOW,
             format!("the request was not answered within {} seconds", REST_TIMEOUT.as_secs()),
         )
         .into_response(),

@@ -10,6 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use super::page::{Page, PageQuery};
 use super::problem::Problem;
 use super::views::PlanObject;
+use crate::codes;
 use crate::control::Control;
 
 pub use conveyor_api::views::ObjectKind as Kind;
@@ -55,7 +56,7 @@ pub fn of_plans<'a>(plans: impl IntoIterator<Item = &'a Plan>, kind: Kind) -> Ve
 async fn current(control: &Control, namespace: String, name: String, version: u64) -> Result<Option<Plan>> {
     match control.plan_of(&PipelineId::new(namespace, name), Some(version)).await {
         Ok(plan) => Ok(Some(plan)),
-        Err(error) if matches!(error.code(), "unknown-pipeline" | "unknown-version") => Ok(None),
+        Err(error) if matches!(error.code(), codes::UNKNOWN_PIPELINE | codes::UNKNOWN_VERSION) => Ok(None),
         // One that is damaged does not hide the others.
         Err(error) if error.kind() == conveyor_model::Kind::Corrupt => {
             tracing::warn!("omitted from a list: {error}");

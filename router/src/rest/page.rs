@@ -7,6 +7,7 @@ use utoipa::IntoParams;
 
 use super::extract::digits;
 use super::problem::Problem;
+use crate::codes;
 
 /// Default page size.
 const DEFAULT_SIZE: u32 = 100;
@@ -33,7 +34,7 @@ impl PageQuery {
         let size = self.page_size.unwrap_or(DEFAULT_SIZE);
         if !(1..=MAX_SIZE).contains(&size) {
             let sentence = format!("`page_size` is {size}; it must be from 1 to {MAX_SIZE}");
-            return Err(Problem::bad_request("page-size-invalid", sentence));
+            return Err(Problem::bad_request(codes::PAGE_SIZE_INVALID, sentence));
         }
         let after = self.page_token.as_deref().map(decode).transpose()?;
         let size = usize::try_from(size).unwrap_or(usize::MAX);
@@ -53,7 +54,7 @@ fn encode(key: &[u8]) -> String {
 
 fn decode(token: &str) -> Result<Vec<u8>, Problem> {
     let wrong = || {
-        Problem::bad_request("page-token-invalid", "`page_token` was not issued by this server")
+        Problem::bad_request(codes::PAGE_TOKEN_INVALID, "`page_token` was not issued by this server")
             .help("send `nextPageToken` of the previous page unchanged")
     };
     let bytes = token.as_bytes();

@@ -18,6 +18,7 @@ use super::extract::{
 use super::page::{Page, PageQuery};
 use super::problem::{ChangeErrors, ChangeWithBodyErrors, Problem, ReadErrors, ReadOneErrors};
 use super::views::{AppliedPipeline, ApplyBody, DeadLetterCount, ObjectName, PlanDocument};
+use crate::codes;
 use crate::control::types::{History, PipelineStatus, PipelineSummary};
 use crate::control::{Accept, Apply, Control, stale};
 use crate::manifests::Selection;
@@ -103,7 +104,11 @@ async fn put(
         must_exist,
     };
     let done = control.apply(apply).await?.pop().ok_or_else(|| {
-        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "nothing-applied", "the pipeline was not planned")
+        Problem::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            codes::NOTHING_APPLIED,
+            "the pipeline was not planned",
+        )
     })?;
     let version =
         done.outcome.map_err(|e| if must_exist { missing(e) } else { version_conflict(e, expect) })?;
@@ -163,7 +168,7 @@ async fn plan(
     let forgotten = state.forgotten.map(|epoch| epoch.0);
     let life = Some(state.life).filter(|life| !life.is_empty());
     let plan = serde_json::to_value(&plan)
-        .map_err(|e| Error::runtime("not-json", "the plan cannot be written as JSON").because(e))?;
+        .map_err(|e| Error::runtime(codes::NOT_JSON, "the plan cannot be written as JSON").because(e))?;
     let folder = std::env::current_dir().ok().map(|folder| folder.display().to_string());
     let document = PlanDocument { version, plan, store, dead_letters, committed, forgotten, life, folder };
     Ok(([(ETAG, etag(version))], Json(document)).into_response())
@@ -210,7 +215,7 @@ pub(super) async fn check_version(
 ) -> Result<u64, Problem> {
     let current = match control.get(id).await {
         Ok(pipeline) => pipeline.summary.version,
-        Err(error) if absent && error.code() == "unknown-pipeline" => 0,
+        Err(error) if absent && error.code() == codes::UNKNOWN_PIPELINE => 0,
         Err(error) => return Err(error.into()),
     };
     if current == expect { Ok(current) } else { Err(version_conflict(stale(expect, current), Some(expect))) }
@@ -218,7 +223,7 @@ pub(super) async fn check_version(
 
 /// The failure for changing a pipeline that must exist but does not.
 fn missing(error: Error) -> Problem {
-    let unknown = error.code() == "unknown-pipeline";
+    let unknown = error.code() == codes::UNKNOWN_PIPELINE;
     let problem = Problem::from(error);
     if unknown { problem.with_status(StatusCode::PRECONDITION_FAILED) } else { problem }
 }
@@ -226,7 +231,7 @@ fn missing(error: Error) -> Problem {
 /// A version that went stale between the check and the change: 412 if the caller named one, otherwise a
 /// conflict.
 pub(super) fn version_conflict(error: Error, expect: Option<u64>) -> Problem {
-    let named = error.code() == "stale-plan" && expect.is_some();
+    let named = error.code() == codes::STALE_PLAN && expect.is_some();
     let problem = Problem::from(error);
     if named { problem.with_status(StatusCode::PRECONDITION_FAILED) } else { problem }
 }

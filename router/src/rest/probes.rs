@@ -10,6 +10,7 @@ use utoipa_axum::routes;
 
 use super::extract::{NoQuery, QueryParams};
 use super::problem::{Problem, ReadErrors};
+use crate::codes;
 use crate::control::Control;
 use crate::control::types::ClusterStatus;
 
@@ -35,7 +36,7 @@ async fn healthz() -> &'static str {
 async fn readyz(State(control): State<Control>) -> Response {
     match ready(&control.own_status()) {
         Ok(()) => "ready\n".into_response(),
-        Err(why) => Problem::new(StatusCode::SERVICE_UNAVAILABLE, "not-ready", why).into_response(),
+        Err(why) => Problem::new(StatusCode::SERVICE_UNAVAILABLE, codes::NOT_READY, why).into_response(),
     }
 }
 
@@ -45,7 +46,7 @@ async fn readyz(State(control): State<Control>) -> Response {
         content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8"), ReadErrors))]
 async fn metrics(State(control): State<Control>, _: QueryParams<NoQuery>) -> Result<Response, Problem> {
     let text = super::metrics::render(control.metrics_snapshot().await?)
-        .map_err(|e| Error::runtime("metrics-text", "the metrics cannot be written").because(e))?;
+        .map_err(|e| Error::runtime(codes::METRICS_TEXT, "the metrics cannot be written").because(e))?;
     Ok(([(CONTENT_TYPE, conveyor_api::metrics::CONTENT_TYPE)], text).into_response())
 }
 

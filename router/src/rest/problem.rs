@@ -14,6 +14,7 @@ use utoipa::{IntoResponses, ToSchema};
 
 use super::convert::findings;
 use super::views::Finding;
+use crate::codes;
 use crate::manifests::Failure;
 
 /// The media type of a failure.
@@ -91,18 +92,18 @@ impl From<Denied> for Problem {
 
 /// Error codes that map to a more specific status than their kind does.
 const BY_CODE: &[(&str, StatusCode)] = &[
-    ("unknown-pipeline", StatusCode::NOT_FOUND),
-    ("unknown-version", StatusCode::NOT_FOUND),
-    ("stale-plan", StatusCode::CONFLICT),
-    ("not-running", StatusCode::CONFLICT),
-    ("not-published", StatusCode::CONFLICT),
-    ("still-draining", StatusCode::CONFLICT),
-    ("busy-pipeline", StatusCode::CONFLICT),
-    ("state-would-be-lost", StatusCode::CONFLICT),
-    ("unknown-member", StatusCode::NOT_FOUND),
-    ("unknown-process", StatusCode::NOT_FOUND),
-    ("unknown-node", StatusCode::NOT_FOUND),
-    ("membership-refused", StatusCode::CONFLICT),
+    (codes::UNKNOWN_PIPELINE, StatusCode::NOT_FOUND),
+    (codes::UNKNOWN_VERSION, StatusCode::NOT_FOUND),
+    (codes::STALE_PLAN, StatusCode::CONFLICT),
+    (codes::NOT_RUNNING, StatusCode::CONFLICT),
+    (codes::NOT_PUBLISHED, StatusCode::CONFLICT),
+    (codes::STILL_DRAINING, StatusCode::CONFLICT),
+    (codes::BUSY_PIPELINE, StatusCode::CONFLICT),
+    (codes::STATE_WOULD_BE_LOST, StatusCode::CONFLICT),
+    (codes::UNKNOWN_MEMBER, StatusCode::NOT_FOUND),
+    (codes::UNKNOWN_PROCESS, StatusCode::NOT_FOUND),
+    (codes::UNKNOWN_NODE, StatusCode::NOT_FOUND),
+    (codes::MEMBERSHIP_REFUSED, StatusCode::CONFLICT),
 ];
 
 impl From<Error> for Problem {
@@ -135,17 +136,17 @@ impl From<Failure> for Problem {
         match failure {
             Failure::Diagnostics(all) => manifest(
                 StatusCode::UNPROCESSABLE_ENTITY,
-                "manifest-invalid",
+                codes::MANIFEST_INVALID,
                 "the manifest has errors",
                 &all,
             ),
             Failure::Unreachable(all) => {
                 let why = "a system that the manifest names does not answer";
-                manifest(StatusCode::SERVICE_UNAVAILABLE, "manifest-unreachable", why, &all)
+                manifest(StatusCode::SERVICE_UNAVAILABLE, codes::MANIFEST_UNREACHABLE, why, &all)
             }
             // What is unknown is in the manifest, not in the path.
             Failure::Error(error) => {
-                let wrong = error.kind() == Kind::BadInput && error.code() == "unknown-pipeline";
+                let wrong = error.kind() == Kind::BadInput && error.code() == codes::UNKNOWN_PIPELINE;
                 let problem = Self::from(error);
                 if !wrong {
                     return problem;
@@ -154,7 +155,7 @@ impl From<Failure> for Problem {
                     help: problem.help,
                     ..Self::new(
                         StatusCode::UNPROCESSABLE_ENTITY,
-                        "pipeline-not-in-manifest",
+                        codes::PIPELINE_NOT_IN_MANIFEST,
                         problem.detail.into_string(),
                     )
                 }

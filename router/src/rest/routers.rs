@@ -17,6 +17,7 @@ use super::extract::{
 };
 use super::problem::{ChangeErrors, ChangeWithBodyErrors, Problem, ReadErrors};
 use super::views::RouterBody;
+use crate::codes;
 use crate::control::Control;
 use crate::control::types::{ClusterStatus, RouterStatus, VOTER};
 
@@ -71,10 +72,14 @@ async fn remove(
     let status = wait_for_reachability(&control, expect).await?;
     if !status.routers.iter().any(|router| router.id == id) {
         let sentence = format!("there is no router {id}");
-        return Err(Problem::new(StatusCode::NOT_FOUND, "unknown-member", sentence));
+        return Err(Problem::new(StatusCode::NOT_FOUND, codes::UNKNOWN_MEMBER, sentence));
     }
     if status.routers.len() == 1 {
-        return Err(Problem::new(StatusCode::CONFLICT, "last-router", "the only router cannot be removed"));
+        return Err(Problem::new(
+            StatusCode::CONFLICT,
+            codes::LAST_ROUTER,
+            "the only router cannot be removed",
+        ));
     }
     check_change(&standings(&status), Change::Remove(id))?;
     if query.validate_only {
@@ -132,7 +137,7 @@ async fn current_response(control: &Control) -> Result<Response, Problem> {
 fn explain_no_leader(own: &ClusterStatus, problem: Problem) -> Problem {
     let Some(since) = own.standstill_seconds else { return problem };
     let why = format!("router {} was elected, but has committed nothing for {since} seconds", own.node);
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "standstill", why)
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, codes::STANDSTILL, why)
         .help("its log has the details; restart it if no other router becomes leader")
 }
 
@@ -154,25 +159,26 @@ pub(super) async fn checked_cluster(
 
 /// The failure for a membership that changed between the check and the change.
 fn membership_conflict(error: Error) -> Problem {
-    if error.code() == "stale-cluster" { stale() } else { error.into() }
+    if error.code() == codes::STALE_CLUSTER { stale() } else { error.into() }
 }
 
 fn stale() -> Problem {
-    Problem::new(StatusCode::PRECONDITION_FAILED, "stale-cluster", "the set of routers has changed")
+    Problem::new(StatusCode::PRECONDITION_FAILED, codes::STALE_CLUSTER, "the set of routers has changed")
         .help("check the cluster's status again before you change it")
 }
 
 /// An unreachable new router is not a failure of the router that received the request.
 fn join_failed(error: Error) -> Problem {
-    if error.code() == "stale-cluster" {
+    if error.code() == codes::STALE_CLUSTER {
         return membership_conflict(error);
     }
-    let other = matches!(error.code(), "log-unanswered" | "router-unreachable" | "node-refused");
+    let other =
+        matches!(error.code(), codes::LOG_UNANSWERED | codes::ROUTER_UNREACHABLE | codes::NODE_REFUSED);
     let problem = Problem::from(error);
     if !other {
         return problem;
     }
     let detail = problem.detail.into_string();
-    Problem::new(StatusCode::CONFLICT, "router-not-reached", detail)
+    Problem::new(StatusCode::CONFLICT, codes::ROUTER_NOT_REACHED, detail)
         .help("start it first, with the cluster's name and certificates, and check its address")
 }

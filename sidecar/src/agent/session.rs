@@ -14,6 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 use super::{Agent, Refused, SessionEnd};
+use crate::codes;
 use crate::heartbeat::resident_bytes;
 
 /// Capacity of the outgoing queue; the sidecar waits when it is full.
@@ -60,7 +61,7 @@ impl Session {
         let (answers, welcome) = timeout(ANSWER_WITHIN, opening).await.map_err(|_| {
             Refused::from(Error::new(
                 Kind::Unavailable,
-                "router-silent",
+                codes::ROUTER_SILENT,
                 format!("{address} did not answer in time"),
             ))
         })??;
@@ -91,7 +92,7 @@ impl Session {
 }
 
 fn lost(why: &str) -> Error {
-    Error::new(Kind::Unavailable, "router-lost", why.to_owned())
+    Error::new(Kind::Unavailable, codes::ROUTER_LOST, why.to_owned())
 }
 
 impl Agent {

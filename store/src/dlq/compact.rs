@@ -18,7 +18,7 @@ use super::reader::{DeadLetterFile, DeadLetterReader};
 use super::schema::{ROW_SCHEMA, schema};
 use super::writer::{MAX_BYTES, MAX_ROWS};
 use crate::objects::{self, Created, Objects};
-use crate::paths;
+use crate::{codes, paths};
 
 /// Number of files compacted at once.
 pub(crate) const AT_ONCE: usize = 32;
@@ -205,7 +205,7 @@ impl DeadLetterReader {
             let intent = serde_json::from_slice(&bytes).map(Some).map_err(|e| {
                 Error::new(
                     Kind::Corrupt,
-                    "join-damaged",
+                    codes::JOIN_DAMAGED,
                     "the record of a dead-letter compaction cannot be read",
                 )
                 .because(e)

@@ -21,6 +21,7 @@ use super::reader::DeadLetterFile;
 use super::schema::{
     EPOCH, EVENT_TIME, FORMAT, FORMAT_KEY, LIFE_KEY, MESSAGE, PARTS_KEY, POSITION, RAW, ROW_JSON, schema,
 };
+use crate::codes;
 
 /// Encodes rows as one Parquet file, tagged with the pipeline's life id (empty for none).
 pub(crate) fn encode(batches: &[RecordBatch], schema: SchemaRef, life: &str) -> Result<Bytes> {
@@ -58,7 +59,7 @@ impl Encoder {
 }
 
 fn unwritable(error: ParquetError) -> Error {
-    Error::runtime("dead-letter-encoding", "dead letters cannot be written as Parquet").because(error)
+    Error::runtime(codes::DEAD_LETTER_ENCODING, "dead letters cannot be written as Parquet").because(error)
 }
 
 fn options(life: &str, mut pairs: Vec<KeyValue>) -> ArrowWriterOptions {
@@ -132,7 +133,7 @@ pub(crate) fn project(batch: &RecordBatch, only: Option<&[&str]>) -> Result<Reco
     let places: Vec<usize> = batch.schema_ref().fields().iter().enumerate().filter_map(wanted).collect();
     batch
         .project(&places)
-        .map_err(|e| Error::runtime("dead-letter-column", "dead letters lack a column").because(e))
+        .map_err(|e| Error::runtime(codes::DEAD_LETTER_COLUMN, "dead letters lack a column").because(e))
 }
 
 /// The rows of a Parquet file with this schema, as they are read.
@@ -165,5 +166,6 @@ pub(crate) fn batches(
 }
 
 fn damaged(place: &str, why: &str) -> Error {
-    Error::new(Kind::Corrupt, "dead-letters-damaged", format!("a dead-letter file {why}")).in_split(place)
+    Error::new(Kind::Corrupt, codes::DEAD_LETTERS_DAMAGED, format!("a dead-letter file {why}"))
+        .in_split(place)
 }

@@ -15,6 +15,7 @@ use conveyor_model::{Error, Origin, Result, RowRef};
 use super::json;
 use super::schema::{schema, timestamp};
 use super::store::Attempts;
+use crate::codes;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
@@ -101,7 +102,7 @@ impl Group {
             DeadRows::Typed { rows, errors } => {
                 if errors.len() != rows.num_rows() {
                     return Err(Error::runtime(
-                        "dead-letter-count",
+                        codes::DEAD_LETTER_COUNT,
                         "a step returned a different number of errors than of failed rows",
                     ));
                 }
@@ -181,7 +182,7 @@ impl Group {
             RecordBatch::try_new(schema(), columns)
         };
         columns().map_err(|e| {
-            Error::runtime("dead-letter-type", "dead letters do not fit their own schema").because(e)
+            Error::runtime(codes::DEAD_LETTER_TYPE, "dead letters do not fit their own schema").because(e)
         })
     }
 }

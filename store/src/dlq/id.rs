@@ -9,6 +9,7 @@ use conveyor_model::{Error, Result};
 use sha2::{Digest as _, Sha256};
 
 use super::schema::{OPERATOR_ID, POSITION, ROW_INDEX, SOURCE, SPLIT};
+use crate::codes;
 
 /// Identity of a dead letter: the step that failed and the row's own identity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,7 +40,7 @@ impl<'a> Columns<'a> {
     fn of(letters: &'a RecordBatch) -> Result<Self> {
         let missing = |name: &str| {
             Error::bad_input(
-                "dead-letter-column",
+                codes::DEAD_LETTER_COLUMN,
                 format!("dead letters need the column `{name}` to be identified"),
             )
             .help("select it, or all columns")
@@ -144,5 +145,5 @@ pub(super) fn identity_columns(letters: &RecordBatch) -> Result<RecordBatch> {
 }
 
 fn unfit(error: arrow_schema::ArrowError) -> Error {
-    Error::runtime("dead-letter-type", "a record of a replay does not fit its schema").because(error)
+    Error::runtime(codes::DEAD_LETTER_TYPE, "a record of a replay does not fit its schema").because(error)
 }

@@ -14,6 +14,7 @@ use conveyor_model::{Error, Kind, Result, nested};
 
 use super::json_types;
 use super::schema::{ROW_JSON, ROW_SCHEMA};
+use crate::codes;
 
 /// Appends each row as a JSON object with all its fields; returns the bytes appended.
 ///
@@ -21,7 +22,7 @@ use super::schema::{ROW_JSON, ROW_SCHEMA};
 /// For a type that has no form in JSON.
 pub(crate) fn append_rows(rows: &RecordBatch, out: &mut StringBuilder) -> Result<usize> {
     let no_form = |e: ArrowError| {
-        Error::runtime("dead-letter-type", "a failed row has a type that JSON cannot hold").because(e)
+        Error::runtime(codes::DEAD_LETTER_TYPE, "a failed row has a type that JSON cannot hold").because(e)
     };
     let options = EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(Exact));
     let whole: ArrayRef = Arc::new(StructArray::from(rows.clone()));
@@ -180,7 +181,7 @@ pub fn retype(letters: &RecordBatch) -> Result<Option<RecordBatch>> {
 }
 
 fn damaged(why: &str) -> Error {
-    Error::new(Kind::Corrupt, "dead-letter-damaged", why)
+    Error::new(Kind::Corrupt, codes::DEAD_LETTER_DAMAGED, why)
         .help("the file was changed by something other than conveyor")
 }
 

@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use conveyor_model::{Error, Result};
 
 use super::id::LetterKey;
+use crate::codes;
 
 /// Entries kept in memory, about 17 MiB.
 const IN_MEMORY: usize = 450_000;
@@ -60,10 +61,13 @@ impl LetterNumbers {
 }
 
 fn failed(error: io::Error) -> Error {
-    Error::runtime("letters-on-disk", "the list of replayed dead letters cannot be kept in a temporary file")
-        .because(error)
-        .in_split(std::env::temp_dir().display())
-        .help("free some space there, or set TMPDIR to another folder")
+    Error::runtime(
+        codes::LETTERS_ON_DISK,
+        "the list of replayed dead letters cannot be kept in a temporary file",
+    )
+    .because(error)
+    .in_split(std::env::temp_dir().display())
+    .help("free some space there, or set TMPDIR to another folder")
 }
 
 /// Keys are hashes: their last bits choose the bucket. When one is full, all are split in two.

@@ -11,7 +11,7 @@ use super::file::{self, Encoder};
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use super::schema::schema;
 use crate::objects::{self, Created};
-use crate::paths;
+use crate::{codes, paths};
 
 /// The write-ahead record of a partial purge, stored before the first irreversible step.
 #[derive(Debug, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ impl DeadLetterReader {
             objects::create_same(objects, &intent.staged, encoder.finish()?).await?;
         }
         let json = serde_json::to_vec(&intent)
-            .map_err(|e| Error::runtime("not-json", "a purge cannot be recorded").because(e))?;
+            .map_err(|e| Error::runtime(codes::NOT_JSON, "a purge cannot be recorded").because(e))?;
         let key = paths::purge_intent(&random);
         objects::create_same(objects, &key, json.into()).await?;
         // A pending compaction either sees the purge and aborts, or has already taken the file.
@@ -93,10 +93,14 @@ impl DeadLetterReader {
             // Another process may complete it at the same moment.
             let Some(bytes) = self.objects.get(&key).await? else { continue };
             let intent = serde_json::from_slice(&bytes).map(Some).map_err(|e| {
-                Error::new(Kind::Corrupt, "purge-damaged", "the record of a purge in progress cannot be read")
-                    .because(e)
-                    .in_split(format!("{}/{key}", self.objects.location()))
-                    .help("delete it and purge again")
+                Error::new(
+                    Kind::Corrupt,
+                    codes::PURGE_DAMAGED,
+                    "the record of a purge in progress cannot be read",
+                )
+                .because(e)
+                .in_split(format!("{}/{key}", self.objects.location()))
+                .help("delete it and purge again")
             });
             if let Some(intent) = self.or_else(intent, None)? {
                 self.apply_purge(&key, &intent).await?;

@@ -15,7 +15,7 @@ use super::schema::{CODE, FAILED_AT, OPERATOR_NAME};
 use super::store::in_order;
 use crate::objects::{self, Objects};
 use crate::paths::DlqKey;
-use crate::{blocking, paths};
+use crate::{blocking, codes, paths};
 
 /// A published file of dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -188,14 +188,14 @@ impl DeadLetterReader {
         let epoch = of.numbered();
         let work = blocking::run(move || file::decode_letters(&place, bytes, epoch, only));
         let stopped = |e| {
-            Error::runtime("store-stopped", "the process is stopping while dead letters are being read")
+            Error::runtime(codes::STORE_STOPPED, "the process is stopping while dead letters are being read")
                 .because(e)
         };
         self.or_else(work.await.map_err(stopped)?, Vec::new())
     }
 
     pub(super) fn gone(&self, file: &DeadLetterFile) -> Error {
-        Error::new(Kind::Runtime, "dead-letters-gone", "a dead-letter file no longer exists")
+        Error::new(Kind::Runtime, codes::DEAD_LETTERS_GONE, "a dead-letter file no longer exists")
             .in_split(format!("{}/{}", self.objects.location(), file.key))
             .help("it was purged meanwhile: run the command again")
     }

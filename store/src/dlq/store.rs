@@ -14,7 +14,7 @@ use super::compact::{self, Published};
 use super::reader::DeadLetterReader;
 use super::writer::Writer;
 use crate::objects::{self, Created, Objects};
-use crate::paths;
+use crate::{codes, paths};
 
 /// Returns a row's attempt count, including this attempt, from the step id and the row. The default is 1.
 pub type Attempts = Arc<dyn Fn(&str, &RowRef) -> Result<u32> + Send + Sync>;
@@ -160,7 +160,7 @@ async fn publish(objects: &dyn Objects, epoch: Epoch, file: &StagedRef) -> Resul
 
 fn lost(objects: &dyn Objects, epoch: Epoch, file: &StagedRef, why: &str) -> Error {
     let message = format!("a file with {} dead letters of the committed epoch {epoch} {why}", file.rows);
-    Error::new(Kind::Corrupt, "dead-letters-lost", message)
+    Error::new(Kind::Corrupt, codes::DEAD_LETTERS_LOST, message)
         .in_split(format!("{}/{}", objects.location(), file.staged))
         .help(format!("restore it from a backup under this name or as {}", file.publish))
 }

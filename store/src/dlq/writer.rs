@@ -17,7 +17,7 @@ use super::group::{Group, GroupKey};
 use super::schema::schema;
 use super::store::Attempts;
 use crate::objects::{self, Objects};
-use crate::{blocking, paths};
+use crate::{blocking, codes, paths};
 
 /// Buffered rows that trigger staging.
 pub(crate) const MAX_ROWS: usize = 50_000;
@@ -87,7 +87,7 @@ impl Writer {
     fn check(&self) -> Result<()> {
         if self.in_doubt {
             return Err(Error::runtime(
-                "dead-letters-in-doubt",
+                codes::DEAD_LETTERS_IN_DOUBT,
                 "an earlier failure has lost dead letters of this task",
             )
             .help("start the pipeline again from its committed epoch"));
@@ -112,7 +112,7 @@ impl Writer {
             let old = self.staged[at].key.clone();
             let place = format!("{}/{old}", self.objects.location());
             let bytes = self.objects.get(&old).await?.ok_or_else(|| {
-                Error::new(Kind::Corrupt, "dead-letters-lost", "a staged dead-letter file is gone")
+                Error::new(Kind::Corrupt, codes::DEAD_LETTERS_LOST, "a staged dead-letter file is gone")
                     .in_split(&place)
             })?;
             let life = self.context.life.clone();
@@ -157,7 +157,8 @@ impl Writer {
 }
 
 fn stopped(e: tokio::task::JoinError) -> Error {
-    Error::runtime("store-stopped", "the process is stopping while dead letters are being written").because(e)
+    Error::runtime(codes::STORE_STOPPED, "the process is stopping while dead letters are being written")
+        .because(e)
 }
 
 #[async_trait]

@@ -10,6 +10,7 @@ use conveyor_model::{Error, Kind, Result};
 use conveyor_objects::files::{self, ASIDE, make_folder, none_if_absent};
 
 use super::{Created, Objects};
+use crate::codes;
 
 /// Objects as files of a directory.
 #[derive(Debug)]
@@ -62,7 +63,8 @@ impl Local {
         })
         .await;
         done.unwrap_or_else(|e| {
-            Err(Error::runtime("store-stopped", "the process is stopping during a file operation").because(e))
+            Err(Error::runtime(codes::STORE_STOPPED, "the process is stopping during a file operation")
+                .because(e))
         })
     }
 }
@@ -139,7 +141,7 @@ fn place(root: &Path) -> io::Result<(u64, u64)> {
 }
 
 fn gone(root: &Path) -> Error {
-    Error::new(Kind::Unavailable, "store-gone", "the store's directory is gone, or another one is in its place")
+    Error::new(Kind::Unavailable, codes::STORE_GONE, "the store's directory is gone, or another one is in its place")
         .in_split(root.display())
         .help("mount or move it back; nothing is committed until then. If it was moved on purpose, restart the process")
 }
@@ -189,14 +191,14 @@ fn walk(root: &Path, folder: &Path, found: &mut Vec<(String, u64)>) -> io::Resul
 fn failure(what: &str, path: &Path, cause: io::Error) -> Error {
     let error = match cause.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            Error::new(Kind::Exhausted, "disk-full", format!("could not {what}"))
+            Error::new(Kind::Exhausted, codes::DISK_FULL, format!("could not {what}"))
                 .help("free some space: nothing that was committed is lost")
         }
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::NotADirectory => {
-            Error::bad_input("store-unwritable", format!("could not {what}"))
+            Error::bad_input(codes::STORE_UNWRITABLE, format!("could not {what}"))
                 .help("check the path and its permissions")
         }
-        _ => Error::runtime("store-io", format!("could not {what}")),
+        _ => Error::runtime(codes::STORE_IO, format!("could not {what}")),
     };
     error.because(cause).in_split(path.display())
 }

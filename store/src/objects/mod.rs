@@ -11,6 +11,8 @@ use bytes::Bytes;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_objects::Place;
 
+use crate::codes;
+
 pub(crate) use conveyor_objects::Created;
 pub(crate) use local::Local;
 pub(crate) use remote::Remote;
@@ -76,7 +78,7 @@ pub(crate) async fn create_same(objects: &dyn Objects, key: &str, bytes: Bytes) 
         Created::Exists if objects.get(key).await?.is_some_and(|there| there == bytes) => Ok(()),
         Created::Exists => Err(Error::new(
             Kind::Fenced,
-            "object-exists",
+            codes::OBJECT_EXISTS,
             "another process has written this object with different content",
         )
         .in_split(format!("{}/{key}", objects.location()))

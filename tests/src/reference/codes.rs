@@ -77,12 +77,10 @@ impl Source {
         (Vec::new(), self.code.len())
     }
 
-    /// The argument's text, if it is a single quoted word.
-    fn word(&self, argument: &Range<usize>) -> Option<&str> {
-        let bare = self.code[argument.clone()].trim().is_empty();
-        let text = self.strings[argument.clone()].trim().strip_prefix('"')?.strip_suffix('"')?;
-        let is_code = text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-        (bare && is_code && !text.is_empty()).then_some(text)
+    /// The code whose constant an argument consists of.
+    fn code_of(&self, argument: &Range<usize>) -> Option<String> {
+        let name = self.code[argument.clone()].trim().strip_prefix("codes::")?;
+        Some(name.to_lowercase().replace('_', "-"))
     }
 
     /// The first message in a range or, for a lone variable, its last assigned value.
@@ -236,7 +234,7 @@ pub fn codes() -> Result<Codes> {
                 continue;
             }
             let (arguments, end) = source.arguments(open);
-            let found = places.iter().find_map(|p| Some((p, source.word(arguments.get(p.code)?)?)));
+            let found = places.iter().find_map(|p| Some((p, source.code_of(arguments.get(p.code)?)?)));
             let Some((places, code)) = found else { continue };
             let text = |place: Option<usize>| {
                 place.and_then(|p| arguments.get(p)).map(|a| source.sentence(a.clone())).unwrap_or_default()
@@ -244,7 +242,7 @@ pub fn codes() -> Result<Codes> {
             let help = if places.help.is_some() { text(places.help) } else { source.help(end) };
             let called = kind(&source.code[open - called.len()..end]).unwrap_or_else(|| places.kind.clone());
             let said = Said { message: text(places.message), help, kind: called };
-            all.entry(code.to_owned()).or_default().insert(said);
+            all.entry(code).or_default().insert(said);
         }
     }
     for said in all.values_mut() {
@@ -271,8 +269,8 @@ fn new(kind: Kind, code: &'static str, message: impl Into<String>) -> Self {}
 fn a() {
     let why = format!("{n} of {{all}} rows, \
                        too many");
-    fail("too-many", why).at("x").help("take fewer");
-    Error::new(Kind::Runtime, "plain", "it is plain"); // fail("not-this", "in a comment")
+    fail(codes::TOO_MANY, why).at("x").help("take fewer");
+    Error::new(Kind::Runtime, codes::PLAIN, "it is plain"); // fail("not-this", "in a comment")
 }
 "#;
         let sources = [Source::new(text)];
@@ -282,11 +280,14 @@ fn a() {
             Some(&Places { kind: "Runtime".into(), code: 0, message: Some(1), help: None })
         );
         let source = &sources[0];
-        let open = text.rfind("fail(\"too").expect("a call") + 4;
+        let open = text.rfind("fail(codes::TOO").expect("a call") + 4;
         let (arguments, end) = source.arguments(open);
-        assert_eq!(source.word(&arguments[0]), Some("too-many"));
+        assert_eq!(source.code_of(&arguments[0]).as_deref(), Some("too-many"));
         assert_eq!(source.sentence(arguments[1].clone()), "… of {all} rows, too many");
         assert_eq!(source.help(end), "take fewer");
-        assert_eq!(callee(&source.code, text.find("(Kind::Runtime, \"plain").expect("a call")), "Error::new");
+        assert_eq!(
+            callee(&source.code, text.find("(Kind::Runtime, codes::PLAIN").expect("a call")),
+            "Error::new"
+        );
     }
 }

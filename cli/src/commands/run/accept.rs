@@ -15,6 +15,7 @@ use conveyor_router::targets::{self, Targets};
 
 use super::stale_targets;
 use crate::args::RunArgs;
+use crate::codes;
 use crate::node::Node;
 use crate::output::talk;
 
@@ -147,10 +148,8 @@ async fn reset(node: &Node, id: &PipelineId) -> Result<()> {
         Command::Reset { pipeline: id.clone(), expect: state.incarnation, expect_version: None, at_us };
     match node.log.propose(command).await? {
         Outcome::Done => Ok(()),
-        other => {
-            Err(Error::runtime("reset-refused", format!("the log refused the reset: {other:?}"))
-                .in_pipeline(id))
-        }
+        other => Err(Error::runtime(codes::RESET_REFUSED, format!("the log refused the reset: {other:?}"))
+            .in_pipeline(id)),
     }
 }
 
@@ -167,7 +166,7 @@ pub(super) fn check_outputs(outputs: &[Output], ended: &Summary) -> Result<Vec<S
         match (new, written) {
             (0, 0) => {
                 let why = format!("{place} held {gone} rows written by this job, but is gone; there is no new input");
-                return Err(Error::runtime("output-gone", why)
+                return Err(Error::runtime(codes::OUTPUT_GONE, why)
                     .help("`--reset` writes it again from the start; or put it back where it was"));
             }
             (0, _) => warnings.push(format!(

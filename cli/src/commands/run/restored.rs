@@ -6,6 +6,7 @@ use conveyor_model::manifest::Manifests as _;
 use conveyor_model::{Clock as _, Error, Incarnation, PipelineId, Result};
 use conveyor_router::control::restore::newest;
 
+use crate::codes;
 use crate::node::Node;
 use crate::output::talk;
 
@@ -55,7 +56,7 @@ fn agreed(outcome: Outcome, id: &PipelineId) -> Result<()> {
         Outcome::Done => Ok(()),
         other => {
             let why = format!("the log refused to resume from the store: {other:?}");
-            Err(Error::runtime("restore-refused", why).in_pipeline(id))
+            Err(Error::runtime(codes::RESTORE_REFUSED, why).in_pipeline(id))
         }
     }
 }

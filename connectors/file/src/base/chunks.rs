@@ -15,6 +15,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use super::buffer_pool::BufferPool;
 use super::listing::{SourceFile, vanished};
 use super::store::{io_error, store_error};
+use crate::codes;
 
 /// Bytes requested at a time.
 const CHUNK: u64 = 2 << 20;
@@ -127,7 +128,7 @@ fn local_path(file: &SourceFile) -> Result<std::path::PathBuf> {
 }
 
 fn stopped(error: tokio::task::JoinError) -> Error {
-    Error::runtime("read-stopped", "a read was cancelled").because(error)
+    Error::runtime(codes::READ_STOPPED, "a read was cancelled").because(error)
 }
 
 /// A prefetch in progress, cancelled on drop.

@@ -15,6 +15,7 @@ use super::decompress::{Compression, Limits, Packing};
 use super::dialect::DialectCache;
 use super::store::{Location, StoreOptions, locate};
 use super::transcode::Transcoding;
+use crate::codes;
 
 /// A file's format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
@@ -238,7 +239,7 @@ impl SourceConfig {
     pub(crate) fn patterns(&self) -> Result<Vec<String>> {
         let all = [&self.path.0[..], &self.paths.0].concat();
         if all.iter().all(String::is_empty) {
-            return Err(Error::bad_input("path-missing", "neither `path` nor `paths` names a file")
+            return Err(Error::bad_input(codes::PATH_MISSING, "neither `path` nor `paths` names a file")
                 .help("set `path: data/*.csv`"));
         }
         Ok(all)
@@ -310,7 +311,7 @@ impl SourceConfig {
                 || format!("set `format` to one of {}", Format::WORDS.join(", ")),
                 str::to_owned,
             );
-            Error::bad_input("format-unknown", "no supported format can be detected from the file name")
+            Error::bad_input(codes::FORMAT_UNKNOWN, "no supported format can be detected from the file name")
                 .in_split(name)
                 .help(format!("{cure}; or exclude the file with a pattern, such as `path: in/*.csv`"))
         })?;
@@ -321,7 +322,7 @@ impl SourceConfig {
             Format::Lines => TextFormat::Lines,
             _ if compression != Compression::None => {
                 return Err(Error::bad_input(
-                    "compression-not-possible",
+                    codes::COMPRESSION_NOT_POSSIBLE,
                     "columnar files are compressed internally, not as a whole",
                 )
                 .in_split(name));
@@ -347,7 +348,7 @@ impl SourceConfig {
         }
         if self.follow {
             return Err(Error::bad_input(
-                "settings-invalid",
+                codes::SETTINGS_INVALID,
                 "a growing file can only be followed in UTF-8, with one record per line",
             )
             .help("leave out `follow`, or `encoding`, `lineEnds` and `multiline`"));
@@ -388,7 +389,7 @@ impl SourceConfig {
             let mark = one_byte("thousands", thousands)?;
             if !matches!(mark, b',' | b'.' | b' ' | b'\'') || mark == csv.decimal {
                 let message = format!("`thousands` cannot be `{thousands}`");
-                return Err(Error::bad_input("setting-value", message)
+                return Err(Error::bad_input(codes::SETTING_VALUE, message)
                     .help("use a comma, a point, a space or an apostrophe, different from `decimal`"));
             }
             csv.thousands = Some(mark);
@@ -425,7 +426,7 @@ fn encoding(label: &str) -> Result<&'static encoding_rs::Encoding> {
         label => encoding_rs::Encoding::for_label(label.as_bytes()),
     };
     known.filter(|encoding| *encoding != encoding_rs::REPLACEMENT).ok_or_else(|| {
-        Error::bad_input("settings-invalid", format!("`encoding` is {label:?}, which is not a known encoding"))
+        Error::bad_input(codes::SETTINGS_INVALID, format!("`encoding` is {label:?}, which is not a known encoding"))
             .help("set `utf-8`, `utf-16le`, `utf-16be`, `windows-1252`, `iso-8859-2`, `shift_jis` or another WHATWG encoding label")
     })
 }
@@ -439,7 +440,7 @@ pub(crate) fn one_byte(setting: &str, text: &str) -> Result<u8> {
         b"\\t" => Ok(b'\t'),
         [byte] if byte.is_ascii() => Ok(*byte),
         _ => Err(Error::bad_input(
-            "settings-invalid",
+            codes::SETTINGS_INVALID,
             format!("`{setting}` must be one ASCII character, not {text:?}"),
         )),
     }

@@ -11,6 +11,7 @@ use super::blocking::{Blocking, ChunkRead, Emitter};
 use super::chunks::Chunks;
 use super::listing::SourceFile;
 use super::transcode::{Transcoder, Transcoding};
+use crate::codes;
 
 /// Bytes of one decompressed piece.
 const PIECE: usize = 1 << 20;
@@ -179,7 +180,7 @@ impl Total {
 fn bomb(url: &str, size: u64, total: u64) -> Error {
     Error::new(
         Kind::BadInput,
-        "decompression-limit",
+        codes::DECOMPRESSION_LIMIT,
         format!(
             "{size} compressed bytes expanded to more than {total}: the file may be a decompression bomb"
         ),

@@ -14,6 +14,7 @@ use object_store::{ObjectMeta, ObjectStoreExt};
 
 use super::config::{FileFormat, SourceConfig};
 use super::store::{Location, Store, not_found, store_error};
+use crate::codes;
 
 pub(crate) use conveyor_objects::RESERVED;
 
@@ -112,7 +113,7 @@ fn quoted(tag: String) -> String {
 
 /// The error for a file that disappeared after it was listed or partly read.
 pub(crate) fn vanished(url: &str) -> Error {
-    Error::bad_input("file-vanished", "the file disappeared before it was fully read")
+    Error::bad_input(codes::FILE_VANISHED, "the file disappeared before it was fully read")
         .in_split(url)
         .help("put it back, or reset the pipeline to continue without it")
 }
@@ -129,7 +130,7 @@ pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
     }
     if !store.lists {
         return Err(Error::bad_input(
-            "wildcard-over-http",
+            codes::WILDCARD_OVER_HTTP,
             format!(
                 "`{}/{}` has wildcards, but an HTTP server cannot list its files",
                 store.base, location.path
@@ -162,7 +163,7 @@ fn child(folder: &Path, name: &str) -> Result<Path> {
 }
 
 fn unusable(path: &str, error: object_store::path::Error) -> Error {
-    Error::bad_input("path-invalid", format!("`{path}` is not a usable path")).because(error)
+    Error::bad_input(codes::PATH_INVALID, format!("`{path}` is not a usable path")).because(error)
 }
 
 /// Sorts by path, and removes duplicates and the empty folder placeholders that consoles create.
@@ -194,7 +195,8 @@ pub(crate) fn is_pattern(part: &str) -> bool {
 /// `BadInput` if it is malformed.
 pub(crate) fn pattern(text: &str) -> Result<Pattern> {
     Pattern::new(text).map_err(|e| {
-        Error::bad_input("wildcard-invalid", format!("`{text}` is not a well-formed wildcard")).because(e)
+        Error::bad_input(codes::WILDCARD_INVALID, format!("`{text}` is not a well-formed wildcard"))
+            .because(e)
     })
 }
 

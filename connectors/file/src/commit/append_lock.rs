@@ -8,6 +8,7 @@ use std::time::Duration;
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::{Error, Kind, Result};
 
+use crate::codes;
 use crate::write::layout::Layout;
 use crate::write::target::Target;
 
@@ -40,10 +41,12 @@ pub(crate) async fn take(target: &Target, file: &str, owner: &str) -> Result<boo
         }
         false => "start its pipeline again, so that it finishes",
     };
-    Err(Error::new(Kind::Unavailable, "target-busy", message).in_split(target.display(file)).help(format!(
-        "{again}, then this one: no row is lost. If it will never run again, delete {}",
-        target.display(&turn)
-    )))
+    Err(Error::new(Kind::Unavailable, codes::TARGET_BUSY, message).in_split(target.display(file)).help(
+        format!(
+            "{again}, then this one: no row is lost. If it will never run again, delete {}",
+            target.display(&turn)
+        ),
+    ))
 }
 
 /// Releases the lock if `owner` holds it.
@@ -61,7 +64,7 @@ pub(crate) async fn end(target: &Target, file: &str, owner: &str) -> Result<()> 
 async fn holder(target: &Target, turn: &str) -> Result<Option<String>> {
     match target.read(turn).await {
         Ok(owner) => Ok(Some(String::from_utf8_lossy(&owner).into_owned())),
-        Err(e) if e.code() == "file-not-found" => Ok(None),
+        Err(e) if e.code() == codes::FILE_NOT_FOUND => Ok(None),
         Err(e) => Err(e),
     }
 }

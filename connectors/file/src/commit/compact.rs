@@ -18,6 +18,7 @@ use conveyor_objects::Pieces;
 use tokio::task::spawn_blocking;
 
 use crate::base::decompress::Limits;
+use crate::codes;
 use crate::read::parquet;
 use crate::write::config::{Encoding, SinkPlan};
 use crate::write::reconcile::conform_to_schema;
@@ -95,7 +96,7 @@ fn encode(
     out: &mut Vec<u8>,
 ) -> Result<()> {
     fn broken(e: impl Into<Box<dyn std::error::Error + Send + Sync>>, name: &str) -> Error {
-        Error::runtime("part-unreadable", "a part of the single output file cannot be read").because(e).in_split(name).help(
+        Error::runtime(codes::PART_UNREADABLE, "a part of the single output file cannot be read").because(e).in_split(name).help(
             "a part left by an earlier run has different columns, or was changed: move it away, or write to \
              another path",
         )
@@ -105,8 +106,11 @@ fn encode(
             .map_err(|e| broken(e, name))?;
         let refused = encoder.encode(&rows, out)?;
         if let Some((_, error)) = refused.first() {
-            return Err(Error::runtime("part-refused", format!("rows of a part were rejected: {error:?}"))
-                .in_split(name));
+            return Err(Error::runtime(
+                codes::PART_REFUSED,
+                format!("rows of a part were rejected: {error:?}"),
+            )
+            .in_split(name));
         }
     }
     Ok(())
@@ -142,7 +146,7 @@ pub(crate) async fn merge_parts(
             encode(part, &shown, &plan, &mut *encoder, &mut buffer)?;
             Ok::<_, Error>((encoder, buffer))
         };
-        let stopped = |e| Error::runtime("write-stopped", "a file operation was cancelled").because(e);
+        let stopped = |e| Error::runtime(codes::WRITE_STOPPED, "a file operation was cancelled").because(e);
         (encoder, buffer) = spawn_blocking(work).await.map_err(stopped)??;
         writer.write(&mut buffer).await?;
     }

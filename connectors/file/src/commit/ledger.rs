@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::base::decompress::Compression;
+use crate::codes;
 use crate::write::config::{Encoding, SinkPlan};
 use crate::write::layout::Layout;
 use crate::write::target::Target;
@@ -191,7 +192,7 @@ impl Ledger {
     }
 
     fn unreadable(&self, name: &str) -> Error {
-        Error::new(Kind::Corrupt, "ledger-unreadable", "an entry of the target's ledger cannot be read")
+        Error::new(Kind::Corrupt, codes::LEDGER_UNREADABLE, "an entry of the target's ledger cannot be read")
             .in_split(self.target.display(name))
     }
 
@@ -206,7 +207,7 @@ impl Ledger {
         if self.before.is_none() {
             let owner = match self.read::<Owner>(&self.layout.owned()).await {
                 Ok(owner) => owner.makes,
-                Err(e) if e.code() == "file-not-found" => None,
+                Err(e) if e.code() == codes::FILE_NOT_FOUND => None,
                 Err(e) => return Err(e),
             };
             self.before = Some(owner);
@@ -341,17 +342,17 @@ impl Ledger {
 
 pub(crate) fn pretty(value: &impl Serialize) -> Result<Vec<u8>> {
     serde_json::to_vec_pretty(value)
-        .map_err(|e| Error::runtime("ledger-unwritable", "a ledger entry cannot be written").because(e))
+        .map_err(|e| Error::runtime(codes::LEDGER_UNWRITABLE, "a ledger entry cannot be written").because(e))
 }
 
 /// Serializes without pretty-printing.
 fn compact(value: &impl Serialize) -> Result<Vec<u8>> {
     serde_json::to_vec(value)
-        .map_err(|e| Error::runtime("ledger-unwritable", "ledger entries cannot be written").because(e))
+        .map_err(|e| Error::runtime(codes::LEDGER_UNWRITABLE, "ledger entries cannot be written").because(e))
 }
 
 fn taken(message: String) -> Error {
-    Error::new(Kind::Fenced, "target-taken", message).help(
+    Error::new(Kind::Fenced, codes::TARGET_TAKEN, message).help(
         "run the pipeline with the data directory that wrote there, or give the sink another path; to write the \
          target again, move it away together with its ledger",
     )

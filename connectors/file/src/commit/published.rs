@@ -10,6 +10,7 @@ use super::FileCommitter;
 use super::ledger::Published;
 use crate::base::listing::RESERVED;
 use crate::base::store::{store_error, unescape};
+use crate::codes;
 use crate::write::config::Existing;
 use crate::write::target::{Target, aside};
 
@@ -25,7 +26,7 @@ async fn ledgers(target: &Target) -> Result<Vec<String>> {
                 Ok(names)
             });
             match names.await {
-                Err(e) if e.code() == "file-not-found" => Ok(Vec::new()),
+                Err(e) if e.code() == codes::FILE_NOT_FOUND => Ok(Vec::new()),
                 names => names,
             }
         }

@@ -6,6 +6,7 @@ use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
 use super::{FileCommitter, compact};
+use crate::codes;
 use crate::write::config::{Encoding, Existing};
 
 /// Number of ledger entries searched for a file.
@@ -31,7 +32,7 @@ impl FileCommitter {
             "the folder has files in which `{column}` is {found}, and this run would add some in which it is \
              {now}: readers cannot combine them"
         );
-        Err(Error::bad_input("target-types", why).in_split(self.target.display(&name)).help(format!(
+        Err(Error::bad_input(codes::TARGET_TYPES, why).in_split(self.target.display(&name)).help(format!(
             "set `schema: {{{column}: {found}}}` on the source, and values that do not fit become dead letters; \
              or cast the column in a step, or write to another folder"
         )))

@@ -28,6 +28,7 @@ use crate::base::blocking::{Blocking, ChunkRead, Emitter};
 use crate::base::chunks::Chunks;
 use crate::base::decompress::Limits;
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// Approximate memory limit for one decoded batch, unless a single row is larger.
 const BATCH_BYTES: u64 = 16 << 20;
@@ -68,7 +69,7 @@ fn recursive(url: &Arc<str>, schema: &[u8]) -> Option<Error> {
     }
     let name = names::recursive(&names::simple(nested::from_json(schema).ok()?))?;
     let why = format!("the type `{name}` of the file is recursive, which a column type cannot be");
-    let error = Error::bad_input("avro-recursive", why).in_split(&**url);
+    let error = Error::bad_input(codes::AVRO_RECURSIVE, why).in_split(&**url);
     Some(error.help("write the file without this field, or with its value as JSON text"))
 }
 

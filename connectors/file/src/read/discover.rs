@@ -26,6 +26,7 @@ use crate::base::decompress::Compression;
 use crate::base::dialect::Dialect;
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::locate;
+use crate::codes;
 
 /// Bytes sampled from the start of the first file.
 const SAMPLE: u64 = 2 << 20;
@@ -38,7 +39,7 @@ const FILES: usize = 256;
 /// Files sampled concurrently.
 const AT_ONCE: usize = 8;
 /// Errors that make a text file unreadable regardless of its records.
-const REFUSED: [&str; 3] = ["csv-title", "encoding-unknown", "file-format"];
+const REFUSED: [&str; 3] = [codes::CSV_TITLE, codes::ENCODING_UNKNOWN, codes::FILE_FORMAT];
 
 /// What was found.
 pub(crate) struct Found {
@@ -83,7 +84,7 @@ pub(crate) async fn look(
     aside: &Known,
 ) -> Result<Found> {
     let files = match files(&config, secrets).await {
-        Err(e) if e.code() == "file-not-found" && mode == Mode::Streaming => Vec::new(),
+        Err(e) if e.code() == codes::FILE_NOT_FOUND && mode == Mode::Streaming => Vec::new(),
         other => other?,
     };
     let files = super::quarantine::tables(aside.without(files), &config, mode)?;
@@ -121,7 +122,7 @@ fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mo
             warnings: Vec::new(),
         });
     }
-    Err(Error::bad_input("no-files", format!("no file matches {patterns}"))
+    Err(Error::bad_input(codes::NO_FILES, format!("no file matches {patterns}"))
         .help("check `path`; a streaming source may start without files if `schema` declares its columns"))
 }
 
@@ -248,7 +249,7 @@ impl Found {
     fn too_long(&self) -> Error {
         let most = self.config.max_record_bytes;
         let why = format!("the first record is longer than the limit of {most} bytes");
-        Error::bad_input("record-too-long", why)
+        Error::bad_input(codes::RECORD_TOO_LONG, why)
             .help("raise `maxRecordBytes`, or check whether `format` is right")
     }
 

@@ -17,6 +17,7 @@ use crate::base::chunks;
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::{Compression, decompress};
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// 2^61 − 1, a prime.
 const PRIME: u64 = (1 << 61) - 1;
@@ -347,7 +348,7 @@ pub(crate) async fn holds(
     };
     match sum {
         Ok(sum) => Ok(sum == Some(known.sum)),
-        Err(e) if GONE.contains(&e.code()) || e.code() == "file-corrupt" => Ok(false),
+        Err(e) if GONE.contains(&e.code()) || e.code() == codes::FILE_CORRUPT => Ok(false),
         Err(e) => Err(e),
     }
 }

@@ -20,6 +20,7 @@ use conveyor_model::{Error, Result};
 use super::{Next, SplitReader};
 use crate::base::listing::{SourceFile, is_pattern};
 use crate::base::store::{local, unescape};
+use crate::codes;
 
 /// The folder value for null and, as in Hive, for empty text.
 pub(crate) const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
@@ -128,7 +129,7 @@ fn value_of(field: &FieldRef, value: Option<&str>, url: &str) -> Result<ArrayRef
     found.filter(|found| found.null_count() == 0).ok_or_else(|| {
         let (name, wanted) = (field.name(), type_name(kind));
         Error::bad_input(
-            "partition-value",
+            codes::PARTITION_VALUE,
             format!("the value in the folder name `{name}={value}` is not a valid {wanted}"),
         )
         .in_split(url)
@@ -137,7 +138,7 @@ fn value_of(field: &FieldRef, value: Option<&str>, url: &str) -> Result<ArrayRef
 }
 
 fn unbuilt(error: arrow::error::ArrowError) -> Error {
-    Error::runtime("folder-columns", "the columns of the folders do not fit the rows").because(error)
+    Error::runtime(codes::FOLDER_COLUMNS, "the columns of the folders do not fit the rows").because(error)
 }
 
 impl PartitionedRequest {
@@ -155,7 +156,7 @@ impl<R> HiveReader<R> {
             match self.values.iter().find(|(held, _)| held.name() == field.name()) {
                 Some((_, value)) => take(value, &first, None).map_err(unbuilt),
                 None => Ok(read.column_by_name(field.name()).cloned()).and_then(|c| {
-                    c.ok_or_else(|| Error::runtime("folder-columns", "a column of the file is missing"))
+                    c.ok_or_else(|| Error::runtime(codes::FOLDER_COLUMNS, "a column of the file is missing"))
                 }),
             }
         });

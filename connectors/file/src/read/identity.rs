@@ -17,6 +17,7 @@ use crate::base::chunks;
 use crate::base::config::FileFormat;
 use crate::base::decompress::{Compression, Limits, decompress};
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// Bytes that are compared at the start of a file.
 pub(crate) const HEAD: u64 = 1024;
@@ -137,7 +138,7 @@ pub(crate) async fn compare(
         FileFormat::Text(_, how) if !at.marks.are_none() => {
             let read = untouched && at.total == Some(at.next);
             return match unpacked(file, *how, limits, at, read).await {
-                Err(e) if e.code() == "file-corrupt" => Ok(LogMatch::Cut),
+                Err(e) if e.code() == codes::FILE_CORRUPT => Ok(LogMatch::Cut),
                 compared => unless_gone(compared, LogMatch::Other),
             };
         }
@@ -155,7 +156,7 @@ fn unless_gone<T>(compared: Result<T>, other: T) -> Result<T> {
 }
 
 /// Error codes meaning that a file has changed or moved.
-pub(crate) const GONE: [&str; 2] = ["file-changed", "file-vanished"];
+pub(crate) const GONE: [&str; 2] = [codes::FILE_CHANGED, codes::FILE_VANISHED];
 
 /// Whether a file begins with what was read up to `at`.
 async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {

@@ -25,6 +25,7 @@ use super::split::Split;
 use super::{Next, SplitReader, ipc_stream};
 use crate::base::chunks::get;
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// Size of the footer length and the magic after it.
 const TRAILER: u64 = 10;
@@ -70,8 +71,11 @@ fn parse_footer(file: &SourceFile, bytes: &[u8]) -> Result<Footer> {
         .map_err(|e| corrupt(url, "the footer cannot be read").because(e.to_string()))?;
     let schema = footer.schema().ok_or_else(|| corrupt(url, "the footer has no schema"))?;
     if !schema.endianness().equals_to_target_endianness() {
-        return Err(Error::bad_input("ipc-endianness", "the file was written with a different byte order")
-            .in_split(url));
+        return Err(Error::bad_input(
+            codes::IPC_ENDIANNESS,
+            "the file was written with a different byte order",
+        )
+        .in_split(url));
     }
     let blocks =
         |list: Vec<&Block>| -> Result<Vec<Block>> {
@@ -119,7 +123,7 @@ fn check_declared(url: &str, block: &Block, bytes: &[u8]) -> Result<()> {
     if total > MAX_BATCH {
         return Err(Error::new(
             Kind::BadInput,
-            "decompression-limit",
+            codes::DECOMPRESSION_LIMIT,
             format!("one record batch claims to hold {total} bytes; the limit is {MAX_BATCH}"),
         )
         .in_split(url)

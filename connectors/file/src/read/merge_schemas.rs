@@ -8,6 +8,8 @@ use conveyor_formats::convert::common;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 /// Columns in order of first appearance, each with a type that holds the values of all files.
 #[derive(Debug, Default)]
 pub(crate) struct MergedSchema {
@@ -124,7 +126,7 @@ impl MergedSchema {
                     field.name(),
                     names.join(", ")
                 );
-                return Err(Error::bad_input("column-unknown", message)
+                return Err(Error::bad_input(codes::COLUMN_UNKNOWN, message)
                     .help("remove it from `schema` or correct its name"));
             };
             let field = field.as_ref().clone().with_nullable(true);

@@ -41,6 +41,7 @@ use super::{Next, SplitReader};
 use crate::base::chunks::get;
 use crate::base::listing::SourceFile;
 use crate::base::store::file_changed;
+use crate::codes;
 
 /// Approximate memory limit for one decoded batch, unless a single row is larger.
 const BATCH_BYTES: u64 = 16 << 20;
@@ -87,7 +88,7 @@ impl AsyncFileReader for Ranges {
 
 fn page_too_large(url: &str, size: u64) -> Error {
     let message = format!("a page decompresses to {size} bytes or more; the limit is {PAGE_BYTES}");
-    Error::bad_input("decompression-limit", message)
+    Error::bad_input(codes::DECOMPRESSION_LIMIT, message)
         .in_split(url)
         .help("if the file is valid, write it with smaller pages")
 }

@@ -14,6 +14,7 @@ use super::resume::LEFT_OUT;
 use super::split::{Progress, Split, url_of};
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// The files that a subtask has skipped.
 #[derive(Debug, Default)]
@@ -61,14 +62,14 @@ impl Quarantine {
 /// Whether an error concerns one file's content. Unreachable or changed files are a wider problem.
 pub(crate) fn is_content_error(error: &Error) -> bool {
     const OF_PLACES: [&str; 8] = [
-        "file-changed",
-        "file-vanished",
-        "file-not-found",
-        "file-not-accessible",
-        "file-name-unusable",
-        "path-invalid",
-        "bucket-not-found",
-        "column-unknown",
+        codes::FILE_CHANGED,
+        codes::FILE_VANISHED,
+        codes::FILE_NOT_FOUND,
+        codes::FILE_NOT_ACCESSIBLE,
+        codes::FILE_NAME_UNUSABLE,
+        codes::PATH_INVALID,
+        codes::BUCKET_NOT_FOUND,
+        codes::COLUMN_UNKNOWN,
     ];
     matches!(error.kind(), Kind::BadInput | Kind::Corrupt)
         && !OF_PLACES.contains(&error.code())
@@ -129,7 +130,7 @@ pub(crate) fn tables(
     match others.iter().find(|file| file.size > 0) {
         Some(stray) if mode == Mode::Job && !tables.is_empty() => {
             config.format_of(&stray.url)?;
-            let error = Error::bad_input("lines-schema", "a plain text file is among files with tables");
+            let error = Error::bad_input(codes::LINES_SCHEMA, "a plain text file is among files with tables");
             Err(leave_out(error, &stray.url, &config.patterns()?, tables.iter().map(|file| &*file.url)))
         }
         Some(_) if !tables.is_empty() => Ok(tables),

@@ -16,6 +16,7 @@ use super::hive;
 use super::sniff::{QUOTES_ALL, UNCLEAR};
 use super::split::url_of;
 use crate::base::config::{FileFormat, SourceConfig};
+use crate::codes;
 
 /// Turns rejected records into rows, including their file's partition columns.
 pub(crate) fn rereader(settings: &Value, split: &str, options: DecodeOptions) -> Result<Box<dyn Rereader>> {
@@ -94,7 +95,7 @@ impl Single {
             self.config.written(settings)?
         };
         let FileFormat::Text(mut format, _) = config.format_of(&self.url)? else {
-            return Err(Error::runtime("record-not-text", "a record of text is read as another format"));
+            return Err(Error::runtime(codes::RECORD_NOT_TEXT, "a record of text is read as another format"));
         };
         if let TextFormat::Csv(csv) = &mut format {
             csv.unclear = unclear.and_then(|all| serde_json::from_value(all).ok()).unwrap_or_default();

@@ -12,7 +12,7 @@ use super::split::{Piece, Progress, Split, url_of};
 use crate::base::config::SourceConfig;
 use crate::base::listing::SourceFile;
 use crate::base::store::{StoreOptions, locate, store_error, unescape};
-use crate::read;
+use crate::{codes, read};
 
 /// Marks the split of a started file that the path does not currently match.
 pub(crate) const LEFT_OUT: &str = "left-out:";
@@ -66,7 +66,7 @@ pub(crate) async fn is_there(url: &str, options: &StoreOptions, secrets: &dyn Se
     let store = location.store;
     let path = if store.local || !store.lists { location.path } else { unescape(&location.path) };
     let path = Path::parse(path).map_err(|e| {
-        Error::bad_input("path-invalid", "the name of a partly read file cannot be used")
+        Error::bad_input(codes::PATH_INVALID, "the name of a partly read file cannot be used")
             .because(e)
             .in_split(url)
     })?;
@@ -129,7 +129,7 @@ pub(crate) async fn splits(
 /// The error for a file partly read in pieces that its current reader does not support.
 pub(crate) fn layout_changed(id: &str) -> Error {
     Error::bad_input(
-        "split-layout-changed",
+        codes::SPLIT_LAYOUT_CHANGED,
         "a file was partly read in ranges, but can now only be read as a whole",
     )
     .in_split(id)

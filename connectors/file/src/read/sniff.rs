@@ -16,6 +16,7 @@ use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::{Compression, Packing, decompress};
 use crate::base::dialect::Dialect;
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// Bytes sniffed from a file, or more if its first record is longer.
 const SHAPE: usize = 128 << 10;
@@ -232,7 +233,7 @@ fn merge_settings(
     text.extend(of_all);
     text.extend(told.settings.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
     let FileFormat::Text(mut format, compression) = file.format(&own.written(text.clone())?)? else {
-        return Err(Error::runtime("shape-of-no-text", "a binary file was treated as text"));
+        return Err(Error::runtime(codes::SHAPE_OF_NO_TEXT, "a binary file was treated as text"));
     };
     if let TextFormat::Csv(csv) = &mut format {
         csv.unclear.clone_from(&told.unclear);
@@ -346,7 +347,7 @@ pub(crate) async fn not_columnar(file: &Arc<SourceFile>, config: &SourceConfig, 
     let Ok(begin) = chunks::get(file, 0..file.size.min(512), true).await else { return error };
     match sniff::kind_of(&begin).filter(|_| !begin.starts_with(mark) && !mark.starts_with(&begin)) {
         Some((what, help)) => Error::bad_input(
-            "file-format",
+            codes::FILE_FORMAT,
             format!("the file is not in the format that its name suggests: it is {what}"),
         )
         .in_split(&file.url)

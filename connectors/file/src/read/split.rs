@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::fingerprint::Content;
 use super::identity::Signature;
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// A piece of a file, in the units of its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,7 +140,7 @@ impl Progress {
         serde_json::from_value(state.position.0.clone()).map_err(|e| {
             Error::new(
                 conveyor_model::Kind::Corrupt,
-                "position-unreadable",
+                codes::POSITION_UNREADABLE,
                 "a restored position cannot be read",
             )
             .in_split(split)

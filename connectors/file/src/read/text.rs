@@ -20,6 +20,7 @@ use crate::base::chunks::Chunks;
 use crate::base::config::SourceConfig;
 use crate::base::decompress::{Compression, decompress};
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// Bytes initially read from the start of a file to learn its columns.
 const HEAD: u64 = 64 << 10;
@@ -323,7 +324,7 @@ impl TextReader {
         match self.end.is_some_and(|end| end - self.offset >= self.decoder.lookback()) {
             false => Ok(()),
             true => Err(Error::bad_input(
-                "csv-long-record",
+                codes::CSV_LONG_RECORD,
                 "a record with line breaks is longer than 256 KiB, the limit for a file that is read in ranges",
             )
             .in_split(&self.split.file.url)
@@ -416,7 +417,7 @@ impl SplitReader for TextReader {
                     return Ok(Next::Wait);
                 }
                 return Err(Error::runtime(
-                    "decoder-stuck",
+                    codes::DECODER_STUCK,
                     "a decoder did not consume the end of its input",
                 )
                 .in_split(&self.split.file.url)

@@ -13,10 +13,10 @@ use crate::base::config::FileFormat;
 use crate::base::decompress::Compression;
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::store_error;
-use crate::read;
 use crate::read::identity::{self, LogMatch};
 use crate::read::split::{Progress, Split, url_of};
 use crate::watch::quiescence::OPEN_END;
+use crate::{codes, read};
 
 type Files = BTreeMap<Arc<str>, Arc<SourceFile>>;
 
@@ -56,7 +56,7 @@ impl LogSource {
         for location in &self.locations {
             match listing::list(location).await {
                 Ok(listed) => files.extend(listed.into_iter().map(|f| (f.url.clone(), Arc::new(f)))),
-                Err(e) if e.code() == "file-not-found" => {}
+                Err(e) if e.code() == codes::FILE_NOT_FOUND => {}
                 Err(e) => return Err(e),
             }
         }

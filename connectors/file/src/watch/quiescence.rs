@@ -9,6 +9,7 @@ use crate::base::chunks;
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::Compression;
 use crate::base::listing::SourceFile;
+use crate::codes;
 
 /// Multiplier on the settling time for a file that looks incomplete.
 pub(crate) const OPEN_END: u64 = 10;
@@ -75,7 +76,7 @@ async fn has_end(file: &SourceFile, config: &SourceConfig) -> Result<bool> {
     let start = file.size.saturating_sub(end.len() as u64);
     match chunks::get(file, start..file.size, false).await {
         Ok(bytes) => Ok(*bytes == *end),
-        Err(e) if ["file-changed", "file-vanished"].contains(&e.code()) => Ok(false),
+        Err(e) if [codes::FILE_CHANGED, codes::FILE_VANISHED].contains(&e.code()) => Ok(false),
         Err(e) => Err(e),
     }
 }

@@ -12,6 +12,7 @@ use super::matcher::Matcher;
 use super::{Changes, Found};
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::{Location, Store, store_error};
+use crate::codes;
 
 /// The pause between full listings, as a multiple of their duration.
 const REST: u64 = 10;
@@ -79,7 +80,7 @@ impl Remote {
                         listed.iter().map(|file| (file.url.clone(), Found::object(&place.store, file))),
                     );
                 }
-                Err(e) if e.code() == "file-not-found" && absent => {}
+                Err(e) if e.code() == codes::FILE_NOT_FOUND && absent => {}
                 Err(e) => return Err(e),
             }
         }

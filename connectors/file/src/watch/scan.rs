@@ -22,6 +22,7 @@ use super::{Changes, Found, Mailbox, Moved, Scope, places};
 use crate::base::config::SourceConfig;
 use crate::base::listing::SourceFile;
 use crate::base::store::{Location, file_changed};
+use crate::codes;
 use crate::read::fingerprint::twins;
 
 /// The pause between scans, as a multiple of their duration, so that they use at most 2 % of a core.
@@ -175,7 +176,7 @@ impl Round {
             (locals, changes, error)
         };
         let looked = if blocks { spawn_blocking(look).await } else { Ok(look()) };
-        let stopped = |e| Error::runtime("read-stopped", "a folder scan was cancelled").because(e);
+        let stopped = |e| Error::runtime(codes::READ_STOPPED, "a folder scan was cancelled").because(e);
         let (mut changes, mut error) = match looked {
             Ok((locals, changes, error)) => {
                 self.locals = locals;

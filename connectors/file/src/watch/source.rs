@@ -22,6 +22,7 @@ use super::{Scope, Watch, places, recognize};
 use crate::base::config::SourceConfig;
 use crate::base::listing::{SourceFile, vanished};
 use crate::base::store::file_changed;
+use crate::codes;
 use crate::read::fingerprint::{self, Content, Whole};
 use crate::read::quarantine::{self, Quarantine};
 use crate::read::split::{Progress, Split, fold, url_of};
@@ -229,7 +230,7 @@ impl FileSource {
                 self.current = Some(Current { split, reader, from: at, whole });
                 Ok(true)
             }
-            Err(e) if e.code() == "file-changed" && self.renew(&split).await? => Ok(true),
+            Err(e) if e.code() == codes::FILE_CHANGED && self.renew(&split).await? => Ok(true),
             Err(e) if self.is_stray(&split, &e) => {
                 self.set_aside(&split, &e);
                 Ok(true)
@@ -330,7 +331,7 @@ impl FileSource {
                 Ok(None)
             }
             Err(e) => {
-                if e.code() == "file-changed" && self.renew(&split).await? {
+                if e.code() == codes::FILE_CHANGED && self.renew(&split).await? {
                     self.current = None;
                     return Ok(None);
                 }
@@ -451,7 +452,7 @@ fn owns(context: &SourceContext, id: &str) -> bool {
 
 /// Whether an error means that a file is missing.
 fn is_away(error: &Error) -> bool {
-    ["file-vanished", "file-not-found"].contains(&error.code())
+    [codes::FILE_VANISHED, codes::FILE_NOT_FOUND].contains(&error.code())
 }
 
 /// The read request for a source's files; `grows` means that they may grow.
@@ -477,7 +478,7 @@ pub(crate) fn project(full: &SchemaRef, columns: &[String]) -> Result<SchemaRef>
     let places = conveyor_formats::places(full);
     let fields = columns.iter().map(|name| match places.get(name.as_str()) {
         Some(at) => Ok(full.fields()[*at].clone()),
-        None => Err(Error::bad_input("column-unknown", format!("the source has no column `{name}`"))),
+        None => Err(Error::bad_input(codes::COLUMN_UNKNOWN, format!("the source has no column `{name}`"))),
     });
     Ok(Arc::new(arrow::datatypes::Schema::new(fields.collect::<Result<Vec<_>>>()?)))
 }

@@ -13,6 +13,7 @@ use super::past::{FEW, Group, ID, Past, Reach, Summary};
 use super::sketch::{Difference, Known, Sketch};
 use super::{Found, Homes, Scope, births};
 use crate::base::store::file_changed;
+use crate::codes;
 use crate::read::fingerprint::twins;
 
 /// What one subtask remembers.
@@ -55,7 +56,7 @@ impl Summaries {
             let unreadable = || {
                 Error::new(
                     Kind::Corrupt,
-                    "position-unreadable",
+                    codes::POSITION_UNREADABLE,
                     "what is remembered of read files cannot be read",
                 )
                 .in_split(&id)
@@ -392,7 +393,7 @@ fn corrected(
 /// Nothing tells whether a file was read.
 pub(crate) fn unclear(url: &str) -> Error {
     let message = "so many files were renamed, written or deleted while the pipeline was stopped that it cannot be told whether this one was read";
-    Error::bad_input("files-unclear", message).in_split(url).help(
+    Error::bad_input(codes::FILES_UNCLEAR, message).in_split(url).help(
         "move it out of the folder if it was read; if it was not, copy it under a new name and delete the old one. A reset reads all files again",
     )
 }

@@ -11,6 +11,7 @@ use conveyor_model::{Error, Result};
 use crate::base::config::{Format, by_name, is_tsv, one_byte};
 use crate::base::decompress::Compression;
 use crate::base::store::StoreOptions;
+use crate::codes;
 
 /// Compression of what a sink writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
@@ -138,7 +139,7 @@ impl SinkPlan {
         {
             return Ok(());
         }
-        Err(Error::bad_input("file-format", format!("`.{end}` files cannot be written"))
+        Err(Error::bad_input(codes::FILE_FORMAT, format!("`.{end}` files cannot be written"))
             .help("end `path` with .csv (for spreadsheets), .ndjson, .parquet, .arrow or .avro; or with `/` for a folder of this name"))
     }
 
@@ -148,7 +149,7 @@ impl SinkPlan {
     /// `BadInput`, with a suggested fix.
     pub(crate) fn new(config: SinkConfig, schema: &SchemaRef, mode: Mode) -> Result<Self> {
         if config.path.is_empty() {
-            return Err(Error::bad_input("path-missing", "`path` does not say where to write"));
+            return Err(Error::bad_input(codes::PATH_MISSING, "`path` does not say where to write"));
         }
         crate::base::store::no_secret(&config.path)?;
         let (named, named_compression) = by_name(&config.path);
@@ -184,7 +185,7 @@ impl SinkPlan {
 fn encoding(config: &SinkConfig, format: Format, named: Compression) -> Result<Encoding> {
     let not_possible = |allowed: &str| {
         Error::bad_input(
-            "compression-not-possible",
+            codes::COMPRESSION_NOT_POSSIBLE,
             format!("{} files support only {allowed}", format.extension()),
         )
         .help("change `compression` or `format`")
@@ -239,10 +240,10 @@ fn one_file(config: &SinkConfig, mode: Mode) -> Result<(String, Option<String>)>
         )))
     };
     if mode == Mode::Streaming {
-        return refuse("single-file-streaming", "a streaming pipeline never finishes a file");
+        return refuse(codes::SINGLE_FILE_STREAMING, "a streaming pipeline never finishes a file");
     }
     if !config.partition_by.is_empty() {
-        return refuse("single-file-partitions", "`partitionBy` writes many");
+        return refuse(codes::SINGLE_FILE_PARTITIONS, "`partitionBy` writes many");
     }
     let folder = if folder.is_empty() { "/" } else { folder };
     Ok((folder.to_owned(), Some(name.to_owned())))
@@ -252,22 +253,28 @@ fn columns(config: &SinkConfig, schema: &SchemaRef) -> Result<(Vec<usize>, Vec<u
     let mut partition = Vec::new();
     for name in &config.partition_by {
         let index = schema.index_of(name).map_err(|_| {
-            Error::bad_input("column-unknown", format!("`partitionBy` names the unknown column `{name}`"))
+            Error::bad_input(
+                codes::COLUMN_UNKNOWN,
+                format!("`partitionBy` names the unknown column `{name}`"),
+            )
         })?;
         if schema.field(index).data_type().is_nested() {
             return Err(Error::bad_input(
-                "partition-nested",
+                codes::PARTITION_NESTED,
                 format!("`partitionBy` cannot use the column `{name}`: it is not a scalar"),
             ));
         }
         if partition.contains(&index) {
-            return Err(Error::bad_input("partition-twice", format!("`partitionBy` names `{name}` twice")));
+            return Err(Error::bad_input(
+                codes::PARTITION_TWICE,
+                format!("`partitionBy` names `{name}` twice"),
+            ));
         }
         partition.push(index);
     }
     let file: Vec<usize> = (0..schema.fields().len()).filter(|i| !partition.contains(i)).collect();
     if file.is_empty() {
-        return Err(Error::bad_input("no-columns", "no column is left to write into the files")
+        return Err(Error::bad_input(codes::NO_COLUMNS, "no column is left to write into the files")
             .help("leave a column out of `partitionBy`"));
     }
     Ok((file, partition))

@@ -24,6 +24,7 @@ use parquet::file::properties::WriterProperties;
 use self::wide::WideEncoder;
 use super::config::{Codec, Encoding, SinkConfig, SinkPlan};
 use crate::base::decompress::{Compression, Packing};
+use crate::codes;
 use crate::read::parquet::intervals;
 
 /// Dictionary size above which a Parquet column falls back to plain encoding. Every column of every open file
@@ -140,11 +141,11 @@ pub(crate) fn head(plan: &SinkPlan) -> Result<Vec<u8>> {
 }
 
 fn failed(format: &str, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::runtime("encode-failed", format!("rows could not be written as {format}")).because(e)
+    Error::runtime(codes::ENCODE_FAILED, format!("rows could not be written as {format}")).because(e)
 }
 
 fn unfit(format: &str, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::bad_input("format-type", format!("{format} cannot hold a column of these rows"))
+    Error::bad_input(codes::FORMAT_TYPE, format!("{format} cannot hold a column of these rows"))
         .because(e)
         .help("cast the column to another type, or drop it")
 }

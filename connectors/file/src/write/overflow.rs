@@ -12,12 +12,13 @@ use futures::stream::FuturesUnordered;
 
 use super::target::Target;
 use super::{Closed, FLUSH, FileSink, encode};
+use crate::codes;
 
 /// Files made durable concurrently: disks, and stores even more, handle many nearly as fast as one.
 const AT_ONCE: usize = 16;
 
 fn untaken(error: ArrowError) -> Error {
-    Error::runtime("partition-failed", "rows could not be grouped by partition").because(error)
+    Error::runtime(codes::PARTITION_FAILED, "rows could not be grouped by partition").because(error)
 }
 
 /// A partition's file while it is being written. Most are small enough for a single write.
@@ -131,7 +132,7 @@ impl FileSink {
             part.rows += rows.num_rows() as u64;
             if let Some((_, error)) = refused.first() {
                 let message = format!("a row was accepted that the format cannot hold: {error:?}");
-                return Err(Error::runtime("partition-refused", message));
+                return Err(Error::runtime(codes::PARTITION_REFUSED, message));
             }
             if part.buffer.len() >= FLUSH {
                 part.write(&self.target).await?;

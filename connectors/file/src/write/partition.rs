@@ -9,6 +9,7 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 
+use crate::codes;
 use crate::read::hive::NULL;
 
 /// Characters of a value that an error shows.
@@ -60,7 +61,7 @@ pub(crate) struct Groups {
 pub(crate) fn group(names: &[&str], columns: &[ArrayRef], fits: impl Fn(&str) -> bool) -> Result<Groups> {
     let options = FormatOptions::default();
     let unprintable =
-        |e| Error::runtime("partition-failed", "a partition column cannot be shown as text").because(e);
+        |e| Error::runtime(codes::PARTITION_FAILED, "a partition column cannot be shown as text").because(e);
     let formatters = columns.iter().map(|c| ArrayFormatter::try_new(c, &options).map_err(unprintable));
     let formatters = formatters.collect::<Result<Vec<_>>>()?;
     let rows = columns.first().map_or(0, Array::len);
@@ -101,7 +102,7 @@ pub(crate) fn group(names: &[&str], columns: &[ArrayRef], fits: impl Fn(&str) ->
 }
 
 fn unusable(why: String) -> RowError {
-    RowError::new("partition-value", format!("the value cannot be the name of a folder: {why}"))
+    RowError::new(codes::PARTITION_VALUE, format!("the value cannot be the name of a folder: {why}"))
 }
 
 /// Names the column with the longest value.

@@ -8,6 +8,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
 use super::target::Target;
+use crate::codes;
 
 /// Concurrent renames: with `partitionBy` an epoch may have thousands of objects.
 const AT_ONCE: usize = 16;
@@ -49,7 +50,7 @@ async fn publish_one(target: &Target, object: &StagedRef) -> Result<()> {
     {
         return Err(Error::new(
             Kind::Corrupt,
-            "staged-object-lost",
+            codes::STAGED_OBJECT_LOST,
             format!("a committed object of {} rows is neither staged nor published", object.rows),
         )
         .in_split(target.display(&object.staged))

@@ -6,12 +6,14 @@ use conveyor_formats::convert::convert;
 use conveyor_formats::portable::Form;
 use conveyor_model::{Error, Result};
 
+use crate::codes;
+
 /// Selects columns by name and casts them to the types of `schema`.
 ///
 /// # Errors
 /// If a column is missing, or a value does not fit.
 pub(crate) fn conform_to_schema(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
-    let unlike = |why: String| Error::bad_input("file-schema", why);
+    let unlike = |why: String| Error::bad_input(codes::FILE_SCHEMA, why);
     let found = rows.schema_ref();
     let columns = schema.fields().iter().map(|field| {
         let place = |name: &str| found.column_with_name(name);

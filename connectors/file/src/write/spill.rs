@@ -20,6 +20,7 @@ use tokio::task::spawn_blocking;
 use super::encode::scratch;
 use super::reconcile::conform_to_schema;
 use crate::base::store::io_error;
+use crate::codes;
 
 /// Memory limit for buffered rows.
 const ROOM: usize = 32 << 20;
@@ -168,12 +169,12 @@ impl Drained {
 }
 
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let stopped = |e| Error::runtime("write-stopped", "a file operation was cancelled").because(e);
+    let stopped = |e| Error::runtime(codes::WRITE_STOPPED, "a file operation was cancelled").because(e);
     spawn_blocking(work).await.map_err(stopped)?
 }
 
 fn unsorted(error: ArrowError) -> Error {
-    Error::runtime("partitions-unsorted", "rows could not be sorted by their partitions").because(error)
+    Error::runtime(codes::PARTITIONS_UNSORTED, "rows could not be sorted by their partitions").because(error)
 }
 
 impl Buffered {

@@ -13,7 +13,7 @@ use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::{Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::{digest, invalid, json};
+use crate::{codes, digest, invalid, json};
 
 /// Maximum hashes per set. All of them are stored in each checkpoint.
 const MOST_HASHES: usize = 20_000;
@@ -49,7 +49,7 @@ impl Incremental {
         let first = json::records(lines).find_map(|record| self.value_of(record));
         if first.is_none() && json::records(lines).next().is_some() {
             let what = format!("no record of the first page has a number, date or time in `{}`", self.column);
-            return Err(Error::bad_input("http-cursor", what)
+            return Err(Error::bad_input(codes::HTTP_CURSOR, what)
                 .help("check `incremental.column`; for text that sorts, set `incremental.text: true`"));
         }
         let Some(start) = &self.start else { return Ok(()) };
@@ -156,7 +156,7 @@ impl Cursor {
                 "more than {MOST_HASHES} records have the same value in `{}`, or none",
                 settings.column
             );
-            return Err(Error::new(Kind::Exhausted, "http-cursor", what)
+            return Err(Error::new(Kind::Exhausted, codes::HTTP_CURSOR, what)
                 .help("choose a finer `incremental.column`, such as a serial number"));
         }
         Ok(new)

@@ -9,6 +9,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use conveyor_model::{Error, Kind, Result};
 
+use crate::codes;
+
 /// Maximum number of requests awaiting commit.
 const MOST_PENDING: u64 = 10_000;
 
@@ -70,7 +72,7 @@ impl<T> Inbox<T> {
         if key.is_some_and(|key| self.known.contains_key(key)) {
             Ok(())
         } else if self.closed {
-            Err(Error::new(Kind::Unavailable, "http-draining", "the pipeline is being drained")
+            Err(Error::new(Kind::Unavailable, codes::HTTP_DRAINING, "the pipeline is being drained")
                 .help("send the request again when it runs"))
         } else if self.bytes >= self.room.max(1) || pending >= MOST_PENDING {
             Err(full())
@@ -93,7 +95,7 @@ impl<T> Inbox<T> {
         if let Some((number, before)) = key.and_then(|key| self.known.get(&key)) {
             if *before != checksum {
                 return Err(Error::bad_input(
-                    "http-key-reused",
+                    codes::HTTP_KEY_REUSED,
                     "this idempotency key was already used with a different body",
                 )
                 .help("give each request its own key, and retry it with the same body"));
@@ -158,7 +160,7 @@ impl<T> Inbox<T> {
 
 /// The error for a request when the queue is full.
 pub(super) fn full() -> Error {
-    Error::new(Kind::Unavailable, "http-full", "rows arrive faster than the pipeline can process them")
+    Error::new(Kind::Unavailable, codes::HTTP_FULL, "rows arrive faster than the pipeline can process them")
         .help("send the request again after `Retry-After`")
 }
 

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::request::Service;
-use crate::invalid;
+use crate::{codes, invalid};
 
 /// How long to wait for the previous incarnation to release the port.
 const BIND_WITHIN: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ pub(super) async fn bind(address: SocketAddr) -> Result<TcpListener> {
 
 /// The error for an address that cannot be bound.
 pub(super) fn unbound(address: SocketAddr, cause: std::io::Error) -> Error {
-    Error::new(Kind::Unavailable, "http-listen", format!("cannot listen on {address}"))
+    Error::new(Kind::Unavailable, codes::HTTP_LISTEN, format!("cannot listen on {address}"))
         .because(cause)
         .help("set `listen` to an address of this machine and a port that no other process or source uses")
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use super::inbox::{Inbox, Key, full};
 use super::{BadRecords, Config};
 use crate::body::{Columns, Format, Rows, decode_blocking};
-use crate::digest;
+use crate::{codes, digest};
 
 /// Time for a client to send its body.
 const RECEIVE_WITHIN: Duration = Duration::from_secs(60);
@@ -93,14 +93,16 @@ impl Service {
         let config = &self.config;
         self.authenticate(&head.headers)?;
         if let Some(path) = config.path.as_ref().filter(|path| *path != head.uri.path()) {
-            return Err(Error::bad_input("http-path", "this path does not accept rows")
+            return Err(Error::bad_input(codes::HTTP_PATH, "this path does not accept rows")
                 .help(format!("send them to {path}")));
         }
         if !matches!(head.method, Method::POST | Method::PUT) {
-            return Err(Error::bad_input("http-method", "this method is not allowed").help("use POST or PUT"));
+            return Err(
+                Error::bad_input(codes::HTTP_METHOD, "this method is not allowed").help("use POST or PUT")
+            );
         }
         let format = config.bodies.format(&head.headers).ok_or_else(|| {
-            Error::bad_input("http-media-type", "the `Content-Type` of the body is not supported").help(
+            Error::bad_input(codes::HTTP_MEDIA_TYPE, "the `Content-Type` of the body is not supported").help(
                 "use application/json, application/x-ndjson, text/csv or application/vnd.apache.arrow.stream",
             )
         })?;
@@ -118,7 +120,7 @@ impl Service {
         let Some(reference) = &self.config.token else { return Ok(()) };
         let token = EnvSecrets.resolve(reference).map_err(|error| {
             tracing::warn!(%error, "requests are refused until the token can be read");
-            Error::new(Kind::Unavailable, "http-no-token", "the server cannot read its own token")
+            Error::new(Kind::Unavailable, codes::HTTP_NO_TOKEN, "the server cannot read its own token")
                 .help("its log says why")
         })?;
         let given =
@@ -130,7 +132,7 @@ impl Service {
         if is_right && !token.is_empty() {
             return Ok(());
         }
-        Err(Error::bad_input("http-unauthorized", "the token is missing or wrong")
+        Err(Error::bad_input(codes::HTTP_UNAUTHORIZED, "the token is missing or wrong")
             .help("send the header `Authorization: Bearer TOKEN`"))
     }
 
@@ -142,7 +144,7 @@ impl Service {
         if next > now + second {
             return Err(Error::new(
                 Kind::Unavailable,
-                "http-rate",
+                codes::HTTP_RATE,
                 format!("more than {rate} requests per second are arriving"),
             )
             .help("send the request again after `Retry-After`"));
@@ -159,7 +161,7 @@ impl Service {
         body: &mut Incoming,
     ) -> Result<Value> {
         let (bytes, room) = timeout(RECEIVE_WITHIN, self.receive(body)).await.map_err(|_| {
-            Error::bad_input("http-slow-body", "the body has not arrived within a minute")
+            Error::bad_input(codes::HTTP_SLOW_BODY, "the body has not arrived within a minute")
                 .help("send smaller requests")
         })??;
         let (turn, service) = (self.decoders.clone().acquire_owned().await, self.clone());
@@ -175,7 +177,7 @@ impl Service {
             Ok(Ok(_)) => Ok(receipt),
             _ => Err(Error::new(
                 Kind::Unavailable,
-                "http-not-confirmed",
+                codes::HTTP_NOT_CONFIRMED,
                 "the rows were accepted, but their commit is not confirmed",
             )
             .help("send the request again with the same idempotency key")),
@@ -188,7 +190,7 @@ impl Service {
         let (mut bytes, mut room) = (Vec::new(), reserve(0).ok_or_else(full)?);
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|e| {
-                Error::bad_input("http-body", "the body was cut short")
+                Error::bad_input(codes::HTTP_BODY, "the body was cut short")
                     .because(e)
                     .help("send the request again")
             })?;
@@ -221,7 +223,7 @@ impl Service {
                     rows.rejected.len(),
                     first.error.message
                 );
-                return Err(Error::bad_input("http-bad-records", what)
+                return Err(Error::bad_input(codes::HTTP_BAD_RECORDS, what)
                     .help("correct them and send all records again"));
             }
             let errors = rows.rejected.iter().take(ERRORS_TOLD).map(|record| &record.error);
@@ -238,14 +240,14 @@ impl Service {
 
 fn refuse(error: &Error) -> Response<Full<Bytes>> {
     let status = match (error.code(), error.kind()) {
-        ("http-unauthorized", _) => 401,
-        ("http-path", _) => 404,
-        ("http-method", _) => 405,
-        ("http-slow-body", _) => 408,
-        ("http-too-large", _) => 413,
-        ("http-media-type", _) => 415,
-        ("http-key-reused" | "http-bad-records", _) => 422,
-        ("http-full" | "http-rate", _) => 429,
+        (codes::HTTP_UNAUTHORIZED, _) => 401,
+        (codes::HTTP_PATH, _) => 404,
+        (codes::HTTP_METHOD, _) => 405,
+        (codes::HTTP_SLOW_BODY, _) => 408,
+        (codes::HTTP_TOO_LARGE, _) => 413,
+        (codes::HTTP_MEDIA_TYPE, _) => 415,
+        (codes::HTTP_KEY_REUSED | codes::HTTP_BAD_RECORDS, _) => 422,
+        (codes::HTTP_FULL | codes::HTTP_RATE, _) => 429,
         (_, Kind::Unavailable) => 503,
         (_, Kind::Runtime) => 500,
         _ => 400,

@@ -14,7 +14,7 @@ use super::rows::{self, Row};
 use super::{Compression, Config, Format, Idempotency, Results};
 use crate::client::{Client, Request, Response, Tries};
 use crate::endpoint::{header_name, shown};
-use crate::{invalid, json};
+use crate::{codes, invalid, json};
 
 /// What the lanes of a subtask share.
 pub(super) struct Sender {
@@ -82,7 +82,7 @@ impl Sender {
                 shown(&answer.url),
                 rows.len()
             );
-            Error::bad_input("http-results", what)
+            Error::bad_input(codes::HTTP_RESULTS, what)
                 .because(answer.reason())
                 .help("check `results.list` and `results.status`")
         };
@@ -146,5 +146,5 @@ impl Sender {
 }
 
 fn rejection(reason: &str) -> RowError {
-    RowError::new("http-rejected", format!("the server refuses the row with {reason}"))
+    RowError::new(codes::HTTP_REJECTED, format!("the server refuses the row with {reason}"))
 }

@@ -13,6 +13,7 @@ use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
 use super::config::SinkConfig;
+use crate::codes;
 use crate::config::{Format, invalid};
 use crate::values::{Encoded, ValueWriter, internal};
 
@@ -125,7 +126,7 @@ fn converted(rows: &RecordBatch, at: usize, to: &DataType, unfit: &mut Refused) 
     let converted = cast(column, to).map_err(internal)?;
     if converted.null_count() > column.logical_null_count() {
         let error = RowError::new(
-            "cast-failed",
+            codes::CAST_FAILED,
             format!("the value of column `{name}` cannot be converted to {}", type_name(to)),
         )
         .column(name);
@@ -151,7 +152,7 @@ fn find(schema: &SchemaRef, setting: &str, name: &str, fits: fn(&DataType) -> bo
         None => {
             let names: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
             Err(Error::bad_input(
-                "unknown-column",
+                codes::UNKNOWN_COLUMN,
                 format!("`{setting}` names `{name}`, which is not among {}", names.join(", ")),
             )
             .help("name an existing column"))

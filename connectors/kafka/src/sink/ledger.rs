@@ -7,6 +7,7 @@ use conveyor_model::{Clock, Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, Status};
+use crate::codes;
 use crate::wire::batch::{Builder, Content, NO_HEADERS, RawBatch};
 use crate::wire::codec::Codec;
 use crate::wire::{Client, OffsetSpec, PartitionBatch, TopicId, topic_unavailable};
@@ -51,7 +52,7 @@ impl Ledger {
                  twice",
                 self.topic
             );
-            return Err(Error::bad_input("kafka-ledger-expires", why)
+            return Err(Error::bad_input(codes::KAFKA_LEDGER_EXPIRES, why)
                 .help("set its `cleanup.policy` to `compact`, or name another `ledgerTopic`"));
         }
         Ok(())
@@ -91,7 +92,7 @@ impl Ledger {
         serde_json::from_slice(value).map_err(|e| {
             Error::new(
                 Kind::Corrupt,
-                "kafka-ledger-damaged",
+                codes::KAFKA_LEDGER_DAMAGED,
                 "the sink's record in the ledger cannot be read",
             )
             .in_split(self.place())
@@ -134,7 +135,7 @@ impl Reader {
             let (batches, next) = client.fetch_at(&topic, 0, self.offset, false).await?;
             if next == self.offset {
                 let why = format!("Kafka cannot read the ledger `{}` to its end now", self.ledger.topic);
-                return Err(Error::new(Kind::Unavailable, "kafka-not-ready", why));
+                return Err(Error::new(Kind::Unavailable, codes::KAFKA_NOT_READY, why));
             }
             batches.iter().try_for_each(|batch| self.apply(batch))?;
             self.offset = next;

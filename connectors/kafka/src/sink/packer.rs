@@ -3,6 +3,7 @@
 use conveyor_model::dead_letter::RowError;
 
 use super::config::SinkConfig;
+use crate::codes;
 use crate::wire::batch::{Builder, Content};
 use crate::wire::codec::Codec;
 use crate::wire::{PartitionBatch, Topic, TopicConfig, partition_of};
@@ -55,18 +56,18 @@ impl Packer {
                 "the record takes {size} bytes, and `{name}` allows {} (`max.message.bytes`)",
                 self.rules.max_bytes
             );
-            return Err(RowError::new("kafka-too-large", why));
+            return Err(RowError::new(codes::KAFKA_TOO_LARGE, why));
         }
         if self.rules.compacts && record.key.is_none() {
             return Err(RowError::new(
-                "kafka-key-missing",
+                codes::KAFKA_KEY_MISSING,
                 format!("`{name}` is compacted and rejects records without a key"),
             ));
         }
         let at = match (partition, record.key) {
             (Some(number), _) => usize::try_from(number).ok().filter(|at| *at < count).ok_or_else(|| {
                 RowError::new(
-                    "kafka-partition-missing",
+                    codes::KAFKA_PARTITION_MISSING,
                     format!("`{name}` has the partitions 0 to {}, not {number}", count - 1),
                 )
             })?,

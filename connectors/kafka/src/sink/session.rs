@@ -10,6 +10,7 @@ use conveyor_model::{Clock, Error, Kind, Result};
 
 use super::history::{Partitions, Phase, Status};
 use super::ledger::{LedgerRecord, Reader};
+use crate::codes;
 use crate::retry::Retry;
 use crate::wire::{OpenPartition, Outcome, PartitionBatch, Producer, ProducerId, is_producer_ended};
 
@@ -207,14 +208,14 @@ impl Log {
 
     fn still_open(&self, open: &[OpenPartition]) -> Error {
         let why = format!("a transaction that may be the sink's is still open in {}", self.names(open));
-        Error::new(Kind::Unavailable, "kafka-transaction-open", why).help(
+        Error::new(Kind::Unavailable, codes::KAFKA_TRANSACTION_OPEN, why).help(
             "if other producers write transactions there, grant the sink Read on the topic; otherwise see `kafka-transactions.sh find-hanging`",
         )
     }
 
     fn in_doubt(&self, cause: &str, open: &[OpenPartition]) -> Error {
         let why = "the sink's last transaction is in doubt: to continue could lose or duplicate its rows";
-        Error::new(Kind::Corrupt, "kafka-transaction-in-doubt", why)
+        Error::new(Kind::Corrupt, codes::KAFKA_TRANSACTION_IN_DOUBT, why)
             .in_split(self.reader.ledger.place())
             .because(format!("{cause}; see {}", self.names(open)))
             .help("docs/systems/kafka.md says how to resolve it, under \"Hanging transactions\"")

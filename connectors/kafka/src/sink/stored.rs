@@ -9,6 +9,7 @@ use arrow::datatypes::Int32Type;
 use bytes::Bytes;
 use conveyor_model::{Error, Kind, Result};
 
+use crate::codes;
 use crate::values::internal;
 use crate::wire::PartitionBatch;
 use crate::wire::batch::RawBatch;
@@ -35,7 +36,7 @@ pub(super) fn batches(all: &[RecordBatch]) -> Result<Vec<PartitionBatch>> {
     all.iter().map(read).collect::<Option<Vec<_>>>().map(|all| all.concat()).ok_or_else(|| {
         Error::new(
             Kind::Corrupt,
-            "staged-rows",
+            codes::STAGED_ROWS,
             "staged rows are not in a record batch format that this release supports",
         )
         .help("publish them with the release that staged them")

@@ -23,6 +23,7 @@ use super::layout::{Layout, Parts};
 use super::packer::Packer;
 use super::stored;
 use super::target::{Packers, Target};
+use crate::codes;
 use crate::registry::Registry;
 use crate::retry::{Retry, retry_until_ready};
 use crate::values::Encoded;
@@ -124,7 +125,7 @@ impl Subtask {
             Ok(None) if fixed => {}
             Err(_) if self.packers.contains_key(name) => {}
             Ok(None) => self.packers.remove(name).iter_mut().for_each(|gone| gone.flush(&mut self.closed)),
-            Err(error) if error.code() == "kafka-denied" => {}
+            Err(error) if error.code() == codes::KAFKA_DENIED => {}
             Err(error) => return Err(error),
         }
         Ok(())
@@ -160,11 +161,14 @@ impl Subtask {
             refusals_before(&parts.unfit, row)?;
             let topic = cell(topics, first + row).or(config.topic.as_deref());
             let topic = topic.ok_or_else(|| {
-                RowError::new("kafka-topic-missing", "the row names no topic, and the sink has no `topic`")
+                RowError::new(
+                    codes::KAFKA_TOPIC_MISSING,
+                    "the row names no topic, and the sink has no `topic`",
+                )
             })?;
             let packer = self.packers.get_mut(topic).ok_or_else(|| {
                 RowError::new(
-                    "kafka-topic-missing",
+                    codes::KAFKA_TOPIC_MISSING,
                     format!("there is no topic `{topic:.300}` that this sink may write"),
                 )
             })?;

@@ -8,6 +8,7 @@ use conveyor_model::{Error, Kind, Result};
 
 use super::config::SinkConfig;
 use super::packer::Packer;
+use crate::codes;
 use crate::config::topic_missing;
 use crate::retry::retry_until_ready;
 use crate::wire::{Client, PartitionBatch, topic_unavailable};
@@ -71,7 +72,7 @@ impl Target {
                     |why| {
                         Error::new(
                             Kind::Unavailable,
-                            "kafka-topic-changed",
+                            codes::KAFKA_TOPIC_CHANGED,
                             "the topic now rejects a row that was already accepted for it",
                         )
                         .because(why.message)

@@ -10,6 +10,7 @@ use conveyor_model::{Error, Result};
 use super::config::SourceConfig;
 use super::extras::Extra;
 use super::rows::RAW;
+use crate::codes;
 use crate::config::{Format, invalid, topic_missing};
 use crate::registry::Registry;
 use crate::retry::retry_until_ready;
@@ -88,7 +89,7 @@ async fn registered(
                 continue;
             }
             return Err(Error::bad_input(
-                "registry-no-subject",
+                codes::REGISTRY_NO_SUBJECT,
                 format!("the schema registry has no subject `{subject}`"),
             )
             .help("name the right one in `registry.subject`, or declare the columns under `schema`"));
@@ -97,7 +98,7 @@ async fn registered(
             .and_then(|schema| schema.columns(config.message.as_deref()));
         let columns = columns.map_err(|why| {
             Error::bad_input(
-                "registry-schema",
+                codes::REGISTRY_SCHEMA,
                 format!("the schema of the subject `{subject}` cannot be used"),
             )
             .because(why)

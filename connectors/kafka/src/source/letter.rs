@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::rows::Rows;
+use crate::codes;
 use crate::wire::batch::Record;
 
 const MARK: &[u8] = b"kafka/1 ";
@@ -76,7 +77,8 @@ impl Rereader for Letters {
             let fetch_schemas = || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|e| {
-                    Error::runtime("registry-unreachable", "the schema registry cannot be queried").because(e)
+                    Error::runtime(codes::REGISTRY_UNREACHABLE, "the schema registry cannot be queried")
+                        .because(e)
                 })?;
                 runtime.block_on(rows.fetch_schemas(&records))
             };

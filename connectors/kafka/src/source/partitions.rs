@@ -9,6 +9,7 @@ use conveyor_model::{Error, Result};
 
 use super::config::SourceConfig;
 use super::place::{Place, parts, reader};
+use crate::codes;
 use crate::config::{invalid, topic_missing};
 use crate::wire::{Client, OffsetSpec, Topic, TopicId};
 
@@ -229,7 +230,7 @@ fn lost(config: &SourceConfig, split: &str, what: String) -> Result<()> {
         tracing::warn!(split, "{what}; continuing, as `onDataLoss` allows");
         return Ok(());
     }
-    Err(Error::bad_input("kafka-data-loss", format!("records may be lost: {what}"))
+    Err(Error::bad_input(codes::KAFKA_DATA_LOSS, format!("records may be lost: {what}"))
         .in_split(split)
         .help("set `onDataLoss: continue` to continue with the remaining records"))
 }

@@ -3,6 +3,8 @@
 use conveyor_model::{Error, Kind, Position, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
+use crate::codes;
+
 /// A partition's read position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -23,7 +25,7 @@ impl Place {
         Self::deserialize(&state.position.0).map_err(|e| {
             Error::new(
                 Kind::Corrupt,
-                "kafka-position",
+                codes::KAFKA_POSITION,
                 "a saved position is not in an offset format that this release supports",
             )
             .in_split(split)

@@ -18,6 +18,7 @@ use super::config::SourceConfig;
 use super::extras::Extra;
 use super::letter;
 use super::place::parts;
+use crate::codes;
 use crate::config::Format;
 use crate::registry::Registry;
 use crate::values::{Decoded, JsonReader, SchemaReader, batch, internal};
@@ -108,7 +109,7 @@ impl Rows {
                     field.name(),
                     type_name(field.data_type())
                 );
-                bad.push((from[row], RowError::new("cast-failed", why).column(field.name())));
+                bad.push((from[row], RowError::new(codes::CAST_FAILED, why).column(field.name())));
             }
             columns.push(column);
         }

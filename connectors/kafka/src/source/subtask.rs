@@ -19,6 +19,7 @@ use super::group::{Group, Offsets};
 use super::partitions::Partitions;
 use super::place::{Place, parts, reader};
 use super::rows::Rows;
+use crate::codes;
 use crate::retry::{Retry, retry_until_ready};
 use crate::wire::Client;
 use crate::wire::batch::{Record, Records};
@@ -108,7 +109,9 @@ impl Subtask {
                 return Ok(Read::Idle);
             };
             self.chunks = chunks
-                .ok_or_else(|| Error::runtime("kafka-fetcher", "the task that fetches records has ended"))??
+                .ok_or_else(|| {
+                    Error::runtime(codes::KAFKA_FETCHER, "the task that fetches records has ended")
+                })??
                 .into();
         }
         let split = self.chunks[0].split.clone();

@@ -13,6 +13,7 @@ use conveyor_model::sink::Refused;
 use serde_json::Value;
 
 use super::registered::Payload;
+use crate::codes;
 use crate::registry::Registered;
 
 /// Memory limit for a decoded value: a base, plus an amount per encoded byte.
@@ -70,7 +71,7 @@ impl AvroSchema {
 }
 
 fn broken(why: &str) -> RowError {
-    RowError::new("avro-broken", format!("the value is not valid Avro for its schema: {why}"))
+    RowError::new(codes::AVRO_BROKEN, format!("the value is not valid Avro for its schema: {why}"))
 }
 
 /// Runs the library, which may panic on bad input.

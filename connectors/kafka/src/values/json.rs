@@ -7,6 +7,7 @@ use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
 
 use super::{Decoded, framed};
+use crate::codes;
 use crate::wire::batch::Record;
 
 pub(crate) struct JsonReader {
@@ -58,14 +59,14 @@ pub(crate) fn json_line(value: &[u8], lines: &mut impl BufMut) -> Result<(), Row
     let value = framed(value).map_or(value, |(_, json)| json);
     let value = value.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(value).trim_ascii();
     if !value.starts_with(b"{") {
-        return Err(RowError::new("json-syntax", "the value is not a JSON object"));
+        return Err(RowError::new(codes::JSON_SYNTAX, "the value is not a JSON object"));
     }
     if memchr::memchr(b'\n', value).is_none() {
         lines.put_slice(value);
     } else {
         // In valid JSON, line breaks are only whitespace.
         serde_json::from_slice::<serde::de::IgnoredAny>(value)
-            .map_err(|e| RowError::new("json-syntax", format!("invalid JSON: {e}")))?;
+            .map_err(|e| RowError::new(codes::JSON_SYNTAX, format!("invalid JSON: {e}")))?;
         value.split(|byte| *byte == b'\n').for_each(|line| lines.put_slice(line.trim_ascii()));
     }
     lines.put_u8(b'\n');

@@ -17,6 +17,7 @@ use prost_reflect::Kind;
 use super::batch;
 use super::protobuf_schema::{MessageField, columns};
 use super::registered::Payload;
+use crate::codes;
 use crate::varint::{unsigned, unzigzag};
 
 /// Wire types.
@@ -46,7 +47,10 @@ pub(super) fn decode(
     let rows = arrays(members, &cells, cells.len())
         .and_then(|arrays| Ok(batch(&columns(members), arrays, cells.len())?));
     rows.map_err(|why| {
-        RowError::new("protobuf-broken", format!("the value is not valid Protobuf for its schema: {why}"))
+        RowError::new(
+            codes::PROTOBUF_BROKEN,
+            format!("the value is not valid Protobuf for its schema: {why}"),
+        )
     })
 }
 

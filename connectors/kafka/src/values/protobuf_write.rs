@@ -12,6 +12,7 @@ use conveyor_model::dead_letter::RowError;
 use super::Encoded;
 use super::protobuf_read::{BYTES, FIXED32, FIXED64, VARINT};
 use super::protobuf_schema::ProtoSchema;
+use crate::codes;
 use crate::config::invalid;
 use crate::registry::Registered;
 use crate::varint::put_unsigned;
@@ -46,7 +47,7 @@ pub(super) fn encode(rows: &RecordBatch, out: &mut Encoded) -> Result<(), ArrowE
             Some(at) => {
                 let name = rows.schema_ref().field(at).name();
                 let why = format!("column `{name}`: Protobuf cannot store a null in a list");
-                out.refused.push((row, RowError::new("format-value", why).column(name)));
+                out.refused.push((row, RowError::new(codes::FORMAT_VALUE, why).column(name)));
             }
         }
     }

@@ -14,6 +14,7 @@ use conveyor_model::origin::RowIds;
 use super::avro::AvroSchema;
 use super::protobuf_schema::{self, ProtoSchema};
 use super::{Decoded, framed, protobuf_read};
+use crate::codes;
 use crate::config::Format;
 use crate::registry::{Registered, Registry};
 use crate::wire::batch::Record;
@@ -117,7 +118,7 @@ impl SchemaReader {
                 None => out.bad.push((
                     at,
                     RowError::new(
-                        "schema-id-missing",
+                        codes::SCHEMA_ID_MISSING,
                         "the value does not begin with a zero byte and a schema id",
                     ),
                 )),
@@ -139,7 +140,10 @@ impl SchemaReader {
         out: &mut Decoded,
     ) -> Result<(), RowError> {
         let unusable = |why: &str| {
-            RowError::new("schema-unusable", format!("the schema with the id {id} cannot be used: {why}"))
+            RowError::new(
+                codes::SCHEMA_UNUSABLE,
+                format!("the schema with the id {id} cannot be used: {why}"),
+            )
         };
         let related = |found: SchemaRef| {
             if !found.fields().iter().any(|field| self.planned.fields().find(field.name()).is_some()) {
@@ -151,7 +155,7 @@ impl SchemaReader {
         match self.schemas.get(&id) {
             None => {
                 return Err(RowError::new(
-                    "schema-id-unknown",
+                    codes::SCHEMA_ID_UNKNOWN,
                     format!("the schema registry has no schema with the id {id}"),
                 ));
             }
@@ -197,7 +201,8 @@ impl SchemaReader {
                 out.bad.extend(piece.rejected.into_iter().map(|bad| (record(bad.offset), bad.error)));
             }
             Err(error) => {
-                let error = RowError::new("cast-failed", error.message().replace("the file", "the record"));
+                let error =
+                    RowError::new(codes::CAST_FAILED, error.message().replace("the file", "the record"));
                 out.bad.extend(payloads.iter().map(|(at, _)| (*at, error.clone())));
             }
         }

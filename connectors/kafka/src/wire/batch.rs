@@ -6,6 +6,7 @@ use krafka::__private::util::crc32c;
 use serde::{Deserialize, Serialize};
 
 use super::codec::Codec;
+use crate::codes;
 use crate::varint::{put_signed, signed, signed_len};
 
 /// Offsets of the fields in a batch header.
@@ -347,7 +348,7 @@ fn set<const N: usize>(batch: &mut [u8], at: usize, value: [u8; N]) {
 }
 
 fn damaged(offset: i64, why: &str) -> Error {
-    Error::new(Kind::Corrupt, "kafka-batch", format!("a record batch cannot be read: {why}"))
+    Error::new(Kind::Corrupt, codes::KAFKA_BATCH, format!("a record batch cannot be read: {why}"))
         .at_position(format_args!("offset {offset}"))
         .help("let another replica lead the partition, or delete the records up to there and set `onDataLoss: continue`")
 }

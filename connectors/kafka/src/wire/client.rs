@@ -16,6 +16,7 @@ use krafka::auth::{AuthConfig, TlsConfig};
 use parking_lot::Mutex;
 
 use super::errors::{broken, check, not_ready};
+use crate::codes;
 use crate::config::{Connection, Mechanism, reveal};
 
 /// How long a broker may be unresponsive before the status reports it.
@@ -180,7 +181,7 @@ impl Client {
             let why = format!(
                 "the broker {address} supports none of the versions {oldest} to {newest} of the request {key:?}"
             );
-            Error::bad_input("kafka-version", why)
+            Error::bad_input(codes::KAFKA_VERSION, why)
                 .help("use Kafka 2.5 or newer, and name brokers, not controllers")
         })?;
         let held_ms = if key == ApiKey::Fetch { self.settings.properties.fetch_wait_ms } else { 0 };

@@ -6,20 +6,26 @@ use conveyor_model::{Error, Kind, Result};
 use krafka::KrafkaError;
 use krafka::error::ErrorCode;
 
+use crate::codes;
+
 /// Whether no broker responded at all.
 pub(super) fn is_unreachable(error: &Error) -> bool {
-    error.code() == "kafka-unreachable"
+    error.code() == codes::KAFKA_UNREACHABLE
 }
 
 /// Whether the coordinator refuses a request because of the producer's epoch or the state of its transaction.
 pub(crate) fn is_producer_ended(error: &Error) -> bool {
-    error.code() == "kafka-producer-ended"
+    error.code() == codes::KAFKA_PRODUCER_ENDED
 }
 
 /// The error for a topic that has disappeared.
 pub(crate) fn topic_unavailable(topic: &str) -> Error {
-    Error::new(Kind::Unavailable, "kafka-topic-away", format!("the topic `{topic}` does not currently exist"))
-        .help("if it was deleted, create it again")
+    Error::new(
+        Kind::Unavailable,
+        codes::KAFKA_TOPIC_AWAY,
+        format!("the topic `{topic}` does not currently exist"),
+    )
+    .help("if it was deleted, create it again")
 }
 
 /// The error for a failed connection. Credentials that `worked` before may have expired, and may be renewed.
@@ -27,23 +33,23 @@ pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
     let cause = error.to_string();
     match error {
         KrafkaError::Auth { .. } | KrafkaError::Config { .. } if worked => {
-            Error::new(Kind::Unavailable, "kafka-login-expired", format!("the login at the broker {address} no longer works"))
+            Error::new(Kind::Unavailable, codes::KAFKA_LOGIN_EXPIRED, format!("the login at the broker {address} no longer works"))
                 .because(cause)
                 .help("renew the secret or the certificate; their files are read again at each attempt")
         }
         KrafkaError::Auth { .. } if cause.contains("TLS handshake") => {
-            Error::bad_input("kafka-tls", format!("a TLS connection to the broker {address} cannot be established"))
+            Error::bad_input(codes::KAFKA_TLS, format!("a TLS connection to the broker {address} cannot be established"))
                 .because(cause)
                 .help("under `tls`, `caCert` must have signed the broker's certificate, and the broker may ask for `cert` and `key`")
         }
-        _ if !worked && is_tls_alert(&cause) => Error::bad_input("kafka-tls", format!("the broker {address} requires TLS"))
+        _ if !worked && is_tls_alert(&cause) => Error::bad_input(codes::KAFKA_TLS, format!("the broker {address} requires TLS"))
             .help("add `tls: {}`, with `caCert` if its certificate is not a public one"),
         KrafkaError::Auth { .. } | KrafkaError::Config { .. } => {
-            Error::bad_input("kafka-login", format!("the login at the broker {address} has failed"))
+            Error::bad_input(codes::KAFKA_LOGIN, format!("the login at the broker {address} has failed"))
                 .because(cause)
                 .help("check mechanism, user and password under `sasl`, and the certificates under `tls`")
         }
-        _ => Error::new(Kind::Unavailable, "kafka-unreachable", format!("the broker {address} does not answer"))
+        _ => Error::new(Kind::Unavailable, codes::KAFKA_UNREACHABLE, format!("the broker {address} does not answer"))
             .because(cause)
             .help("check that it is running, that `brokers` and its `advertised.listeners` can be reached from here, \
              and whether it requires `tls` or `sasl`"),
@@ -57,7 +63,7 @@ fn is_tls_alert(cause: &str) -> bool {
 
 /// The error for a response that lacks the requested item.
 pub(super) fn not_ready(action: impl Display) -> Error {
-    Error::new(Kind::Unavailable, "kafka-not-ready", format!("Kafka cannot {action} now"))
+    Error::new(Kind::Unavailable, codes::KAFKA_NOT_READY, format!("Kafka cannot {action} now"))
         .help("if this persists, check the brokers: leaders, in-sync replicas, disk space")
 }
 
@@ -69,7 +75,7 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
         E::TopicAuthorizationFailed
         | E::GroupAuthorizationFailed
         | E::ClusterAuthorizationFailed
-        | E::TransactionalIdAuthorizationFailed => Error::bad_input("kafka-denied", format!("this user may not {action}"))
+        | E::TransactionalIdAuthorizationFailed => Error::bad_input(codes::KAFKA_DENIED, format!("this user may not {action}"))
             .help("grant the permissions that docs/systems/kafka.md lists"),
         E::ProducerFenced
         | E::InvalidProducerEpoch
@@ -79,18 +85,18 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
         | E::TransactionCoordinatorFenced
         | E::UnknownProducerId
         | E::OutOfOrderSequenceNumber => {
-            Error::new(Kind::Unavailable, "kafka-producer-ended", format!("Kafka has ended the producer that was to {action}"))
+            Error::new(Kind::Unavailable, codes::KAFKA_PRODUCER_ENDED, format!("Kafka has ended the producer that was to {action}"))
                 .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties`: one \
                  transaction must cover a whole epoch")
         }
         E::MessageTooLarge | E::RecordListTooLarge | E::InvalidRecord | E::InvalidTimestamp => {
-            Error::new(Kind::Unavailable, "kafka-records-refused", format!("the topic's settings do not allow the sink to {action}"))
+            Error::new(Kind::Unavailable, codes::KAFKA_RECORDS_REFUSED, format!("the topic's settings do not allow the sink to {action}"))
                 .help("the rows are kept: check the topic's `max.message.bytes`, `cleanup.policy` and limits on timestamps")
         }
-        E::InvalidTransactionTimeout => Error::bad_input("kafka-refused", "the brokers do not allow transactions that long")
+        E::InvalidTransactionTimeout => Error::bad_input(codes::KAFKA_REFUSED, "the brokers do not allow transactions that long")
             .help("set `transaction.timeout.ms` under `properties` to their `transaction.max.timeout.ms` or less"),
         _ if answer.is_retriable() || answer == E::UnknownServerError => not_ready(action),
-        _ => Error::bad_input("kafka-refused", format!("Kafka refuses to {action}")).help("the broker's log has the details"),
+        _ => Error::bad_input(codes::KAFKA_REFUSED, format!("Kafka refuses to {action}")).help("the broker's log has the details"),
     };
     Err(error.because(format!("{answer:?}")))
 }

@@ -16,6 +16,7 @@ use super::batch::{Outcome, ProducerId, RawBatch, set_producer};
 use super::client::Coordinator;
 use super::errors::{check, is_producer_ended, is_unreachable, not_ready, topic_unavailable};
 use super::{Client, Topic};
+use crate::codes;
 use crate::retry::{Retry, retry_until_ready};
 
 /// A request takes no more batches once it reaches this size.
@@ -98,7 +99,7 @@ impl Producer {
             match self.round(&mut queues).await {
                 Ok(()) => retry.on_progress(),
                 // A batch resent with the same sequence number is stored only once.
-                Err(error) if is_unreachable(&error) || error.code() == "kafka-not-ready" => {
+                Err(error) if is_unreachable(&error) || error.code() == codes::KAFKA_NOT_READY => {
                     self.topics.clear();
                     retry.pause(error).await?;
                 }
@@ -231,7 +232,7 @@ impl Producer {
         self.topics.insert(topic.clone(), found);
         leader.ok_or_else(|| {
             let why = format!("the topic `{topic}` no longer has a partition {partition}");
-            Error::new(conveyor_model::Kind::Unavailable, "kafka-partition-away", why)
+            Error::new(conveyor_model::Kind::Unavailable, codes::KAFKA_PARTITION_AWAY, why)
                 .help("add partitions to it")
         })
     }

@@ -11,6 +11,7 @@ use super::pgoutput::{Cell, Transaction};
 use super::relation::Relation;
 use super::{CHANGE, EXTRA, LSN, MISSING, Session, TABLE, TIME, Toast, snapshot};
 use crate::catalog::Table;
+use crate::codes;
 use crate::connection::Connection;
 use crate::rows::{BATCH_BYTES, Texts, Untyped};
 use crate::sql::{joined, list, names, nullable, quoted};
@@ -99,7 +100,7 @@ impl<'a> Pending<'a> {
             if let (Some(columns), Toast::Halt) = (&missing, toast) {
                 let table = &change.relation.name;
                 return Err(Error::bad_input(
-                    "postgres-value-missing",
+                    codes::POSTGRES_VALUE_MISSING,
                     format!("an update of `{table}` lacks the large unchanged value of {columns}"),
                 )
                 .help(format!(

@@ -8,6 +8,7 @@ use conveyor_model::{Error, Result};
 use super::pgoutput::Attribute;
 use super::{Copied, Followed, SchemaChanges, Session, snapshot};
 use crate::catalog::Table;
+use crate::codes;
 use crate::sql::list;
 use crate::types::Type;
 
@@ -51,11 +52,11 @@ impl<'a> Relation<'a> {
         let differences = list(differences(context, table, followed, &columns));
         let message = format!("the columns of `{name}` have changed: {differences}");
         let error = match (!differences.is_empty()).then_some(session.settings.schema_changes) {
-            Some(SchemaChanges::Halt) => return Err(Error::bad_input("postgres-schema-changed", message).help(
+            Some(SchemaChanges::Halt) => return Err(Error::bad_input(codes::POSTGRES_SCHEMA_CHANGED, message).help(
                 "run or apply the manifest again, which adds new columns to the plan; declare a new type in `schema`; \
                  `schemaChanges: evolve` accepts all changes",
             )),
-            Some(SchemaChanges::Dlq) => Some(RowError::new("postgres-schema-changed", message)),
+            Some(SchemaChanges::Dlq) => Some(RowError::new(codes::POSTGRES_SCHEMA_CHANGED, message)),
             Some(SchemaChanges::Evolve) => {
                 tracing::warn!("{message}; new ones are in `_extra` until the manifest is run or applied again");
                 None

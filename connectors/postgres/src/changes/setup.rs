@@ -15,10 +15,10 @@ use super::{Copied, Progress, Session, Settings, is_added};
 use crate::catalog::Table;
 use crate::connection::Connection;
 use crate::fault::Fault;
-use crate::query;
 use crate::server::Server;
 use crate::source::Feed;
 use crate::sql::{list, literal, quoted};
+use crate::{codes, query};
 
 #[derive(Deserialize)]
 struct Slot {
@@ -48,7 +48,7 @@ impl<'a> Session<'a> {
             at.slot = settings.slot.clone().unwrap_or_else(|| slot_name(&feed.context, &feed.server));
         } else if at.system != system || at.lsn > flushed {
             return Err(Error::bad_input(
-                "postgres-other-server",
+                codes::POSTGRES_OTHER_SERVER,
                 "the saved position is not in this server's WAL: it is another server, or was restored from a \
                  backup",
             )
@@ -101,7 +101,7 @@ impl<'a> Session<'a> {
         let (name, found) = (&self.slot, self.slot().await?);
         if found.as_ref().is_some_and(|slot| !slot.fits) {
             return Err(Error::bad_input(
-                "postgres-settings",
+                codes::POSTGRES_SETTINGS,
                 format!("the slot `{name}` belongs to another database or does not use pgoutput"),
             )
             .help("name another one in `slot`"));
@@ -109,7 +109,7 @@ impl<'a> Session<'a> {
         if let Some(process) = found.as_ref().and_then(|slot| slot.active_pid) {
             return Err(Error::new(
                 Kind::Unavailable,
-                "postgres-slot-in-use",
+                codes::POSTGRES_SLOT_IN_USE,
                 format!("the server process {process} is reading the slot `{name}`"),
             )
             .in_split(&self.connection.server.place)
@@ -119,7 +119,7 @@ impl<'a> Session<'a> {
         let is_new = !self.has_publication().await?;
         if is_new && found.is_some() && self.settings.slot.is_some() {
             return Err(Error::bad_input(
-                "postgres-publication",
+                codes::POSTGRES_PUBLICATION,
                 format!("the slot `{name}` exists, but the publication `{}` does not", self.publication),
             )
             .help("name the slot's publication in `publication`, or drop the slot"));
@@ -155,13 +155,13 @@ impl<'a> Session<'a> {
                     lsn_text(slot.confirmed),
                     lsn_text(lsn)
                 );
-                Error::new(Kind::Fenced, "postgres-slot-ahead", message).help(
+                Error::new(Kind::Fenced, codes::POSTGRES_SLOT_AHEAD, message).help(
                     "another reader has used it, or this data directory is an old copy: use the newest one, or \
                      empty the targets and start a new snapshot with `--reset`",
                 )
             }
             None => Error::bad_input(
-                "postgres-slot-gone",
+                codes::POSTGRES_SLOT_GONE,
                 format!("the slot `{name}` was dropped or has lost its WAL, so changes are lost"),
             )
             .help("empty the targets and start a new snapshot with `--reset`"),
@@ -179,7 +179,7 @@ impl<'a> Session<'a> {
                     "the table `{}` was replaced, or is no longer in the publication `{}`",
                     table.name, self.publication
                 );
-                return Err(Error::bad_input("postgres-table-replaced", message)
+                return Err(Error::bad_input(codes::POSTGRES_TABLE_REPLACED, message)
                     .in_split(&self.connection.server.place)
                     .help("empty its targets and copy it again: with `--reset`, or by running once without it in \
                      `tables`"));
@@ -254,7 +254,7 @@ async fn check_publication(connection: &Connection, name: &str, tables: &[Table]
     let published = published(connection, name).await?;
     let Some(table) = tables.iter().find(|table| !published.contains(&table.oid)) else { return Ok(()) };
     Err(Error::bad_input(
-        "postgres-publication",
+        codes::POSTGRES_PUBLICATION,
         format!("the publication `{name}` does not include all changes of `{}`", table.name),
     )
     .in_split(&connection.server.place)
@@ -266,7 +266,7 @@ async fn check_server(connection: &Connection, tables: &[Table]) -> Result<(Stri
     let place = &connection.server.place;
     if !connection.is("current_setting('wal_level') = 'logical'").await? {
         return Err(Error::bad_input(
-            "postgres-wal-level",
+            codes::POSTGRES_WAL_LEVEL,
             "the server does not log enough for logical replication",
         )
         .in_split(place)
@@ -283,7 +283,7 @@ async fn check_server(connection: &Connection, tables: &[Table]) -> Result<(Stri
         let message = format!(
             "the table `{table}` has no replica identity: once it is published, the server refuses its updates and deletes"
         );
-        return Err(Error::bad_input("postgres-replica-identity", message)
+        return Err(Error::bad_input(codes::POSTGRES_REPLICA_IDENTITY, message)
             .in_split(place)
             .help(format!("give it a primary key, or run `ALTER TABLE {table} REPLICA IDENTITY FULL`")));
     }

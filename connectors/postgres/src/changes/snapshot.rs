@@ -9,6 +9,7 @@ use tokio_postgres::SimpleQueryRow;
 use super::replication::{Replication, parse_lsn};
 use super::{CHANGE, Copied, Progress, Session, TABLE};
 use crate::catalog::Table;
+use crate::codes;
 use crate::connection::Connection;
 use crate::rows::Texts;
 use crate::source::Feed;
@@ -45,7 +46,7 @@ pub(super) fn remaining(table: &Table, copied: &Copied) -> Result<String> {
             Ok(format!("({}) > ({})", list(order), list(values.iter().map(|value| literal(value)))))
         }
         Copied::UpTo { .. } => Err(Error::bad_input(
-            "postgres-table-replaced",
+            codes::POSTGRES_TABLE_REPLACED,
             format!("the key of `{}` has changed while its snapshot was interrupted", table.name),
         )
         .help(
@@ -81,7 +82,7 @@ impl Snapshot {
                 || Table::find(&connection, &table.name).await?.as_ref() != Some(table)
             {
                 let message = format!("the table `{}` was altered while its snapshot began", table.name);
-                return Err(Error::new(Kind::Unavailable, "postgres-table-altered", message));
+                return Err(Error::new(Kind::Unavailable, codes::POSTGRES_TABLE_ALTERED, message));
             }
         }
         Ok(Self { connection, lsn: parse_lsn(&lsn)? })

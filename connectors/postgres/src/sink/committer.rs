@@ -21,6 +21,7 @@ use super::merge::{BATCH, apply, load};
 use super::target::Target;
 use super::validation::{self, Validation};
 use super::{Settings, WriteMode};
+use crate::codes;
 use crate::connection::Connection;
 use crate::fault::Fault;
 use crate::rows::broken;
@@ -77,7 +78,7 @@ impl Publisher {
         if entry.epoch < self.newest {
             return Err(Error::new(
                 Kind::Corrupt,
-                "postgres-ledger-behind",
+                codes::POSTGRES_LEDGER_BEHIND,
                 "the database has lost epochs that were written \
                 to it: it was restored, or a standby has taken over",
             )
@@ -103,7 +104,7 @@ impl Publisher {
     /// Returns how many rows were moved to the table of rejected rows.
     async fn write(&mut self, connection: &Connection, epoch: Epoch, staged: &[StagedRef]) -> Result<usize> {
         let target = match Target::open(connection, &self.settings, &self.context.schema).await {
-            Err(error) if error.code() == "postgres-table-misfit" => {
+            Err(error) if error.code() == codes::POSTGRES_TABLE_MISFIT => {
                 Err(RowError::new(error.code(), error.message()))
             }
             target => Ok(target?),

@@ -12,6 +12,7 @@ use conveyor_model::sink::Refused;
 use super::target::Target;
 use crate::catalog::Column;
 use crate::changes::TABLE;
+use crate::codes;
 use crate::rows::broken;
 use crate::values::texts;
 
@@ -79,7 +80,7 @@ impl Lines {
         let write = |row: usize, action: Action, text: &mut Vec<u8>| {
             if action == Action::Unknown {
                 return Err(RowError::new(
-                    "postgres-change",
+                    codes::POSTGRES_CHANGE,
                     "the change column is not one of insert, update, delete and truncate",
                 ));
             }
@@ -135,9 +136,10 @@ fn inexact(Column { name, sql, .. }: &Column, array: &dyn Array, row: usize) -> 
     let message = format!(
         "column `{name}`: {sql} cannot hold `{value:.60}` exactly; round or cast it in a step, or widen the column"
     );
-    RowError::new("postgres-inexact", message).column(name)
+    RowError::new(codes::POSTGRES_INEXACT, message).column(name)
 }
 
 fn null_key(Column { name, .. }: &Column) -> RowError {
-    RowError::new("postgres-null-key", format!("column `{name}`: a null key identifies no row")).column(name)
+    RowError::new(codes::POSTGRES_NULL_KEY, format!("column `{name}`: a null key identifies no row"))
+        .column(name)
 }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use super::{Settings, WriteMode};
 use crate::catalog::{Column, Index, Table};
 use crate::changes::MISSING;
+use crate::codes;
 use crate::connection::Connection;
 use crate::sql::{list, names, quoted};
 use crate::types::declaration;
@@ -128,7 +129,7 @@ fn same(one: &[String], other: &[String]) -> bool {
 fn create(settings: &Settings, schema: &Schema) -> Result<String> {
     if settings.mode != WriteMode::Append && settings.key.is_empty() {
         return Err(Error::bad_input(
-            "postgres-settings",
+            codes::POSTGRES_SETTINGS,
             format!("the table `{}` cannot be created without a key", settings.table),
         )
         .help("name its columns in `key`"));
@@ -148,7 +149,7 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
             // The server would store the base64 text, not the bytes that it encodes.
             Some(column) if field.data_type().is_string() && column.base.arrow().is_binary() => {
                 let message = format!("the column `{name}` of `{of}` is bytea, and the rows have text");
-                return Err(Error::bad_input("postgres-table-misfit", message).help(format!(
+                return Err(Error::bad_input(codes::POSTGRES_TABLE_MISFIT, message).help(format!(
                     "for base64, as in JSON, set `schema: {{{name}: binary}}` in the source; otherwise compute it \
                      with `decode({name}, 'hex')`, or `CAST({name} AS BYTEA)` for the text itself"
                 )));
@@ -162,13 +163,13 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
                     "the column `{name}` of `{of}` is {kind}, and does not accept {}",
                     type_name(field.data_type())
                 );
-                return Err(Error::bad_input("postgres-table-misfit", message)
+                return Err(Error::bad_input(codes::POSTGRES_TABLE_MISFIT, message)
                     .help("cast or drop it in a step, or alter the table"));
             }
             None if settings.is_optional(name) => {}
             None if *name == settings.change_column => {
                 return Err(Error::bad_input(
-                    "postgres-table-misfit",
+                    codes::POSTGRES_TABLE_MISFIT,
                     format!("the rows are changes, and `{of}` has no column `{name}`"),
                 )
                 .help("`mode: changes` applies them to the table, deletes included"));
@@ -177,7 +178,7 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
                 let add =
                     format!("{} ADD {} {}", of.sql(), quoted(name), declaration(field).unwrap_or_default());
                 return Err(Error::bad_input(
-                    "postgres-table-misfit",
+                    codes::POSTGRES_TABLE_MISFIT,
                     format!("the table `{of}` has no column `{name}`"),
                 )
                 .help(format!("drop or rename it in a step, or run `ALTER TABLE {add}`")));
@@ -188,7 +189,7 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
         table.columns.iter().find(|c| c.not_null && !c.has_default && schema.index_of(&c.name).is_err())
     {
         return Err(Error::bad_input(
-            "postgres-table-misfit",
+            codes::POSTGRES_TABLE_MISFIT,
             format!("the table `{of}` needs a value for `{}`, which the rows lack", column.name),
         )
         .help("compute it in a step, or give the column a default"));
@@ -218,7 +219,7 @@ fn key(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<String
     let unique = table.indexes.iter().filter_map(|index| index.key.as_ref()).any(|of| same(of, key));
     if !unique || key.iter().any(|name| schema.index_of(name).is_err()) {
         return Err(Error::bad_input(
-            "postgres-table-misfit",
+            codes::POSTGRES_TABLE_MISFIT,
             format!(
                 "the table `{}` has no unique index on the rows' key ({})",
                 table.name,

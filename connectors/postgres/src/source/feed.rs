@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use crate::codes;
 use crate::rows::{Typed, Untyped};
 use crate::server::Server;
 
@@ -34,7 +35,7 @@ impl<T: DeserializeOwned + Default> Stored<T> {
         Self::deserialize(stored).ok().filter(|stored| stored.format == FORMAT).ok_or_else(|| {
             Error::new(
                 Kind::Corrupt,
-                "postgres-position",
+                codes::POSTGRES_POSITION,
                 "the saved position has a format that this release does not support",
             )
             .help("use the release that wrote it")

@@ -16,7 +16,7 @@ use super::feed::{Event, Feed, Stored};
 use crate::connection::AbortOnDrop;
 use crate::rows::project;
 use crate::server::{Outage, Server};
-use crate::{changes, query};
+use crate::{changes, codes, query};
 
 /// How long a read waits for rows.
 const IDLE: Duration = Duration::from_millis(50);
@@ -118,9 +118,9 @@ impl Source for Reader {
         let Ok(event) = tokio::time::timeout(IDLE, self.task.insert(task).1.recv()).await else {
             return Ok(Read::Idle);
         };
-        match event
-            .ok_or_else(|| Error::runtime("postgres-reader", "the task that reads PostgreSQL has panicked"))?
-        {
+        match event.ok_or_else(|| {
+            Error::runtime(codes::POSTGRES_READER, "the task that reads PostgreSQL has panicked")
+        })? {
             Event::Rows(rows, position) => {
                 self.outage.end(&self.server);
                 self.state = Some(SplitState { position, done: false, event_time_max_us: None });
@@ -174,6 +174,6 @@ fn given_up(error: Error) -> Error {
     if error.kind() != conveyor_model::Kind::Unavailable {
         return error;
     }
-    Error::runtime("postgres-given-up", "PostgreSQL could not be read before `retryTimeout` expired")
+    Error::runtime(codes::POSTGRES_GIVEN_UP, "PostgreSQL could not be read before `retryTimeout` expired")
         .because(error)
 }

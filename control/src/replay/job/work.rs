@@ -21,6 +21,7 @@ use conveyor_store::dlq::{Era, LetterKey, schema};
 use tokio_util::sync::CancellationToken;
 
 use super::{Checkpoint, FINISH, Replay};
+use crate::codes;
 use crate::letters::{ClusterStorage, of_pipeline};
 use crate::replay::letters_file::{self, Writer};
 use crate::replay::plan::{Entry, derive};
@@ -141,7 +142,7 @@ impl Replay<'_> {
         ended.await;
         let end = end?;
         if !end.finished {
-            return Err(Error::runtime("replay-unfinished", "the replay stopped before it finished")
+            return Err(Error::runtime(codes::REPLAY_UNFINISHED, "the replay stopped before it finished")
                 .help("run it again to resume it"));
         }
         reader.record_replayed(&self.plan.pipeline, &id.name, era, self.letters(id)?).await?;
@@ -182,7 +183,7 @@ impl Replay<'_> {
             let Some(newest) = newest else { return Ok(None) };
             match self.node.store.read(of, &newest).await {
                 // It is lost only if it is still the newest.
-                Err(error) if error.code() == "object-missing" && missing.as_ref() != Some(&newest) => {
+                Err(error) if error.code() == codes::OBJECT_MISSING && missing.as_ref() != Some(&newest) => {
                     missing = Some(newest);
                 }
                 read => return Ok(Some(Arc::new(read?))),
@@ -208,7 +209,7 @@ impl Replay<'_> {
             return Ok(());
         }
         let why = "another replay has claimed some of these dead letters meanwhile; nothing was replayed";
-        Err(Error::new(Kind::Fenced, "replay-overlaps", why)
+        Err(Error::new(Kind::Fenced, codes::REPLAY_OVERLAPS, why)
             .help(format!("replay again to process the rest. If the other replay was interrupted, {FINISH}")))
     }
 
@@ -227,7 +228,7 @@ impl Replay<'_> {
             Outcome::Done => {}
             other => {
                 let why = format!("the log refused to forget a replay: {other:?}");
-                return Err(Error::runtime("replay-log", why));
+                return Err(Error::runtime(codes::REPLAY_LOG, why));
             }
         }
         // Nothing reads this file again.

@@ -14,6 +14,7 @@ use conveyor_model::{Clock, Error, Result};
 use super::super::layout::kernel;
 use super::index::Index;
 use super::key::KeyTypes;
+use crate::codes;
 use crate::lookups::{IndexHandle, Keyed};
 use crate::operator::Fetch;
 
@@ -155,7 +156,7 @@ fn as_planned(part: &RecordBatch, schema: &SchemaRef, table: &str) -> Result<Rec
                 field.name(),
                 field.data_type()
             );
-            Error::bad_input("lookup-column-missing", why)
+            Error::bad_input(codes::LOOKUP_COLUMN_MISSING, why)
         })
     };
     let columns = schema.fields().iter().map(column).collect::<Result<Vec<_>>>()?;

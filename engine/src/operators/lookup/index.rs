@@ -16,6 +16,7 @@ use hashbrown::HashMap;
 
 use super::super::layout::kernel;
 use super::key::{KeyTypes, describe};
+use crate::codes;
 
 /// The probe result for a missing key.
 pub(super) const MISS: u32 = u32::MAX;
@@ -52,12 +53,12 @@ impl Index {
     pub(super) fn build(lookup: &LookupStep, types: &KeyTypes, table: &RecordBatch) -> Result<Self> {
         if table.num_rows() >= MISS as usize {
             let message = format!("table `{}` has more than {MISS} rows", lookup.table);
-            return Err(Error::new(Kind::Exhausted, "lookup-too-large", message));
+            return Err(Error::new(Kind::Exhausted, codes::LOOKUP_TOO_LARGE, message));
         }
         let named = |name: &String| {
             table.column_by_name(name).cloned().ok_or_else(|| {
                 let message = format!("table `{}` has no column `{name}`", lookup.table);
-                Error::bad_input("lookup-column-missing", message)
+                Error::bad_input(codes::LOOKUP_COLUMN_MISSING, message)
             })
         };
         let keys = lookup.on.iter().map(|(_, column)| named(column)).collect::<Result<Vec<_>>>()?;
@@ -68,7 +69,7 @@ impl Index {
             Failure::Duplicate(row) => {
                 let key = describe(lookup.on.iter().map(|(_, column)| column.as_str()), &keys, row);
                 let message = format!("table `{}` has several rows with {key}", lookup.table);
-                Error::bad_input("lookup-duplicate-key", message)
+                Error::bad_input(codes::LOOKUP_DUPLICATE_KEY, message)
                     .help("make the key unique in the table, or add a column to `on`")
             }
             Failure::Kernel(error) => kernel(error),

@@ -10,6 +10,7 @@ use conveyor_model::step::LookupStep;
 use conveyor_model::{Error, Result};
 
 use super::super::layout::kernel;
+use crate::codes;
 
 /// Longest text of a key's value in a message, in characters.
 const VALUE_TEXT: usize = 100;
@@ -28,7 +29,7 @@ impl KeyTypes {
         for ((row_column, table_column), row) in lookup.on.iter().zip(row) {
             let field = table.field_with_name(table_column).map_err(|_| {
                 let message = format!("table `{}` has no column `{table_column}`", lookup.table);
-                Error::bad_input("lookup-column-missing", message)
+                Error::bad_input(codes::LOOKUP_COLUMN_MISSING, message)
             })?;
             let met = common(row, field.data_type()).ok_or_else(|| {
                 let message = format!(
@@ -36,7 +37,7 @@ impl KeyTypes {
                     lookup.table,
                     field.data_type()
                 );
-                Error::bad_input("lookup-key-type", message).help("cast one of them before the lookup")
+                Error::bad_input(codes::LOOKUP_KEY_TYPE, message).help("cast one of them before the lookup")
             })?;
             types.push(met);
         }

@@ -7,6 +7,7 @@ use conveyor_model::{Error, Result};
 
 use super::columns::Columns;
 use super::{Format, Parts};
+use crate::codes;
 
 pub(super) struct Csv {
     column: String,
@@ -22,7 +23,7 @@ impl Csv {
     pub(super) fn new(step: &Step, column: &str, delimiter: char, fields: usize) -> Result<Self> {
         if !delimiter.is_ascii() || matches!(delimiter, '"' | '\r' | '\n') {
             return Err(Error::bad_input(
-                "csv-delimiter",
+                codes::CSV_DELIMITER,
                 format!("{delimiter:?} cannot separate CSV fields"),
             )
             .at(&step.name)
@@ -89,7 +90,7 @@ impl Format for Csv {
                 && let Err(reason) = self.record(texts.value(row), &mut columns)
             {
                 columns.clear_row();
-                failures.push((row, RowError::new("parse-csv", reason).column(&self.column)));
+                failures.push((row, RowError::new(codes::PARSE_CSV, reason).column(&self.column)));
             }
             columns.end_row();
         }

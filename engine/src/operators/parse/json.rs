@@ -17,6 +17,7 @@ use conveyor_model::nested::repeated_key;
 
 use super::super::layout::kernel;
 use super::{Format, Parts};
+use crate::codes;
 
 /// Maximum nesting depth, because the reader is recursive.
 const MAX_DEPTH: usize = 128;
@@ -81,7 +82,7 @@ impl Json {
                 found.batches.push(batch);
             }
             Err(reason) if rows.len() == 1 => {
-                let error = RowError::new("parse-json", format!("not a valid JSON object: {reason}"));
+                let error = RowError::new(codes::PARSE_JSON, format!("not a valid JSON object: {reason}"));
                 found.failures.push((rows.start, error.column(&self.column)));
             }
             Err(_) => {

@@ -11,6 +11,7 @@ use conveyor_model::{Error, Result};
 
 use super::columns::Columns;
 use super::{Format, Parts};
+use crate::codes;
 
 pub(super) struct KeyValue {
     column: String,
@@ -33,9 +34,12 @@ impl KeyValue {
     ) -> Result<Self> {
         let quotes = pair.contains('"') || separator.contains('"');
         if pair.is_empty() || separator.is_empty() || pair == separator || quotes {
-            return Err(Error::bad_input("key-value-separators", "pairs and keys cannot be distinguished")
-                .at(&step.name)
-                .help("give two different separators without quotes, a space and `=` for example"));
+            return Err(Error::bad_input(
+                codes::KEY_VALUE_SEPARATORS,
+                "pairs and keys cannot be distinguished",
+            )
+            .at(&step.name)
+            .help("give two different separators without quotes, a space and `=` for example"));
         }
         let fields = fields.iter().enumerate().map(|(i, f)| (f.name().clone(), i)).collect();
         Ok(Self { column: column.to_owned(), pair: pair.to_owned(), separator: separator.to_owned(), fields })
@@ -99,7 +103,7 @@ impl Format for KeyValue {
                 && let Err(reason) = self.pairs(texts.value(row), &mut columns)
             {
                 columns.clear_row();
-                failures.push((row, RowError::new("parse-key-value", reason).column(&self.column)));
+                failures.push((row, RowError::new(codes::PARSE_KEY_VALUE, reason).column(&self.column)));
             }
             columns.end_row();
         }

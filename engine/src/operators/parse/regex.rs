@@ -9,6 +9,7 @@ use regex::Regex;
 
 use super::columns::Columns;
 use super::{Format, Parts};
+use crate::codes;
 
 /// Applies one pattern, whose groups were found when the operator was built.
 pub(super) struct Pattern {
@@ -25,14 +26,14 @@ impl Pattern {
     /// If the pattern does not compile, or a field has no group.
     pub(super) fn new(step: &Step, column: &str, pattern: &str, fields: &[FieldRef]) -> Result<Self> {
         let pattern = Regex::new(pattern).map_err(|e| {
-            Error::bad_input("regex-syntax", "the pattern is not a valid regular expression")
+            Error::bad_input(codes::REGEX_SYNTAX, "the pattern is not a valid regular expression")
                 .because(e)
                 .at(&step.name)
         })?;
         let group = |field: &FieldRef| {
             pattern.capture_names().position(|name| name == Some(field.name())).ok_or_else(|| {
                 Error::bad_input(
-                    "regex-group-missing",
+                    codes::REGEX_GROUP_MISSING,
                     format!("the pattern has no group `{}`", field.name()),
                 )
                 .at(&step.name)
@@ -58,7 +59,7 @@ impl Format for Pattern {
                     }
                 } else {
                     let message = "the text does not match the pattern";
-                    failures.push((row, RowError::new("parse-regex", message).column(&self.column)));
+                    failures.push((row, RowError::new(codes::PARSE_REGEX, message).column(&self.column)));
                 }
             }
             columns.end_row();

@@ -3,6 +3,7 @@
 use conveyor_model::step::Properties;
 use serde::{Deserialize, Serialize};
 
+use crate::codes;
 use crate::steps::prelude::*;
 
 pub(crate) const KIND: StepKind = StepKind::extension::<Written, Planned>(key(
@@ -40,7 +41,7 @@ impl Definition for Written {
         let found = cx.column(&self.column)?;
         if found != DataType::Int64 {
             let message = format!("`{}` is {}, not int64", self.column.value, type_name(&found));
-            cx.diags.error("type-mismatch", &self.column.at, message);
+            cx.diags.error(codes::TYPE_MISMATCH, &self.column.at, message);
             return None;
         }
         let planned = Planned { column: self.column.value.clone(), max: self.max };

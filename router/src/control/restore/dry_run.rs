@@ -8,6 +8,7 @@ use conveyor_raft::ClusterState;
 
 use super::Choice;
 use super::intent::Entry;
+use crate::codes;
 use crate::control::backup::{Backup, Restored, SavedPipeline};
 
 /// The result of a dry run.
@@ -94,7 +95,7 @@ fn accepts_backup(known: &BTreeMap<PipelineId, PipelineState>, backup: &str) -> 
         None => Ok(()),
         Some((id, _)) => {
             let why = format!("the cluster already has the pipeline {id}");
-            Err(Error::new(Kind::Fenced, "cluster-not-empty", why).help(
+            Err(Error::new(Kind::Fenced, codes::CLUSTER_NOT_EMPTY, why).help(
                 "a backup is restored into a new cluster, whose routers begin with empty data directories",
             ))
         }
@@ -111,12 +112,12 @@ fn names_are_free(taken: &[String], used: &[String]) -> Result<()> {
         |names: &[String]| names.iter().map(|name| format!("--except {name}")).collect::<Vec<_>>().join(" ");
     if !taken.is_empty() {
         let why = format!("the cluster now has other pipelines with these names: {}", taken.join(", "));
-        return Err(Error::new(Kind::Fenced, "name-taken", why)
+        return Err(Error::new(Kind::Fenced, codes::NAME_TAKEN, why)
             .help(format!("nothing was restored; delete them, or leave them out: {}", leave_out(taken))));
     }
     if !used.is_empty() {
         let why = format!("pipelines of these names were deleted in this cluster: {}", used.join(", "));
-        return Err(Error::new(Kind::Fenced, "name-used", why).help(format!(
+        return Err(Error::new(Kind::Fenced, codes::NAME_USED, why).help(format!(
             "nothing was restored; the names are free again once no router of an earlier version is a member, or \
              leave them out: {}",
             leave_out(used)

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use std::time::Duration;
 
+use crate::codes;
+
 /// The only supported format version.
 const FORMAT: u64 = 1;
 /// Pipelines restored concurrently.
@@ -61,7 +63,7 @@ impl RestoreIntent {
 
     pub(super) fn to_json(&self) -> Result<Vec<u8>> {
         serde_json::to_vec(self)
-            .map_err(|e| Error::runtime("not-json", "a restore cannot be written as JSON").because(e))
+            .map_err(|e| Error::runtime(codes::NOT_JSON, "a restore cannot be written as JSON").because(e))
     }
 
     fn read(bytes: &[u8]) -> Result<Self> {
@@ -92,7 +94,7 @@ impl RestoreIntent {
             "other pipelines took these names while the backup was being restored: {}",
             overtaken.join(", ")
         );
-        Err(Error::new(Kind::Fenced, "restore-overtaken", why).help(
+        Err(Error::new(Kind::Fenced, codes::RESTORE_OVERTAKEN, why).help(
             "all other pipelines are restored; delete the pipelines with these names and restore them with \
              --only, or leave them as they are",
         ))
@@ -138,7 +140,7 @@ pub(crate) async fn finish_pending(log: &dyn Log, store: &Store) -> Result<()> {
 }
 
 fn unreadable() -> Error {
-    Error::new(Kind::Corrupt, "restore-unreadable", "the record of what to restore cannot be read")
+    Error::new(Kind::Corrupt, codes::RESTORE_UNREADABLE, "the record of what to restore cannot be read")
         .help("restore the backup again: what is already restored stays as it is")
 }
 

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::dry_run::DryRunEntry;
 use super::intent::Entry;
 use super::newest;
+use crate::codes;
 use crate::control::Control;
 use crate::control::backup::damaged;
 use crate::control::ledgers::Ahead;
@@ -38,7 +39,7 @@ impl Control {
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(entry) => entries.push(entry),
-                Err((id, error)) if error.code() == "ledger-ahead" => {
+                Err((id, error)) if error.code() == codes::LEDGER_AHEAD => {
                     ahead.push(id.to_string());
                     first.get_or_insert(error);
                 }
@@ -98,7 +99,7 @@ impl Control {
             let why = format!(
                 "the target's ledger is at epoch {epoch}, but the backup and the store are at {newest}"
             );
-            let error = Error::new(Kind::Fenced, "ledger-ahead", why).at(sink).help(
+            let error = Error::new(Kind::Fenced, codes::LEDGER_AHEAD, why).at(sink).help(
                 "rows would be written twice: the store is older than the target, so restore a newer copy of it; \
                  or move the target away together with its ledger",
             );
@@ -116,6 +117,6 @@ impl Control {
 
 fn timed_out() -> Error {
     let why = format!("its plan, its last epoch and its targets were not read within {ONE_WITHIN:?}");
-    Error::new(Kind::Unavailable, "target-silent", why)
+    Error::new(Kind::Unavailable, codes::TARGET_SILENT, why)
         .help("nothing was restored; check that they are reachable, or leave the pipeline out with --except")
 }

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use super::Choice;
+use crate::codes;
 use crate::control::Control;
 use crate::control::backup::{Backup, Restored};
 use crate::control::forward::Question;
@@ -121,7 +122,7 @@ impl Restores {
         match last.request == *request {
             true => Ok((!over || !last.told).then(|| last.status.clone())),
             false if over => Ok(None),
-            false => Err(Error::new(Kind::Fenced, "restore-busy", "another restore is in progress")
+            false => Err(Error::new(Kind::Fenced, codes::RESTORE_BUSY, "another restore is in progress")
                 .help("wait until it finishes; GET /v1/cluster/restore shows its progress")),
         }
     }

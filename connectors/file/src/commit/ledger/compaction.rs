@@ -10,6 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, FORMAT, Ledger};
+use crate::codes;
 
 /// Files per compaction, and the minimum number of files kept at each level.
 const MANY: usize = 64;
@@ -65,7 +66,7 @@ impl Ledger {
         let read = epochs.into_iter().map(|epoch| async move {
             match self.entry(epoch).await {
                 // It was compacted after the folder was listed.
-                Err(e) if e.code() == "file-not-found" => Ok(None),
+                Err(e) if e.code() == codes::FILE_NOT_FOUND => Ok(None),
                 entry => entry.map(Some),
             }
         });
@@ -91,7 +92,7 @@ impl Ledger {
             Ok(joined) if joined.format == FORMAT => Ok(joined.entries),
             Ok(joined) => Err(self.unreadable(&place).because(format!("its format is {}", joined.format))),
             // Compacted again since the listing, into a file that may overlap an older one.
-            Err(e) if e.code() == "file-not-found" => Ok(Vec::new()),
+            Err(e) if e.code() == codes::FILE_NOT_FOUND => Ok(Vec::new()),
             Err(e) => Err(e),
         }
     }

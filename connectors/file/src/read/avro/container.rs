@@ -10,6 +10,7 @@ use conveyor_formats::guard::corrupt;
 use conveyor_model::{Error, Result};
 
 use crate::base::decompress::{Limits, Total};
+use crate::codes;
 use crate::read::parquet::not_a;
 
 /// Maximum size of the header, which contains the schema.
@@ -107,7 +108,7 @@ impl<R: BufRead> Container<R> {
             other => {
                 let name: String = String::from_utf8_lossy(other).chars().take(32).collect();
                 Err(Error::bad_input(
-                    "avro-codec",
+                    codes::AVRO_CODEC,
                     format!("the codec `{name}` of the file is not supported"),
                 )
                 .in_split(&*self.url)
@@ -215,7 +216,7 @@ impl<R: BufRead> Container<R> {
         let Some(records) = records else {
             let message =
                 format!("a block of {size} bytes decompresses to more than the limit of {MAX_BLOCK}");
-            return Err(Error::bad_input("decompression-limit", message)
+            return Err(Error::bad_input(codes::DECOMPRESSION_LIMIT, message)
                 .in_split(&*self.url)
                 .at_position(format!("byte {}", block.at))
                 .help("if the file is valid, write it with smaller blocks"));

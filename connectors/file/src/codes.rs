@@ -1,0 +1,47 @@
+//! The error codes of this crate. They are stable: scripts rely on them.
+
+pub(crate) use conveyor_model::codes::*;
+
+pub(crate) const AVRO_CODEC: &str = "avro-codec";
+pub(crate) const AVRO_RECURSIVE: &str = "avro-recursive";
+pub(crate) const COMPRESSION_NOT_POSSIBLE: &str = "compression-not-possible";
+pub(crate) const CSV_LONG_RECORD: &str = "csv-long-record";
+pub(crate) const DECODER_STUCK: &str = "decoder-stuck";
+pub(crate) const DECOMPRESSION_LIMIT: &str = "decompression-limit";
+pub(crate) const ENCODE_FAILED: &str = "encode-failed";
+pub(crate) const FILE_VANISHED: &str = "file-vanished";
+pub(crate) const FILES_UNCLEAR: &str = "files-unclear";
+pub(crate) const FOLDER_COLUMNS: &str = "folder-columns";
+pub(crate) const FOLDER_NOT_FOUND: &str = "folder-not-found";
+pub(crate) const IPC_ENDIANNESS: &str = "ipc-endianness";
+pub(crate) const LEDGER_UNREADABLE: &str = "ledger-unreadable";
+pub(crate) const LEDGER_UNWRITABLE: &str = "ledger-unwritable";
+pub(crate) const LOOKUP_ROW: &str = "lookup-row";
+pub(crate) const NO_FILES: &str = "no-files";
+pub(crate) const PART_REFUSED: &str = "part-refused";
+pub(crate) const PART_UNREADABLE: &str = "part-unreadable";
+pub(crate) const PARTITION_FAILED: &str = "partition-failed";
+pub(crate) const PARTITION_NESTED: &str = "partition-nested";
+pub(crate) const PARTITION_REFUSED: &str = "partition-refused";
+pub(crate) const PARTITION_TWICE: &str = "partition-twice";
+pub(crate) const PARTITION_VALUE: &str = "partition-value";
+pub(crate) const PARTITIONS_UNSORTED: &str = "partitions-unsorted";
+pub(crate) const PATH_MISSING: &str = "path-missing";
+pub(crate) const PROJECT_FAILED: &str = "project-failed";
+pub(crate) const READ_STOPPED: &str = "read-stopped";
+pub(crate) const RECORD_NOT_TEXT: &str = "record-not-text";
+pub(crate) const SHAPE_OF_NO_TEXT: &str = "shape-of-no-text";
+pub(crate) const SINGLE_FILE_PARTITIONS: &str = "single-file-partitions";
+pub(crate) const SINGLE_FILE_STREAMING: &str = "single-file-streaming";
+pub(crate) const SINK_BROKEN: &str = "sink-broken";
+pub(crate) const SINK_LOST_FILE: &str = "sink-lost-file";
+pub(crate) const SPLIT_LAYOUT_CHANGED: &str = "split-layout-changed";
+pub(crate) const STAGED_OBJECT_LOST: &str = "staged-object-lost";
+pub(crate) const TARGET_BUSY: &str = "target-busy";
+pub(crate) const TARGET_COLUMNS: &str = "target-columns";
+pub(crate) const TARGET_EXISTS: &str = "target-exists";
+pub(crate) const TARGET_NOT_FOLDER: &str = "target-not-folder";
+pub(crate) const TARGET_NOT_WRITABLE: &str = "target-not-writable";
+pub(crate) const TARGET_TYPES: &str = "target-types";
+pub(crate) const WILDCARD_INVALID: &str = "wildcard-invalid";
+pub(crate) const WILDCARD_OVER_HTTP: &str = "wildcard-over-http";

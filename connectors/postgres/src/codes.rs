@@ -1,0 +1,42 @@
+//! The error codes of this crate. They are stable: scripts rely on them.
+
+pub(crate) use conveyor_model::codes::*;
+
+pub(crate) const POSTGRES_BUSY: &str = "postgres-busy";
+pub(crate) const POSTGRES_CHANGE: &str = "postgres-change";
+pub(crate) const POSTGRES_COLUMNS: &str = "postgres-columns";
+pub(crate) const POSTGRES_GIVEN_UP: &str = "postgres-given-up";
+pub(crate) const POSTGRES_INEXACT: &str = "postgres-inexact";
+pub(crate) const POSTGRES_LEDGER_BEHIND: &str = "postgres-ledger-behind";
+pub(crate) const POSTGRES_LOGIN: &str = "postgres-login";
+pub(crate) const POSTGRES_LOGIN_EXPIRED: &str = "postgres-login-expired";
+pub(crate) const POSTGRES_LOOKUP_VALUE: &str = "postgres-lookup-value";
+pub(crate) const POSTGRES_NO_COLUMN: &str = "postgres-no-column";
+pub(crate) const POSTGRES_NO_TABLE: &str = "postgres-no-table";
+pub(crate) const POSTGRES_NULL_KEY: &str = "postgres-null-key";
+pub(crate) const POSTGRES_OTHER_SERVER: &str = "postgres-other-server";
+pub(crate) const POSTGRES_POSITION: &str = "postgres-position";
+pub(crate) const POSTGRES_PROTOCOL: &str = "postgres-protocol";
+pub(crate) const POSTGRES_PUBLICATION: &str = "postgres-publication";
+pub(crate) const POSTGRES_QUERY_CHANGED: &str = "postgres-query-changed";
+pub(crate) const POSTGRES_READER: &str = "postgres-reader";
+pub(crate) const POSTGRES_REPLICA_IDENTITY: &str = "postgres-replica-identity";
+pub(crate) const POSTGRES_RIGHTS: &str = "postgres-rights";
+pub(crate) const POSTGRES_ROW_REFUSED: &str = "postgres-row-refused";
+pub(crate) const POSTGRES_SCHEMA_CHANGED: &str = "postgres-schema-changed";
+pub(crate) const POSTGRES_SETTINGS: &str = "postgres-settings";
+pub(crate) const POSTGRES_SLOT_AHEAD: &str = "postgres-slot-ahead";
+pub(crate) const POSTGRES_SLOT_GONE: &str = "postgres-slot-gone";
+pub(crate) const POSTGRES_SLOT_IN_USE: &str = "postgres-slot-in-use";
+pub(crate) const POSTGRES_STATEMENT: &str = "postgres-statement";
+pub(crate) const POSTGRES_TABLE_ALTERED: &str = "postgres-table-altered";
+pub(crate) const POSTGRES_TABLE_MISFIT: &str = "postgres-table-misfit";
+pub(crate) const POSTGRES_TABLE_REPLACED: &str = "postgres-table-replaced";
+pub(crate) const POSTGRES_TIMEOUT: &str = "postgres-timeout";
+pub(crate) const POSTGRES_TLS: &str = "postgres-tls";
+pub(crate) const POSTGRES_UNREACHABLE: &str = "postgres-unreachable";
+pub(crate) const POSTGRES_URL: &str = "postgres-url";
+pub(crate) const POSTGRES_VALUE: &str = "postgres-value";
+pub(crate) const POSTGRES_VALUE_MISSING: &str = "postgres-value-missing";
+pub(crate) const POSTGRES_VERSION: &str = "postgres-version";
+pub(crate) const POSTGRES_WAL_LEVEL: &str = "postgres-wal-level";

@@ -1,0 +1,5 @@
+//! The error codes of this crate. They are stable: scripts rely on them.
+
+pub(crate) use conveyor_model::codes::*;
+
+pub(crate) const STDIN_FAILED: &str = "stdin-failed";

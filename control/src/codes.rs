@@ -1,0 +1,20 @@
+//! The error codes of this crate. They are stable: scripts rely on them.
+
+pub(crate) use conveyor_model::codes::*;
+
+pub(crate) const CORRECTION_UNFIT: &str = "correction-unfit";
+pub(crate) const CORRECTIONS: &str = "corrections";
+pub(crate) const FILTER_LETTERS: &str = "filter-letters";
+pub(crate) const PLAN_REFUSED: &str = "plan-refused";
+pub(crate) const QUERY_NOT_BUILT: &str = "query-not-built";
+pub(crate) const REPLAY_COLUMNS: &str = "replay-columns";
+pub(crate) const REPLAY_CONFIG: &str = "replay-config";
+pub(crate) const REPLAY_FILE: &str = "replay-file";
+pub(crate) const REPLAY_LOG: &str = "replay-log";
+pub(crate) const REPLAY_MIXED: &str = "replay-mixed";
+pub(crate) const REPLAY_OVERLAPS: &str = "replay-overlaps";
+pub(crate) const REPLAY_TYPE: &str = "replay-type";
+pub(crate) const REPLAY_UNFINISHED: &str = "replay-unfinished";
+pub(crate) const STEP_GONE: &str = "step-gone";
+pub(crate) const UNKNOWN_LIFE: &str = "unknown-life";
+pub(crate) const UNWRITABLE_DATA_DIR: &str = "unwritable-data-dir";

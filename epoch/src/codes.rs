@@ -1,0 +1,9 @@
+//! The error codes of this crate. They are stable: scripts rely on them.
+
+pub(crate) use conveyor_model::codes::*;
+
+pub(crate) const CRASH_POINT: &str = "crash-point";
+pub(crate) const MANIFEST_MISMATCH: &str = "manifest-mismatch";
+pub(crate) const MEMBERS_GONE: &str = "members-gone";
+pub(crate) const ROWS_NOT_CONSERVED: &str = "rows-not-conserved";
+pub(crate) const STORE_TAKEN: &str = "store-taken";

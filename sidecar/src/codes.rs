@@ -1,0 +1,11 @@
+//! The error codes of this crate. They are stable: scripts rely on them.
+
+pub(crate) use conveyor_model::codes::*;
+
+pub(crate) const DRAIN_TIMEOUT: &str = "drain-timeout";
+pub(crate) const NO_ROUTER: &str = "no-router";
+pub(crate) const PLAN_FOREIGN: &str = "plan-foreign";
+pub(crate) const PREDICATE_TOO_LONG: &str = "predicate-too-long";
+pub(crate) const ROUTER_LOST: &str = "router-lost";
+pub(crate) const ROUTER_REFUSED: &str = "router-refused";
+pub(crate) const SERVER_ENDED: &str = "server-ended";

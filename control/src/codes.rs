@@ -6,6 +6,7 @@ pub(crate) const CORRECTION_UNFIT: &str = "correction-unfit";
 pub(crate) const CORRECTIONS: &str = "corrections";
 pub(crate) const FILTER_LETTERS: &str = "filter-letters";
 pub(crate) const PLAN_REFUSED: &str = "plan-refused";
+#[cfg(not(feature = "query"))]
 pub(crate) const QUERY_NOT_BUILT: &str = "query-not-built";
 pub(crate) const REPLAY_COLUMNS: &str = "replay-columns";
 pub(crate) const REPLAY_CONFIG: &str = "replay-config";

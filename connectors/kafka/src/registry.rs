@@ -128,13 +128,13 @@ impl Registry {
     pub(super) async fn check(&self, subject: &str, kind: &str, schema: &str) -> Result<()> {
         let body = json!({"schema": schema, "schemaType": kind});
         if self.latest(subject).await?.is_none()
-            || self.ask::<Id>(&["subjects", subject], Some(&body)).await?.is_some()
+            || self.request::<Id>(&["subjects", subject], Some(&body)).await?.is_some()
         {
             return Ok(());
         }
         self.check_readers(subject, kind, schema).await?;
         match self
-            .ask::<Value>(&["compatibility", "subjects", subject, "versions", "latest"], Some(&body))
+            .request::<Value>(&["compatibility", "subjects", subject, "versions", "latest"], Some(&body))
             .await?
         {
             Some(verdict) if verdict["is_compatible"] == false => Err(incompatible(subject)),
@@ -156,7 +156,7 @@ impl Registry {
             return Ok(());
         }
         let ours = Registered { schema: schema.to_owned(), ..Registered::default() };
-        let versions = self.ask::<Vec<u64>>(&["subjects", subject, "versions"], None).await?;
+        let versions = self.request::<Vec<u64>>(&["subjects", subject, "versions"], None).await?;
         for version in versions.unwrap_or_default().iter().rev().take(MAX_VERSIONS) {
             let old = self.whole(&["subjects", subject, "versions", &version.to_string()]).await?;
             if let Some(why) = old.and_then(|old| renumbered(&old, &ours)) {
@@ -169,7 +169,7 @@ impl Registry {
     }
 
     async fn whole(&self, path: &[&str]) -> Result<Option<Registered>> {
-        let Some(mut found) = self.ask::<Registered>(path, None).await? else { return Ok(None) };
+        let Some(mut found) = self.request::<Registered>(path, None).await? else { return Ok(None) };
         let mut wanted = found.references.take().unwrap_or_default();
         while let Some(Reference { name, subject, version }) = wanted.pop() {
             if found.imports.contains_key(&name) || found.imports.len() >= MAX_REFERENCES {
@@ -177,7 +177,7 @@ impl Registry {
             }
             // Imports that are still missing are reported when the schema is parsed.
             if let Some(import) = self
-                .ask::<Registered>(&["subjects", &subject, "versions", &version.to_string()], None)
+                .request::<Registered>(&["subjects", &subject, "versions", &version.to_string()], None)
                 .await?
             {
                 wanted.extend(import.references.unwrap_or_default());

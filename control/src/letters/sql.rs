@@ -7,9 +7,10 @@ use conveyor_store::dlq::schema;
 use futures::stream::{BoxStream, StreamExt};
 
 use super::Place;
+#[cfg(not(feature = "query"))]
 use crate::codes;
 
-/// Runs a query over the table `dead_letters`, which holds the letters of all `places`, in at most `memory` bytes.
+/// Runs a query over the table `dead_letters`, which holds the dead letters of all `places`, in at most `memory` bytes.
 ///
 /// # Errors
 /// `BadInput` for a query that does not compile or a build without the feature `query`, or if a place cannot

@@ -3,6 +3,7 @@
 use super::ConnectorSettings;
 use crate::connector::{ConnectorSpec, FieldKind, FieldSpec};
 
+/// What a connector is used as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// It reads rows.

@@ -83,7 +83,7 @@ impl Fetcher {
         }
     }
 
-    fn ask(&mut self) {
+    fn request(&mut self) {
         let Partitions { all, client, config, job, .. } = &mut self.partitions;
         let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
         for (split, one) in

@@ -130,7 +130,7 @@ impl Client {
         let request = CreateTopicsRequest {
             topics,
             timeout_ms: self.settings.properties.request_ms as i32,
-            validate_only: validate_only,
+            validate_only,
         };
         let action = format!("create the topic `{name}`");
         let none = MetadataRequest { topics: Some(Vec::new()), allow_auto_topic_creation: false };

@@ -129,11 +129,8 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
             Token::LParen | Token::LBracket => opened.push(before),
             Token::RParen | Token::RBracket => drop(opened.pop()),
             Token::Word(word) if word.value.len() > MAX_NAME => {
-                return Err(ExprError::new(
-                    codes::TOO_LONG,
-                    format!("a name is longer than {MAX_NAME} bytes"),
-                )
-                .at(offset(sql, token)));
+                let why = format!("a name is longer than {MAX_NAME} bytes");
+                return Err(ExprError::new(codes::TOO_LONG, why).at(offset(sql, token)));
             }
             _ => {}
         }
@@ -155,20 +152,16 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
             _ => {}
         }
         if operators > MAX_OPERATORS {
-            return Err(ExprError::new(
-                codes::TOO_MANY_OPERATORS,
-                format!("more than {MAX_OPERATORS} operators"),
-            )
-            .at(offset(sql, token))
-            .help("use IN (…) for many alternatives, or split the step"));
+            let why = format!("more than {MAX_OPERATORS} operators");
+            return Err(ExprError::new(codes::TOO_MANY_OPERATORS, why)
+                .at(offset(sql, token))
+                .help("use IN (…) for many alternatives, or split the step"));
         }
         if open > MAX_PARENTHESES {
-            return Err(ExprError::new(
-                codes::TOO_DEEP,
-                format!("more than {MAX_PARENTHESES} parentheses are open"),
-            )
-            .at(offset(sql, token))
-            .help("split the expression over several columns"));
+            let why = format!("more than {MAX_PARENTHESES} parentheses are open");
+            return Err(ExprError::new(codes::TOO_DEEP, why)
+                .at(offset(sql, token))
+                .help("split the expression over several columns"));
         }
     }
     if tokens.iter().all(|t| matches!(t.token, Token::Whitespace(_) | Token::EOF)) {

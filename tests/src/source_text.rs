@@ -186,7 +186,7 @@ pub fn without_tests(code: &str) -> String {
     while let Some(at) = out.find("#[cfg(test)]") {
         let end = body_end(out.as_bytes(), at + 12)
             .map_or_else(|| out[at..].find(';').map_or(out.len(), |n| at + n + 1), |end| end + 1);
-        let blank: String = out[at..end].chars().filter(|c| *c == '\n').collect();
+        let blank: String = out[at..end].bytes().map(|b| if b == b'\n' { '\n' } else { ' ' }).collect();
         out.replace_range(at..end, &blank);
     }
     out

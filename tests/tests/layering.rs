@@ -188,7 +188,10 @@ fn groups_of_the_file_connector_import_from_lower_groups_only() {
             let used = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
             if used.is_empty() {
                 wrong.push(format!("{name} must import from one group in each `use`"));
-            } else if modules.contains_key(used) && used != *group && !allowed.contains(&used) {
+            } else if modules.contains_key(used)
+                && ![*group, "codes"].contains(&used)
+                && !allowed.contains(&used)
+            {
                 wrong.push(format!("{name} must not import from {used}"));
             }
         }
@@ -209,14 +212,14 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("cli/src/args/help.rs", "start", "a verb of other tools"),
     ("cli/src/args/help.rs", "tls", "a group of options"),
     ("cli/src/args/store.rs", "file", "where a secret is"),
-    ("cli/src/commands/dlq.rs", "stdin", "the code of an error"),
+    ("cli/src/codes.rs", "stdin", "the code of an error"),
+    ("cli/src/codes.rs", "stdout", "the code of an error"),
     ("cli/src/commands/dlq/ls.rs", "rows", "a column of the list"),
     ("cli/src/commands/plan_file.rs", "format", "version of a file"),
     ("cli/src/commands/validate.rs", "file", "of a diagnostic"),
     ("cli/src/commands/validate.rs", "message", "what is said"),
     ("cli/src/commands/validate.rs", "path", "of a diagnostic"),
     ("cli/src/logging/journal_layer.rs", "message", "what is said"),
-    ("cli/src/output.rs", "stdout", "the code of an error"),
     ("cli/src/probes.rs", "message", "what is said"),
     ("cli/src/summary.rs", "kind", "of a node"),
     (
@@ -224,6 +227,9 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
         "file",
         "of the letters, and the default of a stored plan of the first release",
     ),
+    ("control/src/codes.rs", "query", "a cargo feature"),
+    ("control/src/letters/sql.rs", "query", "a cargo feature"),
+    ("expr/src/lib.rs", "query", "a cargo feature"),
     ("expr/src/error.rs", "decimal", "a type"),
     ("flight/src/public/flights.rs", "kind", "of a flight"),
     ("flight/src/public/view.rs", "limit", "of a ticket"),
@@ -235,6 +241,7 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ),
     ("model/src/connector/released.rs", "format", "the same"),
     ("model/src/connector/released.rs", "path", "the same"),
+    ("model/derive/src/options.rs", "kind", "an option of the derive"),
     ("model/src/types.rs", "key", "of a map's entry"),
     ("objects/src/client.rs", "http", "the scheme of a URL"),
     ("objects/src/location.rs", "file", "the scheme of a URL"),

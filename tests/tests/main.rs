@@ -1,5 +1,5 @@
-//! All tests of the whole system, in one program: most of them wait more than they compute, and cargo runs
-//! programs one after the other.
+//! The tests of the whole system, in one program: cargo runs programs one after the other, and a test that
+//! waits for leases or elections would leave the machine idle. `Cargo.toml` lists the few that must run alone.
 
 mod again;
 mod answers;
@@ -7,7 +7,6 @@ mod bad_input;
 mod beside;
 mod branches;
 mod cluster;
-mod credits;
 mod day;
 mod dead_letters;
 mod deploy;
@@ -16,7 +15,6 @@ mod examples;
 mod flight_clients;
 mod flights;
 mod folders;
-mod http2_floods;
 mod json_output;
 mod kill;
 mod kill_s3;

@@ -116,7 +116,7 @@ fn after_a_reset_the_letters_of_the_new_life_are_replayed_and_no_others() {
     reset("sixth");
     write(0, "sixth");
     let (ok, _, said) = dlq(&manifest, &["replay", "-f", file], None);
-    assert!(ok && said.contains("dropped") && !said.contains("goes on with"), "{said}");
+    assert!(ok && said.contains("dropped") && !said.contains("finishing an interrupted replay"), "{said}");
     assert_eq!(lines(&out.path().join("sixth.ndjson")), 3, "the row of the new life is replayed");
 }
 

@@ -78,14 +78,16 @@ fn files_and_functions_are_short() {
 }
 
 #[test]
-fn every_test_file_is_part_of_the_test_program() {
+fn every_test_file_is_part_of_a_test_program() {
     let folder = root().join("tests").join("tests");
-    let main = read(&folder.join("main.rs"));
+    let (main, manifest) = (read(&folder.join("main.rs")), read(&root().join("tests/Cargo.toml")));
     for entry in std::fs::read_dir(folder).expect("the tests can be listed") {
         let path = entry.expect("an entry").path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         assert!(
-            name == "main" || main.contains(&format!("mod {name};")),
+            name == "main"
+                || manifest.contains(&format!("[[test]]\nname = \"{name}\""))
+                || main.contains(&format!("mod {name};")),
             "add `mod {name};` to tests/tests/main.rs"
         );
     }

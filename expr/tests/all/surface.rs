@@ -136,19 +136,19 @@ fn planning_errors_say_what_to_do() {
         (
             "sum(a)",
             expect![[
-                r#"ExprError { message: "`sum` looks at many rows, an expression at one", offset: Some(0), help: Some("aggregates and window functions are no part of row expressions"), code: "aggregate" }"#
+                r#"ExprError { message: "`sum` works on many rows, but an expression works on one", offset: Some(0), help: Some("aggregates and window functions cannot be used in row expressions"), code: "aggregate" }"#
             ]],
         ),
         (
             "now()",
             expect![[
-                r#"ExprError { message: "`now` would give another result when the row is read again", offset: Some(0), help: Some("results must be the same after a restart and in a replay: take the value from the data"), code: "not-deterministic" }"#
+                r#"ExprError { message: "`now` would give a different result when the row is read again", offset: Some(0), help: Some("results must be the same after a restart and in a replay: take the value from the data"), code: "not-deterministic" }"#
             ]],
         ),
         (
             "a +",
             expect![[
-                r#"ExprError { message: "Expected: an expression, found: EOF", offset: Some(3), help: Some("something must follow the last word"), code: "syntax" }"#
+                r#"ExprError { message: "Expected: an expression, found: EOF", offset: Some(3), help: Some("the expression is incomplete after its last word"), code: "syntax" }"#
             ]],
         ),
         (
@@ -160,13 +160,13 @@ fn planning_errors_say_what_to_do() {
         (
             "(SELECT 1)",
             expect![[
-                r#"ExprError { message: "an expression looks at one row and cannot hold a query", offset: Some(1), help: Some("use a lookup for other tables"), code: "subquery" }"#
+                r#"ExprError { message: "an expression works on one row and cannot contain a query", offset: Some(1), help: Some("use a lookup for other tables"), code: "subquery" }"#
             ]],
         ),
         (
             "a AS x",
             expect![[
-                r#"ExprError { message: "`AS x` has no place in an expression", offset: Some(5), help: Some("the column's name stands before the expression"), code: "syntax" }"#
+                r#"ExprError { message: "`AS x` is not allowed in an expression", offset: Some(5), help: Some("the column name goes before the expression"), code: "syntax" }"#
             ]],
         ),
     ] {

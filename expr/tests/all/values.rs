@@ -325,7 +325,7 @@ fn text_is_compared_with_a_number_as_the_number_that_it_is() {
     assert_eq!(error.message, "Cannot coerce arithmetic expression string * int64 to valid types");
     assert!(error.help.expect("what to do").contains("CAST"));
     let error = Expr::compile("coalesce(day, 0)", &rows.schema()).err().expect("a number is no date");
-    assert_eq!(error.message, "the values of `coalesce` have no type in common; cast them to one");
+    assert_eq!(error.message, "the arguments of `coalesce` have no common type; cast them to one");
 }
 
 #[test]

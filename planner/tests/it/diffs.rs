@@ -68,8 +68,8 @@ fn changes_that_keep_state() {
             dedupe.withinMs: 3600000 -> 7200000
         + step filter-50cf
         - step filter-c0e1
-          state migrated: positions of the source flights: splits that are still there are read on, others from the start
-          state migrated: keys of the step dedupe-fed1: keys older than 1h are already forgotten; 2h holds from now on
+          state migrated: positions of the source flights: splits that still exist are resumed, others are read from the start
+          state migrated: keys of the step dedupe-fed1: keys older than 1h have already expired; 2h applies from now on
           state kept: ledger of the sink out
         1 to add, 2 to change, 1 to destroy"#]].assert_eq(&diff.to_string());
 }
@@ -93,14 +93,14 @@ fn changes_that_lose_state() {
             config.path: "out" -> (none)
             delivery: "exactly_once" -> "at_least_once"
             input[0].from: "dedupe-fed1" -> "dedupe-d53a"
-          state dropped: positions of the source flights: the source is gone; should it come back, it is read from the start
-          state dropped: keys of the step dedupe-fed1: the keys seen so far would be forgotten, so that duplicates of them pass
-          state rebuilt: ledger of the sink out: rows committed so far stay in the old target; the new one gets those after them
+          state dropped: positions of the source flights: the source was removed; if it is added back, it is read from the start
+          state dropped: keys of the step dedupe-fed1: the keys seen so far would be forgotten, so their duplicates would pass
+          state rebuilt: ledger of the sink out: rows committed so far stay in the old target; the new one gets only later rows
         3 to add, 1 to change, 3 to destroy
 
-        positions of the source flights: the source is gone; should it come back, it is read from the start
-        keys of the step dedupe-fed1: the keys seen so far would be forgotten, so that duplicates of them pass
-        ledger of the sink out: rows committed so far stay in the old target; the new one gets those after them"#]].assert_eq(&format!("{diff}\n\n{}", diff.loses_state().join("\n")));
+        positions of the source flights: the source was removed; if it is added back, it is read from the start
+        keys of the step dedupe-fed1: the keys seen so far would be forgotten, so their duplicates would pass
+        ledger of the sink out: rows committed so far stay in the old target; the new one gets only later rows"#]].assert_eq(&format!("{diff}\n\n{}", diff.loses_state().join("\n")));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_source_with_another_name_says_how_many_rows_come_twice_and_how_to_go_on() {
     let (old, new) = (plan(TEXT), plan(&TEXT.replace("name: flights", "name: source")));
     let mut renamed = diff(Some(&old), &new);
     renamed.weigh(&old, &new, &counted("flights", 27_004, 27_004), &registry());
-    expect!["positions of the source flights: it is called `source` here, which makes it another source, read from the start: the 27004 rows that it has read are written a second time; call it `flights` again, and it is read on"].assert_eq(&renamed.loses_state().join("\n"));
+    expect!["positions of the source flights: it is called `source` here, which makes it a new source that is read from the start: the 27004 rows that it has read are written a second time; rename it back to `flights` to resume it"].assert_eq(&renamed.loses_state().join("\n"));
     let elsewhere =
         plan(&TEXT.replace("name: flights, file: {path: in.csv}", "name: source, file: {path: b.csv}"));
     let mut other = diff(Some(&old), &elsewhere);
@@ -172,7 +172,7 @@ fn a_source_that_comes_back_is_read_from_the_start_once_more() {
     back.returning(&with, &with);
     expect![[r#"
         [
-            "positions of the source more: an earlier version has read it, and they were given up when it went; it is read from the start, and its rows are written once more",
+            "positions of the source more: an earlier version read it, and its positions were discarded when it was removed; it is read from the start, and its rows are written again",
         ]
     "#]]
     .assert_debug_eq(&back.loses_state());

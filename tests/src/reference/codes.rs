@@ -48,9 +48,7 @@ struct Source {
 
 impl Source {
     fn new(text: &str) -> Self {
-        let code = code_only(text);
-        let tests = code.find("#[cfg(test)]\nmod ").unwrap_or(code.len());
-        Self { code: without_tests(&code[..tests]), strings: strings_only(text) }
+        Self { code: without_tests(&code_only(text)), strings: strings_only(text) }
     }
 
     /// The arguments between the parenthesis at `open` and its end, and that end.

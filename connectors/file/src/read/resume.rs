@@ -12,7 +12,8 @@ use super::split::{Piece, Progress, Split, url_of};
 use crate::base::config::SourceConfig;
 use crate::base::listing::SourceFile;
 use crate::base::store::{StoreOptions, locate, store_error, unescape};
-use crate::{codes, read};
+use crate::codes;
+use crate::read;
 
 /// Marks the split of a started file that the path does not currently match.
 pub(crate) const LEFT_OUT: &str = "left-out:";

@@ -13,10 +13,11 @@ use crate::base::config::FileFormat;
 use crate::base::decompress::Compression;
 use crate::base::listing::{self, SourceFile};
 use crate::base::store::store_error;
+use crate::codes;
+use crate::read;
 use crate::read::identity::{self, LogMatch};
 use crate::read::split::{Progress, Split, url_of};
 use crate::watch::quiescence::OPEN_END;
-use crate::{codes, read};
 
 type Files = BTreeMap<Arc<str>, Arc<SourceFile>>;
 

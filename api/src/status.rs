@@ -20,7 +20,7 @@ pub struct PipelineSummary<P = Phase> {
     pub name: String,
     /// Plan version.
     pub version: u64,
-    /// Where it stands.
+    /// Current phase.
     #[schema(value_type = views::Phase)]
     pub phase: P,
     /// The reason for the phase, if any.

@@ -1,4 +1,4 @@
-//! Dead letters in their places: which of them are open, and which a condition selects.
+//! Reads stored dead letters: which of them are open, and which a condition selects.
 
 mod count;
 mod purge;
@@ -160,8 +160,8 @@ pub async fn all_eras(reader: &DeadLetterReader, pipeline: &PipelineId, own: &[E
     Ok(all)
 }
 
-/// Passes the letters that `condition` selects to `each`, newest file first and at most `limit` of them: the open ones, or `all`. Returns
-/// whether there are more.
+/// Passes up to `limit` dead letters that `condition` selects to `each`, newest file first: the open ones, or
+/// `all`. Returns whether there are more.
 ///
 /// # Errors
 /// If a place cannot be read, or `each` fails.

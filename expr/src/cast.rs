@@ -24,7 +24,7 @@ const SHOWN: usize = 100;
 /// - A number to a narrower one: must be in range. To an integer the fraction is cut off; NaN and infinity do not fit.
 /// - Anything to text: always fits.
 ///
-/// `column` is the name told in the errors. Where no cast exists at all ([`can_cast`]), every value fails.
+/// Errors name `column`. Where no cast exists at all ([`can_cast`]), every value fails.
 pub fn cast(values: &ArrayRef, to: &DataType, column: &str) -> Evaluated {
     if values.data_type() == to {
         return Evaluated { values: Arc::clone(values), failures: Vec::new() };

@@ -146,7 +146,7 @@ impl Expr {
     ///
     /// The vectorized kernels run on the whole batch; only if they fail, a second pass finds the failing rows. What
     /// comes out for a row depends on that row alone. A branch of CASE, COALESCE, AND or OR that a row does not take
-    /// cannot make it fail; among several errors in a row the leftmost, innermost one is told.
+    /// cannot make it fail; among several errors in a row the leftmost, innermost one is reported.
     ///
     /// # Panics
     /// If `rows` has not the schema that the expression was compiled against.

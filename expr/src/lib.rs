@@ -1,4 +1,4 @@
-//! SQL expressions over Arrow rows: text to typed to vectorized, with the failing rows named.
+//! SQL expressions over Arrow rows: parsed, type-checked and vectorized, with errors reported per row.
 //!
 //! [`Expr`] is one expression, [`Select`] a stateless `SELECT` over one table, [`query`] full read-only SQL over a few
 //! streamed tables, [`cast`] a strict cast of one column. The dialect and the functions are DataFusion's, with these
@@ -6,12 +6,12 @@
 //!
 //! - Column names are case sensitive, as they are written in the data; function names are not.
 //! - Integer `+`, `-` and `*` that overflow fail instead of wrapping around.
-//! - Text that comes out is `Utf8View`, a point in time is `Timestamp(Microsecond, "UTC")` unless it comes from a column without a
-//!   zone or in nanoseconds.
+//! - Output text is `Utf8View`. A timestamp is `Timestamp(Microsecond, "UTC")` unless it comes from a column
+//!   without a zone or in nanoseconds.
 //! - A value that a function makes has at most 8 MiB; a larger one fails its row.
 //! - Functions whose result is not determined by the row (`random()`, `uuid()`, `now()`) are refused.
 //!
-//! A row that fails never takes its batch with it: see [`Evaluated`]. Nothing here knows of pipelines.
+//! A failing row never fails its batch: see [`Evaluated`]. This crate is independent of pipelines.
 
 mod arith;
 mod bisect;

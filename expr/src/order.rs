@@ -1,6 +1,6 @@
 //! Functions that compare floats as SQL does: minus zero is zero, and NaN is equal to itself and greater than every number.
 //!
-//! See [`conveyor_model::floats`] for why the engine underneath needs help with it.
+//! See [`conveyor_model::floats`] for why the underlying engine does not do this by itself.
 
 use std::sync::{Arc, LazyLock};
 

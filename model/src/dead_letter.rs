@@ -39,7 +39,7 @@ impl RowError {
 /// A record that could not be parsed into a row, with its original bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejected {
-    /// Where it stands.
+    /// Its position in the source.
     pub row: RowRef,
     /// Why it failed.
     pub error: RowError,

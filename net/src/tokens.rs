@@ -1,4 +1,4 @@
-//! Bearer tokens and what they allow, from a file that holds their hashes alone.
+//! Bearer tokens and their permissions, from a file that holds only their hashes.
 //!
 //! A line is `role name hash`: `viewer`, `operator` or `admin`; a name for the log; the SHA-256 of the token in hex. Empty
 //! lines and lines that begin with `#` are skipped. A token is long and random, so its plain hash is no help to guess it.

@@ -22,7 +22,7 @@ const WIDTH: usize = 80;
 /// How much schema detail to show.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Schemas {
-    /// Those of the sources, and what each step adds, takes away and changes.
+    /// Those of the sources, and what each step adds, removes and changes.
     Changes,
     /// All, on one line each.
     Whole,
@@ -162,7 +162,7 @@ fn write_node(out: &mut String, plan: &Plan, node: &Node, schemas: Schemas) -> s
     Ok(())
 }
 
-/// What a step adds, changes and takes away.
+/// What a step adds, changes and removes.
 fn changes(before: &Schema, after: &Schema) -> Vec<String> {
     let mut all = Vec::new();
     let (had, has) = (Columns::of(before), Columns::of(after));

@@ -79,7 +79,7 @@ pub(crate) enum Link<'a> {
     None,
     /// It reads a lookup table.
     Table(&'a Named<LookupDef>),
-    /// It stands for the steps of a Transform.
+    /// It expands to the steps of a Transform.
     Transform(&'a Located<String>),
     /// It defines branches: `(name, condition)`.
     Branches(&'a [(Located<String>, Located<String>)]),

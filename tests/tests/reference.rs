@@ -1,6 +1,6 @@
-//! `docs/reference` is what the program prints of itself, and its examples do what it says.
-//!
-//! After a change `REFERENCE_UPDATE=1 cargo test -p conveyor-tests --test it reference::` prints the pages anew, and the review sees the diff.
+//! Checks that `docs/reference` matches the program's output, and that its examples behave as described.
+//! After a change, `REFERENCE_UPDATE=1 cargo test -p conveyor-tests --test it reference::` regenerates the
+//! pages, for review as a diff.
 
 use std::collections::BTreeMap;
 

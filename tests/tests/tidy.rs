@@ -1,5 +1,5 @@
-//! The style that a machine can check. Limits that the tree does not keep yet stand in `tests/tidy-allow.txt`, which may
-//! only shrink: `TIDY_UPDATE=1 cargo test -p conveyor-tests --test it tidy::` writes it anew, and the review sees the diff.
+//! Automated style checks. Current violations are listed in `tests/tidy-allow.txt`, which may only shrink:
+//! `TIDY_UPDATE=1 cargo test -p conveyor-tests --test it tidy::` regenerates it, for review as a diff.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

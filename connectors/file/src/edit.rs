@@ -1,4 +1,4 @@
-//! What an edit of the settings of files means: for positions of a source, and for the target of a sink.
+//! The effect of edited file settings on a source's positions and on a sink's target.
 
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, Setting as _};
 use conveyor_model::source::Survival;

@@ -1,4 +1,4 @@
-//! The file connector in the conformance suite, and what the suite does not know.
+//! Conformance tests of the file connector, and cases that the suite does not cover.
 
 mod avro;
 mod columnar;

@@ -1,8 +1,8 @@
-//! What is in the folders and buckets that a source reads: listed once for all subtasks of a process, and then looked at only where
-//! something can have changed.
+//! Watches the folders and buckets that a source reads: they are listed once for all subtasks of a process,
+//! and then rescanned only where something may have changed.
 //!
-//! The first listing tells files that were read from new ones, see [`past`]. In streaming mode a task goes on looking, and
-//! tells each subtask what concerns it.
+//! The first listing distinguishes files already read from new ones, see [`past`]. In streaming mode a task
+//! keeps scanning, and notifies each subtask of the changes that concern it.
 
 mod census;
 mod done;

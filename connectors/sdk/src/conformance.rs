@@ -1,7 +1,7 @@
-//! The suite that every connector has to pass. It panics with what went wrong, as tests do, and is public so that
-//! connectors of third parties can be run through it (cargo feature `conformance`).
+//! The suite that every connector must pass. It panics on failure, as tests do, and is public so that
+//! third-party connectors can use it (cargo feature `conformance`).
 //!
-//! `docs/connectors.md` says what is asked of a connector.
+//! `docs/connectors.md` lists the requirements for a connector.
 
 pub mod fixtures;
 mod sink;

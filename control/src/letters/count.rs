@@ -16,7 +16,7 @@ pub struct Count {
     pub life: String,
 }
 
-/// Counts the letters of all places.
+/// Counts the dead letters of all places.
 ///
 /// # Errors
 /// If a place cannot be read.

@@ -16,7 +16,7 @@ pub struct Purge<'a> {
 }
 
 impl<'a> Purge<'a> {
-    /// Finds the letters that `condition` selects, and changes nothing.
+    /// Finds the dead letters that `condition` selects, and changes nothing.
     ///
     /// # Errors
     /// If a place cannot be read.

@@ -30,7 +30,7 @@ use crate::node::Node;
 pub struct Replay<'a> {
     /// Receives the progress.
     pub observer: &'a dyn Observer,
-    /// Holds the replay's log and letters. Its store is the pipeline's.
+    /// Holds the replay's log and dead letters. Its store is the pipeline's.
     pub node: &'a Node,
     /// The plan that the rows re-enter.
     pub plan: &'a Plan,
@@ -52,7 +52,7 @@ pub enum Checkpoint<'a> {
 
 /// Receives the progress of a replay.
 pub trait Observer: Sync {
-    /// A sentence for the user: which letters re-enter where, and which are skipped.
+    /// A sentence for the user: which dead letters re-enter where, and which are skipped.
     fn notice(&self, text: fmt::Arguments<'_>);
 
     /// An interrupted replay could not be completed. The others continue, and the first such error is returned at the end.
@@ -61,7 +61,7 @@ pub trait Observer: Sync {
     /// A job starts. The returned future is awaited once the job has ended, with or without success.
     fn started(&self, id: &PipelineId, metrics: Arc<Metrics>) -> BoxFuture<'static, ()>;
 
-    /// A job has replayed its letters.
+    /// A job has replayed its dead letters.
     fn finished(&self, plan: &Plan, summary: &Summary);
 }
 
@@ -124,10 +124,10 @@ impl LetterChoice<'_> {
 }
 
 impl Replay<'_> {
-    /// Completes interrupted replays, then replays the open letters that `condition` and `wanted` select.
+    /// Finishes interrupted replays, then replays the open dead letters that `condition` and `wanted` select.
     ///
     /// # Errors
-    /// If letters do not fit the plan, another replay has claimed them, or the job fails. The next call recovers from all of these.
+    /// If dead letters do not fit the plan or another replay has them, or the job fails. A rerun recovers.
     pub async fn run(&self, condition: &Condition, wanted: &LetterChoice<'_>) -> Result<()> {
         let reader = DeadLetterReader::open_existing(self.node.letters_place(self.plan)?)?;
         // A replay that cannot be ended is reported last, and does not block the others.

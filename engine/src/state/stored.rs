@@ -243,7 +243,7 @@ pub(crate) struct Compaction {
 
 /// The next I/O that a [`Compaction`] needs.
 pub(crate) enum Next {
-    /// This object is to be read, and handed to [`Join::give`] with the number.
+    /// Read this object and pass it to [`Compaction::feed`] with the number.
     Read(usize, StateRef),
     /// Write this object.
     Write(Bytes),

@@ -117,7 +117,7 @@ impl Channel {
         self.state.lock().failure().cloned()
     }
 
-    /// Fails the channel: the reader gets nothing more, and the sender is told why.
+    /// Fails the channel: the reader gets nothing more, and the sender receives the reason.
     pub(crate) fn fail(&self, failure: Failure) {
         if self.update_and_wake(|state| state.fail(failure.clone())) {
             tracing::debug!(channel = %self.spec.id, ?failure, "a channel has failed");

@@ -27,7 +27,7 @@ const WINDOW: u64 = 100 << 10;
 type Items<T> = BoxStream<'static, Result<T, Status>>;
 type Answer<T> = Result<Response<T>, Status>;
 
-/// Grants what it was told to, reads everything and counts it.
+/// Grants the configured credit, reads everything and counts it.
 #[derive(Clone)]
 struct Greedy {
     credits: Arc<dyn Fn(u64) -> v1::EdgeCredit + Send + Sync>,

@@ -123,7 +123,7 @@ async fn a_viewer_that_does_not_read_misses_rows_and_is_told() {
     let mut stream = watch(&setup, r#"{"pipeline":"default/p","edge":"a"}"#).await;
     watched(&tap).await;
     let batch = rows(0, 8192);
-    // More than a queue and the windows of a connection hold; nobody waits for the viewer.
+    // More than a queue and the windows of a connection hold; nothing waits for the viewer.
     let shown = 400;
     (0..shown).for_each(|_| tap.show(&batch));
     tap.show(&rows(7, 1));

@@ -31,7 +31,7 @@ fn localized_cell(csv: &CsvOptions, kind: Kind, value: &[u8]) -> Option<Cell> {
     }
 }
 
-/// A value that is not text. What [`inference`](crate::infer) would not take for a number, this does not either.
+/// Converts a non-text value. Rejects any number that [inference](crate::infer) would not accept.
 #[inline(always)]
 fn convert(kind: Kind, value: &[u8]) -> Option<Cell> {
     match kind {

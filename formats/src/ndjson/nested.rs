@@ -145,7 +145,7 @@ fn leaf<'a>(data_type: &DataType, value: &'a Json) -> Option<(Cell, Cow<'a, str>
 /// The array of values, all of which fit.
 ///
 /// # Errors
-/// If the type is one that [`check`] rejects.
+/// If the type is one that [`readable`] rejects.
 pub(crate) fn nested_array(data_type: &DataType, values: &[Option<&Json>]) -> Result<ArrayRef> {
     let present = |v: &Option<&Json>| !matches!(v, None | Some(Json::Null));
     let nulls = || Some(NullBuffer::from_iter(values.iter().map(present))).filter(|n| n.null_count() > 0);

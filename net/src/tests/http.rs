@@ -57,7 +57,7 @@ async fn both_versions_are_spoken() {
     let answer = sender.send_request(request).await.unwrap().into_body().collect().await.unwrap().to_bytes();
     assert_eq!(&answer[..], b"HTTP/1.1 conveyor://client/alice");
 
-    // Told to stop, both end, the one with an open connection as well.
+    // On shutdown both end, even the one with an open connection.
     stop.cancel();
     server.await.unwrap();
     other.await.unwrap();

@@ -59,7 +59,7 @@ async fn connections_are_bounded_and_their_places_come_back() {
     let held = listener.accept().await;
     let mut second = TcpStream::connect(address).await.unwrap();
     let mut byte = [0; 1];
-    // The listener turns the second away while it waits for one that it can take.
+    // The listener rejects the second while it waits for one that it can accept.
     tokio::select! {
         _ = listener.accept() => panic!("there was no place"),
         read = second.read(&mut byte) => assert_eq!(read.unwrap_or(0), 0),

@@ -16,7 +16,7 @@ use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 #[derive(Debug, Clone)]
 pub(crate) struct Rows {
     pub(crate) schema: SchemaRef,
-    /// Whether `schema` and `doubtful` cover all columns; if not, no column is reported as unknown.
+    /// Whether `schema` and `untyped` cover all columns; if not, no column is reported as unknown.
     pub(crate) known: bool,
     /// Columns whose type is unknown because of an earlier error.
     pub(crate) untyped: BTreeSet<String>,

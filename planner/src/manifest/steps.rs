@@ -56,7 +56,7 @@ fn read(cx: &mut Checker<'_>, kind: &StepKind, node: &Node, def: StepDef) -> Ste
     }
 }
 
-/// Stands for a step whose errors have been reported, so that checking goes on.
+/// A placeholder for a step whose errors have been reported, so that checking can continue.
 #[derive(Debug)]
 struct Unreadable;
 

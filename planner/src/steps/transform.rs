@@ -1,4 +1,4 @@
-//! `use`: stands for the steps of a Transform, which replace it when names are resolved.
+//! `use`: a placeholder for the steps of a Transform, which replace it when names are resolved.
 
 use super::prelude::*;
 

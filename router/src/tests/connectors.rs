@@ -1,4 +1,4 @@
-//! Connectors that can be planned with; nothing of them is ever opened but the ledgers of targets, which are empty.
+//! Connectors for planning only: nothing is ever opened except the targets' ledgers, which are empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -164,7 +164,7 @@ impl World {
         until("a leader", || self.routers.iter().find(|(_, r)| r.leads()).map(|(id, _)| *id)).await
     }
 
-    /// Addresses as sidecars are told.
+    /// Addresses as given to sidecars.
     pub(super) fn endpoints(&self) -> Vec<String> {
         self.addresses.values().map(ToString::to_string).collect()
     }

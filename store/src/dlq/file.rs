@@ -70,7 +70,7 @@ fn options(life: &str, mut pairs: Vec<KeyValue>) -> ArrowWriterOptions {
     let mut properties = WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::default()))
         .set_key_value_metadata(Some(pairs));
-    // Values that hardly repeat: a dictionary would be built and thrown away.
+    // Values that hardly repeat: a dictionary would be built and discarded.
     for column in [POSITION, MESSAGE, RAW, ROW_JSON, EVENT_TIME] {
         properties = properties.set_column_dictionary_enabled(column.into(), false);
     }

@@ -1,4 +1,4 @@
-//! Settings of the file source and lookup, and what the name of a file tells about its format.
+//! Settings of the file source and lookup, and format detection from file names.
 
 use std::collections::BTreeMap;
 

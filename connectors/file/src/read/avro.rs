@@ -1,7 +1,7 @@
 //! Reads Avro object container files, from their start to their end. A row's position is its number in the file.
 //!
-//! The decoder is never handed what was not checked: [`container`] checks the frame of each block and decompresses it,
-//! [`Shape`] walks over its records, and only whole records of known number and length go on.
+//! The decoder only gets validated input: [`container`] checks each block's framing and decompresses it,
+//! [`Shape`] walks its records, and only whole records of known number and length are passed on.
 
 mod container;
 

@@ -1,4 +1,4 @@
-//! Which files below a folder a path names, told by their names alone: the same that [`listing`](crate::base::listing) finds.
+//! Matches files below a folder against a path by name alone, as [`listing`](crate::base::listing) does.
 
 use conveyor_model::Result;
 use glob::Pattern;

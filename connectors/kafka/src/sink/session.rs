@@ -40,7 +40,7 @@ impl Session {
         let (client, id) = (reader.ledger.client.clone(), reader.ledger.key.clone());
         let mut log = Log { reader, writer: Producer::plain(client.clone()), topic, clock };
         match log.record_outcome(retry).await {
-            // Its epoch is over, so the coordinator cannot tell. The ledger may, after the fence.
+            // Its epoch is over, so the coordinator has no outcome. The ledger may, after the fence.
             Err(error) if is_producer_ended(&error) => {}
             recorded => recorded?,
         }

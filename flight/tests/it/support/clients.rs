@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::{Process, settings};
 
-/// Knows `n > <number>`, and `slow`, which takes until it is told to go on.
+/// Supports `n > <number>`, and `slow`, which blocks until it is released.
 #[derive(Default)]
 pub struct Greater {
     pub begun: Notify,
@@ -54,7 +54,7 @@ impl Filters for Greater {
     }
 }
 
-/// Takes rows for the source `in` and commits them when it is told to.
+/// Accepts rows for the source `in` and commits them on request.
 pub struct Buffer {
     pub taken: Mutex<Vec<RecordBatch>>,
     pub numbers: Mutex<Vec<(Option<String>, Option<u64>)>>,

@@ -107,7 +107,7 @@ pub fn sender(boot: &str, settings: Settings) -> Arc<FlightExchange> {
     exchange(boot, settings, Arc::new(Plain))
 }
 
-/// Keeps what a channel's meter is told.
+/// Records what is reported to a channel's meter.
 #[derive(Default)]
 pub struct Figures {
     pub available: AtomicU64,

@@ -46,7 +46,7 @@ async fn a_leader_that_is_heard_and_hears_nobody_makes_room_for_another() {
     let old = cluster.leader_among(&[1, 2, 3]).await;
     until_leads(cluster.node(old), true).await;
     let rest: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != old).collect();
-    // Its heartbeats arrive, so without its silence nobody else would stand for election.
+    // Its heartbeats arrive, so without its silence no other node would start an election.
     rest.iter().for_each(|other| cluster.network.cut(*other, old));
     until_leads(cluster.node(old), false).await;
     let new = cluster.leader_among(&rest).await;

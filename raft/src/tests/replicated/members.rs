@@ -127,7 +127,7 @@ async fn a_node_that_lost_its_disk_is_refused_under_its_old_id_and_joins_under_a
     assert_eq!(done(node, put(0, 1, 2)).await, Outcome::PlanVersion(2));
     cluster.converge().await;
     assert_eq!(cluster.node(4).list().await.expect("listed").len(), 40);
-    // Also once it is no member any more, and long enough ago that only snapshots tell.
+    // Also after it was removed, so long ago that only snapshots record it.
     for n in 1..40u8 {
         done(cluster.node(leader), put(n, 1, 2)).await;
     }
@@ -201,7 +201,7 @@ async fn a_change_of_members_that_was_left_halfway_is_ended_by_the_leader() {
     let wait = raft.wait(Some(PATIENCE));
     let both =
         |m: &openraft::RaftMetrics<_, _>| m.membership_config.membership().get_joint_config().len() == 2;
-    // The initiator of the change goes away after its first entry.
+    // The initiator of the change disappears after its first entry.
     tokio::select! {
         biased;
         seen = wait.metrics(both, "both sets vote") => drop(seen.expect("in time")),

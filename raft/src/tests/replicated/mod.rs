@@ -50,7 +50,7 @@ pub(super) fn member(id: u64) -> NodeAddress {
     NodeAddress { id, address: format!("node-{id}") }
 }
 
-/// Nodes on simulated disks, joined by a network that obeys.
+/// Nodes on simulated disks, connected by a network that the test controls.
 pub(super) struct Cluster {
     pub(super) network: LocalNetwork,
     pub(super) settings: Settings,

@@ -284,7 +284,7 @@ async fn upgraded_in(order: [u64; 3], seed: u64) {
         if upgraded == 3 {
             break;
         }
-        // Under leaders of both kinds, and with one that was away for so long that it needs a snapshot.
+        // Under leaders of both kinds, and with one that was down for so long that it needs a snapshot.
         let away = order[2];
         cluster.kill(away).await;
         for _ in 0..8 {

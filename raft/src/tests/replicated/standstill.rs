@@ -65,7 +65,7 @@ async fn a_leader_that_gets_nothing_agreed_makes_room_for_another() {
     let cluster = Cluster::start(3, 22, quick).await;
     let old = cluster.leader_among(&[1, 2, 3]).await;
     assert_eq!(done(cluster.node(old), put(0, 0, 1)).await, Outcome::PlanVersion(1));
-    // Whatever holds its queue: heartbeats go on, so that nobody else would stand for election.
+    // Whatever blocks its queue, heartbeats continue, so no other node would start an election.
     let held = cluster.node(old).hold_queue().await;
     let stuck = cluster.nodes[&old].clone();
     let stuck = tokio::spawn(async move { stuck.propose(put(1, 0, 1)).await });

@@ -42,7 +42,7 @@ impl Model {
     }
 }
 
-/// A group of changes that openraft could ask for, given where the log stands.
+/// A group of changes that openraft could ask for, given the state of the log.
 fn group(model: &Model, term: &mut u64, rng: &mut ChaCha8Rng) -> Vec<Op> {
     let (next, committed) = (model.reached.next, model.reached.committed_next);
     match rng.random_range(0..10) {

@@ -1,4 +1,4 @@
-//! The REST API of a router that runs, without sidecars: what it answers, whom, and that its document says so.
+//! The REST API of a running router without sidecars: responses, access, and agreement with its document.
 
 mod document;
 mod http2;

@@ -132,7 +132,7 @@ async fn validating_changes_nothing() {
         match path.as_str() {
             // There are pipelines.
             "/v1/cluster/restore" => assert_eq!(answer["code"], "cluster-not-empty"),
-            // Nobody listens there.
+            // Nothing listens there.
             "/v1/cluster/routers" => assert_eq!(answer["code"], "router-not-reached"),
             _ => assert!(status.is_success(), "{method} {path}: {status}"),
         }

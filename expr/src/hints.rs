@@ -78,7 +78,7 @@ mod tests {
             ("id > 1 and < 5", "repeat the column"),
             ("id is not 1", "= or <>"),
             ("id > 1 AND", "is incomplete"),
-            ("id in (1, 2", "its )"),
+            ("id in (1, 2", "a matching )"),
             ("note = 'it's'", "'it''s'"),
         ] {
             let error = crate::Expr::compile(slip, &input).map(drop).expect_err(slip);

@@ -2,6 +2,7 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+#[cfg(feature = "failpoints")]
 pub(crate) const CRASH_POINT: &str = "crash-point";
 pub(crate) const MANIFEST_MISMATCH: &str = "manifest-mismatch";
 pub(crate) const MEMBERS_GONE: &str = "members-gone";

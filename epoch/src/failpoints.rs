@@ -2,6 +2,7 @@
 
 use conveyor_model::Result;
 
+#[cfg(feature = "failpoints")]
 use crate::codes;
 
 /// All crash points of the control loop, in the order in which an epoch passes them.

@@ -18,6 +18,7 @@ mod bisect;
 mod bounded;
 mod cast;
 mod checked;
+#[cfg_attr(not(feature = "query"), allow(dead_code, reason = "some codes are only for queries"))]
 mod codes;
 mod compile;
 mod days;

@@ -62,7 +62,7 @@ fn what_is_wrong_is_said() {
         33 csv-columns: expected 6 values, found 2
         37 csv-columns: expected 6 values, found 7
         47 csv-quote: a quoted value is not closed in its record
-        56 csv-quote: something stands between a closing quote and the next delimiter
+        56 csv-quote: there is text between a closing quote and the next delimiter
         67 invalid-utf8: column `name` is not UTF-8 at byte 1 of its value
         75 cast-failed: column `amount`: `1.5.1` is not a number
         86 cast-failed: column `day`: `2024-02-30` is not a date

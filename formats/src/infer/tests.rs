@@ -42,7 +42,7 @@ broken
         naive: Utf8View
         new: Int32
         (schema inferred from the first 2 records)
-        (2 of the sampled records cannot be read and were left out)
+        (2 of the sampled records cannot be read and were skipped)
     "#]]
     .assert_eq(&told(&json, sample, false, &[decimal, declared("new", DataType::Int32)]));
     expect!["none of the first 2 lines is a JSON object [schema-unknown]; check the format, or declare the columns under `schema`"].assert_eq(&told(&json, "not\njson\n", false, &[]));
@@ -68,7 +68,7 @@ fn csv() {
         empty: Utf8View
         mixed: Utf8View
         (schema inferred from 2 records)
-        (1 of the sampled records cannot be read and were left out)
+        (1 of the sampled records cannot be read and were skipped)
     "#]]
     .assert_eq(&told(&format, sample, true, &[declared("x", DataType::Utf8View)]));
     expect!["there is no column `y` among id, zip, x, when, day, flag, empty, mixed [unknown-column]; declare columns that the file has"].assert_eq(&told(&format, sample, true, &[declared("y", DataType::Utf8View)]));

@@ -114,18 +114,18 @@ fn what_is_wrong_is_said() {
         json-number-range: column `money`: `123456789.00` does not fit into decimal(10, 2)
         json-number-range: column `big`: `-1` does not fit into uint64
         json-syntax: column `id`: `01` is not JSON
-        json-syntax: broken JSON at byte 8: expected `,` or `}`
-        json-syntax: broken JSON at byte 9: expected a key
-        json-syntax: broken JSON at byte 7: expected `:`
-        json-syntax: broken JSON at byte 10: something follows the object
-        json-syntax: broken JSON at byte 1: a list, whose objects are read with `multiline: true`
+        json-syntax: invalid JSON at byte 8: expected `,` or `}`
+        json-syntax: invalid JSON at byte 9: expected a key
+        json-syntax: invalid JSON at byte 7: expected `:`
+        json-syntax: invalid JSON at byte 10: there is data after the object
+        json-syntax: invalid JSON at byte 1: a list, whose objects are read with `multiline: true`
         invalid-utf8: column `name` is not UTF-8 at byte 2 of its value
         invalid-utf8: a key is not UTF-8 at byte 3
         invalid-utf8: column `name`: lone surrogate
         json-syntax: column `name`: unknown escape
-        json-syntax: broken JSON at byte 13: a string that does not end
+        json-syntax: invalid JSON at byte 13: an unterminated string
         json-syntax: column `name`: `tru` is not JSON
-        json-syntax: broken JSON at byte 15: a string that does not end
+        json-syntax: invalid JSON at byte 15: an unterminated string
     "#]]
     .assert_eq(&said);
     let deep = format!("{{\"x\":{}{}}}", "[".repeat(65), "]".repeat(65));

@@ -7,9 +7,14 @@
 /// The formats of the first release. Assumed for a process that reports no version.
 pub const FIRST: u32 = 1;
 
+/// The formats of 0.2.0: pipelines have a life id (`NewIncarnation`, `PipelineState`); commands carry more
+/// preconditions (`PutPlan`, `Reset`, `DeletePipeline`); a backup may restore a deleted pipeline
+/// (`RestorePipeline`); state is stored in parts; plans may use format [`crate::plan::NEW_SETTINGS`].
+pub const SECOND: u32 = 2;
+
+/// File sources keep a record of each file in keyed state, and plans may use format
+/// [`crate::plan::EXTENSIONS`].
+pub const THIRD: u32 = 3;
+
 /// The newest formats that this build reads and writes.
-///
-/// 2: pipelines have a life id (`NewIncarnation`, `PipelineState`); commands carry more preconditions
-/// (`PutPlan`, `Reset`, `DeletePipeline`); a backup may restore a deleted pipeline (`RestorePipeline`); plans
-/// may use format [`crate::plan::NEW_SETTINGS`].
-pub const NEWEST: u32 = 2;
+pub const NEWEST: u32 = THIRD;

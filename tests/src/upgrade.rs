@@ -101,7 +101,7 @@ pub fn upgrade(old: &Old, order: &[Step], folder: &Path) -> Result<Vec<Seen>> {
     let done = go_through(&mut cluster, old, order, folder).and_then(|seen| {
         compare(&reference, folder)?;
         cluster.wait("the cluster's next version", |c| {
-            (c.get("/v1/cluster").ok()?["logVersion"] == 2).then_some(())
+            (c.get("/v1/cluster").ok()?["logVersion"] == conveyor_model::level::NEWEST).then_some(())
         })?;
         Ok(seen)
     });

@@ -350,7 +350,7 @@ impl Worker {
         }
         self.refusals.none();
         // Snapshot only now: a step returns its changes once, and a refused epoch would lose them.
-        let states = self.chain.snapshot(self.shared.level >= level::NEWEST);
+        let states = self.chain.snapshot(self.shared.level >= level::SECOND);
         let share = self.shares.close(epoch);
         let ack = TaskAck {
             task: self.id,

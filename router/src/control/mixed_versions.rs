@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use conveyor_model::plan::Plan;
-use conveyor_model::{Error, Kind, Result, level};
+use conveyor_model::{Error, Kind, Result};
 use tokio::time::Instant;
 
 use super::Control;
@@ -28,7 +28,7 @@ impl Control {
     /// Rejects a plan with settings that a process of an earlier release would ignore.
     pub(super) async fn check_settings_supported(&self, plan: &Plan) -> Result<()> {
         // Plan formats and cluster versions share their numbering.
-        if self.wait_for_level(plan.format.min(level::NEWEST)).await {
+        if self.wait_for_level(plan.format).await {
             return Ok(());
         }
         let newer: Vec<String> =

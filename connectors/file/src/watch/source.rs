@@ -406,8 +406,8 @@ impl Source for FileSource {
     }
 
     fn set_level(&mut self, newest: u32) {
-        self.done.set_folds(newest >= level::NEWEST);
-        self.joiner = (newest >= level::NEWEST && self.context.mode == Mode::Streaming).then(Joiner::default);
+        self.done.set_folds(newest >= level::SECOND);
+        self.joiner = (newest >= level::SECOND && self.context.mode == Mode::Streaming).then(Joiner::default);
         // Restored positions are committed. A job may have only its final epoch.
         let committed = self.positions.clone();
         self.done.fold(&mut self.positions, &committed, self.context.parallelism);

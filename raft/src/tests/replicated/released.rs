@@ -306,7 +306,7 @@ async fn upgraded_in(order: [u64; 3], seed: u64) {
         cluster.kill(id).await;
         cluster.open(id).await.expect("opens");
     }
-    assert!(cluster.nodes.values().all(|node| node.level() == 2), "the level outlasts a restart");
+    assert!(cluster.nodes.values().all(|node| node.level() == level::NEWEST), "the level outlasts a restart");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,6 +48,14 @@ pub trait LookupConnector: Send + Sync {
     /// As for sources.
     async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef>;
 
+    /// Like `discover`, but also returns likely mistakes, each with a suggested fix.
+    ///
+    /// # Errors
+    /// As for `discover`.
+    async fn discover_with_warnings(&self, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
+        Ok((self.discover(request).await?, Vec::new()))
+    }
+
     /// Loads the whole table. Called on every refresh; the old table stays in use until the new one is
     /// complete.
     ///

@@ -243,6 +243,11 @@ pub trait SinkConnector: Send + Sync {
     /// `BadInput`, for example a column type that the format cannot hold or a `partitionBy` column that does not exist.
     fn check(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
 
+    /// Likely mistakes in settings that passed [`SinkConnector::check`], each with a suggested fix.
+    fn likely_mistakes(&self, _config: &serde_json::Value, _schema: &SchemaRef) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The target's key columns. Rows with equal keys go to one subtask in source order, so that an older
     /// change cannot overtake a newer one. Empty by default. Only called with settings that passed
     /// [`SinkConnector::check`].

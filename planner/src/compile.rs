@@ -32,12 +32,19 @@ pub struct Catalog {
     pub sources: BTreeMap<String, Discovered>,
     /// Source settings including sniffed ones, by source name. Without an entry, the manifest's are used.
     pub settings: BTreeMap<String, serde_json::Value>,
-    /// Warnings of sources' connectors, by name of the source.
+    /// Warnings of connectors, by name of the source or by [`Catalog::lookup_key`].
     pub warnings: BTreeMap<String, Vec<String>>,
     /// Schemas of lookup tables, by name.
     pub lookups: BTreeMap<String, SchemaRef>,
     /// Failed discoveries, by source or lookup name. They become diagnostics at its location.
     pub failures: BTreeMap<String, Error>,
+}
+
+impl Catalog {
+    /// The key of a lookup's warnings. A source may have the same name as a lookup.
+    pub fn lookup_key(name: &str) -> String {
+        format!("lookup {name}")
+    }
 }
 
 /// Planner settings that are not part of a manifest.

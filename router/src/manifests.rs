@@ -176,8 +176,11 @@ async fn discover(objects: &Objects, id: &PipelineId, registry: &Registry, selec
     }
     for (connector, request) in wanted.lookups {
         let Some(lookup) = registry.lookups.get(connector.as_str()) else { continue };
-        match lookup.discover(&request).await {
-            Ok(schema) => drop(catalog.lookups.insert(request.name.to_string(), schema)),
+        match lookup.discover_with_warnings(&request).await {
+            Ok((schema, warnings)) => {
+                catalog.lookups.insert(request.name.to_string(), schema);
+                catalog.warnings.insert(Catalog::lookup_key(&request.name), warnings);
+            }
             Err(error) => drop(catalog.failures.insert(request.name.to_string(), error)),
         }
     }

@@ -37,7 +37,7 @@ impl<'a> Reader<'a> {
             _ if !value.is_null() && !is_other_form => T::parse(value),
             Some(text) => (default_value(&spec.kind, text).and_then(|value| T::parse(&value).ok()))
                 .ok_or_else(|| format!("its default `{text}` is not valid")),
-            None if spec.required => Err("it is missing".to_owned()),
+            None if spec.required && value.is_null() => Err("it is missing".to_owned()),
             None => T::parse(&Value::Null),
         };
         parsed.map_err(|why| format!("`{}`: {why}", spec.name))

@@ -24,6 +24,18 @@ pub trait TypedLookup: Send + Sync {
     /// `BadInput` if the table is missing or does not match the settings; `Unavailable` if the system is unreachable.
     async fn discover(&self, settings: &Self::Settings, request: &LookupRequest) -> Result<SchemaRef>;
 
+    /// Like `discover`, but also returns likely mistakes for `plan`, each with a suggested fix. By default there are none.
+    ///
+    /// # Errors
+    /// As for `discover`.
+    async fn examine(
+        &self,
+        settings: &Self::Settings,
+        request: &LookupRequest,
+    ) -> Result<(SchemaRef, Vec<String>)> {
+        Ok((TypedLookup::discover(self, settings, request).await?, Vec::new()))
+    }
+
     /// Loads the whole table, at the start and on every refresh.
     ///
     /// # Errors
@@ -66,6 +78,10 @@ impl<T: TypedLookup> LookupConnector for T {
 
     async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef> {
         TypedLookup::discover(self, &T::Settings::from_config(&request.config)?, request).await
+    }
+
+    async fn discover_with_warnings(&self, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
+        TypedLookup::examine(self, &T::Settings::from_config(&request.config)?, request).await
     }
 
     async fn load(&self, request: &LookupRequest) -> Result<Vec<RecordBatch>> {

@@ -95,6 +95,11 @@ pub trait TypedSink: Send + Sync {
         Ok(())
     }
 
+    /// Likely mistakes in settings that passed `check_schema`, each with a suggested fix. `plan` shows them.
+    fn plan_warnings(&self, _settings: Self::Settings, _schema: &SchemaRef) -> Vec<String> {
+        Vec::new()
+    }
+
     /// What the settings say about the destination.
     fn target_info(&self, _settings: Self::Settings) -> TargetInfo {
         TargetInfo::default()
@@ -135,6 +140,12 @@ impl<T: TypedSink> SinkConnector for T {
 
     fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
         self.check_schema(T::Settings::from_config(config)?, schema, mode)
+    }
+
+    fn likely_mistakes(&self, config: &Value, schema: &SchemaRef) -> Vec<String> {
+        T::Settings::from_config(config)
+            .map(|settings| self.plan_warnings(settings, schema))
+            .unwrap_or_default()
     }
 
     fn keeps_together(&self, config: &Value) -> Vec<String> {

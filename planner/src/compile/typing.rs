@@ -44,10 +44,14 @@ pub(crate) fn build(
     for i in 0..graph.sources.len() {
         t.source(i);
     }
-    for lookup in graph.lookups.iter().filter(|(name, _)| !catalog.lookups.contains_key(*name)) {
-        let (name, def) = lookup;
-        let connector = def.connector.as_ref();
-        t.failure(name, "lookup", connector.map_or(&def.name.at, |c| &c.at));
+    for (name, def) in &graph.lookups {
+        let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
+        if !catalog.lookups.contains_key(name) {
+            t.failure(name, "lookup", at);
+        }
+        for warning in catalog.warnings.get(&Catalog::lookup_key(name)).into_iter().flatten() {
+            t.diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);
+        }
     }
     // Reserve explicit names before generating any.
     t.ids.extend(graph.steps.iter().filter_map(|s| s.name.as_ref().map(|n| format!("{}{n}", s.scope))));
@@ -260,6 +264,12 @@ impl Typing<'_> {
         self.at.insert(From::Step(i), Typed { vertex, rows: after, event_times, ordered });
     }
 
+    fn warn_of_settings(&mut self, warnings: Vec<String>, sink: &str, at: &At) {
+        for warning in warnings {
+            self.diags.warning(codes::DATA_UNCLEAR, at, format!("{sink}: {warning}"), None);
+        }
+    }
+
     fn sink(&mut self, i: usize, sink: &GraphSink) {
         let def = &sink.def;
         self.otherwise(sink);
@@ -278,6 +288,11 @@ impl Typing<'_> {
                     Ok(()) => {
                         let product = found.product(&connector.config, &rows.schema, self.graph.mode);
                         self.check_targets(product, &def.name.value, connector);
+                        self.warn_of_settings(
+                            found.likely_mistakes(&connector.config, &rows.schema),
+                            &def.name.value,
+                            &connector.at,
+                        );
                     }
                     Err(error) => {
                         let help = error.help_text().map(str::to_owned);

@@ -145,6 +145,7 @@ impl Publisher {
                     Err(error) => tokio::time::sleep(backoff.after(error.at(&sink.name))?).await,
                 }
             };
+            committer.set_level(part.level);
             committer.set_waiting(waits.place());
             let (node, name) = (node.name.clone(), sink.name.clone());
             targets.push(Target { node, name, retry: sink.retry, waits, committer });

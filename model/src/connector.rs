@@ -126,11 +126,11 @@ impl Registry {
     /// Whether two sinks write to the same target, regardless of how they connect. For an unregistered
     /// connector, the settings must be equal.
     pub fn same_target(&self, one: &SinkPlan, other: &SinkPlan) -> bool {
-        let target = |sink: &SinkPlan| match self.sinks.get(sink.connector.as_str()) {
-            Some(connector) => connector.target(&sink.config),
-            None => sink.config.clone(),
-        };
-        one.connector == other.connector && target(one) == target(other)
+        one.connector == other.connector
+            && match self.sinks.get(one.connector.as_str()) {
+                Some(sink) => sink.same_target(&sink.target(&one.config), &sink.target(&other.config)),
+                None => one.config == other.config,
+            }
     }
 }
 

@@ -111,6 +111,10 @@ pub trait Committer: Send {
         Ok(())
     }
 
+    /// Sets the newest [format version](crate::level) that the ledger may use. Called before the first commit.
+    /// If it is never called, use the first release's format.
+    fn set_level(&mut self, _newest: u32) {}
+
     /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first commit.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 
@@ -290,6 +294,11 @@ pub trait SinkConnector: Send + Sync {
     /// one, to all settings except secrets.
     fn target(&self, config: &serde_json::Value) -> serde_json::Value {
         released::target(config)
+    }
+
+    /// Whether two results of [`SinkConnector::target`] name the same target. By default they must be equal.
+    fn same_target(&self, one: &serde_json::Value, other: &serde_json::Value) -> bool {
+        one == other
     }
 
     /// A short description of the destination for users, without secrets.

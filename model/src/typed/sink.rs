@@ -105,6 +105,11 @@ pub trait TypedSink: Send + Sync {
         TargetInfo::default()
     }
 
+    /// Whether two values of [`TargetInfo::identity`] name the same destination. By default they must be equal.
+    fn same_identity(&self, one: &Value, other: &Value) -> bool {
+        one == other
+    }
+
     /// What it makes of rows with this schema.
     fn output_info(&self, _settings: Self::Settings, _schema: &SchemaRef, _mode: Mode) -> OutputInfo {
         OutputInfo::default()
@@ -170,6 +175,10 @@ impl<T: TypedSink> SinkConnector for T {
 
     fn target(&self, config: &Value) -> Value {
         target(self, config).identity.unwrap_or_else(|| released::target(config))
+    }
+
+    fn same_target(&self, one: &Value, other: &Value) -> bool {
+        self.same_identity(one, other)
     }
 
     fn destination(&self, config: &Value) -> Option<String> {

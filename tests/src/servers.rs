@@ -14,6 +14,7 @@ pub use crate::ports::free_address;
 
 pub mod azure;
 pub mod between;
+pub mod brokers;
 pub mod gcs;
 pub mod https;
 pub mod install;

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the cases are tests, though they have no attribute that says so")]
 
+mod failover;
 mod formats;
 mod kills;
 mod markers;

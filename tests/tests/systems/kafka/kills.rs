@@ -1,9 +1,9 @@
 //! Kafka to Kafka while the engine is killed and brokers restart.
 
-use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::json;
 
-use super::{NUMBERS, Peer, SETTINGS, broker, copy};
+use super::failover::Servers;
+use super::{NUMBERS, Peer, broker, copy};
 use crate::systems::rig::{Form, Rig, Sizes, Turn, assert_each_once};
 
 fn start(form: Form, peer: &Peer, topic: &str, delivery: &str) -> Rig {
@@ -77,48 +77,12 @@ fn a_run_and_its_only_broker_are_killed() {
     assert_each_once(numbers, 100 + sizes.rows);
 }
 
-/// Two brokers that hold a replica of everything. The first is the controller.
-fn two_brokers() -> [Service; 2] {
-    let replicated = [
-        "default.replication.factor=2",
-        "offsets.topic.replication.factor=2",
-        "transaction.state.log.replication.factor=2",
-        "leader.imbalance.check.interval.seconds=2",
-    ];
-    let settings: Vec<String> = SETTINGS.into_iter().chain(replicated).map(String::from).collect();
-    let first = Service::with(Kind::Kafka, |_, _| settings.clone()).unwrap();
-    let line = |file: &str, name: &str| {
-        std::fs::read_to_string(first.path(file))
-            .unwrap()
-            .lines()
-            .find(|line| line.starts_with(name))
-            .unwrap()
-            .to_owned()
-    };
-    let second = Service::with(Kind::Kafka, |address, folder| {
-        std::fs::create_dir(folder.join("data")).unwrap();
-        let cluster = line("data/meta.properties", "cluster.id");
-        std::fs::write(folder.join("data/meta.properties"), format!("version=1\nnode.id=2\n{cluster}\n"))
-            .unwrap();
-        let own = [
-            "process.roles=broker".into(),
-            "node.id=2".into(),
-            format!("listeners=PLAINTEXT://{address}"),
-            line("server.properties", "controller.quorum.voters"),
-        ];
-        [&settings[..], &own].concat()
-    });
-    [first, second.unwrap()]
-}
-
-#[test]
-fn a_cluster_is_killed_while_leaders_change() {
-    let ([first, mut second], sizes) = (two_brokers(), Sizes::from_env());
-    let peer = Peer::new(&format!("{},{}", second.url(), first.url()));
-    let mut rig = start(Form::Cluster, &peer, "once", "exactly_once");
+pub(super) fn a_cluster_is_killed_while_leaders_change((peer, brokers): &Servers) {
+    let (sizes, second) = (Sizes::from_env(), &mut brokers.borrow_mut().all[1]);
+    let mut rig = start(Form::Cluster, peer, "once", "exactly_once");
     rig.storm(sizes, |turn| match turn {
         Turn::Feed(rows) => peer.feed("once", rows),
         Turn::Restart => second.stop().and_then(|()| second.resume()).unwrap(),
     });
-    assert_once_and_in_order(rig, &peer, sizes.rows);
+    assert_once_and_in_order(rig, peer, sizes.rows);
 }

@@ -61,7 +61,7 @@ def partitions(topic: str) -> dict[int, admin.PartitionMetadata]:
 
 
 def await_brokers(count: int) -> None:
-    until(lambda: len(ADMIN.list_topics(timeout=10).brokers) == count)
+    until(lambda: len(ADMIN.list_topics(timeout=10).brokers) >= count)
 
 
 def await_partitions(topic: str, count: int) -> None:
@@ -79,6 +79,24 @@ def await_stable(topic: str, partition: int) -> None:
 def create(topic: str, count: int, config: Json | None = None) -> None:
     done(ADMIN.create_topics([admin.NewTopic(topic, count, config=config or {})]))
     await_partitions(topic, count)
+
+
+def place(topic: str, brokers: list[int], config: Json | None = None) -> None:
+    """Creates a topic with one partition on these brokers, of which the first leads."""
+    done(ADMIN.create_topics([admin.NewTopic(topic, 1, replica_assignment=[brokers], config=config or {})]))
+    await_partitions(topic, 1)
+
+
+def replicas(topic: str) -> int:
+    return len(until(lambda: partitions(topic))[0].replicas)
+
+
+def await_leader(topic: str, broker: int) -> None:
+    until(lambda: partitions(topic)[0].leader == broker)
+
+
+def setting(topic: str, name: str) -> str:
+    return str(until(lambda: done(ADMIN.describe_configs([admin.ConfigResource("topic", topic)])))[0][name].value)
 
 
 def delete(topic: str) -> None:
@@ -170,6 +188,12 @@ def group_offsets(group: str, topic: str) -> int:
     found = until(lambda: consumer.committed([TopicPartition(topic, number) for number in partitions(topic)], SECONDS))
     consumer.close()
     return sum(max(one.offset, 0) for one in found)
+
+
+def set_group_offset(group: str, topic: str, offset: int) -> None:
+    consumer = Consumer({**READER, "group.id": group})
+    until(lambda: consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False))
+    consumer.close()
 
 
 def rest(url: str, body: Any = None, method: str | None = None) -> Any:

@@ -110,8 +110,21 @@ impl Form {
             (_, DataType::Time64(_), Form::Avro) => plain(DataType::Time64(TimeUnit::Microsecond)),
             // The Parquet writer accepts views, and the file's metadata declares other types.
             (_, kind, Form::Parquet) => plain(kind.clone()),
+            (_, kind, Form::Avro) => plain(nulls_as_text(&without_views(kind))),
             (_, kind, _) => plain(without_views(kind)),
         }
+    }
+}
+
+/// Replaces the null type by text: a nullable null would be the union `["null", "null"]`, which Avro forbids.
+fn nulls_as_text(kind: &DataType) -> DataType {
+    let field = |f: &FieldRef| Arc::new(f.as_ref().clone().with_data_type(nulls_as_text(f.data_type())));
+    match kind {
+        DataType::Null => DataType::Utf8,
+        DataType::List(f) => DataType::List(field(f)),
+        DataType::Map(entries, sorted) => DataType::Map(field(entries), *sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(field).collect()),
+        other => other.clone(),
     }
 }
 
@@ -178,7 +191,7 @@ impl PortableCast {
         let (mut columns, mut refused) = (Vec::with_capacity(rows.num_columns()), Refused::new());
         for (column, field) in rows.columns().iter().zip(self.schema.fields()) {
             let fitted = self.column(column, field)?;
-            if fitted.null_count() > column.null_count() {
+            if fitted.null_count() > column.logical_null_count() {
                 let lost = (0..column.len()).filter(|row| fitted.is_null(*row) && column.is_valid(*row));
                 refused.extend(lost.map(|row| (row, self.refusal(column, row, field))));
             }

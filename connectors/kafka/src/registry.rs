@@ -1,6 +1,6 @@
 //! A client of Confluent's schema registry API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use conveyor_connector_sdk::settings::Settings;
@@ -20,16 +20,19 @@ use crate::codes;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_ANSWER: usize = 16 << 20;
 const MAX_REFERENCES: usize = 1000;
-/// Number of a subject's newest versions that a Protobuf schema is compared with.
+/// Number of a subject's newest versions that are compared or used for schema resolution.
 const MAX_VERSIONS: usize = 100;
 
 #[derive(Debug, Clone, Settings)]
 pub(super) struct RegistryConfig {
     /// Base URL of the API.
     url: String,
-    /// The subject of the value schema.
+    /// The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`.
     #[setting(shown_default = "TOPIC-value")]
     subject: Option<String>,
+    /// The subject of the key schema, for `keyColumn`. By default it is in the context of `subject`.
+    #[setting(shown_default = "TOPIC-key")]
+    key_subject: Option<String>,
     /// User name or API key.
     username: Option<String>,
     /// The password or API secret. Without `username`, a bearer token.
@@ -73,6 +76,12 @@ struct Id {
     id: u32,
 }
 
+/// The schema context that a subject names, such as `:.eu:`; empty for the default one.
+fn context(subject: &str) -> &str {
+    let end = subject.strip_prefix(":.").and_then(|rest| rest.find(':'));
+    end.map_or("", |end| &subject[..end + 3])
+}
+
 fn incompatible(subject: &str) -> Error {
     Error::bad_input(
         codes::REGISTRY_INCOMPATIBLE,
@@ -100,15 +109,55 @@ impl Registry {
         self.config.subject.clone().unwrap_or_else(|| format!("{topic}-value"))
     }
 
-    pub(super) async fn by_id(&self, id: u32) -> Result<Option<Registered>> {
+    pub(super) fn key_subject(&self, topic: &str) -> String {
+        self.config
+            .key_subject
+            .clone()
+            .unwrap_or_else(|| format!("{}{topic}-key", context(&self.subject(topic))))
+    }
+
+    /// The schema with this id in the context of `subject`.
+    pub(super) async fn by_id(&self, id: u32, subject: &str) -> Result<Option<Registered>> {
         if i32::try_from(id).is_err() {
             return Ok(None);
         }
-        self.whole(&["schemas", "ids", &id.to_string()]).await
+        self.whole(&["schemas", "ids", &id.to_string()], subject).await
     }
 
     pub(super) async fn latest(&self, subject: &str) -> Result<Option<Registered>> {
-        self.whole(&["subjects", subject, "versions", "latest"]).await
+        self.whole(&["subjects", subject, "versions", "latest"], subject).await
+    }
+
+    /// A subject's newest versions, newest first, except the `known` ones.
+    async fn versions(&self, subject: &str, known: &BTreeSet<u64>) -> Result<Vec<(u64, Registered)>> {
+        let numbers = self.request::<BTreeSet<u64>>(&["subjects", subject, "versions"], None).await?;
+        let mut all = Vec::new();
+        for number in numbers.unwrap_or_default().into_iter().rev().take(MAX_VERSIONS) {
+            if !known.contains(&number) {
+                let found =
+                    self.whole(&["subjects", subject, "versions", &number.to_string()], subject).await?;
+                all.extend(found.map(|found| (number, found)));
+            }
+        }
+        Ok(all)
+    }
+
+    /// [`Registry::versions`] for a reader, whose credentials may be limited to reading schemas by id.
+    pub(super) async fn history(
+        &self,
+        subject: &str,
+        known: &BTreeSet<u64>,
+    ) -> Result<Vec<(u64, Registered)>> {
+        match self.versions(subject, known).await {
+            Err(error) if error.code() == codes::REGISTRY_DENIED => {
+                tracing::warn!(
+                    "the registry denies access to the versions of `{subject}`: fields are matched by name, and \
+                     defaults are not applied. Allow this user to read the subject"
+                );
+                Ok(Vec::new())
+            }
+            other => other,
+        }
     }
 
     /// A schema's id under a subject. It is looked up first, which needs no write permission.
@@ -156,10 +205,8 @@ impl Registry {
             return Ok(());
         }
         let ours = Registered { schema: schema.to_owned(), ..Registered::default() };
-        let versions = self.request::<Vec<u64>>(&["subjects", subject, "versions"], None).await?;
-        for version in versions.unwrap_or_default().iter().rev().take(MAX_VERSIONS) {
-            let old = self.whole(&["subjects", subject, "versions", &version.to_string()]).await?;
-            if let Some(why) = old.and_then(|old| renumbered(&old, &ours)) {
+        for (version, old) in self.versions(subject, &BTreeSet::new()).await? {
+            if let Some(why) = renumbered(&old, &ours) {
                 return Err(incompatible(subject).because(format!("it conflicts with version {version}: {why}")).help(
                     "keep the names and the order of the columns with `select`, and a removed one as null; add new ones at the end. Or name another `registry.subject`",
                 ));
@@ -168,13 +215,20 @@ impl Registry {
         Ok(())
     }
 
-    async fn whole(&self, path: &[&str]) -> Result<Option<Registered>> {
-        let Some(mut found) = self.request::<Registered>(path, None).await? else { return Ok(None) };
+    /// A schema with its references. Ids and references count within the context of `subject`.
+    async fn whole(&self, path: &[&str], subject: &str) -> Result<Option<Registered>> {
+        let within = context(subject);
+        let mut url = self.url(path);
+        if path[0] == "schemas" && !within.is_empty() {
+            url.query_pairs_mut().append_pair("subject", subject);
+        }
+        let Some(mut found) = self.request_at::<Registered>(url, path, None).await? else { return Ok(None) };
         let mut wanted = found.references.take().unwrap_or_default();
         while let Some(Reference { name, subject, version }) = wanted.pop() {
             if found.imports.contains_key(&name) || found.imports.len() >= MAX_REFERENCES {
                 continue;
             }
+            let subject = if context(&subject).is_empty() { format!("{within}{subject}") } else { subject };
             // Imports that are still missing are reported when the schema is parsed.
             if let Some(import) = self
                 .request::<Registered>(&["subjects", &subject, "versions", &version.to_string()], None)
@@ -187,9 +241,24 @@ impl Registry {
         Ok(Some(found))
     }
 
-    /// `None` only if the registry itself says "not found": a 404 from a wrong URL must not reject records.
+    fn url(&self, path: &[&str]) -> Url {
+        let mut url = self.url.clone();
+        url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
+        url
+    }
+
     async fn request<T: DeserializeOwned>(&self, path: &[&str], body: Option<&Value>) -> Result<Option<T>> {
-        let (status, bytes) = self.exchange(path, body).boxed().await?;
+        self.request_at(self.url(path), path, body).await
+    }
+
+    /// `None` only if the registry itself says "not found": a 404 from a wrong URL must not reject records.
+    async fn request_at<T: DeserializeOwned>(
+        &self,
+        url: Url,
+        path: &[&str],
+        body: Option<&Value>,
+    ) -> Result<Option<T>> {
+        let (status, bytes) = self.exchange(url, body).boxed().await?;
         if status == 200 {
             return serde_json::from_slice(&bytes).map(Some).map_err(|e| self.bad_response(&e.to_string()));
         }
@@ -205,6 +274,12 @@ impl Registry {
             )
             .because(said)
             .help("check `username` and `password` under `registry`, and their permissions")),
+            422 if answer["error_code"] == 42201 => Err(Error::bad_input(
+                codes::REGISTRY_INCOMPATIBLE,
+                format!("the schema registry {} cannot parse the schema of these rows", self.url),
+            )
+            .because(said)
+            .help("cast or leave out the column that it names")),
             409 | 422 if body.is_some() => {
                 let subject = path.iter().skip_while(|part| **part != "subjects").nth(1);
                 Err(incompatible(subject.unwrap_or(&"")).because(said))
@@ -214,9 +289,7 @@ impl Registry {
         }
     }
 
-    async fn exchange(&self, path: &[&str], body: Option<&Value>) -> Result<(u16, Vec<u8>)> {
-        let mut url = self.url.clone();
-        url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
+    async fn exchange(&self, url: Url, body: Option<&Value>) -> Result<(u16, Vec<u8>)> {
         let request = match body {
             Some(body) => self
                 .http
@@ -257,5 +330,41 @@ impl Registry {
         )
         .because(cause.to_owned())
         .help("check `registry.url`: `/subjects` must be directly under it")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    use conveyor_connector_sdk::settings::Setting as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn ids_references_and_keys_are_looked_up_in_the_context_of_the_subject() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let config =
+            json!({"url": format!("http://{}", listener.local_addr().unwrap()), "subject": ":.eu:orders"});
+        let answers = [
+            json!({"schema": "a", "references": [{"name": "Place", "subject": "places", "version": 2}]}),
+            json!({"schema": "b"}),
+        ];
+        let server = std::thread::spawn(move || {
+            answers.map(|answer| {
+                let (mut stream, _) = listener.accept().unwrap();
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{answer}").unwrap();
+                head[0].split(' ').nth(1).unwrap().to_owned()
+            })
+        });
+        let registry = Registry::new(&RegistryConfig::parse(&config).unwrap()).unwrap();
+        let found = registry.by_id(7, &registry.subject("t")).await.unwrap().unwrap();
+        assert_eq!(found.imports["Place"], "b");
+        let asked = ["/schemas/ids/7?subject=%3A.eu%3Aorders", "/subjects/:.eu:places/versions/2"];
+        assert_eq!(server.join().unwrap(), asked);
+        assert_eq!(registry.key_subject("t"), ":.eu:t-key");
     }
 }

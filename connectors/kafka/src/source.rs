@@ -5,6 +5,7 @@ mod discover;
 mod extras;
 mod fetcher;
 mod group;
+mod keys;
 mod letter;
 mod partitions;
 mod place;

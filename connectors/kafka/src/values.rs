@@ -1,12 +1,16 @@
 //! Converts between record values and columns.
 
 mod avro;
+mod avro_default;
+mod evolve;
 mod json;
+mod protobuf_imports;
 mod protobuf_read;
 mod protobuf_schema;
 mod protobuf_write;
 mod registered;
 mod write;
+mod writer;
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::interleave;
@@ -19,8 +23,9 @@ use crate::codes;
 
 pub(super) use self::protobuf_schema::renumbered;
 pub(super) use json::{JsonReader, json_line};
-pub(super) use registered::{SchemaReader, WriterSchema};
+pub(super) use registered::{Part, SchemaReader};
 pub(super) use write::{Encoded, ValueWriter};
+pub(super) use writer::WriterSchema;
 
 /// The decoded values of some records, which are identified by index.
 #[derive(Default)]
@@ -35,6 +40,10 @@ impl Decoded {
         if !from.is_empty() {
             self.parts.push((rows, from));
         }
+    }
+
+    pub(super) fn take_rejected(&mut self) -> Refused {
+        std::mem::take(&mut self.bad)
     }
 
     /// Returns all rows in record order, their record indices, and the rejected records.
@@ -80,7 +89,7 @@ pub(super) fn internal(cause: ArrowError) -> Error {
 }
 
 /// The schema id of a value in Confluent's wire format, and what follows it.
-fn framed(value: &[u8]) -> Option<(u32, &[u8])> {
+pub(super) fn framed(value: &[u8]) -> Option<(u32, &[u8])> {
     let (id, rest) = value.strip_prefix(&[0])?.split_first_chunk()?;
     Some((u32::from_be_bytes(*id), rest))
 }

@@ -2,7 +2,7 @@
 
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Decimal128Array, Float32Array, Float64Array,
-    Int64Array, StringViewArray, UInt64Array,
+    Int64Array, StringViewArray, UInt64Array, UnionArray,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer, ScalarBuffer};
 use arrow::compute::{cast, nullif};
@@ -75,6 +75,8 @@ enum Values {
     List(OffsetBuffer<i32>, Box<Value>),
     Struct(Vec<(Fixed, Value)>),
     Map(OffsetBuffer<i32>, StringViewArray, Box<Value>),
+    /// The type id, key and values of each branch.
+    Union(Box<UnionArray>, Vec<(i8, Fixed, Value)>),
 }
 
 /// An encoded object key, with the byte that precedes it.
@@ -125,6 +127,11 @@ pub(crate) fn writable(data_type: &DataType) -> bool {
             && matches!(f[0].data_type(), DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View)
             && writable(f[1].data_type())),
         DataType::Dictionary(_, value) => writable(value),
+        // As in Avro's JSON encoding, an object names the branch. Other unions have no such convention.
+        DataType::Union(branches, _) => {
+            branches.iter().any(|(_, f)| matches!(f.data_type(), DataType::Struct(_)))
+                && branches.iter().all(|(_, f)| writable(f.data_type()))
+        }
         DataType::Null | DataType::Boolean | DataType::Int64 | DataType::UInt64 | DataType::Float32 => true,
         DataType::Float64 | DataType::Utf8View | DataType::Timestamp(..) | DataType::Date32 => true,
         DataType::Decimal128(..) | DataType::Binary => true,
@@ -181,6 +188,14 @@ impl Value {
                     cast(map.keys(), &DataType::Utf8View).map_err(|e| unwritable(data_type).because(e))?;
                 let items = Box::new(Value::new(map.values())?);
                 Values::Map(map.offsets().clone(), keys.as_string_view().clone(), items)
+            }
+            DataType::Union(branches, _) => {
+                let union = array.as_union();
+                let branches = branches
+                    .iter()
+                    .map(|(id, f)| Ok((id, key(f.name(), true), Value::new(union.child(id))?)));
+                let values = Values::Union(Box::new(union.clone()), branches.collect::<Result<_>>()?);
+                return Ok(Self { nulls: array.logical_nulls(), before: None, values });
             }
             _ => return Err(unwritable(data_type)),
         };
@@ -256,6 +271,14 @@ impl Value {
                 pen.byte(b'"');
                 pen.plain(text.as_bytes());
                 pen.byte(b'"');
+            }
+            Values::Union(union, branches) => {
+                let branch = branches.iter().find(|(id, ..)| *id == union.type_id(row));
+                let (_, key, values) = branch.expect("a row's type id is one of its union's");
+                pen.fixed(key);
+                values.write(union.value_offset(row), pen)?;
+                pen.room(1);
+                pen.byte(b'}');
             }
             Values::List(offsets, items) => return write_list(offsets, items, row, pen),
             Values::Struct(fields) => return write_struct(fields, row, pen),

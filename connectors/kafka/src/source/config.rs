@@ -33,9 +33,9 @@ pub struct SourceConfig {
     pub(super) registry: Option<RegistryConfig>,
     /// Protobuf: the message whose fields become the columns. By default the first one in the schema.
     pub(super) message: Option<String>,
-    /// Adds a column with the record key: a string, unless `schema` declares another type.
-    key_column: Option<String>,
-    /// Adds columns with record headers, as `{header: column}`. They are typed like `keyColumn`.
+    /// Adds a column with the record key: of the type that the registry has for keys, or else a string. `schema` can declare another type.
+    pub(super) key_column: Option<String>,
+    /// Adds columns with record headers, as `{header: column}`. They are strings, unless `schema` declares another type.
     #[setting(default)]
     header_columns: BTreeMap<String, String>,
     /// Adds a column with the topic.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::{Field, FieldRef, Schema};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema};
 use conveyor_formats::TextFormat;
 use conveyor_model::source::{DiscoverRequest, Discovered, Examined, Pushdown};
 use conveyor_model::{Error, Result};
@@ -58,7 +58,15 @@ pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) ->
             .help("give the added one another name"));
     }
     add_new(&mut fields, &declared);
-    fields.extend(extras.iter().map(|(name, extra)| Arc::new(Field::new(name, extra.data_type(), true))));
+    for (name, extra) in &extras {
+        let kind = match extra {
+            Extra::Key if request.declared.iter().all(|field| field.name() != name) => {
+                key_type(config).await?
+            }
+            _ => None,
+        };
+        fields.push(Arc::new(Field::new(name, kind.unwrap_or_else(|| extra.data_type()), true)));
+    }
     let typed = |field: &FieldRef| {
         request.declared.iter().find(|d| d.name() == field.name()).unwrap_or(field).clone()
     };
@@ -94,7 +102,7 @@ async fn registered(
             )
             .help("name the right one in `registry.subject`, or declare the columns under `schema`"));
         };
-        let columns = WriterSchema::parse(config.format, &found)
+        let columns = WriterSchema::parse(Some(config.format), &found)
             .and_then(|schema| schema.columns(config.message.as_deref()));
         let columns = columns.map_err(|why| {
             Error::bad_input(
@@ -104,10 +112,28 @@ async fn registered(
             .because(why)
             .help("check `format`, `message` and `registry.subject`")
         })?;
-        add_new(&mut fields, columns.fields());
+        add_new(&mut fields, &columns);
         notes.push(format!("columns of the newest schema of `{subject}`"));
     }
     Ok(fields)
+}
+
+/// The type of the keys, if the registry has a schema for those of every topic. Different types become text.
+async fn key_type(config: &SourceConfig) -> Result<Option<DataType>> {
+    let Some(registry) = config.registry.as_ref().filter(|_| config.format.has_schemas()) else {
+        return Ok(None);
+    };
+    let (registry, mut kinds) = (Registry::new(registry)?, Vec::new());
+    for topic in &config.topics {
+        let found = match registry.latest(&registry.key_subject(topic)).await {
+            Err(error) if error.code() == codes::REGISTRY_DENIED => None,
+            other => other?,
+        };
+        // A key that cannot be decoded is reported with its record.
+        kinds.push(found.and_then(|found| WriterSchema::parse(None, &found).ok()?.key_type().ok()));
+    }
+    kinds.dedup();
+    Ok(kinds.pop().flatten().filter(|kind| kinds.is_empty() && !kind.is_binary()))
 }
 
 fn add_new(fields: &mut Vec<FieldRef>, more: &[FieldRef]) {

@@ -9,7 +9,12 @@ use arrow::array::{
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use conveyor_formats::convert::convert;
 use conveyor_model::Result;
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::sink::Refused;
+use conveyor_model::types::type_name;
 
+use crate::codes;
+use crate::values::framed;
 use crate::wire::batch::Record;
 
 #[derive(Debug, Clone)]
@@ -43,25 +48,34 @@ impl Extra {
         field: &Field,
         place: (&str, i32),
         records: &[&Record],
-    ) -> Result<(ArrayRef, Vec<usize>)> {
+    ) -> Result<(ArrayRef, Refused)> {
         let to = |column: &ArrayRef, field: &Field| {
             convert(column, &Field::new(field.name(), column.data_type().clone(), true), field)
         };
-        let found = self.found(place, records);
+        let found = self.found(place, records, field.data_type().is_binary());
         let column = match found.data_type().is_binary() && !field.data_type().is_binary() {
             true => to(&to(&found, &Field::new(field.name(), DataType::Utf8View, true))?, field)?,
             false => to(&found, field)?,
         };
         let rows = if column.null_count() > found.null_count() { column.len() } else { 0 };
-        let lost = (0..rows).filter(|row| column.is_null(*row) && found.is_valid(*row)).collect();
+        let lost = (0..rows).filter(|row| column.is_null(*row) && found.is_valid(*row));
+        let error = || {
+            let (name, kind) = (field.name(), type_name(field.data_type()));
+            let why = format!("`{name}` is not a valid {kind}; the type `binary` accepts any bytes");
+            RowError::new(codes::CAST_FAILED, why).column(name)
+        };
+        let lost = lost.map(|row| (row, error())).collect();
         Ok((column, lost))
     }
 
-    fn found(&self, (topic, partition): (&str, i32), records: &[&Record]) -> ArrayRef {
+    fn found(&self, (topic, partition): (&str, i32), records: &[&Record], raw: bool) -> ArrayRef {
         let all = records.iter();
         match self {
             Self::Value => Arc::new(BinaryViewArray::from_iter(all.map(|record| record.value.as_deref()))),
-            Self::Key => Arc::new(BinaryViewArray::from_iter(all.map(|record| record.key.as_deref()))),
+            Self::Key if raw => Arc::new(BinaryViewArray::from_iter(all.map(|record| record.key.as_deref()))),
+            Self::Key => {
+                Arc::new(BinaryViewArray::from_iter(all.map(|record| record.key.as_deref().map(json_key))))
+            }
             Self::Header(name) => Arc::new(BinaryViewArray::from_iter(all.map(|record| record.header(name)))),
             Self::Topic => Arc::new(StringViewArray::from_iter_values(all.map(|_| topic))),
             Self::Partition => Arc::new(Int32Array::from_value(partition, records.len())),
@@ -76,4 +90,10 @@ impl Extra {
             }
         }
     }
+}
+
+/// A key without the schema id that a registry's serializer puts before JSON.
+fn json_key(key: &[u8]) -> &[u8] {
+    let json = framed(key).map(|(_, json)| json);
+    json.filter(|json| serde_json::from_slice::<serde::de::IgnoredAny>(json).is_ok()).unwrap_or(key)
 }

@@ -71,8 +71,8 @@ pub(super) struct Letters {
 
 impl Rereader for Letters {
     fn reread(&mut self, letter: &Bytes) -> Result<Reread> {
-        let (records, rows) = ([read(letter)], &mut *self.rows.lock());
-        if rows.needs_schemas(&records) {
+        let (records, rows, split) = ([read(letter)], &mut *self.rows.lock(), &self.split);
+        if rows.needs_schemas(split, &records) {
             // This call cannot await, and must not block the runtime that it is called from.
             let fetch_schemas = || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -80,12 +80,12 @@ impl Rereader for Letters {
                     Error::runtime(codes::REGISTRY_UNREACHABLE, "the schema registry cannot be queried")
                         .because(e)
                 })?;
-                runtime.block_on(rows.fetch_schemas(&records))
+                runtime.block_on(rows.fetch_schemas(split, &records))
             };
             std::thread::scope(|scope| scope.spawn(fetch_schemas).join())
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         }
-        let piece = rows.decode(&self.split, &records)?;
+        let piece = rows.decode(split, &records)?;
         Ok(Reread {
             rows: piece.rows,
             rejected: piece.rejected.into_iter().map(|bad| (bad.error, letter.clone())).collect(),

@@ -9,19 +9,17 @@ use arrow::datatypes::{Schema, SchemaRef};
 use conveyor_formats::RejectedRecord;
 use conveyor_formats::read::Piece;
 use conveyor_model::Result;
-use conveyor_model::dead_letter::RowError;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::SourceContext;
-use conveyor_model::types::type_name;
 
 use super::config::SourceConfig;
 use super::extras::Extra;
+use super::keys::{self, Keys};
 use super::letter;
 use super::place::parts;
-use crate::codes;
 use crate::config::Format;
 use crate::registry::Registry;
-use crate::values::{Decoded, JsonReader, SchemaReader, batch, internal};
+use crate::values::{Decoded, JsonReader, Part, SchemaReader, batch, internal};
 use crate::wire::batch::Record;
 
 /// The column of the format `raw`.
@@ -39,6 +37,8 @@ pub(super) struct Rows {
     extras: Vec<Option<Extra>>,
     of_values: SchemaRef,
     values: Values,
+    /// Set if keys may have a schema id.
+    keys: Option<Keys>,
     keeps_tombstones: bool,
     /// Whether replaying a dead letter needs more than the record's value.
     whole_letters: bool,
@@ -63,15 +63,17 @@ impl Rows {
             (Format::Json, _) => Values::Json(JsonReader::new(options)?),
             (Format::Raw, _) | (_, None) => Values::Raw,
             (format, Some(registry)) => Values::Registered(Box::new(SchemaReader::new(
-                format,
+                Part::Value(format),
                 Registry::new(registry)?,
                 options,
                 of_values.clone(),
             ))),
         };
+        let key = config.key_column.iter().filter(|name| context.projection.contains(name));
+        let keys = keys(config, context, project(&key.cloned().collect::<Vec<_>>())?)?;
         let extras = context.projection.iter().map(|name| named.get(name).cloned()).collect();
         let (schema, keeps_tombstones) = (project(&context.projection)?, config.keeps_tombstones());
-        Ok(Self { schema, extras, of_values, values, keeps_tombstones, whole_letters })
+        Ok(Self { schema, extras, of_values, values, keys, keeps_tombstones, whole_letters })
     }
 
     pub(super) fn schema(&self) -> SchemaRef {
@@ -79,21 +81,27 @@ impl Rows {
     }
 
     /// Whether [`Rows::fetch_schemas`] would ask the registry.
-    pub(super) fn needs_schemas(&self, records: &[Record]) -> bool {
-        matches!(&self.values, Values::Registered(reader) if !reader.unknown(records).is_empty())
+    pub(super) fn needs_schemas(&self, split: &str, records: &[Record]) -> bool {
+        let needs = |reader: &SchemaReader, all: Vec<_>| !reader.unknown(parts(split).0, &all).is_empty();
+        matches!(&self.values, Values::Registered(reader) if needs(reader, values(records)))
+            || self.keys.as_ref().is_some_and(|keys| needs(&keys.reader, keys::registered(records)))
     }
 
     /// Fetches these records' schemas before they are decoded.
-    pub(super) async fn fetch_schemas(&mut self, records: &[Record]) -> Result<()> {
+    pub(super) async fn fetch_schemas(&mut self, split: &str, records: &[Record]) -> Result<()> {
+        let topic = parts(split).0;
+        if let Some(keys) = &mut self.keys {
+            keys.reader.fetch_schemas(topic, &keys::registered(records)).await?;
+        }
         match &mut self.values {
-            Values::Registered(reader) => reader.fetch_schemas(records).await,
+            Values::Registered(reader) => reader.fetch_schemas(topic, &values(records)).await,
             _ => Ok(()),
         }
     }
 
     /// Each record becomes a row, is rejected, or is counted as filtered.
     pub(super) fn decode(&mut self, split: &str, records: &[Record]) -> Result<Piece> {
-        let (values, from, mut bad) = self.values(records)?.merged(&self.of_values)?;
+        let (values, from, mut bad) = self.values(parts(split).0, records)?.merged(&self.of_values)?;
         let mut kept: Vec<&Record> = from.iter().map(|at| &records[*at]).collect();
         let (mut values, mut columns, mut keep) =
             (values.columns().iter(), Vec::new(), vec![true; kept.len()]);
@@ -102,15 +110,12 @@ impl Rows {
                 columns.extend(values.next().cloned());
                 continue;
             };
-            let (column, lost) = extra.column(field, parts(split), &kept)?;
-            for row in lost.into_iter().filter(|row| std::mem::take(&mut keep[*row])) {
-                let why = format!(
-                    "`{}` is not a valid {}; the type `binary` accepts any bytes",
-                    field.name(),
-                    type_name(field.data_type())
-                );
-                bad.push((from[row], RowError::new(codes::CAST_FAILED, why).column(field.name())));
-            }
+            let (column, lost) = match (extra, &mut self.keys) {
+                (Extra::Key, Some(keys)) => keys.column(parts(split), &kept)?,
+                _ => extra.column(field, parts(split), &kept)?,
+            };
+            let lost = lost.into_iter().filter(|(row, _)| std::mem::take(&mut keep[*row]));
+            bad.extend(lost.map(|(row, error)| (from[row], error)));
             columns.push(column);
         }
         let mut rows = batch(&self.schema, columns, kept.len()).map_err(internal)?;
@@ -129,12 +134,12 @@ impl Rows {
         Ok(Piece { rows, ids, rejected: rejected.collect(), pruned, bytes: 0 })
     }
 
-    fn values(&mut self, records: &[Record]) -> Result<Decoded> {
+    fn values(&mut self, topic: &str, records: &[Record]) -> Result<Decoded> {
         let mut decoded = Decoded::default();
         match &mut self.values {
             Values::Raw => {}
             Values::Json(reader) => reader.decode(records, &mut decoded)?,
-            Values::Registered(reader) => reader.decode(records, &mut decoded),
+            Values::Registered(reader) => reader.decode(topic, &values(records), &mut decoded),
         }
         if self.keeps_tombstones {
             let raw = matches!(self.values, Values::Raw);
@@ -149,4 +154,22 @@ impl Rows {
         let columns = self.of_values.fields().iter().map(|field| new_null_array(field.data_type(), rows));
         batch(&self.of_values, columns.collect(), rows).map_err(internal)
     }
+}
+
+/// The values, each with the index of its record.
+fn values(records: &[Record]) -> Vec<(usize, &[u8])> {
+    records.iter().enumerate().filter_map(|(at, record)| Some((at, record.value.as_deref()?))).collect()
+}
+
+/// The reader of the key column in `schema`, if it is used and keys may be Avro or Protobuf.
+fn keys(config: &SourceConfig, context: &SourceContext, schema: SchemaRef) -> Result<Option<Keys>> {
+    let column = schema.fields().first().filter(|field| !field.data_type().is_binary());
+    let (Some(column), Some(registry), true) = (column, &config.registry, config.format.has_schemas()) else {
+        return Ok(None);
+    };
+    let mut options = conveyor_connector_sdk::reread::options(context);
+    (options.full_schema, options.projection) = (schema.clone(), vec![column.name().clone()]);
+    options.predicate = Default::default();
+    let reader = SchemaReader::new(Part::Key, Registry::new(registry)?, options, schema.clone());
+    Ok(Some(Keys { schema, reader }))
 }

@@ -163,7 +163,7 @@ impl Subtask {
             tokio::time::sleep(WAIT).await;
             return Ok(false);
         }
-        self.ask_at = match self.rows.fetch_schemas(&self.taken).await {
+        self.ask_at = match self.rows.fetch_schemas(&self.chunks[0].split, &self.taken).await {
             Ok(()) => None,
             Err(error) => Some(Instant::now() + self.retry.after(error)?),
         };

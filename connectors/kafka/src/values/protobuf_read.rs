@@ -3,20 +3,21 @@
 use std::sync::Arc;
 
 use arrow::array::{
-    ArrayRef, AsArray, BinaryArray, BooleanArray, ListArray, MapArray, PrimitiveArray, RecordBatch,
+    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, ListArray, MapArray, PrimitiveArray, RecordBatch,
     StringViewBuilder, StructArray, TimestampMicrosecondArray, TimestampNanosecondArray,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{
     ArrowPrimitiveType, DataType, Float32Type, Float64Type, Int32Type, Int64Type, TimeUnit, UInt32Type,
-    UInt64Type,
+    UInt64Type, i256,
 };
 use conveyor_model::dead_letter::RowError;
 use prost_reflect::Kind;
 
 use super::batch;
+use super::evolve::Definition;
 use super::protobuf_schema::{MessageField, columns};
-use super::registered::Payload;
+use super::writer::Payload;
 use crate::codes;
 use crate::varint::{unsigned, unzigzag};
 
@@ -52,6 +53,21 @@ pub(super) fn decode(
             format!("the value is not valid Protobuf for its schema: {why}"),
         )
     })
+}
+
+/// A field's default is its value in an empty message.
+pub(super) fn definitions(members: &[MessageField]) -> Vec<Definition<'_>> {
+    fn definition(member: &MessageField) -> Definition<'_> {
+        let default = || decode(std::slice::from_ref(member), &[(0, &[])]).map_err(|error| error.message);
+        Definition {
+            name: member.field.name(),
+            aliases: Vec::new(),
+            number: Some(member.descriptor.number()),
+            default: if member.descriptor.supports_presence() { None } else { Some(Box::new(default)) },
+            members: definitions(&member.members),
+        }
+    }
+    members.iter().map(definition).collect()
 }
 
 /// Builds an array per field. Several messages for one row are merged, as Protobuf requires.
@@ -143,6 +159,7 @@ fn values(member: &MessageField, cells: &[Cell<'_>], rows: usize) -> Result<Arra
             let arrays = arrays(&member.members, cells, rows)?;
             match &member.kind {
                 DataType::Struct(fields) => Arc::new(StructArray::try_new(fields.clone(), arrays, nulls)?),
+                DataType::Utf8View => decimals(&arrays, nulls.as_ref())?,
                 DataType::Timestamp(TimeUnit::Microsecond, _) => {
                     let why = || format!("`{}` does not fit into microseconds", member.field.name());
                     let times = timestamps(&arrays, 1_000).ok_or_else(why)?;
@@ -182,6 +199,36 @@ fn texts(kind: &Kind, cells: &[Option<Cell<'_>>]) -> Result<ArrayRef> {
             (Some(cell), _) => texts
                 .append_value(simdutf8::basic::from_utf8(cell.bytes).map_err(|_| "a string is not UTF-8")?),
         }
+    }
+    Ok(Arc::new(texts.finish()))
+}
+
+/// The text of Confluent's decimals: a big-endian two's complement integer, a precision and a scale.
+fn decimals(parts: &[ArrayRef], nulls: Option<&NullBuffer>) -> Result<ArrayRef> {
+    let (unscaled, scales) = (parts[0].as_binary::<i32>(), parts[2].as_primitive::<Int32Type>());
+    let mut texts = StringViewBuilder::with_capacity(unscaled.len());
+    for row in 0..unscaled.len() {
+        if nulls.is_some_and(|nulls| nulls.is_null(row)) {
+            texts.append_null();
+            continue;
+        }
+        let (bytes, scale) = (unscaled.value(row), scales.value(row));
+        let zeros = scale.unsigned_abs() as usize;
+        if bytes.len() > 32 || zeros > 1000 {
+            return Err("a decimal has more than 32 bytes, or a scale beyond 1000".into());
+        }
+        let negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
+        let mut wide = [if negative { 0xff } else { 0 }; 32];
+        wide[32 - bytes.len()..].copy_from_slice(bytes);
+        let number = i256::from_be_bytes(wide).to_string();
+        let (sign, digits) = number.split_at(negative.into());
+        texts.append_value(if scale > 0 {
+            let digits = format!("{digits:0>width$}", width = zeros + 1);
+            let (whole, fraction) = digits.split_at(digits.len() - zeros);
+            format!("{sign}{whole}.{fraction}")
+        } else {
+            format!("{number}{}", "0".repeat(if digits == "0" { 0 } else { zeros }))
+        });
     }
     Ok(Arc::new(texts.finish()))
 }

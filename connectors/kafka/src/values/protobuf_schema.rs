@@ -7,6 +7,7 @@ use arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef, TimeUnit};
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
+use super::protobuf_imports::{UNSCALED, built_in};
 use crate::registry::Registered;
 use crate::varint::signed;
 
@@ -18,6 +19,13 @@ const MAX_FIELDS: usize = 16_384;
 
 pub(crate) struct ProtoSchema(FileDescriptor);
 
+/// A message type.
+pub(super) struct Message {
+    /// With its package.
+    pub(super) name: String,
+    pub(super) members: Vec<MessageField>,
+}
+
 /// A field of a message, with the column that it becomes.
 pub(super) struct MessageField {
     pub(super) descriptor: FieldDescriptor,
@@ -28,13 +36,13 @@ pub(super) struct MessageField {
     pub(super) members: Vec<MessageField>,
 }
 
-/// Imports come from the registry or are Google's well-known types, never from files.
+/// Imports come from the registry or are built in, never from files.
 struct Imports(BTreeMap<String, String>);
 
 impl FileResolver for Imports {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        match self.0.get(name) {
-            Some(text) => File::from_source(name, text),
+        match self.0.get(name).cloned().or_else(|| built_in(name)) {
+            Some(text) => File::from_source(name, &text),
             None => GoogleFileResolver::new().open_file(name),
         }
     }
@@ -51,7 +59,7 @@ impl ProtoSchema {
 
     /// The message with this name, with or without its package. Defaults to the first.
     pub(super) fn named(&self, name: Option<&str>) -> Result<Vec<MessageField>, String> {
-        let Some(name) = name else { return self.at(&[], &Fields::empty()) };
+        let Some(name) = name else { return Ok(self.at(&[], &Fields::empty())?.members) };
         let names = [name.to_owned(), format!("{}.{name}", self.0.package_name())];
         let message = names.iter().find_map(|name| self.0.parent_pool().get_message_by_name(name));
         let message = message.ok_or_else(|| format!("it has no message `{name}`"))?;
@@ -59,17 +67,19 @@ impl ProtoSchema {
     }
 
     /// The message that the path of [`split_path`] leads to. Timestamps have the unit of their `planned` columns.
-    pub(super) fn at(&self, mut path: &[u8], planned: &Fields) -> Result<Vec<MessageField>, String> {
+    pub(super) fn at(&self, mut path: &[u8], planned: &Fields) -> Result<Message, String> {
         let mut message = self.0.messages().nth(signed(&mut path).unwrap_or(0) as usize);
         while let Some(index) = signed(&mut path) {
             message = message.and_then(|outer| outer.child_messages().nth(index as usize));
         }
-        members(
-            &message.ok_or("it does not have the message of the value")?,
-            planned,
-            &mut Vec::new(),
-            &mut 0,
-        )
+        let message = message.ok_or("it does not have the message of the value")?;
+        let members = members(&message, planned, &mut Vec::new(), &mut 0)?;
+        Ok(Message { name: message.full_name().to_owned(), members })
+    }
+
+    /// The number of its top-level messages.
+    pub(super) fn messages(&self) -> usize {
+        self.0.messages().len()
     }
 }
 
@@ -176,6 +186,8 @@ fn data_type(kind: &Kind, members: &[MessageField]) -> DataType {
         Kind::Message(message) if message.full_name() == "google.protobuf.Timestamp" => {
             DataType::Timestamp(TimeUnit::Nanosecond, Some("UTC".into()))
         }
+        // Each value has its own scale, so only text holds them all.
+        Kind::Message(_) if members[0].descriptor.full_name() == UNSCALED => DataType::Utf8View,
         Kind::Message(_) => DataType::Struct(fields(members)),
     }
 }

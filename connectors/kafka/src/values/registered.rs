@@ -1,177 +1,172 @@
-//! Values with a registry schema id. Each is decoded with its own schema, and fields map to columns by name.
+//! Keys and values with a registry schema id. Each is decoded with its own schema, then resolved to the columns.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
+use arrow::array::{ArrayRef, RecordBatch, StructArray};
+use arrow::datatypes::{DataType, Fields, Schema, SchemaRef};
+use arrow::error::ArrowError;
 use conveyor_formats::DecodeOptions;
-use conveyor_formats::columnar::{Columns, canonical_schema};
+use conveyor_formats::columnar::Columns;
 use conveyor_formats::read::ReadRequest;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::origin::RowIds;
 
-use super::avro::AvroSchema;
-use super::protobuf_schema::{self, ProtoSchema};
-use super::{Decoded, framed, protobuf_read};
+use super::evolve::Resolution;
+use super::writer::{Payload, RecordType, WriterSchema};
+use super::{Decoded, batch, framed};
 use crate::codes;
 use crate::config::Format;
-use crate::registry::{Registered, Registry};
-use crate::wire::batch::Record;
+use crate::registry::Registry;
 
 /// The schema cache is cleared at this size.
 const MAX_SCHEMAS: usize = 1000;
 
-/// The index of a record, and its value without the framing.
-pub(super) type Payload<'a> = (usize, &'a [u8]);
-
 type Decode<'a> = &'a dyn Fn(&[Payload<'_>]) -> Result<RecordBatch, RowError>;
 
-/// The schema that values were written with.
-pub(crate) enum WriterSchema {
-    Avro(AvroSchema),
-    Protobuf(ProtoSchema),
+/// What a reader decodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// Each field is a column.
+    Value(Format),
+    /// The whole key is one column.
+    Key,
 }
 
-impl WriterSchema {
-    pub(crate) fn parse(format: Format, found: &Registered) -> Result<Self, String> {
-        match format {
-            Format::Protobuf => ProtoSchema::parse(found).map(Self::Protobuf),
-            _ => AvroSchema::parse(found).map(Self::Avro),
-        }
-    }
-
-    /// Its fields in the engine's types.
-    pub(crate) fn columns(&self, message: Option<&str>) -> Result<Schema, String> {
-        let found = match self {
-            Self::Avro(schema) => schema.columns(),
-            Self::Protobuf(schema) => protobuf_schema::columns(&schema.named(message)?),
-        };
-        let found = canonical_schema(&found).map_err(|e| e.message().to_owned())?;
-        Ok(Schema::new(found.fields().iter().map(|field| with_optional_members(field)).collect::<Vec<_>>()))
-    }
-}
-
-/// Another version of the schema may lack any member of a record.
-fn with_optional_members(field: &Field) -> Field {
-    let members = |of: &Fields, optional: bool| {
-        let member = |one: &Field| with_optional_members(one).with_nullable(optional || one.is_nullable());
-        DataType::Struct(of.iter().map(|one| member(one)).collect())
-    };
-    let kind = match field.data_type() {
-        DataType::Struct(fields) => members(fields, true),
-        DataType::List(item) => DataType::List(with_optional_members(item).into()),
-        DataType::Map(entries, sorted) if let DataType::Struct(pair) = entries.data_type() => {
-            DataType::Map(Field::clone(entries).with_data_type(members(pair, false)).into(), *sorted)
-        }
-        other => other.clone(),
-    };
-    field.clone().with_data_type(kind)
+/// What is known of one subject. Ids are cached by subject too, because they count per schema context.
+#[derive(Default)]
+struct Subject {
+    /// Unknown ids are not cached, since the registry may assign them at any time.
+    schemas: BTreeMap<u32, Result<WriterSchema, String>>,
+    /// Its versions by number; `None` for one that cannot be used.
+    versions: BTreeMap<u64, Option<WriterSchema>>,
+    /// By schema id and index of the record type.
+    resolutions: BTreeMap<(u32, Vec<u8>), Arc<Resolution>>,
 }
 
 pub(crate) struct SchemaReader {
-    format: Format,
+    part: Part,
     registry: Registry,
-    /// Unknown ids are not cached, since the registry may assign them at any time.
-    schemas: BTreeMap<u32, Result<WriterSchema, String>>,
+    subjects: BTreeMap<String, Subject>,
     planned: SchemaRef,
     columns: Columns,
 }
 
 impl SchemaReader {
-    pub(crate) fn new(format: Format, registry: Registry, options: DecodeOptions, schema: SchemaRef) -> Self {
+    pub(crate) fn new(part: Part, registry: Registry, options: DecodeOptions, schema: SchemaRef) -> Self {
         let DecodeOptions { full_schema, projection, predicate, batch_rows, .. } = options;
         let wanted = ReadRequest { full_schema, projection, schema, predicate, batch_rows, grows: false };
         let columns = Columns::new(&wanted, wanted.predicate.clone());
-        Self { format, registry, schemas: BTreeMap::new(), planned: wanted.full_schema, columns }
+        Self { part, registry, subjects: BTreeMap::new(), planned: wanted.full_schema, columns }
     }
 
-    pub(crate) fn unknown(&self, records: &[Record]) -> BTreeSet<u32> {
-        let ids = records.iter().filter_map(|record| Some(framed(record.value.as_ref()?)?.0));
-        ids.filter(|id| !self.schemas.contains_key(id)).collect()
+    fn subject(&self, topic: &str) -> String {
+        match self.part {
+            Part::Value(_) => self.registry.subject(topic),
+            Part::Key => self.registry.key_subject(topic),
+        }
     }
 
-    pub(crate) async fn fetch_schemas(&mut self, records: &[Record]) -> Result<()> {
-        if self.schemas.len() >= MAX_SCHEMAS {
-            self.schemas.clear();
+    pub(crate) fn unknown(&self, topic: &str, values: &[Payload<'_>]) -> BTreeSet<u32> {
+        let known = self.subjects.get(&self.subject(topic));
+        let ids = values.iter().filter_map(|(_, value)| Some(framed(value)?.0));
+        ids.filter(|id| known.is_none_or(|known| !known.schemas.contains_key(id))).collect()
+    }
+
+    pub(crate) async fn fetch_schemas(&mut self, topic: &str, values: &[Payload<'_>]) -> Result<()> {
+        let name = self.subject(topic);
+        if self.subjects.get(&name).is_some_and(|known| known.schemas.len() >= MAX_SCHEMAS) {
+            self.subjects.remove(&name);
         }
-        for id in self.unknown(records) {
-            if let Some(found) = self.registry.by_id(id).await? {
-                self.schemas.insert(id, WriterSchema::parse(self.format, &found));
-            }
+        let format = if let Part::Value(format) = self.part { Some(format) } else { None };
+        let mut found = Vec::new();
+        for id in self.unknown(topic, values) {
+            found.extend(
+                self.registry.by_id(id, &name).await?.map(|one| (id, WriterSchema::parse(format, &one))),
+            );
         }
+        if found.is_empty() {
+            return Ok(());
+        }
+        let subject = self.subjects.entry(name.clone()).or_default();
+        let known: BTreeSet<u64> = subject.versions.keys().copied().collect();
+        for (number, version) in self.registry.history(&name, &known).await? {
+            subject.versions.insert(number, WriterSchema::parse(format, &version).ok());
+        }
+        subject.schemas.extend(found);
         Ok(())
     }
 
-    /// Reads all records that have a value.
-    pub(crate) fn decode(&self, records: &[Record], out: &mut Decoded) {
+    pub(crate) fn decode(&mut self, topic: &str, values: &[Payload<'_>], out: &mut Decoded) {
+        let name = self.subject(topic);
+        let mut subject = self.subjects.remove(&name).unwrap_or_default();
         let mut groups = BTreeMap::<_, Vec<Payload<'_>>>::new();
-        for (at, value) in
-            records.iter().enumerate().filter_map(|(at, record)| Some((at, record.value.as_ref()?)))
-        {
-            let parts = framed(value).and_then(|(id, rest)| match self.format {
-                Format::Protobuf => Some((id, protobuf_schema::split_path(rest)?)),
-                _ => Some((id, (&[][..], rest))),
-            });
-            match parts {
-                Some((id, (path, payload))) => groups.entry((id, path)).or_default().push((at, payload)),
-                None => out.bad.push((
-                    at,
-                    RowError::new(
-                        codes::SCHEMA_ID_MISSING,
-                        "the value does not begin with a zero byte and a schema id",
-                    ),
-                )),
+        for &(at, value) in values {
+            match split(&subject, value) {
+                Ok((id, index, payload)) => groups.entry((id, index)).or_default().push((at, payload)),
+                Err(error) => out.bad.push((at, error)),
             }
         }
-        for ((id, path), payloads) in groups {
-            if let Err(error) = self.group(id, path, &payloads, out) {
-                out.bad.extend(payloads.iter().map(|(at, _)| (*at, error.clone())));
+        for ((id, index), payloads) in groups {
+            if let Err(why) = self.group(&mut subject, (id, index), &payloads, out) {
+                out.bad.extend(payloads.iter().map(|(at, _)| (*at, unusable(id, &why))));
             }
         }
+        self.subjects.insert(name, subject);
     }
 
-    /// Decodes values of one type; an error applies to all of them.
+    /// Decodes values of one record type; an error applies to all of them.
     fn group(
         &self,
-        id: u32,
-        path: &[u8],
+        subject: &mut Subject,
+        (id, index): (u32, &[u8]),
         payloads: &[Payload<'_>],
         out: &mut Decoded,
-    ) -> Result<(), RowError> {
-        let unusable = |why: &str| {
-            RowError::new(
-                codes::SCHEMA_UNUSABLE,
-                format!("the schema with the id {id} cannot be used: {why}"),
-            )
+    ) -> Result<(), String> {
+        let schema = subject.schemas[&id].as_ref()?;
+        let planned = match self.part {
+            Part::Value(_) => self.planned.fields(),
+            Part::Key if let DataType::Struct(members) = self.planned.field(0).data_type() => members,
+            Part::Key => &Fields::empty(),
         };
-        let related = |found: SchemaRef| {
-            if !found.fields().iter().any(|field| self.planned.fields().find(field.name()).is_some()) {
-                return Err(unusable("none of its fields is a column of the source"));
-            }
-            self.columns.warn_of_unplanned(&found);
-            Ok(())
-        };
-        match self.schemas.get(&id) {
+        let record = schema.at(index, planned)?;
+        let resolution = match subject.resolutions.get(&(id, index.to_vec())) {
+            Some(known) => known.clone(),
             None => {
-                return Err(RowError::new(
-                    codes::SCHEMA_ID_UNKNOWN,
-                    format!("the schema registry has no schema with the id {id}"),
-                ));
+                let resolution = Arc::new(resolve(schema, &record, &subject.versions, planned)?);
+                subject.resolutions.insert((id, index.to_vec()), resolution.clone());
+                resolution
             }
-            Some(Err(why)) => return Err(unusable(why)),
-            Some(Ok(WriterSchema::Avro(schema))) => {
-                related(schema.columns())?;
-                let whole = schema.well_formed(payloads, &mut out.bad);
-                self.bisect(&whole, &|payloads| schema.decode(payloads), out);
-            }
-            Some(Ok(WriterSchema::Protobuf(schema))) => {
-                let members = schema.at(path, self.planned.fields()).map_err(|why| unusable(&why))?;
-                related(protobuf_schema::columns(&members))?;
-                self.bisect(payloads, &|payloads| protobuf_read::decode(&members, payloads), out);
-            }
+        };
+        if !resolution.related && !planned.is_empty() && !is_union(schema) {
+            return Err("none of its fields is a column of the source".to_owned());
         }
+        let decode = |payloads: &[Payload<'_>]| {
+            let rows = resolution.apply(record.decode(payloads)?).and_then(|rows| self.shaped(schema, rows));
+            let rows = rows.map_err(|why| unusable(id, &why.to_string()))?;
+            self.columns.warn_of_unplanned(rows.schema_ref());
+            Ok(rows)
+        };
+        self.bisect(&record.well_formed(payloads.to_vec(), &mut out.bad), &decode, out);
         Ok(())
+    }
+
+    /// Turns the fields of a key into its column: a struct, or the only field if the column has a plain type.
+    fn shaped(&self, schema: &WriterSchema, rows: RecordBatch) -> Result<RecordBatch, ArrowError> {
+        if self.part != Part::Key {
+            return Ok(rows);
+        }
+        let (planned, count) = (self.planned.field(0), rows.num_rows());
+        let is_plain = !planned.data_type().is_nested() && !planned.data_type().is_string();
+        let is_wrapped = matches!(schema, WriterSchema::Avro(schema) if schema.is_wrapped());
+        let (field, column) = if rows.num_columns() == 1 && (is_plain || is_wrapped) {
+            (rows.schema_ref().field(0).clone().with_name(planned.name()), rows.column(0).clone())
+        } else {
+            let column: ArrayRef = Arc::new(StructArray::from(rows));
+            (planned.clone().with_data_type(column.data_type().clone()), column)
+        };
+        batch(&Arc::new(Schema::new(vec![field])), vec![column], count)
     }
 
     /// Decodes all values at once, bisecting on failure.
@@ -206,5 +201,63 @@ impl SchemaReader {
                 out.bad.extend(payloads.iter().map(|(at, _)| (*at, error.clone())));
             }
         }
+    }
+}
+
+/// Splits a value into its schema id, the index of its record type, and the record.
+fn split<'a>(subject: &Subject, value: &'a [u8]) -> Result<(u32, &'a [u8], &'a [u8]), RowError> {
+    let missing = || {
+        RowError::new(codes::SCHEMA_ID_MISSING, "the value does not begin with a zero byte and a schema id")
+    };
+    let (id, rest) = framed(value).ok_or_else(missing)?;
+    let schema = subject.schemas.get(&id).ok_or_else(|| {
+        RowError::new(codes::SCHEMA_ID_UNKNOWN, format!("the schema registry has no schema with the id {id}"))
+    })?;
+    let (index, record) =
+        schema.as_ref().map_err(|why| unusable(id, why))?.split(rest).ok_or_else(missing)?;
+    Ok((id, index, record))
+}
+
+fn unusable(id: u32, why: &str) -> RowError {
+    RowError::new(codes::SCHEMA_UNUSABLE, format!("the schema with the id {id} cannot be used: {why}"))
+}
+
+fn is_union(schema: &WriterSchema) -> bool {
+    matches!(schema, WriterSchema::Avro(schema) if schema.is_union)
+}
+
+fn resolve(
+    schema: &WriterSchema,
+    record: &RecordType<'_>,
+    versions: &BTreeMap<u64, Option<WriterSchema>>,
+    planned: &Fields,
+) -> Result<Resolution, String> {
+    let versions = || versions.values().rev().flatten();
+    let records: Vec<_> = versions().filter_map(|version| version.version_of(schema, record)).collect();
+    let mut definitions: Vec<_> = records.iter().map(RecordType::definitions).collect();
+    if let RecordType::Avro(record) = record
+        && (is_union(schema) || versions().any(is_union))
+    {
+        definitions.push(vec![record.type_column()]);
+    }
+    Resolution::new(
+        &record.definitions(),
+        &definitions.iter().map(Vec::as_slice).collect::<Vec<_>>(),
+        planned,
+    )
+}
+
+#[cfg(test)]
+impl SchemaReader {
+    /// Stands in for [`SchemaReader::fetch_schemas`]: each schema's index is its id and its version.
+    pub(super) fn with_versions(mut self, schemas: &[&str]) -> Self {
+        let subject = self.subjects.entry(self.subject("t")).or_default();
+        for (text, id) in schemas.iter().zip(0_u32..) {
+            let mut found = crate::registry::Registered::default();
+            found.schema = (*text).to_owned();
+            subject.schemas.insert(id, WriterSchema::parse(None, &found));
+            subject.versions.insert(id.into(), WriterSchema::parse(None, &found).ok());
+        }
+        self
     }
 }

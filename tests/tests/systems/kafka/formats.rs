@@ -33,6 +33,7 @@ fn values_have_registered_schemas() {
         cases![
             avro_is_read_by_the_schema_of_each_record,
             versions_of_a_schema_may_have_more_and_fewer_fields,
+            keys_are_decoded_by_their_schema,
             protobuf_is_read_with_all_kinds_of_fields,
             others_read_what_is_written,
             a_protobuf_field_keeps_its_number,
@@ -113,8 +114,34 @@ fn versions_of_a_schema_may_have_more_and_fewer_fields(servers @ Servers { peer,
     peer.produce("versions", records.collect());
     let rig = rig(&copy(peer, "job", "versions", [&servers.format("avro"), "", ""]));
     assert_says(&rig.ok(&["run", MANIFEST]).stderr, "`passing` is in the data but not in the plan");
-    let rows = [(0, None), (1, None), (2, Some(2))].map(|(n, y)| json!({"n": n, "at": {"x": 1, "y": y}}));
+    let rows = [(0, 7), (1, 7), (2, 2)].map(|(n, y)| json!({"n": n, "at": {"x": 1, "y": y}}));
     assert_eq!(peer.rows("versions-out"), rows);
+}
+
+fn keys_are_decoded_by_their_schema(servers @ Servers { peer, .. }: &Servers) {
+    let schema = order(json!([{"name": "n", "type": "int"}]));
+    let [key_id, id] = ["keyed-key", "keyed-value"]
+        .map(|subject| servers.register(subject, json!({"schema": schema.to_string()})));
+    let avro = |id: u64, n: u64| peer.call(json!(["avro", id, schema, {"n": n}]))["value"].clone();
+    peer.create("keyed", 1);
+    peer.produce(
+        "keyed",
+        json!([
+            {"key": avro(key_id, 1), "value": avro(id, 1)},
+            {"key": "plain", "value": avro(id, 2)},
+            {"key": null, "value": avro(id, 3)},
+            {"key": avro(key_id, 1000), "value": null},
+        ]),
+    );
+    let source = servers.format("avro") + ", keyColumn: key, tombstoneColumn: gone";
+    let rig = job(&copy(peer, "job", "keyed", [&source, "", ""]));
+    let rows = [
+        json!({"n": 1, "key": {"n": 1}, "gone": false}),
+        json!({"n": 3, "key": null, "gone": false}),
+        json!({"n": null, "key": {"n": 1000}, "gone": true}),
+    ];
+    assert_eq!(peer.rows("keyed-out"), rows);
+    assert_eq!(codes(&rig), ["schema-id-missing"]);
 }
 
 const PROTO: &str = r#"syntax = "proto3";

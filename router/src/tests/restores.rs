@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use conveyor_model::PipelineId;
-use conveyor_model::log::{Command, Log as _, Outcome, PipelineState, What};
+use conveyor_model::life::Holder;
+use conveyor_model::log::{Command, Log as _, Outcome, PipelineState, RESTORED_AHEAD, What};
+use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{Mode, NodeOutput, Plan};
 use futures::{StreamExt as _, stream};
 
@@ -106,4 +108,43 @@ async fn a_restore_whose_router_is_lost_halfway_is_ended_by_the_leader() {
         }
     };
     tokio::time::timeout(crate::testing::PATIENCE, ended).await.expect("the note is gone");
+}
+
+/// Starts a pipeline, as a cluster does that is lost before it commits.
+async fn start(world: &World, id: &PipelineId) -> PipelineState {
+    let pipeline = id.clone();
+    let expect = world.state(id).await.incarnation;
+    let (assignment, reason, life) = (String::new(), String::new(), format!("start-after-{expect}"));
+    let start = Command::NewIncarnation { pipeline, expect, assignment, reason, life, at_us: 0 };
+    assert!(matches!(world.propose(start).await, Outcome::Incarnation(_)));
+    let state = world.state(id).await;
+    let ours = Holder { life: state.life.clone(), incarnation: state.incarnation, start: state.start.clone() };
+    assert_eq!(world.store().hold(id, &ours).await.expect("claimed"), ours);
+    state
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_restore_of_one_backup_fences_the_clusters_before_it() {
+    let mut world = World::start(1).await;
+    let plan = plan("again", Mode::Streaming);
+    let id = plan.pipeline.clone();
+    world.put(&plan, 0).await;
+    let mut before = start(&world, &id).await;
+    let backup = world.any().control().backup(2).await.expect("a backup");
+    for _ in 0..3 {
+        world.begin_anew().await;
+        world.any().control().restore(backup.clone(), &Choice::default(), false).await.expect("restored");
+        let now = start(&world, &id).await;
+        assert!(now.incarnation.0 > before.incarnation.0 + RESTORED_AHEAD, "{now:?} after {before:?}");
+        assert!(now.next_epoch >= before.next_epoch + RESTORED_AHEAD, "{now:?} after {before:?}");
+        let old = conveyor_epoch::check_holder(&world.store(), &id, &before).await;
+        assert_eq!(old.expect_err("it is fenced").code(), "store-taken");
+        before = now;
+    }
+    // A pipeline that is left out can be applied again.
+    world.begin_anew().await;
+    let without = Choice { except: [id.clone()].into(), ..Choice::default() };
+    world.any().control().restore(backup, &without, false).await.expect("restored");
+    world.any().control().put(plan, 0, Accept::default(), false).await.expect("the store is its own");
+    assert!(world.state(&id).await.next_epoch >= before.next_epoch + RESTORED_AHEAD);
 }

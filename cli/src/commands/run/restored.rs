@@ -32,7 +32,7 @@ pub(super) async fn bring_up(node: &Node, id: &PipelineId) -> Result<()> {
     if state.plan.is_none() || holder.life != state.life || !newer && !overtaken {
         return Ok(());
     }
-    state.incarnation = state.incarnation.max(holder.incarnation);
+    newest::count_on(&mut state, &holder);
     let epoch = state.committed.as_ref().map_or(0, |committed| committed.epoch.0);
     let mut over_deleted = known.as_ref().map(|known| known.incarnation);
     if let Some(known) = known.filter(|known| known.plan.is_some()) {

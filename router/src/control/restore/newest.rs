@@ -1,5 +1,6 @@
 //! Advances a backed-up pipeline to the newest epoch in the store, as it may have run on since.
 
+use conveyor_model::life::Holder;
 use conveyor_model::log::{Committed, PLANS, Phase, PipelineState, PlanVersion};
 use conveyor_model::{Epoch, PipelineId, Result};
 use conveyor_store::Store;
@@ -34,4 +35,15 @@ pub async fn bring_up(store: &Store, id: &PipelineId, state: &mut PipelineState)
         state.phase = Phase::Pending;
     }
     Ok(true)
+}
+
+/// Advances a pipeline's numbers to the newest start in its store, if that is of the same life.
+///
+/// An earlier restore may have begun epochs without leaving a manifest. It skipped as many epochs as incarnations, so
+/// doing the same here gets past them.
+pub fn count_on(state: &mut PipelineState, newest: &Holder) {
+    if newest.life == state.life && newest.incarnation > state.incarnation {
+        state.next_epoch = state.next_epoch.saturating_add(newest.incarnation.0 - state.incarnation.0);
+        state.incarnation = newest.incarnation;
+    }
 }

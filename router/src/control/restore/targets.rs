@@ -54,16 +54,28 @@ impl Control {
     }
 
     async fn check_one(&self, DryRunEntry { mut entry, mut after }: DryRunEntry) -> Result<Entry> {
+        let id = entry.id();
         if after.plan.is_none() {
+            // A damaged pipeline that is left out must not block the others. Its next start checks the store again.
+            if let Ok(Some(holder)) = self.0.store.holder(&id).await {
+                newest::count_on(&mut entry.state, &holder);
+            }
             return Ok(entry);
         }
-        let id = entry.id();
         if after.life.is_empty() {
             self.find_life(&id, &mut entry.state, &mut after).await?;
         }
-        conveyor_epoch::check_holder(self.0.store.as_ref(), &id, &after).await?;
+        // Any start of this life is superseded, also one that followed an earlier restore.
+        let holder = self.0.store.holder(&id).await?.filter(|holder| holder.life == after.life);
+        if holder.is_none() {
+            conveyor_epoch::check_holder(self.0.store.as_ref(), &id, &after).await?;
+        }
         if newest::bring_up(&self.0.store, &id, &mut after).await? {
             newest::bring_up(&self.0.store, &id, &mut entry.state).await?;
+        }
+        if let Some(holder) = holder {
+            newest::count_on(&mut entry.state, &holder);
+            newest::count_on(&mut after, &holder);
         }
         self.check_resumable(&id, &after).await?;
         Ok(entry)

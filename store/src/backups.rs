@@ -86,7 +86,8 @@ impl Backups {
         })
     }
 
-    fn place(&self, name: &str) -> String {
+    /// The location of a backup's file.
+    pub fn place(&self, name: &str) -> String {
         format!("{}/{}", self.objects.location(), paths::backup(name))
     }
 }

@@ -65,11 +65,12 @@ async fn create(
     let bytes = serde_json::to_vec(&backup)
         .map_err(|e| Error::runtime(codes::NOT_JSON, "a backup cannot be written as JSON").because(e))?;
     let size = bytes.len();
-    Backups::create(location)?.write(&name, bytes.into()).await?;
+    let backups = Backups::create(location)?;
+    backups.write(&name, bytes.into()).await?;
     if format != Format::Text {
         output::documents(vec![json!(Row::new(name, size as u64, Ok(&backup)))], format)?;
     } else if !global.quiet {
-        talk(format_args!("{name}: {} pipelines, {size} bytes", planned(&backup)));
+        talk(format_args!("{name}: {} pipelines, {size} bytes, in {}", planned(&backup), backups.place(&name)));
     }
     Ok(())
 }

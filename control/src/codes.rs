@@ -15,6 +15,7 @@ pub(crate) const REPLAY_LOG: &str = "replay-log";
 pub(crate) const REPLAY_MIXED: &str = "replay-mixed";
 pub(crate) const REPLAY_OVERLAPS: &str = "replay-overlaps";
 pub(crate) const REPLAY_TYPE: &str = "replay-type";
+pub(crate) const REPLAY_STATE: &str = "replay-state";
 pub(crate) const REPLAY_UNFINISHED: &str = "replay-unfinished";
 pub(crate) const STEP_GONE: &str = "step-gone";
 pub(crate) const UNKNOWN_LIFE: &str = "unknown-life";

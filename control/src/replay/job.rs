@@ -1,5 +1,6 @@
 //! Selects the dead letters of a replay and finds where they re-enter; `work` runs the job that replays them.
 
+mod seed;
 mod work;
 
 use std::collections::btree_map::Entry as Place;

@@ -10,16 +10,18 @@ use std::sync::Arc;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
-use conveyor_engine::{Config, Metrics, Shutdown};
+use conveyor_engine::{Config, EngineComponents, Metrics, Shutdown};
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::log::{Command, Committed, Outcome};
 use conveyor_model::manifest::{Manifest, Manifests};
 use conveyor_model::plan::{NodeInput, Plan};
+use conveyor_model::state::StateRef;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{Era, LetterKey, schema};
 use tokio_util::sync::CancellationToken;
 
+use super::seed::Seed;
 use super::{Checkpoint, FINISH, Replay};
 use crate::codes;
 use crate::letters::{ClusterStorage, of_pipeline};
@@ -124,7 +126,10 @@ impl Replay<'_> {
         let mut registry = self.registry.clone();
         registry.sources.insert(CONNECTOR, Arc::new(DeadLetterSource::new(self.registry.clone())));
         let mut components = self.node.components_of_replay(&plan, registry, tried, &era.life)?;
-        components.seed = self.seed(&plan).await?;
+        // A replay that has committed has the keys in its own state.
+        if state.committed.is_none() {
+            self.seed(&plan, &mut components).await?;
+        }
         let metrics = Arc::new(Metrics::new(&plan));
         let plan = Arc::new(plan);
         let ended = self.observer.started(id, metrics.clone());
@@ -169,26 +174,36 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// The pipeline's committed epoch, whose keys the replay's `dedupe` steps start from.
-    async fn seed(&self, replay: &Plan) -> Result<Option<Arc<Manifest>>> {
-        if !replay.nodes.iter().flat_map(|node| &node.steps).any(|step| step.op.properties().seeds_replay) {
-            return Ok(None);
+    /// Gives the replay's `dedupe` steps the keys of the pipeline's committed epoch.
+    async fn seed(&self, replay: &Plan, components: &mut EngineComponents) -> Result<()> {
+        let steps = replay.nodes.iter().flat_map(|node| &node.steps);
+        let steps: Vec<String> =
+            steps.filter(|step| step.op.properties().seeds_replay).map(|step| step.id.clone()).collect();
+        if steps.is_empty() {
+            return Ok(());
         }
-        let (of, mut missing) = (&self.plan.pipeline, None);
-        loop {
-            let newest = match &self.checkpoint {
-                Checkpoint::Fixed(manifest) => manifest.clone(),
-                Checkpoint::Latest(client) => ClusterStorage::of(client, of).await?.committed,
+        let of = &self.plan.pipeline;
+        let client = match &self.checkpoint {
+            Checkpoint::Latest(client) => client,
+            Checkpoint::Fixed(None) => return Ok(()),
+            Checkpoint::Fixed(Some(manifest)) => {
+                components.seed = Some(Arc::new(self.node.store.read(of, manifest).await?));
+                return Ok(());
+            }
+        };
+        let mut seed = Seed::new(components.state.clone(), &self.node.folder)?;
+        while let Some(newest) = ClusterStorage::of(client, of).await?.committed {
+            let manifest = match self.node.store.read(of, &newest).await {
+                Err(error) if seed.may_be_superseded(&newest.key, &error) => continue,
+                read => read?,
             };
-            let Some(newest) = newest else { return Ok(None) };
-            match self.node.store.read(of, &newest).await {
-                // It is lost only if it is still the newest.
-                Err(error) if error.code() == codes::OBJECT_MISSING && missing.as_ref() != Some(&newest) => {
-                    missing = Some(newest);
-                }
-                read => return Ok(Some(Arc::new(read?))),
+            if seed.copy(state_of(&manifest, &steps)).await? {
+                components.seed = Some(Arc::new(manifest));
+                components.state = Arc::new(seed);
+                break;
             }
         }
+        Ok(())
     }
 
     /// Claims the dead letters. Two replays never take the same one: the second claimant sees the first.
@@ -241,4 +256,11 @@ impl Replay<'_> {
     fn file(&self, id: &PipelineId) -> PathBuf {
         self.node.folder.join("replay").join(format!("{}.{}.arrow", id.namespace, id.name))
     }
+}
+
+/// The state objects of these steps: under a step's id, or that followed by `#` and the number of a part.
+fn state_of(manifest: &Manifest, steps: &[String]) -> Vec<StateRef> {
+    let is_wanted = |key: &str| steps.iter().any(|step| key.split('#').next() == Some(step.as_str()));
+    let all = manifest.tasks.iter().flat_map(|task| &task.ack.state);
+    all.filter(|(key, _)| is_wanted(key)).map(|(_, object)| object.clone()).collect()
 }

@@ -11,6 +11,7 @@ mod pieces;
 mod positions;
 mod remembered;
 mod rotated;
+mod runs;
 mod saved;
 mod shapes;
 mod shared;

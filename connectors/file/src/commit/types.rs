@@ -1,13 +1,20 @@
 //! Keeps column types consistent in a folder: readers pick one type per column, and fail or misread others.
 
-use arrow::datatypes::DataType;
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, FieldRef, Schema};
 use conveyor_model::columns::Columns;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
+use object_store::memory::InMemory;
+use object_store::path::Path;
 
 use super::{FileCommitter, compact};
+use crate::base::store::Store;
 use crate::codes;
-use crate::write::config::{Encoding, Existing};
+use crate::write::config::{Encoding, Existing, SinkPlan};
+use crate::write::encode::encoder;
+use crate::write::target::Target;
 
 /// Number of ledger entries searched for a file.
 const ENTRIES: usize = 16;
@@ -21,11 +28,18 @@ impl FileCommitter {
         let Some(name) = self.earlier_file().await? else { return Ok(()) };
         // An unreadable existing file is not this sink's error to report.
         let Ok(there) = compact::columns(&self.target, &self.plan, &name).await else { return Ok(()) };
-        let (ours, there) = (self.plan.file_schema.fields(), Columns::of(&there));
-        let other = ours.iter().find_map(|ours| {
-            let found = there.get(ours.name())?.data_type();
-            (!alike(found, ours.data_type()))
-                .then(|| (ours.name(), type_name(found), type_name(ours.data_type())))
+        let there = Columns::of(&there);
+        let differs = |field: &FieldRef| {
+            there.get(field.name()).is_some_and(|found| !alike(found.data_type(), field.data_type()))
+        };
+        let ours = self.plan.file_schema.fields();
+        if !ours.iter().any(differs) {
+            return Ok(());
+        }
+        let stored = stored_columns(&self.plan).await?;
+        let other = ours.iter().zip(stored.fields()).find_map(|(ours, stored)| {
+            let found = there.get(ours.name()).filter(|_| differs(ours) && differs(stored))?;
+            Some((ours.name(), type_name(found.data_type()), type_name(ours.data_type())))
         });
         let Some((column, found, now)) = other else { return Ok(()) };
         let why = format!(
@@ -56,6 +70,17 @@ impl FileCommitter {
         let names = self.target.names("").await?.into_iter();
         Ok(names.filter(|name| name.ends_with(&ending) && !name.starts_with(['.', '_'])).max())
     }
+}
+
+/// The sink's columns as they are read back from a file. Several types may be stored as one, so this asks the writer and the reader
+/// themselves, with an empty file in memory.
+async fn stored_columns(plan: &SinkPlan) -> Result<Schema> {
+    const NAME: &str = "empty";
+    let mut bytes = Vec::new();
+    encoder(plan, true)?.finish(&mut bytes)?;
+    let memory = Target::Remote(Store::new(Arc::new(InMemory::new()), "memory://"), Path::default());
+    memory.put_new(NAME, bytes).await?;
+    compact::columns(&memory, plan, NAME).await
 }
 
 /// Whether readers treat two types as the same: struct members may be missing.

@@ -28,6 +28,7 @@ use crate::base::decompress::Compression;
 use crate::base::store::locate;
 use crate::codes;
 use crate::write::config::{Encoding, Existing, SinkConfig, SinkPlan};
+use crate::write::encode::BYTE_ORDER_MARK;
 use crate::write::layout::{Layout, STAGING};
 use crate::write::publish::publish;
 use crate::write::target::Target;
@@ -154,15 +155,16 @@ impl FileCommitter {
         let (there, ours) = match &self.plan.encoding {
             Encoding::Text(TextFormat::Csv(csv), Compression::None) if csv.header => {
                 let head = crate::write::encode::head(&self.plan)?;
-                let there = self.target.read_range(name, 0, head.len()).await?;
-                if there.is_empty() || there == head {
+                let there = self.target.read_range(name, 0, BYTE_ORDER_MARK.len() + head.len()).await?;
+                let (head, there) = (unmarked(&head), unmarked(&there));
+                if there.is_empty() || there.starts_with(head) {
                     return Ok(());
                 }
                 let line = |bytes: &[u8]| {
                     let line = bytes.split(|b| *b == b'\n').next().unwrap_or_default();
                     String::from_utf8_lossy(line).trim_end().to_owned()
                 };
-                (format!("begins with `{}`", line(&there)), line(&head))
+                (format!("begins with `{}`", line(there)), line(head))
             }
             Encoding::Text(..) => return Ok(()),
             _ if self.target.size(name).await? == 0 => return Ok(()),
@@ -295,7 +297,7 @@ impl FileCommitter {
                 // The pipeline itself appends to it later.
                 self.target.put_new(&self.layout.made(&name), Vec::new()).await?;
             }
-            if size > 0 {
+            if size > 0 && !self.is_only_a_mark(&base, size).await? {
                 pieces.head.clear();
                 pieces.gap = self.plain_text() && self.target.read_range(&base, size - 1, 1).await? != b"\n";
                 pieces.base = Some(base);
@@ -311,6 +313,12 @@ impl FileCommitter {
         }
         fail::fail_point!("file-join-after");
         Ok(Some(name))
+    }
+
+    /// Whether a file is a byte order mark without any line, and so counts as empty.
+    async fn is_only_a_mark(&self, name: &str, size: u64) -> Result<bool> {
+        let length = BYTE_ORDER_MARK.len();
+        Ok(size == length as u64 && self.target.read_range(name, 0, length).await? == BYTE_ORDER_MARK)
     }
 
     fn plain_text(&self) -> bool {
@@ -350,6 +358,11 @@ impl FileCommitter {
         }
         Ok(())
     }
+}
+
+/// The start of a text file without its byte order mark.
+fn unmarked(text: &[u8]) -> &[u8] {
+    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }
 
 #[async_trait]

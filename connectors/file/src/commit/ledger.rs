@@ -80,7 +80,10 @@ impl Whole {
                 match text {
                     TextFormat::Csv(csv) => {
                         let quote = csv.quote.map(char::from);
-                        let csv = json!({"delimiter": char::from(csv.delimiter), "quote": quote, "header": csv.header, "null": csv.null_text});
+                        let mut csv = json!({"delimiter": char::from(csv.delimiter), "quote": quote, "header": csv.header, "null": csv.null_text});
+                        if plan.config.spreadsheet {
+                            csv["spreadsheet"] = true.into();
+                        }
                         (json!({"name": "csv", "compression": packed, "csv": csv}), names())
                     }
                     TextFormat::Lines => (json!({"name": "lines", "compression": packed}), Vec::new()),

@@ -1,8 +1,10 @@
 //! What a sink leaves after several runs, and what it makes of earlier ones.
 
+use std::io::Read as _;
+use std::path::Path;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, new_null_array};
+use arrow::array::{ArrayRef, BinaryArray, Int64Array, RecordBatch, StringViewArray, new_null_array};
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use conveyor_connector_sdk::conformance::TestClock;
 use conveyor_model::plan::{Delivery, Mode};
@@ -72,5 +74,66 @@ async fn a_folder_takes_more_of_a_type_that_its_files_store_as_another() {
         }
         let other = rows([("c0", new_null_array(&DataType::Utf8View, 1))]);
         assert_eq!(run(&config, &other, 3, true).await.unwrap_err().code(), "target-types", "{format}");
+    }
+}
+
+/// The text of a file, decompressed.
+fn content(path: &Path) -> String {
+    let bytes = std::fs::read(path).unwrap();
+    let mut content = String::new();
+    match path.extension().and_then(|end| end.to_str()) {
+        Some("gz") => flate2::read::MultiGzDecoder::new(&*bytes).read_to_string(&mut content),
+        Some("zst") => zstd::Decoder::new(&*bytes).unwrap().read_to_string(&mut content),
+        _ => bytes.as_slice().read_to_string(&mut content),
+    }
+    .unwrap();
+    content
+}
+
+#[tokio::test]
+async fn formulas_are_escaped_only_for_spreadsheets() {
+    let cells = vec!["=1+1", "+49", "-x", "@a", "\tb", "\rc", "a=b"];
+    let all = rows([
+        ("=text", Arc::new(StringViewArray::from(cells))),
+        ("n", Arc::new(Int64Array::from(vec![-1; 7]))),
+        ("b", Arc::new(BinaryArray::from_iter((0..7).map(|row| (row == 0).then_some([0xF8u8, 0, 0]))))),
+    ]);
+    for (spreadsheet, expected) in [
+        (true, "\u{feff}'=text,n,b\n'=1+1,-1,'+AAA\n'+49,-1,\n'-x,-1,\n'@a,-1,\n'\tb,-1,\n\"'\rc\",-1,\na=b,-1,\n"),
+        (false, "=text,n,b\n=1+1,-1,+AAA\n+49,-1,\n-x,-1,\n@a,-1,\n\tb,-1,\n\"\rc\",-1,\na=b,-1,\n"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = json!({"path": text(dir.path()), "format": "csv", "spreadsheet": spreadsheet});
+        run(&config, &all, 1, true).await.unwrap();
+        let files = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+        let files: Vec<_> = files.filter(|path| path.is_file()).map(|path| content(&path)).collect();
+        assert_eq!(files, [expected]);
+    }
+    let other = json!({"path": "out/x.parquet", "spreadsheet": true});
+    assert_eq!(FileSinkConnector::default().check(&other, &all.schema(), Mode::Job).unwrap_err().code(), "setting-value");
+}
+
+#[tokio::test]
+async fn a_single_file_has_one_byte_order_mark() {
+    let one = rows([("t", Arc::new(StringViewArray::from(vec!["=x"])))]);
+    for (name, header) in [("x.csv", true), ("x.csv", false), ("x.csv.gz", true), ("x.csv.zst", false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(name);
+        let config = json!({"path": text(&path), "header": header, "spreadsheet": true});
+        // A job without rows, one with two parts, and one more.
+        run(&config, &one.slice(0, 0), 1, true).await.unwrap();
+        for (epoch, last) in [(2, false), (3, true), (4, true)] {
+            run(&config, &one, epoch, last).await.unwrap();
+        }
+        let names = if header { "t\n" } else { "" };
+        assert_eq!(content(&path), format!("\u{feff}{names}'=x\n'=x\n'=x\n"), "{name}");
+    }
+    for (before, spreadsheet, after) in [("t\na\n", true, "t\na\n'=x\n"), ("\u{feff}t\na", false, "\u{feff}t\na\n=x\n")] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x.csv");
+        std::fs::write(&path, before).unwrap();
+        let config = json!({"path": text(&path), "existing": "append", "spreadsheet": spreadsheet});
+        run(&config, &one, 1, true).await.unwrap();
+        assert_eq!(content(&path), after);
     }
 }

@@ -81,6 +81,10 @@ pub struct SinkConfig {
     /// CSV: the character around fields that need quoting.
     #[setting(default = "\"")]
     quote: String,
+    /// CSV: writes files for spreadsheet programs. Each begins with a byte order mark, and text that would be taken for a formula gets
+    /// a `'` in front.
+    #[setting(default = false)]
+    pub(crate) spreadsheet: bool,
     /// What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace`
     /// deletes this pipeline's old files once the new ones are written.
     #[setting(default = "error", operational)]
@@ -140,7 +144,7 @@ impl SinkPlan {
             return Ok(());
         }
         Err(Error::bad_input(codes::FILE_FORMAT, format!("`.{end}` files cannot be written"))
-            .help("end `path` with .csv (for spreadsheets), .ndjson, .parquet, .arrow or .avro; or with `/` for a folder of this name"))
+            .help("for a spreadsheet, end `path` with .csv and set `spreadsheet: true`; otherwise end it with .ndjson, .parquet, .arrow or .avro, or with `/` for a folder of this name"))
     }
 
     /// Checks the settings against the rows' schema and the mode.
@@ -155,6 +159,10 @@ impl SinkPlan {
         let (named, named_compression) = by_name(&config.path);
         let single = named.is_some() && !config.path.ends_with('/');
         let format = config.format.or(named).unwrap_or(Format::Ndjson);
+        if config.spreadsheet && format != Format::Csv {
+            return Err(Error::bad_input(codes::SETTING_VALUE, "`spreadsheet` applies only to CSV")
+                .help("set `format: csv`, or leave it out"));
+        }
         let encoding = encoding(&config, format, named_compression)?;
         let (folder, single) = match single {
             true => one_file(&config, mode)?,

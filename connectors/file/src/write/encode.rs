@@ -1,5 +1,6 @@
 //! Encoders of the file sink: optionally compressed text, Parquet, Arrow IPC and Avro.
 
+mod spreadsheet;
 mod wide;
 
 use std::io::{self, Write};
@@ -21,6 +22,8 @@ use parquet::basic::{Compression as ParquetCodec, ZstdLevel};
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 
+pub(crate) use self::spreadsheet::BYTE_ORDER_MARK;
+use self::spreadsheet::SpreadsheetEncoder;
 use self::wide::WideEncoder;
 use super::config::{Codec, Encoding, SinkConfig, SinkPlan};
 use crate::base::decompress::{Compression, Packing};
@@ -37,14 +40,14 @@ const TABLES: usize = 4;
 /// zstd level of text and Parquet: the fastest that still halves the size.
 const ZSTD_LEVEL: i32 = 1;
 
-/// The encoder of one file. `header` is false for the parts of one CSV file.
+/// The encoder of one file. `header` is false for the parts of one CSV file, which get neither names nor a byte order mark.
 ///
 /// # Errors
 /// `BadInput` if the format cannot hold a column's type.
 pub(crate) fn encoder(plan: &SinkPlan, header: bool) -> Result<Box<dyn Encoder>> {
     let schema = &plan.file_schema;
     match &plan.encoding {
-        Encoding::Text(format, compression) => text(format, *compression, header, schema),
+        Encoding::Text(format, compression) => text(format, *compression, header, plan),
         Encoding::Parquet(codec) => {
             let SinkConfig { max_row_group_rows, max_row_group_bytes, .. } = plan.config;
             ParquetEncoder::open(schema, *codec, max_row_group_rows, max_row_group_bytes)
@@ -104,13 +107,16 @@ fn text(
     format: &TextFormat,
     compression: Compression,
     header: bool,
-    schema: &SchemaRef,
+    plan: &SinkPlan,
 ) -> Result<Box<dyn Encoder>> {
     let mut format = format.clone();
     if let TextFormat::Csv(csv) = &mut format {
         csv.header &= header;
     }
-    let inner = format.encoder(schema)?;
+    let inner: Box<dyn Encoder> = match plan.config.spreadsheet {
+        true => Box::new(SpreadsheetEncoder::new(&format, &plan.file_schema, header)?),
+        false => format.encoder(&plan.file_schema)?,
+    };
     let sink = Shared::default();
     let stream = match compression.packed() {
         Packing::None => return Ok(inner),
@@ -124,14 +130,14 @@ fn text(
     Ok(Box::new(Compressed { inner, plain: Vec::new(), stream: Some(stream), sink }))
 }
 
-/// The prefix of a file assembled from parts: a CSV header, or nothing.
+/// The prefix of a file assembled from parts: the byte order mark and header of CSV, if it has them.
 ///
 /// # Errors
 /// As [`encoder`].
 pub(crate) fn head(plan: &SinkPlan) -> Result<Vec<u8>> {
     let mut head = Vec::new();
     if let Encoding::Text(TextFormat::Csv(csv), _) = &plan.encoding
-        && csv.header
+        && (csv.header || plan.config.spreadsheet)
     {
         let mut encoder = encoder(plan, true)?;
         encoder.encode(&RecordBatch::new_empty(plan.file_schema.clone()), &mut head)?;

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, StringViewArray, UInt32Array, new_null_array};
+use arrow::array::{ArrayRef, BinaryArray, RecordBatch, RecordBatchOptions, StringViewArray, UInt32Array, new_null_array};
 use arrow::compute::{cast, take};
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
@@ -123,6 +123,9 @@ fn value_of(field: &FieldRef, value: Option<&str>, url: &str) -> Result<ArrayRef
     };
     let text = StringViewArray::from(vec![value]);
     let found = match as_it_is || kind.is_integer() && value.bytes().all(|b| b.is_ascii_digit()) {
+        true if kind.is_binary() && is_from_a_sink(url) => {
+            from_hex(value).and_then(|bytes| cast(&BinaryArray::from_iter_values([bytes]), kind).ok())
+        }
         true => cast(&text, kind).ok(),
         false => typed(&text, kind).ok(),
     };
@@ -135,6 +138,22 @@ fn value_of(field: &FieldRef, value: Option<&str>, url: &str) -> Result<ArrayRef
         .in_split(url)
         .help(format!("declare the column as text: `schema: {{{name}: string}}`"))
     })
+}
+
+/// Whether a file has the name that a file sink gives: `part-`, four numbers and a hash. Such a sink writes binary partition values in
+/// hex, while other programs write the bytes themselves.
+fn is_from_a_sink(url: &str) -> bool {
+    let name = url.rsplit('/').next().and_then(|name| name.split('.').next()).unwrap_or_default();
+    let parts: Vec<&str> = name.split('-').collect();
+    let ["part", numbers @ .., hash] = parts.as_slice() else { return false };
+    let is_hash = hash.len() == 8 && from_hex(hash).is_some();
+    is_hash && numbers.len() == 4 && numbers.iter().all(|number| number.parse::<u64>().is_ok())
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    text.as_bytes().chunks(2).map(byte).collect()
 }
 
 fn unbuilt(error: arrow::error::ArrowError) -> Error {

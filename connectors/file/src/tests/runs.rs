@@ -137,3 +137,22 @@ async fn a_single_file_has_one_byte_order_mark() {
         assert_eq!(content(&path), after);
     }
 }
+
+#[tokio::test]
+async fn binary_partition_values_are_read_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let all = rows([
+        ("id", Arc::new(Int64Array::from(vec![1, 2]))),
+        ("b", Arc::new(BinaryArray::from_iter_values([&b"ab"[..], &b"\x00\xff/"[..]]))),
+    ]);
+    run(&json!({"path": text(dir.path()), "partitionBy": ["b"]}), &all, 1, true).await.unwrap();
+    // Other programs write the bytes themselves.
+    std::fs::create_dir(dir.path().join("b=cd")).unwrap();
+    std::fs::write(dir.path().join("b=cd/part-00000.ndjson"), "{\"id\":3}\n").unwrap();
+    let (config, declared) = (json!({"path": text(dir.path())}), Field::new("b", DataType::Binary, true));
+    let source = super::open_declared(&config, Mode::Job, Default::default(), false, vec![declared.into()]);
+    let (mut read, error) = super::drain(&mut *source.await.unwrap()).await;
+    assert!(error.is_none(), "{error:?}");
+    read.sort_unstable();
+    assert_eq!(read, ["id=1|b=6162", "id=2|b=00ff2f", "id=3|b=6364"]);
+}

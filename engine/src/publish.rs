@@ -182,12 +182,12 @@ impl Publisher {
                     format!("the target's ledger is at epoch {theirs}, but this pipeline is at {ours}"),
                 )
                 .at(&target.name)
-                .help(
+                .help(format!(
                     "this data directory is older than the target (it was restored from a backup or emptied, or \
-                     the target belongs to another one): use the right data directory, or give the sink a new \
-                     target; to write the target again, move it away together with its ledger. If only the log is \
-                     old, and the store is not, `run --restored` resumes from the store",
-                );
+                     the target belongs to another one): use the right data directory. If only the log is old, and \
+                     the store is not, `run --restored` resumes from the store. To write all rows again, {}",
+                    target.committer.start_over()
+                ));
                 return Err(match target.committer.place() {
                     Some(place) => error.in_split(place),
                     None => error,

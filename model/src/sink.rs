@@ -84,6 +84,11 @@ pub trait Committer: Send {
         None
     }
 
+    /// What a user whose log no longer matches the ledger has to do. Continues "To write all rows again, ".
+    fn start_over(&self) -> String {
+        "give the sink a new target, or move this one away together with its ledger".to_owned()
+    }
+
     /// Counts the pipeline's rows in the target; `None` if unknown. Read-only.
     ///
     /// # Errors

@@ -21,6 +21,8 @@ pub struct Ahead {
     pub epoch: Epoch,
     /// The ledger's location.
     pub place: Option<String>,
+    /// See [`Committer::start_over`].
+    pub start_over: String,
 }
 
 /// The context for querying targets.
@@ -68,7 +70,8 @@ impl Targets<'_> {
             let mut committer = self.open(plan, (node, sink), state).await?;
             let ledger = committer.ledger().await.map_err(|e| e.at(&sink.name))?;
             if let Some(epoch) = ledger.filter(|epoch| Some(*epoch) > newest) {
-                return Ok(Some(Ahead { sink: sink.name.clone(), epoch, place: committer.place() }));
+                let (place, start_over) = (committer.place(), committer.start_over());
+                return Ok(Some(Ahead { sink: sink.name.clone(), epoch, place, start_over }));
             }
         }
         Ok(None)
@@ -82,13 +85,12 @@ impl Targets<'_> {
     pub async fn take_reset(&self, plan: &Plan, state: &PipelineState) -> Result<()> {
         let after = PipelineState { forgotten: state.newest_published(), committed: None, ..state.clone() };
         match self.ahead(plan, &after).await {
-            Ok(Some(Ahead { sink, epoch, place })) => {
+            Ok(Some(Ahead { sink, epoch, place, start_over })) => {
                 let ours = after.forgotten.map_or("none".to_owned(), |epoch| epoch.to_string());
                 let why = format!("the target's ledger is at epoch {epoch}, but this pipeline is at {ours}");
-                let error = Error::new(Kind::Fenced, codes::LEDGER_AHEAD, why).at(sink).help(
-                    "nothing was reset: another data directory or cluster has written there; give the sink another target, or move \
-                     this one away together with its ledger",
-                );
+                let error = Error::new(Kind::Fenced, codes::LEDGER_AHEAD, why).at(sink).help(format!(
+                    "nothing was reset: another data directory or cluster has written there. To write all rows again, {start_over}"
+                ));
                 Err(match place {
                     Some(place) => error.in_split(place),
                     None => error,

@@ -378,6 +378,10 @@ impl Committer for FileCommitter {
         Some(self.ledger.place())
     }
 
+    fn start_over(&self) -> String {
+        self.ledger.start_over()
+    }
+
     async fn holdings(&mut self) -> Result<Option<Holdings>> {
         // Without a ledger, file ownership is unknown.
         if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() {

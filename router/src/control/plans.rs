@@ -359,8 +359,7 @@ fn foreign_ledger_warning(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> 
          {}{place}: this one will stop instead of writing there",
         ahead.sink, ahead.epoch
     );
-    let help = "move the target away together with its ledger, or give the sink a new one";
-    objects.warning(id, codes::LEDGER_AHEAD, message, help.to_owned())
+    objects.warning(id, codes::LEDGER_AHEAD, message, format!("to write all rows again, {}", ahead.start_over))
 }
 
 /// Warnings about standard input and output, which belong to whichever sidecar runs the task.

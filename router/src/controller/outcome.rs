@@ -134,8 +134,11 @@ fn with_cluster_help(error: Error) -> Error {
     if error.code() != codes::LEDGER_AHEAD {
         return error;
     }
-    error.help(
-        "a `run` or another cluster has written this target, or this one before it was restored from a backup: use the right cluster, or give \
-         the sink a new target; to write the target again, move it away together with its ledger",
-    )
+    // The last sentence comes from the sink, and holds here too.
+    let help = error.help_text().unwrap_or_default();
+    let start_over = help.find(". To write all rows again").map_or("", |at| &help[at..]).to_owned();
+    error.help(format!(
+        "a `run` or another cluster has written this target, or this one before it was restored from a backup: use the right \
+         cluster{start_over}"
+    ))
 }

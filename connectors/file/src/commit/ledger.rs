@@ -151,6 +151,21 @@ impl Ledger {
         self.target.display(&self.layout.manifests())
     }
 
+    /// See [`Committer::start_over`](conveyor_model::sink::Committer::start_over).
+    pub(crate) fn start_over(&self) -> String {
+        format!(
+            "give the sink a path in another folder, or move away what is left of the old output and delete the folder {}",
+            self.target.display(self.layout.home())
+        )
+    }
+
+    fn taken(&self, message: String) -> Error {
+        Error::new(Kind::Fenced, codes::TARGET_TAKEN, message).help(format!(
+            "run the pipeline with the data directory that wrote there. To write all rows again, {}",
+            self.start_over()
+        ))
+    }
+
     /// Epochs that have an entry, ascending.
     ///
     /// # Errors
@@ -229,7 +244,7 @@ impl Ledger {
         if !self.target.put_new(&name, pretty(&owner)?).await? {
             let owner: Owner = self.read(&name).await?;
             if owner.life != by.life {
-                return Err(taken(format!(
+                return Err(self.taken(format!(
                     "the target belongs to the pipeline {} with life id {}, but this one has life id {}: it uses \
                      a different data directory",
                     owner.pipeline, owner.life, by.life
@@ -258,7 +273,7 @@ impl Ledger {
     async fn start(&self, by: &Holder) -> Result<()> {
         let folder = self.layout.starts();
         let copied = |incarnation: Incarnation| {
-            taken(format!(
+            self.taken(format!(
                 "incarnation {incarnation} of this pipeline was started with a copy of this data directory"
             ))
             .in_split(self.target.display(&folder))
@@ -336,7 +351,7 @@ impl Ledger {
         if theirs == ours || there.incarnation > self.context.incarnation {
             return Ok(there.incarnation);
         }
-        Err(taken(format!(
+        Err(self.taken(format!(
             "another process, with a copy of this data directory, has written epoch {epoch} to the target"
         ))
         .in_split(self.target.display(&self.layout.manifest(epoch))))
@@ -352,11 +367,4 @@ pub(crate) fn pretty(value: &impl Serialize) -> Result<Vec<u8>> {
 fn compact(value: &impl Serialize) -> Result<Vec<u8>> {
     serde_json::to_vec(value)
         .map_err(|e| Error::runtime(codes::LEDGER_UNWRITABLE, "ledger entries cannot be written").because(e))
-}
-
-fn taken(message: String) -> Error {
-    Error::new(Kind::Fenced, codes::TARGET_TAKEN, message).help(
-        "run the pipeline with the data directory that wrote there, or give the sink another path; to write the \
-         target again, move it away together with its ledger",
-    )
 }

@@ -104,6 +104,11 @@ impl Layout {
         )
     }
 
+    /// Folder of everything that this sink records.
+    pub(crate) fn home(&self) -> &str {
+        &self.home
+    }
+
     /// Folder of the ledger.
     pub(crate) fn manifests(&self) -> String {
         format!("{}/manifests", self.home)

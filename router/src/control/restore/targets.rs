@@ -106,7 +106,7 @@ impl Control {
             return Err(damaged("it names another pipeline's plan"));
         }
         // Check ledgers first: later commits cause a manifest to be cleaned up, and are then the real reason.
-        if let Some(Ahead { sink, epoch, place }) = self.ahead(&plan, state).await? {
+        if let Some(Ahead { sink, epoch, place, .. }) = self.ahead(&plan, state).await? {
             let newest = state.newest_published().map_or("none".to_owned(), |e| e.to_string());
             let why = format!(
                 "the target's ledger is at epoch {epoch}, but the backup and the store are at {newest}"

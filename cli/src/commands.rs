@@ -29,14 +29,19 @@ mod validate;
 mod wait;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use conveyor_api::client::Action;
+use conveyor_engine::SystemClock;
 use conveyor_model::connector::Registry;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Clock, Error, Result};
+use conveyor_planner::Diagnostic;
+use conveyor_router::targets::Targets;
 
 use crate::args::{Args, ClusterArgs, Command, Global};
 use crate::cluster::{Client, context as contexts};
-use crate::manifests::Failure;
+use crate::manifests::{Failure, Loaded};
+use crate::node::Node;
 use crate::{codes, crash, exit, output};
 
 /// Runs the command with these connectors and returns the process's exit code.
@@ -89,9 +94,25 @@ fn client(args: &ClusterArgs) -> Result<Client> {
     Client::new(&target)
 }
 
+/// Warnings about new pipelines that would repeat the output of others.
+async fn renamed(
+    node: Option<&Node>,
+    loaded: &Loaded,
+    registry: &Registry,
+) -> Vec<Diagnostic> {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let targets = Targets { registry, clock: &clock };
+    let known = node.map(|node| (node.log.as_ref(), node.store.as_ref()));
+    let mut all = Vec::new();
+    for compiled in &loaded.compiled {
+        all.extend(conveyor_router::renamed::warnings(&targets, known, &loaded.objects, &compiled.plan).await);
+    }
+    all
+}
+
 /// The hint on how to accept a loss of state.
-const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name; otherwise --accept-state-loss continues without that state, and \
- --reset starts from the beginning";
+const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name and its own target, because it then writes all rows from the start; \
+ otherwise --accept-state-loss continues without that state, and --reset starts from the beginning";
 
 /// Adds the relevant flags to an error in which a router asks for consent.
 fn with_flags(error: Error) -> Error {

@@ -311,6 +311,12 @@ pub trait SinkConnector: Send + Sync {
         None
     }
 
+    /// The pipelines, each with the name of its sink, that have a ledger at this target. Used to warn of a renamed pipeline, also when
+    /// planning, so it must not use the network. Empty if that cannot be determined.
+    async fn writers(&self, _config: &serde_json::Value) -> Vec<(PipelineId, String)> {
+        Vec::new()
+    }
+
     /// Whether changing this setting changes the rows written for the same data. False for settings that only
     /// control where or how fast they are written.
     fn alters_rows(&self, _setting: &str) -> bool {

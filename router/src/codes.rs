@@ -40,6 +40,7 @@ pub(crate) const ROUTE_UNKNOWN: &str = "route-unknown";
 pub(crate) const ROUTER_NOT_REACHED: &str = "router-not-reached";
 pub(crate) const ROUTER_UNANSWERED: &str = "router-unanswered";
 pub(crate) const ROUTER_UNREACHABLE: &str = "router-unreachable";
+pub(crate) const ROWS_AGAIN: &str = "rows-again";
 pub(crate) const ROWS_STAY: &str = "rows-stay";
 pub(crate) const STALE_CLUSTER: &str = "stale-cluster";
 pub(crate) const STANDSTILL: &str = "standstill";

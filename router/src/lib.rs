@@ -21,6 +21,7 @@ pub mod migration;
 mod network;
 mod node;
 mod reconcile;
+pub mod renamed;
 pub mod rest;
 mod restarts;
 mod run;

@@ -73,7 +73,8 @@ pub async fn migrate(
         let (id, lost) = (&plan.pipeline, lost.join("\n  - "));
         let why = format!("{id} ran here before, and under this manifest it would lose\n  - {lost}\n");
         return Err(Error::bad_input(codes::STATE_WOULD_BE_LOST, why).in_pipeline(id).help(
-            "if this is a new pipeline, give it another name; otherwise accept the loss, or reset the pipeline",
+            "if this is a new pipeline, give it another name and its own target, because it then writes all rows from the start; \
+             otherwise accept the loss, or reset the pipeline",
         ));
     }
     plan.forget = diff.forgets();

@@ -34,7 +34,7 @@ pub struct Targets<'a> {
 }
 
 impl Targets<'_> {
-    async fn open(
+    pub(crate) async fn open(
         &self,
         plan: &Plan,
         (node, sink): (&Node, &SinkPlan),
@@ -185,7 +185,7 @@ impl Targets<'_> {
     }
 }
 
-fn sinks(plan: &Plan) -> impl Iterator<Item = (&Node, &SinkPlan)> {
+pub(crate) fn sinks(plan: &Plan) -> impl Iterator<Item = (&Node, &SinkPlan)> {
     plan.nodes.iter().filter_map(|node| match &node.output {
         NodeOutput::Sink(sink) => Some((node, sink.as_ref())),
         NodeOutput::Edges => None,

@@ -291,3 +291,39 @@ fn what_the_first_release_has_stored_goes_on() {
     assert_eq!(place.ids("out"), (0..60).collect::<Vec<_>>());
     assert!(place.ok("dlq replay -f repaired.yaml --data-dir data").contains("no dead letter to replay"));
 }
+
+#[test]
+fn a_renamed_pipeline_is_warned_of_and_starting_over_works_as_advised() {
+    let place = Place::new();
+    place.input("a.ndjson", 0..3);
+    place.manifest(9, "out");
+    assert!(!place.ok("run p.yaml").contains("rows-again"));
+    let text = fs::read_to_string(place.path("p.yaml")).expect("the manifest");
+    let variant = |name: &str, from: &str, to: &str| {
+        let text = text.replace("{name: p}", &format!("{{name: {name}}}")).replace(from, to);
+        fs::write(place.path(&format!("{name}.yaml")), text).expect("the manifest can be written");
+    };
+    variant("renamed", "name: out", "name: result");
+    variant("other-source", "path: in,", "path: in/a.ndjson,");
+    variant("other-target", "path: out,", "path: elsewhere,");
+    for args in ["plan p.yaml", "plan other-source.yaml", "plan other-target.yaml"] {
+        assert!(!place.ok(args).contains("rows-again"), "{args}");
+    }
+    for args in ["plan renamed.yaml", "plan renamed.yaml --data-dir new", "run renamed.yaml"] {
+        let said = place.ok(args);
+        assert!(said.contains("warning[rows-again]") && said.contains("of default/p,") == args.ends_with("new"), "{args}: {said}");
+        assert!(said.contains("keep the name default/p "), "{args}: {said}");
+    }
+    assert!(!place.ok("run renamed.yaml").contains("rows-again"), "only before its first commit");
+
+    place.manifest(9, "single/all.ndjson");
+    place.ok("run p.yaml --data-dir lost");
+    fs::remove_dir_all(place.path("lost")).expect("the data directory");
+    fs::remove_file(place.path("single/all.ndjson")).expect("the output");
+    let (ok, said) = place.said("run p.yaml --data-dir lost --reset");
+    let folder = said.split("delete the folder ").nth(1).and_then(|rest| rest.lines().next());
+    assert!(!ok, "{said}");
+    fs::remove_dir_all(folder.unwrap_or_else(|| panic!("{said}"))).expect("the ledger");
+    place.ok("run p.yaml --data-dir lost");
+    assert_eq!(fs::read_to_string(place.path("single/all.ndjson")).expect("the output").lines().count(), 3);
+}

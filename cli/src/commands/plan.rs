@@ -150,6 +150,7 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
         output::documents(documents, format)?;
     }
     manifests::show_warnings(&loaded.warnings);
+    manifests::show_warnings(&super::renamed(node.as_ref(), &loaded, registry).await);
     if let Some(warning) =
         machine::warning(loaded.compiled.iter().map(|c| &c.plan), registry, &Machine::here())
     {

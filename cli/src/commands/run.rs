@@ -59,6 +59,9 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
         }
         accepted.push(Accepted::check(&node, registry, compiled.plan.clone(), args).await?);
     }
+    if !global.quiet {
+        manifests::show_warnings(&super::renamed(Some(&node), &loaded, registry).await);
+    }
     let room = MemoryBudget::new(Machine::here().memory().bytes / 4, node.scratch());
     // Changes start here, so all checks must come before this.
     for one in accepted {

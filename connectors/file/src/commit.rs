@@ -6,7 +6,7 @@
 mod append_lock;
 mod compact;
 pub(crate) mod ledger;
-mod published;
+pub(crate) mod published;
 mod replace;
 mod types;
 

@@ -6,11 +6,11 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::newer;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
-use conveyor_model::Result;
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
+use conveyor_model::{PipelineId, Result};
 use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 
@@ -121,6 +121,10 @@ impl TypedSink for FileSinkConnector {
             stores_types: !matches!(plan.encoding, Encoding::Text(..)),
             parts_layout: Whole::of(&plan).and_then(|whole| serde_json::to_value(whole).ok()),
         }
+    }
+
+    async fn list_writers(&self, config: SinkConfig) -> Vec<(PipelineId, String)> {
+        crate::commit::published::writers(&config.path).await
     }
 
     async fn test_connection(&self, config: SinkConfig, request: &SinkRequest) -> Result<Probe> {

@@ -131,7 +131,7 @@ impl Entry {
             return Ok(Self { format: FORMAT, life, incarnation, start, epoch: self.epoch });
         };
         Err(Error::new(Kind::Fenced, codes::TARGET_TAKEN, why).help(format!(
-            "run the pipeline with the data directory that wrote there, or give it another name; to write all rows again, {release}"
+            "run the pipeline with the data directory that wrote there; to write all rows again, {release}"
         )))
     }
 

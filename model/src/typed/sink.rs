@@ -6,13 +6,13 @@ use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use serde_json::Value;
 
-use crate::Result;
 use crate::connector::{ConnectorSpec, Probe, released};
 use crate::plan::{Delivery, Mode};
 use crate::settings::{ConnectorSettings, Role};
 use crate::sink::{
     Committer, Held, NoStaging, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging,
 };
+use crate::{PipelineId, Result};
 
 /// What holds for a sink connector, whatever its settings.
 #[derive(Debug, Clone, Copy, Default)]
@@ -113,6 +113,11 @@ pub trait TypedSink: Send + Sync {
     /// What it makes of rows with this schema.
     fn output_info(&self, _settings: Self::Settings, _schema: &SchemaRef, _mode: Mode) -> OutputInfo {
         OutputInfo::default()
+    }
+
+    /// See [`SinkConnector::writers`].
+    async fn list_writers(&self, _settings: Self::Settings) -> Vec<(PipelineId, String)> {
+        Vec::new()
     }
 
     /// Tests the connection for `doctor` and `plan --check`, without side effects. By default nothing is tested.
@@ -218,6 +223,11 @@ impl<T: TypedSink> SinkConnector for T {
 
     async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
         self.committer_staged(context, Arc::new(NoStaging)).await
+    }
+
+    async fn writers(&self, config: &Value) -> Vec<(PipelineId, String)> {
+        let Ok(settings) = T::Settings::from_config(config) else { return Vec::new() };
+        self.list_writers(settings).await
     }
 
     async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {

@@ -18,7 +18,7 @@ use super::{Control, refused, stale, unknown};
 use crate::manifests::{self, Failure, Selection};
 use crate::migration;
 use crate::reconcile::is_untried;
-use crate::{codes, folders};
+use crate::{codes, folders, renamed};
 
 /// Timeout for reading the ledgers of a new pipeline's targets.
 const LEDGERS_WITHIN: Duration = Duration::from_secs(5);
@@ -119,6 +119,12 @@ impl Control {
             }
             planned.warnings.extend(stdio_warnings(&loaded.objects, &planned.plan, &self.0.registry));
             planned.warnings.extend(folders::warning(&loaded.objects, &planned.plan, &self.0.registry));
+            if state.committed.is_none() {
+                let (targets, store): (_, &Store) = (self.targets(), &self.0.store);
+                let log: &dyn conveyor_model::log::Log = self.log().as_ref();
+                let again = renamed::warnings(&targets, Some((log, store)), &loaded.objects, &planned.plan).await;
+                planned.warnings.extend(again);
+            }
             if planned.version == 0 {
                 // A target that is unavailable now is checked again before it is written to.
                 let ahead = timeout(LEDGERS_WITHIN, self.ahead(&planned.plan, &state)).await;

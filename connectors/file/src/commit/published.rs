@@ -1,18 +1,35 @@
 //! Lists a pipeline's files in a folder, from its own ledger and those of its dead-letter replays.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use conveyor_model::sink::Holdings;
-use conveyor_model::{Epoch, Result};
+use conveyor_model::{Epoch, PipelineId, Result};
 use object_store::ObjectStore as _;
 
 use super::FileCommitter;
 use super::ledger::Published;
 use crate::base::listing::RESERVED;
 use crate::base::store::{store_error, unescape};
-use crate::codes;
+use crate::edit::is_one_file;
 use crate::write::config::Existing;
+use crate::write::layout::Layout;
 use crate::write::target::{Target, aside};
+use crate::{codes, overlap};
+
+/// The pipelines and sinks that have a ledger where a sink with this path writes, if that is a local folder.
+pub(crate) async fn writers(path: &str) -> Vec<(PipelineId, String)> {
+    if path.contains("://") && !path.starts_with("file://") {
+        return Vec::new();
+    }
+    let Some(mut folder) = overlap::name(None, path).map(PathBuf::from) else { return Vec::new() };
+    if is_one_file(path) {
+        folder.pop();
+    }
+    let names = ledgers(&Target::Local(Arc::new(folder))).await.unwrap_or_default();
+    names.iter().filter_map(|name| Layout::writer(name)).collect()
+}
 
 /// Names of the ledger folders directly under the reserved folder.
 async fn ledgers(target: &Target) -> Result<Vec<String>> {

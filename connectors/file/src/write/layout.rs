@@ -19,7 +19,7 @@
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::sink::SinkContext;
-use conveyor_model::{Epoch, Incarnation};
+use conveyor_model::{Epoch, Incarnation, PipelineId};
 
 use super::config::SinkPlan;
 use super::partition::escape;
@@ -70,6 +70,13 @@ impl Layout {
             extension: plan.extension.clone(),
             single: plan.single.is_some(),
         }
+    }
+
+    /// The pipeline and sink whose ledger is this folder under the reserved one; `None` for replays and anything else.
+    pub(crate) fn writer(folder: &str) -> Option<(PipelineId, String)> {
+        let (namespace, rest) = folder.split_once('.')?;
+        let (name, sink) = rest.split_once('.')?;
+        (!name.contains(REPLAY)).then(|| (PipelineId::new(namespace, name), sink.to_owned()))
     }
 
     /// Name of a staged object.

@@ -2,11 +2,13 @@
 
 use conveyor_engine::{COUNTED_EXACTLY, NodeSnapshot, NodeSummary, Summary};
 use conveyor_model::connector::Registry;
+use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::plan::{Node, NodeOutput, Plan};
 use conveyor_model::source::SetAside;
 use conveyor_model::{Error, PipelineId, RowCounters};
 use serde_json::json;
 
+use crate::args::NAMESPACE;
 use crate::codes;
 
 /// The human-readable summary, in several lines.
@@ -38,11 +40,18 @@ pub fn text(plan: &Plan, summary: &Summary) -> String {
     if dead > 0 {
         let codes: Vec<_> =
             summary.dead_letters_by_code.iter().map(|(code, n)| format!("{code} {n}")).collect();
-        out.push_str(&format!(" ({}): `conveyorctl dlq show` lists them", codes.join(", ")));
+        out.push_str(&format!(" ({}): `{}` lists them", codes.join(", "), show_command(pipeline)));
     }
     let rate = if seconds > 0.0 { read as f64 / seconds } else { 0.0 };
     out.push_str(&format!("\n  {} rows/s read", human(rate)));
     out
+}
+
+/// The command that lists a pipeline's dead letters. Those of a replay belong to the pipeline that it replays.
+fn show_command(PipelineId { namespace, name }: &PipelineId) -> String {
+    let name = name.split_once(REPLAY).map_or(name.as_str(), |(replayed, _)| replayed);
+    let namespace = if namespace == NAMESPACE { String::new() } else { format!(" -n {namespace}") };
+    format!("conveyorctl dlq show --pipeline {name}{namespace}")
 }
 
 /// Where the sinks write, as further lines of [`text`].
@@ -168,6 +177,13 @@ mod tests {
     use conveyor_router::manifests::{self, Selection};
 
     use super::*;
+
+    #[test]
+    fn the_hint_names_the_pipeline() {
+        let hint = |namespace, name| show_command(&PipelineId::new(namespace, name));
+        assert_eq!(hint("default", "p"), "conveyorctl dlq show --pipeline p");
+        assert_eq!(hint("shop", "p--replay-1f"), "conveyorctl dlq show --pipeline p -n shop");
+    }
 
     #[test]
     fn numbers_are_short() {

@@ -185,10 +185,10 @@ fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Opt
         of(true).map(|c| c.dead_letters).sum::<u64>() + of(false).map(|c| c.dead_letters).max().unwrap_or(0);
     let failed = letters.saturating_sub(counters.values().map(|c| c.expanded).sum()).min(read);
     (failed as f64 > plan.dlq.max_ratio * read as f64).then(|| {
-        let allowed = 100.0 * plan.dlq.max_ratio;
+        let (allowed, PipelineId { namespace, name }) = (100.0 * plan.dlq.max_ratio, &plan.pipeline);
         Error::runtime(codes::DLQ_RATIO, format!("at least {failed} of {read} rows failed, and dlq.maxRatio allows {allowed:.1} %"))
-            .help("the other rows were written. Inspect the dead letters (`conveyorctl dlq show`), fix the manifest and \
-             replay them, or raise dlq.maxRatio")
+            .help(format!("the other rows were written. Inspect the dead letters (`conveyorctl dlq show --pipeline {name} -n {namespace}`), \
+             fix the manifest and replay them, or raise dlq.maxRatio"))
     })
 }
 

@@ -1,5 +1,6 @@
 //! `sql`: a stateless SELECT over the input.
 
+use arrow_schema::Schema;
 use conveyor_expr::Select;
 
 use super::prelude::*;
@@ -41,9 +42,15 @@ impl Operation for Sql<'_> {
     }
 
     fn needs(&self, columns: &mut BTreeSet<String>, input: &SchemaRef) {
+        // The query is compiled again over the columns that are left, and `* EXCLUDE (a)` names a column that it does not read.
+        let suffices = |select: &Select| {
+            let read = input.fields().iter().filter(|f| select.columns().contains(f.name()));
+            let read = Arc::new(Schema::new(read.cloned().collect::<Vec<_>>()));
+            Select::compile(self.0, &read).is_ok_and(|again| again.schema() == select.schema())
+        };
         *columns = match Select::compile(self.0, input) {
-            Ok(select) => select.columns().clone(),
-            Err(_) => input.fields().iter().map(|f| f.name().clone()).collect(),
+            Ok(select) if suffices(&select) => select.columns().clone(),
+            _ => input.fields().iter().map(|f| f.name().clone()).collect(),
         };
     }
 

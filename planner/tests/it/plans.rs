@@ -370,3 +370,18 @@ fn steps_are_stored_as_they_were_released() {
     }
     assert_eq!(text, include_str!("snapshots/stored-by-0.2.0.txt"));
 }
+
+#[test]
+fn a_query_may_name_columns_that_it_does_not_read() {
+    for (items, columns) in [
+        ("* EXCLUDE (dest)", "carrier origin"),
+        ("* EXCEPT (carrier, dest)", "origin"),
+        ("input.* EXCLUDE origin", "carrier dest"),
+        ("* REPLACE ('x' AS origin)", "carrier origin dest"),
+    ] {
+        let steps = format!("    - select: [carrier, origin, dest]\n    - sql: SELECT {items} FROM input");
+        let plan = plan(&pipeline(&steps));
+        let written = plan.nodes.last().expect("a sink").schema.fields().iter().map(|f| f.name().as_str());
+        assert_eq!(written.collect::<Vec<_>>().join(" "), columns, "{items}");
+    }
+}

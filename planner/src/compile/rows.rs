@@ -55,12 +55,7 @@ impl Rows {
         None
     }
 
-    /// Type-checks an expression and reports its errors, unless they follow from an earlier one.
-    pub(crate) fn expr(&self, sql: &Located<String>, diags: &mut Diagnostics) -> Option<Expr> {
-        let expr = Expr::compile(&sql.value, &self.schema);
-        self.report_lints(expr, Expr::doubt, sql, diags)
-    }
-
+    /// Type-checks a condition and reports its errors, unless they follow from an earlier one.
     pub(crate) fn condition(&self, sql: &Located<String>, diags: &mut Diagnostics) -> Option<Expr> {
         let expr = Expr::compile_boolean(&sql.value, &self.schema);
         self.report_lints(expr, Expr::doubt, sql, diags)

@@ -1,8 +1,10 @@
 //! `compute`: adds or replaces columns.
 
+use conveyor_expr::{Expr, ExprError};
 use conveyor_model::step::NamedExpr;
 
 use super::prelude::*;
+use crate::codes;
 
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "compute",
@@ -12,6 +14,21 @@ pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
 
 #[derive(Debug)]
 struct Written(Vec<(Located<String>, Located<String>)>);
+
+impl Written {
+    /// Corrects the advice if the column that `user` lacks is one that this step computes.
+    fn explained(&self, user: &str, mut error: ExprError) -> ExprError {
+        let mut others = self.0.iter().map(|(name, _)| &name.value).filter(|name| *name != user);
+        if error.code == codes::UNKNOWN_COLUMN
+            && let Some(name) = others.find(|name| error.message.contains(&format!("`{name}`")))
+        {
+            error.help = Some(format!(
+                "`{name}` is computed in this step, whose expressions see only its input: move `{user}` to a second `compute` step"
+            ));
+        }
+        error
+    }
+}
 
 impl Definition for Written {
     fn read(_: &mut Checker<'_>, node: &Node) -> Option<Self> {
@@ -25,7 +42,8 @@ impl Definition for Written {
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         let mut good = Vec::new();
         for (name, sql) in &self.0 {
-            match cx.rows.expr(sql, cx.diags) {
+            let expr = Expr::compile(&sql.value, &cx.rows.schema).map_err(|e| self.explained(&name.value, e));
+            match cx.rows.report_lints(expr, Expr::doubt, sql, cx.diags) {
                 Some(_) => {
                     cx.after.untyped.remove(&name.value);
                     good.push(NamedExpr { name: name.value.clone(), expr: sql.value.clone() });
@@ -45,7 +63,7 @@ impl Operation for Compute<'_> {
     fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
         let mut fields = input.fields();
         for named in self.0 {
-            let expr = conveyor_expr::Expr::compile(&named.expr, input.schema)?;
+            let expr = Expr::compile(&named.expr, input.schema)?;
             fields.put(column(&named.name, expr.data_type().clone()));
         }
         fields.finish()

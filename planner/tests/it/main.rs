@@ -2,6 +2,7 @@
 
 mod diagnostics;
 mod diffs;
+mod hints;
 mod laws;
 mod plans;
 mod schema;

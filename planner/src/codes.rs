@@ -29,6 +29,7 @@ pub(crate) const SETTING_FORM: &str = "setting-form";
 pub(crate) const SETTINGS_FORM: &str = "settings-form";
 pub(crate) const SETTINGS_TWO_DOCUMENTS: &str = "settings-two-documents";
 pub(crate) const STEP_CYCLE: &str = "step-cycle";
+pub(crate) const TAKEN_LITERALLY: &str = "taken-literally";
 pub(crate) const TARGET_TWICE: &str = "target-twice";
 pub(crate) const TOO_MANY_STEPS: &str = "too-many-steps";
 pub(crate) const TRANSFORM_CYCLE: &str = "transform-cycle";

@@ -17,6 +17,7 @@ mod edits;
 mod explain;
 mod graph;
 mod json_schema;
+mod literals;
 mod manifest;
 mod names;
 mod objects;

@@ -12,6 +12,7 @@ use conveyor_model::source::DiscoverRequest;
 use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics, Files, Located, did_you_mean};
 use crate::graph::{Graph, resolve};
+use crate::literals::check_variables;
 use crate::manifest::check::Checker;
 use crate::manifest::defs::{LookupDef, PipelineDef, SinkDef, SourceDef, TransformDef};
 use crate::manifest::read;
@@ -185,11 +186,13 @@ pub fn parse(documents: &[Document], registry: &Registry) -> Parsed {
         registry,
         diags: &mut diags,
     };
+    let mut roots = Vec::new();
     for (file, document) in documents.iter().enumerate() {
         for root in crate::yaml::parse(file, &document.text, reader.diags) {
             // Skip empty documents, as between two `---`.
             if !matches!(root.value, crate::yaml::Value::Null) {
                 reader.object(&root);
+                roots.push(root);
             }
         }
     }
@@ -199,6 +202,8 @@ pub fn parse(documents: &[Document], registry: &Registry) -> Parsed {
         let graph = resolve(&def, &objects, &mut diags);
         objects.graphs.insert(id, graph);
     }
+    // Last, so that warnings do not use up the limit on diagnostics before the errors are found.
+    roots.iter().for_each(|root| check_variables(root, &mut diags));
     Parsed { objects, diagnostics: diags.finish() }
 }
 

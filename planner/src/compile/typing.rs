@@ -17,6 +17,7 @@ use super::{Catalog, Options};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located};
 use crate::graph::{From, Graph, GraphSink, GraphStep, Input};
+use crate::literals::check_placeholders;
 use crate::manifest::defs::ConnectorDef;
 use crate::names::short_hash;
 use crate::types::type_name;
@@ -293,6 +294,7 @@ impl Typing<'_> {
                             &def.name.value,
                             &connector.at,
                         );
+                        check_placeholders(connector, found.spec(), &rows.schema, self.diags);
                     }
                     Err(error) => {
                         let help = error.help_text().map(str::to_owned);

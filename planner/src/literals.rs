@@ -1,0 +1,91 @@
+//! Warns about text that looks as if it were filled in, from the environment or from rows, but is taken literally.
+
+use arrow_schema::Schema;
+use conveyor_model::connector::ConnectorSpec;
+use serde_json::Value as Json;
+
+use crate::codes;
+use crate::diagnostic::{At, Diagnostics};
+use crate::manifest::defs::ConnectorDef;
+use crate::yaml::{Node, shown};
+
+/// Settings with which a sink chooses the destination by a column.
+const BY_COLUMN: [&str; 2] = ["partitionBy", "topicColumn"];
+
+/// Warns about variables and home folders in all keys and values.
+pub(crate) fn check_variables(node: &Node, diags: &mut Diagnostics) {
+    if let Some(text) = node.text() {
+        check_text(text, &node.at, diags);
+    }
+    for item in node.items() {
+        check_variables(item, diags);
+    }
+    for entry in node.entries() {
+        check_text(&entry.key, &entry.at, diags);
+        check_variables(&entry.node, diags);
+    }
+}
+
+fn check_text(text: &str, at: &At, diags: &mut Diagnostics) {
+    if let Some(variable) = variable(text) {
+        let message = format!("`{}` is taken literally: manifests have no variables", shown(&variable));
+        let help = "write the value itself, or fill it in beforehand, for example with `envsubst`; a secret is written \
+                    `{secret: {env: NAME}}`";
+        diags.warning(codes::TAKEN_LITERALLY, at, message, help.to_owned());
+    }
+    if text.starts_with("~/") {
+        let message = "`~` is taken literally, as a folder of that name in the current directory";
+        diags.warning(codes::TAKEN_LITERALLY, at, message, "write the full path of the home folder".to_owned());
+    }
+}
+
+/// The first `${name…}`, or `$NAME` as a whole part of a path.
+fn variable(text: &str) -> Option<String> {
+    let braced = text.split("${").skip(1).find_map(|rest| {
+        let (inner, _) = rest.split_once('}')?;
+        // What follows the name may be a default, such as a password.
+        let name = inner.trim_start().split(|c| !is_word(c)).next().filter(|name| is_identifier(name))?;
+        // In the replacement of a regular expression, it is a named group.
+        (!text.contains(&format!("<{name}>"))).then(|| format!("${{{name}}}"))
+    });
+    let is_variable = |name: &str| is_identifier(name) && name.len() > 1 && name == name.to_uppercase();
+    let bare = || text.split('/').find(|part| part.strip_prefix('$').is_some_and(is_variable));
+    braced.or_else(|| bare().map(str::to_owned))
+}
+
+/// Warns about each `{column}` in a sink's settings.
+pub(crate) fn check_placeholders(sink: &ConnectorDef, spec: &ConnectorSpec, rows: &Schema, diags: &mut Diagnostics) {
+    for (setting, value) in sink.config.as_object().into_iter().flatten() {
+        let Some(name) = placeholder(value, rows) else { continue };
+        let message =
+            format!("`{{{}}}` in `{setting}` is taken literally: the sink does not fill in values", shown(name));
+        let help = match spec.fields.iter().find(|field| BY_COLUMN.contains(&field.name)) {
+            Some(field) => format!("to choose the destination by a column, use `{}`", field.name),
+            None => "to send rows to several destinations, use one sink for each, with `when`".to_owned(),
+        };
+        diags.warning(codes::TAKEN_LITERALLY, &sink.at, message, help);
+    }
+}
+
+/// The first column or other identifier in braces.
+fn placeholder<'a>(value: &'a Json, rows: &Schema) -> Option<&'a str> {
+    match value {
+        Json::String(text) => text.match_indices('{').find_map(|(at, _)| {
+            let name = text[at + 1..].split_once('}')?.0.trim();
+            let is_name = is_identifier(name) || rows.field_with_name(name).is_ok();
+            // `${name}` has its own warning.
+            (is_name && !text[..at].ends_with('$')).then_some(name)
+        }),
+        Json::Array(items) => items.iter().find_map(|item| placeholder(item, rows)),
+        Json::Object(entries) => entries.values().find_map(|item| placeholder(item, rows)),
+        _ => None,
+    }
+}
+
+fn is_word(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+fn is_identifier(text: &str) -> bool {
+    text.starts_with(|c: char| !c.is_ascii_digit()) && text.chars().all(is_word)
+}

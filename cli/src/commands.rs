@@ -95,17 +95,15 @@ fn client(args: &ClusterArgs) -> Result<Client> {
 }
 
 /// Warnings about new pipelines that would repeat the output of others.
-async fn renamed(
-    node: Option<&Node>,
-    loaded: &Loaded,
-    registry: &Registry,
-) -> Vec<Diagnostic> {
+async fn renamed(node: Option<&Node>, loaded: &Loaded, registry: &Registry) -> Vec<Diagnostic> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let targets = Targets { registry, clock: &clock };
     let known = node.map(|node| (node.log.as_ref(), node.store.as_ref()));
     let mut all = Vec::new();
     for compiled in &loaded.compiled {
-        all.extend(conveyor_router::renamed::warnings(&targets, known, &loaded.objects, &compiled.plan).await);
+        all.extend(
+            conveyor_router::renamed::warnings(&targets, known, &loaded.objects, &compiled.plan).await,
+        );
     }
     all
 }

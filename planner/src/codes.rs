@@ -45,6 +45,7 @@ pub(crate) const UNKNOWN_STEP: &str = "unknown-step";
 pub(crate) const UNKNOWN_TRANSFORM: &str = "unknown-transform";
 pub(crate) const UNKNOWN_TYPE: &str = "unknown-type";
 pub(crate) const UNKNOWN_WORD: &str = "unknown-word";
+pub(crate) const UNMASKED_DEAD_LETTERS: &str = "unmasked-dead-letters";
 pub(crate) const UNQUOTED_COLUMN: &str = "unquoted-column";
 pub(crate) const UNSOUND_PLAN: &str = "unsound-plan";
 pub(crate) const UNUSED_OBJECT: &str = "unused-object";

@@ -35,7 +35,12 @@ fn check_text(text: &str, at: &At, diags: &mut Diagnostics) {
     }
     if text.starts_with("~/") {
         let message = "`~` is taken literally, as a folder of that name in the current directory";
-        diags.warning(codes::TAKEN_LITERALLY, at, message, "write the full path of the home folder".to_owned());
+        diags.warning(
+            codes::TAKEN_LITERALLY,
+            at,
+            message,
+            "write the full path of the home folder".to_owned(),
+        );
     }
 }
 
@@ -54,11 +59,18 @@ fn variable(text: &str) -> Option<String> {
 }
 
 /// Warns about each `{column}` in a sink's settings.
-pub(crate) fn check_placeholders(sink: &ConnectorDef, spec: &ConnectorSpec, rows: &Schema, diags: &mut Diagnostics) {
+pub(crate) fn check_placeholders(
+    sink: &ConnectorDef,
+    spec: &ConnectorSpec,
+    rows: &Schema,
+    diags: &mut Diagnostics,
+) {
     for (setting, value) in sink.config.as_object().into_iter().flatten() {
         let Some(name) = placeholder(value, rows) else { continue };
-        let message =
-            format!("`{{{}}}` in `{setting}` is taken literally: the sink does not fill in values", shown(name));
+        let message = format!(
+            "`{{{}}}` in `{setting}` is taken literally: the sink does not fill in values",
+            shown(name)
+        );
         let help = match spec.fields.iter().find(|field| BY_COLUMN.contains(&field.name)) {
             Some(field) => format!("to choose the destination by a column, use `{}`", field.name),
             None => "to send rows to several destinations, use one sink for each, with `when`".to_owned(),

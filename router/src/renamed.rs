@@ -100,7 +100,12 @@ fn destination(connector: &dyn SinkConnector, sink: &SinkPlan) -> Option<String>
 
 /// The earlier pipelines that share a source with this plan and wrote to this sink's target. Each comes with this sink, under the name
 /// and guarantee that it had there.
-fn same_route(registry: &Registry, plan: &Plan, sink: &SinkPlan, earlier: &Earlier) -> Vec<(PipelineId, SinkPlan)> {
+fn same_route(
+    registry: &Registry,
+    plan: &Plan,
+    sink: &SinkPlan,
+    earlier: &Earlier,
+) -> Vec<(PipelineId, SinkPlan)> {
     let (ours, mut found) = (inputs(registry, plan), Vec::new());
     for (id, other) in earlier {
         if !inputs(registry, other).iter().any(|input| ours.contains(input)) {
@@ -125,7 +130,12 @@ fn inputs(registry: &Registry, plan: &Plan) -> Vec<(String, Value)> {
 }
 
 /// Whether a sink's rows are still in its target, and will stay there. True if the target cannot tell.
-async fn keeps_rows(targets: &Targets<'_>, plan: &Plan, sink: (&Node, &SinkPlan), is_one_object: bool) -> bool {
+async fn keeps_rows(
+    targets: &Targets<'_>,
+    plan: &Plan,
+    sink: (&Node, &SinkPlan),
+    is_one_object: bool,
+) -> bool {
     let Ok(mut committer) = targets.open(plan, sink, &PipelineState::default()).await else { return true };
     let held = committer.holdings().await.ok().flatten();
     // In a folder, a pipeline replaces only its own files.

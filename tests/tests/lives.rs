@@ -311,7 +311,10 @@ fn a_renamed_pipeline_is_warned_of_and_starting_over_works_as_advised() {
     }
     for args in ["plan renamed.yaml", "plan renamed.yaml --data-dir new", "run renamed.yaml"] {
         let said = place.ok(args);
-        assert!(said.contains("warning[rows-again]") && said.contains("of default/p,") == args.ends_with("new"), "{args}: {said}");
+        assert!(
+            said.contains("warning[rows-again]") && said.contains("of default/p,") == args.ends_with("new"),
+            "{args}: {said}"
+        );
         assert!(said.contains("keep the name default/p "), "{args}: {said}");
     }
     assert!(!place.ok("run renamed.yaml").contains("rows-again"), "only before its first commit");

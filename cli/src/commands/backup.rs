@@ -70,7 +70,11 @@ async fn create(
     if format != Format::Text {
         output::documents(vec![json!(Row::new(name, size as u64, Ok(&backup)))], format)?;
     } else if !global.quiet {
-        talk(format_args!("{name}: {} pipelines, {size} bytes, in {}", planned(&backup), backups.place(&name)));
+        talk(format_args!(
+            "{name}: {} pipelines, {size} bytes, in {}",
+            planned(&backup),
+            backups.place(&name)
+        ));
     }
     Ok(())
 }

@@ -23,6 +23,8 @@ pub(crate) struct Context<'a> {
     pub(crate) table: Option<&'a str>,
     /// Event-time columns of the sources that the step's rows come from.
     pub(crate) event_times: &'a [Option<String>],
+    /// Whether failing rows are kept.
+    pub(crate) keeps_dead_letters: bool,
     /// The input.
     pub(crate) rows: &'a Rows,
     /// The output, at first a copy of the input. After a mistake the step marks here what is unknown, so that later steps do not

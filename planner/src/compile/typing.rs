@@ -250,6 +250,7 @@ impl Typing<'_> {
             tables: &self.catalog.lookups,
             table: step.table.as_deref(),
             event_times: &event_times,
+            keeps_dead_letters: self.graph.dlq.enabled,
             rows: &rows,
             after: rows.clone(),
             ordered,

@@ -9,7 +9,8 @@ use crate::codes;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "mask",
     Shape::Map(&MASK_FORM),
-    "Masks personal data: `{column: method}`; `key: {secret: …}` is the key for `hash` and `tokenize`.",
+    "Masks personal data: `{column: method}`; `key: {secret: …}` is the key for `hash` and `tokenize`. Rows that fail \
+     before this step are kept unmasked in the dead letters.",
 ));
 
 static MASK_FORM: Shape = Shape::Either(Forms {
@@ -99,9 +100,20 @@ impl Definition for Written {
 
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         let found = self.0.iter().filter(|(name, _)| cx.column(name).is_some());
-        let columns =
-            found.map(|(name, method)| MaskColumn { name: name.value.clone(), method: method.clone() });
-        Some(Op::Mask { columns: columns.collect(), key: self.1.clone() })
+        let columns: Vec<_> = found
+            .map(|(name, method)| MaskColumn { name: name.value.clone(), method: method.clone() })
+            .collect();
+        // Even if this is the first step: a record that its source cannot decode is kept whole.
+        if cx.keeps_dead_letters && !columns.is_empty() && cx.diags.errors() == 0 {
+            let names = list(columns.iter().map(|column| format!("`{}`", column.name)));
+            let message = format!(
+                "dead letters can hold {names} unmasked: a row that fails in its source or before this step is kept as it was"
+            );
+            let help = "protect the dead letters (`dlq.path`) as you protect the source; or set `dlq: {enabled: false}`, and the \
+                        first failing row stops the pipeline";
+            cx.diags.warning(codes::UNMASKED_DEAD_LETTERS, cx.at, message, help.to_owned());
+        }
+        Some(Op::Mask { columns, key: self.1.clone() })
     }
 }
 

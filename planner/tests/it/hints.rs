@@ -5,7 +5,10 @@ use crate::support::{findings, pipeline};
 #[test]
 fn a_column_of_the_same_compute_needs_a_second_step() {
     let found = findings(&pipeline("    - compute: {dist: distance * 2, far: dist > 5}"));
-    assert!(found.contains("`dist` is computed in this step") && found.contains("move `far` to a second"), "{found}");
+    assert!(
+        found.contains("`dist` is computed in this step") && found.contains("move `far` to a second"),
+        "{found}"
+    );
     let found = findings(&pipeline("    - compute: {distanc: distanc * 2}"));
     assert!(found.contains("did you mean `distance`?"), "{found}");
 }
@@ -33,4 +36,15 @@ fn text_that_is_not_filled_in_is_warned_of() {
     ] {
         assert_eq!(with(filter, path), "");
     }
+}
+
+#[test]
+fn masked_columns_are_warned_of_if_failing_rows_are_kept() {
+    let text = pipeline("    - mask: {tailnum: hash, flight: redact}");
+    let found = findings(&text);
+    assert!(
+        found.starts_with("warning[unmasked-dead-letters]: dead letters can hold `tailnum`, `flight`"),
+        "{found}"
+    );
+    assert_eq!(findings(&format!("{text}  dlq: {{enabled: false}}\n")), "");
 }

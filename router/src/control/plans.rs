@@ -122,7 +122,8 @@ impl Control {
             if state.committed.is_none() {
                 let (targets, store): (_, &Store) = (self.targets(), &self.0.store);
                 let log: &dyn conveyor_model::log::Log = self.log().as_ref();
-                let again = renamed::warnings(&targets, Some((log, store)), &loaded.objects, &planned.plan).await;
+                let again =
+                    renamed::warnings(&targets, Some((log, store)), &loaded.objects, &planned.plan).await;
                 planned.warnings.extend(again);
             }
             if planned.version == 0 {
@@ -365,7 +366,12 @@ fn foreign_ledger_warning(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> 
          {}{place}: this one will stop instead of writing there",
         ahead.sink, ahead.epoch
     );
-    objects.warning(id, codes::LEDGER_AHEAD, message, format!("to write all rows again, {}", ahead.start_over))
+    objects.warning(
+        id,
+        codes::LEDGER_AHEAD,
+        message,
+        format!("to write all rows again, {}", ahead.start_over),
+    )
 }
 
 /// Warnings about standard input and output, which belong to whichever sidecar runs the task.

@@ -118,7 +118,8 @@ async fn start(world: &World, id: &PipelineId) -> PipelineState {
     let start = Command::NewIncarnation { pipeline, expect, assignment, reason, life, at_us: 0 };
     assert!(matches!(world.propose(start).await, Outcome::Incarnation(_)));
     let state = world.state(id).await;
-    let ours = Holder { life: state.life.clone(), incarnation: state.incarnation, start: state.start.clone() };
+    let ours =
+        Holder { life: state.life.clone(), incarnation: state.incarnation, start: state.start.clone() };
     assert_eq!(world.store().hold(id, &ours).await.expect("claimed"), ours);
     state
 }

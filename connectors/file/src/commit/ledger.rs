@@ -351,10 +351,11 @@ impl Ledger {
         if theirs == ours || there.incarnation > self.context.incarnation {
             return Ok(there.incarnation);
         }
-        Err(self.taken(format!(
-            "another process, with a copy of this data directory, has written epoch {epoch} to the target"
-        ))
-        .in_split(self.target.display(&self.layout.manifest(epoch))))
+        Err(self
+            .taken(format!(
+                "another process, with a copy of this data directory, has written epoch {epoch} to the target"
+            ))
+            .in_split(self.target.display(&self.layout.manifest(epoch))))
     }
 }
 

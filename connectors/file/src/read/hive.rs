@@ -4,7 +4,9 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BinaryArray, RecordBatch, RecordBatchOptions, StringViewArray, UInt32Array, new_null_array};
+use arrow::array::{
+    ArrayRef, BinaryArray, RecordBatch, RecordBatchOptions, StringViewArray, UInt32Array, new_null_array,
+};
 use arrow::compute::{cast, take};
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;

@@ -59,10 +59,10 @@ async fn a_folder_takes_more_of_a_type_that_its_files_store_as_another() {
         DataType::Time32(TimeUnit::Millisecond),
         DataType::LargeList(item(&DataType::Int64)),
     ];
-    let nested = plain.iter().flat_map(|kind| {
-        [DataType::List(item(kind)), DataType::Struct(vec![item(kind)].into())]
-    });
-    let top = [DataType::UInt64, DataType::Duration(TimeUnit::Microsecond), DataType::Time64(TimeUnit::Nanosecond)];
+    let nested =
+        plain.iter().flat_map(|kind| [DataType::List(item(kind)), DataType::Struct(vec![item(kind)].into())]);
+    let top =
+        [DataType::UInt64, DataType::Duration(TimeUnit::Microsecond), DataType::Time64(TimeUnit::Nanosecond)];
     let kinds = plain.iter().cloned().chain(nested).chain(top);
     let columns = kinds.enumerate().map(|(at, kind)| (format!("c{at}"), new_null_array(&kind, 1), true));
     let all = RecordBatch::try_from_iter_with_nullable(columns).unwrap();
@@ -99,7 +99,10 @@ async fn formulas_are_escaped_only_for_spreadsheets() {
         ("b", Arc::new(BinaryArray::from_iter((0..7).map(|row| (row == 0).then_some([0xF8u8, 0, 0]))))),
     ]);
     for (spreadsheet, expected) in [
-        (true, "\u{feff}'=text,n,b\n'=1+1,-1,'+AAA\n'+49,-1,\n'-x,-1,\n'@a,-1,\n'\tb,-1,\n\"'\rc\",-1,\na=b,-1,\n"),
+        (
+            true,
+            "\u{feff}'=text,n,b\n'=1+1,-1,'+AAA\n'+49,-1,\n'-x,-1,\n'@a,-1,\n'\tb,-1,\n\"'\rc\",-1,\na=b,-1,\n",
+        ),
         (false, "=text,n,b\n=1+1,-1,+AAA\n+49,-1,\n-x,-1,\n@a,-1,\n\tb,-1,\n\"\rc\",-1,\na=b,-1,\n"),
     ] {
         let dir = tempfile::tempdir().unwrap();
@@ -110,7 +113,10 @@ async fn formulas_are_escaped_only_for_spreadsheets() {
         assert_eq!(files, [expected]);
     }
     let other = json!({"path": "out/x.parquet", "spreadsheet": true});
-    assert_eq!(FileSinkConnector::default().check(&other, &all.schema(), Mode::Job).unwrap_err().code(), "setting-value");
+    assert_eq!(
+        FileSinkConnector::default().check(&other, &all.schema(), Mode::Job).unwrap_err().code(),
+        "setting-value"
+    );
 }
 
 #[tokio::test]
@@ -128,7 +134,9 @@ async fn a_single_file_has_one_byte_order_mark() {
         let names = if header { "t\n" } else { "" };
         assert_eq!(content(&path), format!("\u{feff}{names}'=x\n'=x\n'=x\n"), "{name}");
     }
-    for (before, spreadsheet, after) in [("t\na\n", true, "t\na\n'=x\n"), ("\u{feff}t\na", false, "\u{feff}t\na\n=x\n")] {
+    for (before, spreadsheet, after) in
+        [("t\na\n", true, "t\na\n'=x\n"), ("\u{feff}t\na", false, "\u{feff}t\na\n=x\n")]
+    {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x.csv");
         std::fs::write(&path, before).unwrap();

@@ -45,6 +45,6 @@ pub use objects::{Discoveries, Document, ObjectId, Objects, Parsed, parse};
 pub use picture::{GraphFormat, graph};
 pub use pinned_types::{keep, keep_order};
 pub use place::{Placement, Site, Unplaced, place, window_bytes};
-pub use plan_format::{Newer, newer};
+pub use plan_format::{Newer, newer, unsupported};
 pub use reference::{Page, reference};
 pub use settings::{Setting, settings};

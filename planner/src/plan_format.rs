@@ -1,16 +1,18 @@
-//! Finds settings in a plan that the first release does not support.
+//! Finds settings in a plan that an earlier release does not support.
 //!
-//! That release ignores unknown settings, so it would silently run such a plan wrongly. The plan therefore
-//! gets a newer format version, which it rejects; other plans keep the old one and run everywhere. Connectors
-//! report which of their settings are new.
+//! A release may ignore unknown settings, and would silently run such a plan wrongly. The plan therefore gets a
+//! newer format version, which that release rejects; other plans keep the old one and run everywhere.
+
+mod second;
 
 use std::fmt;
 
 use conveyor_model::connector::Registry;
+use conveyor_model::level;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
 use conveyor_model::step::Op;
 
-/// A setting that the first release does not have.
+/// A setting that an earlier release does not have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Newer {
     /// `source`, `sink`, `lookup`, `step` or `pipeline`.
@@ -29,32 +31,50 @@ impl fmt::Display for Newer {
 
 /// The settings in a plan that the first release does not support.
 pub fn newer(plan: &Plan, registry: &Registry) -> Vec<Newer> {
+    unsupported(plan, registry, level::FIRST)
+}
+
+/// The oldest format that can express a plan.
+pub(crate) fn format(plan: &Plan, registry: &Registry) -> u32 {
+    // Plan formats and cluster versions share their numbering.
+    (level::FIRST..level::NEWEST).find(|of| unsupported(plan, registry, *of).is_empty()).unwrap_or(level::NEWEST)
+}
+
+/// The settings in a plan that processes of this cluster version do not support.
+pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer> {
     let mut found = Vec::new();
-    let mut add = |role, name: &str, settings: Vec<String>| {
-        found.extend(settings.into_iter().map(|setting| Newer { role, name: name.to_owned(), setting }));
+    // Each setting with the version that introduced it.
+    let mut add = |role, name: &str, second: Vec<String>, third: Vec<String>| {
+        let second = second.into_iter().filter(|setting| !third.contains(setting)).collect::<Vec<_>>();
+        for (_, all) in [(level::SECOND, second), (level::THIRD, third)].into_iter().filter(|all| all.0 > version) {
+            found.extend(all.into_iter().map(|setting| Newer { role, name: name.to_owned(), setting }));
+        }
     };
     for node in &plan.nodes {
         if let NodeInput::Source(source) = &node.input
             && let Some(connector) = registry.sources.get(source.connector.as_str())
         {
-            add("source", &source.name, connector.settings_needing_upgrade(&source.config));
+            let third = second::added("source", connector.spec(), &source.config);
+            add("source", &source.name, connector.settings_needing_upgrade(&source.config), third);
         }
         for step in node.steps.iter().filter(|step| matches!(step.op, Op::Extension(_))) {
-            add("step", &step.name, vec![step.op.keyword().to_owned()]);
+            add("step", &step.name, Vec::new(), vec![step.op.keyword().to_owned()]);
         }
         if let NodeOutput::Sink(sink) = &node.output
             && let Some(connector) = registry.sinks.get(sink.connector.as_str())
         {
-            add("sink", &sink.name, connector.settings_needing_upgrade(&sink.config));
+            let third = second::added("sink", connector.spec(), &sink.config);
+            add("sink", &sink.name, connector.settings_needing_upgrade(&sink.config), third);
         }
     }
     for (name, lookup) in &plan.lookups {
         if let Some(connector) = registry.lookups.get(lookup.connector.as_str()) {
-            add("lookup", name, connector.settings_needing_upgrade(&lookup.config));
+            let third = second::added("lookup", connector.spec(), &lookup.config);
+            add("lookup", name, connector.settings_needing_upgrade(&lookup.config), third);
         }
     }
     if plan.dlq.store.is_some() {
-        add("pipeline", &plan.pipeline.name, vec!["dlq.store".to_owned()]);
+        add("pipeline", &plan.pipeline.name, vec!["dlq.store".to_owned()], Vec::new());
     }
     found
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::plan::{
-    EXTENSIONS, Edge, FORMAT, Forget, LookupPlan, NEW_SETTINGS, Node, NodeInput, NodeOutput, Partition, Plan,
+    Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan,
     SinkPlan, SourcePlan,
 };
 use conveyor_model::step::{Op, Partitioning, Step};
@@ -18,7 +18,7 @@ use super::order::keys;
 use super::output::{TypeError, output};
 use super::{Catalog, Options};
 use crate::graph::Graph;
-use crate::plan_format::newer;
+use crate::plan_format;
 use crate::steps::operation;
 
 pub(crate) fn emit(
@@ -71,11 +71,7 @@ pub(crate) fn emit(
         forget: Forget::default(),
         placement: graph.placement.clone(),
     };
-    if plan.nodes.iter().flat_map(|node| &node.steps).any(|step| matches!(step.op, Op::Extension(_))) {
-        plan.format = EXTENSIONS;
-    } else if !newer(&plan, &catalog.registry).is_empty() {
-        plan.format = NEW_SETTINGS;
-    }
+    plan.format = plan_format::format(&plan, &catalog.registry);
     Ok(plan)
 }
 

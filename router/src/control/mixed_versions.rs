@@ -32,7 +32,7 @@ impl Control {
             return Ok(());
         }
         let newer: Vec<String> =
-            conveyor_planner::newer(plan, &self.0.registry).iter().map(ToString::to_string).collect();
+            conveyor_planner::unsupported(plan, &self.0.registry, self.log().level()).iter().map(ToString::to_string).collect();
         let why = format!("not all processes of this cluster support {}", newer.join(", "));
         Err(Error::new(Kind::Unavailable, codes::UPGRADE_UNDER_WAY, why)
             .in_pipeline(&plan.pipeline)

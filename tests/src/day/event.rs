@@ -16,6 +16,21 @@ pub(super) enum Event {
     RenameInput(usize),
     /// An input file is deleted once it has been read.
     DeleteInput(usize),
+    /// This many files arrive, with one row each.
+    Backlog(u32),
+    /// This percentage of the input files is deleted once they have been read.
+    Retention(usize),
+    /// This percentage of the input files is compressed, whether read or not.
+    Compress(usize),
+    /// This percentage of the input files is renamed, whether read or not.
+    RenameMany(usize),
+    /// The input folder is replaced by a copy.
+    NewDisk {
+        /// Whether the files keep their modification times.
+        dates: bool,
+    },
+    /// Several runs in a row are killed or drained.
+    Stops(Vec<End>),
     /// The pipeline runs.
     Run(Run),
     /// The manifest is changed.
@@ -139,6 +154,29 @@ impl End {
 }
 
 impl Event {
+    pub(super) fn backlog(random: &mut ChaCha8Rng) -> Self {
+        Self::Backlog(random.random_range(300..1_500))
+    }
+
+    /// A random event in a busy input folder.
+    pub(super) fn in_inbox(random: &mut ChaCha8Rng) -> Self {
+        let percent = [1, 10, 50, 100][random.random_range(0..4)];
+        match random.random_range(0..14) {
+            0..2 => Self::backlog(random),
+            2..4 => Self::Retention(percent),
+            4..6 => Self::Compress(percent),
+            6..8 => Self::RenameMany(percent),
+            8..10 => Self::NewDisk { dates: random.random_bool(0.7) },
+            _ => {
+                let stop = |random: &mut ChaCha8Rng| match random.random_bool(0.5) {
+                    true => End::Killed(Moment::any(random)),
+                    false => End::Drained(Moment::any(random)),
+                };
+                Self::Stops((0..random.random_range(2..5)).map(|_| stop(random)).collect())
+            }
+        }
+    }
+
     /// A random event that is possible for this pipeline.
     pub(super) fn any(random: &mut ChaCha8Rng, start: &Manifest) -> Self {
         let follows = start.kind == Kind::Follow;

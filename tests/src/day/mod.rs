@@ -5,6 +5,7 @@
 //! A seed determines the day. A failing day is shrunk until no event can be removed.
 
 mod event;
+mod inbox;
 mod manifest;
 mod outputs;
 mod person;
@@ -21,8 +22,11 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use event::Event;
-use manifest::Manifest;
+use manifest::{Kind, Manifest};
 use person::Person;
+
+/// The share of days with a busy input folder, which holds up to thousands of files.
+const BUSY: f64 = 0.3;
 
 /// A day.
 #[derive(Debug, Clone)]
@@ -42,6 +46,12 @@ impl Day {
         let n = random.random_range(4..12);
         let mut events = vec![Event::Write(random.random_range(1..120))];
         events.extend((0..n).map(|_| Event::any(&mut random, &start)));
+        if start.kind != Kind::Follow && random.random_bool(BUSY) {
+            for nth in 0..random.random_range(4..10) {
+                let event = if nth == 0 { Event::backlog(&mut random) } else { Event::in_inbox(&mut random) };
+                events.insert(if nth == 0 { 1 } else { random.random_range(2..=events.len()) }, event);
+            }
+        }
         Self { seed, start, store, events }
     }
 

@@ -52,6 +52,21 @@ pub(super) fn tree(folders: &[PathBuf]) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     Ok(all)
 }
 
+/// Copies a folder with everything below it.
+pub(super) fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let to = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            copy_folder(&entry.path(), &to)?;
+        } else {
+            fs::copy(entry.path(), to)?;
+        }
+    }
+    Ok(())
+}
+
 /// How often each row occurs in a folder's visible files.
 ///
 /// # Errors

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::event::{Edit, End, Event, Run};
+use super::inbox;
 use super::manifest::{Kind, Manifest};
 use super::outputs::{self, MORE};
 use super::process::{self, Ended};
@@ -100,6 +101,27 @@ impl Person {
                 self.backup = None;
                 self.move_input(*which, "deleted/rows")
             }
+            Event::Backlog(n) => {
+                self.settled = false;
+                let lines = self.records(*n);
+                inbox::backlog(&self.root, &lines)
+            }
+            Event::Retention(percent) => {
+                self.settle()?;
+                self.backup = None;
+                self.move_inputs(inbox::share(&self.root, *percent)?, "deleted/rows")
+            }
+            Event::Compress(percent) => inbox::share(&self.root, *percent)?.iter().try_for_each(|f| inbox::compress(f)),
+            Event::RenameMany(percent) => self.move_inputs(inbox::share(&self.root, *percent)?, "in/renamed"),
+            Event::NewDisk { dates: true } => inbox::copy_to_new_disk(&self.root, true),
+            Event::NewDisk { dates: false } => {
+                // A file with another name, date and inode is another file, so no rename may go unseen.
+                self.settle()?;
+                self.backup = None;
+                inbox::copy_to_new_disk(&self.root, false)?;
+                self.settle()
+            }
+            Event::Stops(ends) => ends.iter().try_for_each(|end| self.run(&Run { end: *end, meanwhile: None })),
             Event::Run(run) => self.run(run),
             Event::Edit(edit) => self.edit(*edit),
             Event::TakeOutput { ledger } => self.take_output(*ledger),
@@ -205,12 +227,12 @@ impl Person {
 
     /// Moves one of several input files.
     fn move_input(&mut self, which: usize, to: &str) -> Result<()> {
-        let mut files = outputs::files(&self.root.join("in"), false)?;
-        files.sort();
-        if files.len() > 1 {
-            fs::rename(&files[which % files.len()], self.name(to).with_extension("ndjson"))?;
-        }
-        Ok(())
+        let files = outputs::files(&self.root.join("in"), false)?;
+        self.move_inputs(Vec::from_iter((files.len() > 1).then(|| files[which % files.len()].clone())), to)
+    }
+
+    fn move_inputs(&mut self, files: Vec<PathBuf>, to: &str) -> Result<()> {
+        files.iter().try_for_each(|file| inbox::rename(file, &self.name(to)))
     }
 
     fn edit(&mut self, edit: Edit) -> Result<()> {
@@ -361,9 +383,7 @@ impl Person {
             fs::remove_dir_all(self.root.join("store"))?;
         }
         // All is read again, so all has to be there.
-        for file in outputs::files(&self.root.join("deleted"), false)? {
-            fs::rename(file, self.name("in/rows").with_extension("ndjson"))?;
-        }
+        self.move_inputs(outputs::files(&self.root.join("deleted"), false)?, "in/rows")?;
         let out = self.out();
         for place in self.places()?.into_iter().filter(|place| *place != out) {
             self.retire(&place)?;
@@ -384,7 +404,7 @@ impl Person {
             return Ok(());
         }
         let copy = self.name("copy");
-        copy_folder(&self.data, &copy)?;
+        outputs::copy_folder(&self.data, &copy)?;
         self.backup = Some((copy, self.manifest.clone()));
         Ok(())
     }
@@ -454,18 +474,4 @@ impl Person {
         }
         self.retire(&out)
     }
-}
-
-fn copy_folder(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let to = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_folder(&entry.path(), &to)?;
-        } else {
-            fs::copy(entry.path(), to)?;
-        }
-    }
-    Ok(())
 }

@@ -37,7 +37,9 @@ pub fn newer(plan: &Plan, registry: &Registry) -> Vec<Newer> {
 /// The oldest format that can express a plan.
 pub(crate) fn format(plan: &Plan, registry: &Registry) -> u32 {
     // Plan formats and cluster versions share their numbering.
-    (level::FIRST..level::NEWEST).find(|of| unsupported(plan, registry, *of).is_empty()).unwrap_or(level::NEWEST)
+    (level::FIRST..level::NEWEST)
+        .find(|of| unsupported(plan, registry, *of).is_empty())
+        .unwrap_or(level::NEWEST)
 }
 
 /// The settings in a plan that processes of this cluster version do not support.
@@ -46,7 +48,9 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
     // Each setting with the version that introduced it.
     let mut add = |role, name: &str, second: Vec<String>, third: Vec<String>| {
         let second = second.into_iter().filter(|setting| !third.contains(setting)).collect::<Vec<_>>();
-        for (_, all) in [(level::SECOND, second), (level::THIRD, third)].into_iter().filter(|all| all.0 > version) {
+        for (_, all) in
+            [(level::SECOND, second), (level::THIRD, third)].into_iter().filter(|all| all.0 > version)
+        {
             found.extend(all.into_iter().map(|setting| Newer { role, name: name.to_owned(), setting }));
         }
     };

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::plan::{
-    Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan,
-    SinkPlan, SourcePlan,
+    Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
 };
 use conveyor_model::step::{Op, Partitioning, Step};
 use conveyor_model::{Columns, NodeId, PipelineId};

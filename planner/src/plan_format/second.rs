@@ -68,7 +68,8 @@ mod tests {
     #[test]
     fn new_settings_words_and_forms_are_named() {
         let spec = ConnectorSpec { name: "kafka", doc: "", fields: FIELDS };
-        let old = json!({"topics": ["a"], "format": "avro", "headerColumns": {"a": "b"}, "registry": {"url": "u"}});
+        let old =
+            json!({"topics": ["a"], "format": "avro", "headerColumns": {"a": "b"}, "registry": {"url": "u"}});
         assert_eq!(added("source", &spec, &old), [""; 0]);
         let new = json!({"format": "xml", "registry": {"url": {"secret": {"env": "U"}}, "later": false}});
         assert_eq!(added("source", &spec, &new), ["format: xml", "registry.url", "registry.later"]);

@@ -31,8 +31,10 @@ impl Control {
         if self.wait_for_level(plan.format).await {
             return Ok(());
         }
-        let newer: Vec<String> =
-            conveyor_planner::unsupported(plan, &self.0.registry, self.log().level()).iter().map(ToString::to_string).collect();
+        let newer: Vec<String> = conveyor_planner::unsupported(plan, &self.0.registry, self.log().level())
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         let why = format!("not all processes of this cluster support {}", newer.join(", "));
         Err(Error::new(Kind::Unavailable, codes::UPGRADE_UNDER_WAY, why)
             .in_pipeline(&plan.pipeline)

@@ -111,7 +111,9 @@ impl Person {
                 self.backup = None;
                 self.move_inputs(inbox::share(&self.root, *percent)?, "deleted/rows")
             }
-            Event::Compress(percent) => inbox::share(&self.root, *percent)?.iter().try_for_each(|f| inbox::compress(f)),
+            Event::Compress(percent) => {
+                inbox::share(&self.root, *percent)?.iter().try_for_each(|f| inbox::compress(f))
+            }
             Event::RenameMany(percent) => self.move_inputs(inbox::share(&self.root, *percent)?, "in/renamed"),
             Event::NewDisk { dates: true } => inbox::copy_to_new_disk(&self.root, true),
             Event::NewDisk { dates: false } => {
@@ -121,7 +123,9 @@ impl Person {
                 inbox::copy_to_new_disk(&self.root, false)?;
                 self.settle()
             }
-            Event::Stops(ends) => ends.iter().try_for_each(|end| self.run(&Run { end: *end, meanwhile: None })),
+            Event::Stops(ends) => {
+                ends.iter().try_for_each(|end| self.run(&Run { end: *end, meanwhile: None }))
+            }
             Event::Run(run) => self.run(run),
             Event::Edit(edit) => self.edit(*edit),
             Event::TakeOutput { ledger } => self.take_output(*ledger),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Rows of the first batch, when nothing is known yet.
-const FIRST_ROWS: usize = 256;
+/// Rows of the first batch, when nothing is known yet: one row may take seconds.
+const FIRST_ROWS: usize = 1;
 
 /// Tracks the processing time per row and derives a batch size.
 #[derive(Debug)]
@@ -39,7 +39,9 @@ impl BatchSizer {
         let now = us as f64 / rows as f64;
         let each = self.us_per_row.map_or(now, |before| (before + now) / 2.0);
         self.us_per_row = Some(each);
-        let rows = (self.aim_us / each).min((2 * self.rows) as f64) as usize;
+        // A few rows fit into the windows whatever the sink's speed, so they are no reason for larger batches.
+        let proven = (4 * rows).clamp(self.rows, 2 * self.rows);
+        let rows = (self.aim_us / each).min(proven as f64) as usize;
         let before = std::mem::replace(&mut self.rows, rows.clamp(1.min(self.most), self.most));
         before != self.rows
     }
@@ -69,9 +71,16 @@ mod tests {
     }
 
     #[test]
+    fn single_rows_that_pass_at_once_do_not_make_batches_large() {
+        let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1));
+        (0..100).for_each(|_| _ = batch_size.took(1, 0));
+        assert_eq!(batch_size.rows(), 4);
+    }
+
+    #[test]
     fn one_slow_batch_is_soon_forgotten() {
         let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1));
-        (0..10).for_each(|_| _ = batch_size.took(batch_size.rows(), 1000));
+        (0..20).for_each(|_| _ = batch_size.took(batch_size.rows(), 1000));
         batch_size.took(8192, 5_000_000);
         assert!(batch_size.rows() < 1000);
         (0..10).for_each(|_| _ = batch_size.took(batch_size.rows(), 1000));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use conveyor_epoch::Backoff;
-use conveyor_model::credit::Window;
+use conveyor_model::credit::{MIN_COST, Window};
 use conveyor_model::dead_letter::DeadLetterContext;
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Outlet};
 use conveyor_model::plan::{Node, NodeInput, NodeOutput, Partition, Plan, SourcePlan};
@@ -123,13 +123,15 @@ impl Builder<'_> {
             },
             schema: edge.schema.clone(),
             window_bytes: edge.window_bytes.max(1),
+            // Credit cannot be taken back, and one row may take the receiver seconds.
+            first_window: MIN_COST,
             drain_time: self.shared.drain_time,
             meter: metrics.clone(),
         };
         let here = |task| self.part.tasks.contains(task);
         let (outlet, inlet): Ends = match (here(&sender), here(&receiver)) {
             (true, true) => {
-                let window = Window::new(spec.window_bytes, spec.drain_time);
+                let window = Window::new(spec.window_bytes, spec.drain_time).starting_at(spec.first_window);
                 let (outlet, inlet) = channel(window, self.shared.clock.clone(), metrics.clone());
                 (Some(Box::new(outlet)), Some(Box::new(inlet)))
             }

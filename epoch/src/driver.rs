@@ -2,6 +2,7 @@
 
 mod commit;
 mod phases;
+mod timing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -87,6 +88,8 @@ struct State {
     codes: BTreeMap<TaskId, BTreeMap<String, u64>>,
     begun_us: u64,
     deadline: Option<Instant>,
+    /// How long the last epoch has collected acks.
+    took: Duration,
     paused: Option<Error>,
     /// The last epoch is committed.
     done: bool,
@@ -337,17 +340,17 @@ impl Driver {
                 self.state.sent.clear();
                 self.state.codes.clear();
                 self.state.begun_us = self.components.clock.monotonic_us();
-                self.state.deadline = Some(Instant::now() + self.settings.timeout(self.interval()));
+                self.state.deadline = Some(Instant::now() + self.timeout());
                 self.progress.send_modify(|p| p.inject = epoch);
                 Ok(None)
             }
             Action::Commit(epoch, acks) => {
-                self.state.deadline = None;
+                self.stop_timing();
                 self.commit(epoch, acks).await?;
                 Ok(Some(Event::Committed(epoch)))
             }
             Action::Abort(epoch, why) => {
-                self.state.deadline = None;
+                self.stop_timing();
                 self.abort(epoch, &why).await?;
                 Ok(Some(Event::Aborted(epoch)))
             }
@@ -359,11 +362,6 @@ impl Driver {
                 Ok(None)
             }
         }
-    }
-
-    /// Time between two epochs.
-    fn interval(&self) -> Duration {
-        Duration::from_millis(self.plan.checkpoint_interval_ms.max(1))
     }
 
     async fn begin(&mut self) -> Result<Event> {

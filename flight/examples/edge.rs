@@ -120,6 +120,7 @@ fn channel(schema: &arrow_schema::SchemaRef) -> ChannelSpec {
         id,
         schema: schema.clone(),
         window_bytes: 64 << 20,
+        first_window: credit::FIRST_WINDOW,
         drain_time: credit::MAX_DRAIN_TIME,
         meter: Arc::new(Unread),
     }

@@ -19,7 +19,7 @@ pub const MAX_WINDOW: u64 = 64 << 20;
 pub const MIN_DRAIN_TIME: Duration = Duration::from_millis(100);
 /// Upper bound on the drain time; see [`MIN_DRAIN_TIME`].
 pub const MAX_DRAIN_TIME: Duration = Duration::from_secs(1);
-/// The window before the drain rate is known, in bytes.
+/// The largest window before the drain rate is known, in bytes. Senders of earlier releases start with it.
 pub const FIRST_WINDOW: u64 = 64 << 10;
 /// Receiver busy time before the first rate measurement.
 const FIRST_RATE_AFTER_US: u64 = 5_000;
@@ -79,10 +79,11 @@ pub fn half(window: u64) -> u64 {
 /// The receiver's side of a channel: bytes drained, the drain rate, and the resulting grant.
 ///
 /// The window follows the drain rate: `W = clamp(rate x drain time, 2 batches, limit)`. It never exceeds the
-/// total drained so far, so it grows from [`FIRST_WINDOW`] by doubling. Counts are cumulative costs.
+/// total drained so far, so it grows from its first size by doubling. Counts are cumulative costs.
 #[derive(Debug, Clone)]
 pub struct Window {
     limit: u64,
+    first: u64,
     drain_time: Duration,
     /// The largest recent batch; decays by an eighth with each smaller one.
     batch: u64,
@@ -96,7 +97,14 @@ impl Window {
     pub fn new(limit: u64, drain_time: Duration) -> Self {
         let limit = limit.min(MAX_WINDOW);
         let granted = FIRST_WINDOW.min(limit);
-        Self { limit, drain_time, batch: 0, granted, refunded: 0, rate: DrainRate::default() }
+        Self { limit, first: granted, drain_time, batch: 0, granted, refunded: 0, rate: DrainRate::default() }
+    }
+
+    /// Starts with `first` bytes, if that is less than [`FIRST_WINDOW`].
+    #[must_use]
+    pub fn starting_at(self, first: u64) -> Self {
+        let first = first.min(self.first);
+        Self { first, granted: first, ..self }
     }
 
     /// Applies the sender's own limit.
@@ -112,7 +120,7 @@ impl Window {
         let drained = |rate| (rate * self.drain_time.as_secs_f64()) as u64;
         let window = self.rate.bytes_per_second().map_or(FIRST_WINDOW, drained);
         // Early measurements can be far too high: a rate-limited sink accepts its first batch immediately.
-        let window = window.min(self.refunded.max(FIRST_WINDOW));
+        let window = window.min(self.refunded.max(self.first));
         let window = window.min(self.limit).max(2 * self.batch);
         self.granted = self.granted.max(self.refunded + window);
     }
@@ -125,6 +133,11 @@ impl Window {
     /// Total credit granted to the sender.
     pub fn granted(&self) -> u64 {
         self.granted
+    }
+
+    /// The most that a correct sender can have spent: the grant, or what an earlier release starts with.
+    pub fn allowed(&self) -> u64 {
+        self.granted.max(FIRST_WINDOW.min(self.limit))
     }
 
     /// Total cost of the batches that the receiver has taken.
@@ -266,6 +279,24 @@ mod tests {
             }
         }
         assert!((900_000..2_000_000).contains(&most), "{most}");
+    }
+
+    #[test]
+    fn a_small_first_window_grows_only_for_a_fast_receiver() {
+        let after = |batches, us_per_byte: f64| {
+            let mut window = Window::new(8 << 20, MAX_DRAIN_TIME).starting_at(MIN_COST);
+            assert_eq!((window.granted(), window.allowed()), (MIN_COST, FIRST_WINDOW));
+            let mut now_us = 0;
+            for _ in 0..batches {
+                let cost = half(window.granted() - window.refunded()).max(200);
+                window.refund(cost, now_us);
+                now_us += 100 + (cost as f64 * us_per_byte) as u64;
+            }
+            (window.granted() - window.refunded(), now_us)
+        };
+        let (fast, took_us) = after(40, 0.001);
+        assert!(fast == 8 << 20 && took_us < 50_000, "{fast} bytes after {took_us} us");
+        assert_eq!(after(40, 10_000.0).0, 400, "two batches");
     }
 
     #[test]

@@ -64,6 +64,8 @@ pub struct ChannelSpec {
     pub schema: SchemaRef,
     /// Maximum bytes in flight.
     pub window_bytes: u64,
+    /// Bytes in flight before the receiver has taken any, up to [`FIRST_WINDOW`](crate::credit::FIRST_WINDOW).
+    pub first_window: u64,
     /// Target time for the receiver to drain the bytes in flight.
     pub drain_time: Duration,
     /// Receives the channel's metrics.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::Clock;
@@ -14,6 +15,7 @@ pub struct Waits(Arc<Inner>);
 struct Inner {
     clock: OnceLock<Arc<dyn Clock>>,
     now: Mutex<Now>,
+    answers: AtomicU64,
 }
 
 #[derive(Default)]
@@ -92,6 +94,17 @@ impl Waiting {
         self.all.now().waits.entry(self.number).or_insert_with(|| (String::new(), now_us)).0 = why;
     }
 
+    /// Records that the external system has answered a request. A call that makes many requests is not taken
+    /// to hang while they are answered.
+    pub fn answered(&self) {
+        self.all.0.answers.fetch_add(1, Relaxed);
+    }
+
+    /// How many answers all handles of the node have recorded.
+    pub fn answers(&self) -> u64 {
+        self.all.0.answers.load(Relaxed)
+    }
+
     /// Ends the wait.
     pub fn end(&self) {
         self.all.now().waits.remove(&self.number);
@@ -106,8 +119,6 @@ impl Drop for Waiting {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
     use super::*;
 
     #[derive(Default)]

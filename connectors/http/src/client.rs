@@ -219,6 +219,7 @@ impl Client {
         let builder = self.http.lock().request(request.method.clone(), url.clone());
         let sent = builder.headers(request.headers.clone()).headers(own).body(request.body.clone()).send();
         let mut response = sent.await.map_err(|e| self.failed(&e))?;
+        self.waits.lock().0.answered();
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|e| self.failed(&e))? {
             if body.len() + chunk.len() > self.bodies.max_body_bytes {

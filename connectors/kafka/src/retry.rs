@@ -62,6 +62,7 @@ impl Retry {
 
     /// Records that a step succeeded. The timeout keeps running, since a later step may fail every time.
     pub(super) fn on_progress(&mut self) {
+        self.waiting.answered();
         if std::mem::take(&mut self.reported) {
             self.waiting.end();
         }

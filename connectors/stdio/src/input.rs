@@ -269,6 +269,10 @@ impl Source for StdinSource {
         self.decoder.schema()
     }
 
+    fn set_batch_rows(&mut self, rows: usize) {
+        self.decoder.set_batch_rows(rows);
+    }
+
     async fn read(&mut self) -> Result<Read> {
         loop {
             if self.finished {

@@ -12,7 +12,7 @@ use conveyor_model::edge::{Outlet, Watchers};
 use conveyor_model::plan::{Edge, Partition};
 use conveyor_model::{Batch, Columns, Error, Frame, Result, Watermark};
 
-use super::local::cost;
+use super::local::{cost, overhead};
 use crate::codes;
 use crate::compact::compact;
 use crate::metrics::ChannelMetrics;
@@ -67,6 +67,8 @@ pub(crate) struct OutEdge {
     schema: SchemaRef,
     route: Route,
     channels: Vec<OutChannel>,
+    /// What each piece of a batch costs in addition to its rows.
+    overhead: u64,
     sent_rows: u64,
     watchers: Option<Arc<dyn Watchers>>,
 }
@@ -124,6 +126,8 @@ impl OutEdge {
             schema: edge.schema.clone(),
             route,
             channels,
+            // A window that is small by its limit, and not by its receiver, is no reason for single rows.
+            overhead: overhead(edge.schema.fields().len()).min(edge.window_bytes / 16),
             sent_rows: 0,
             watchers: None,
         })
@@ -168,11 +172,16 @@ impl OutEdge {
         let channel = &mut self.channels[to];
         let rows = batch.num_rows();
         let least = batch.rows().num_columns().min(WIDE.end).saturating_sub(WIDE.start) as u64 * COLUMN_BYTES;
-        let pieces = cost(&batch).div_ceil(half(channel.outlet.window()).max(least));
-        let pieces = usize::try_from(pieces).unwrap_or(rows).clamp(1, rows.max(1));
-        let step = rows.div_ceil(pieces).max(1);
-        for at in (0..rows).step_by(step) {
-            let piece = if pieces == 1 { batch.clone() } else { batch.slice(at, step.min(rows - at)) };
+        let of_rows = cost(&batch).saturating_sub(self.overhead);
+        let mut at = 0;
+        while at < rows {
+            // The window changes meanwhile, above all at the start.
+            let room = half(channel.outlet.window()).saturating_sub(self.overhead).max(least).max(1);
+            let left = (rows - at) as u64;
+            let pieces = (of_rows.saturating_mul(left) / rows as u64).div_ceil(room).max(1);
+            let step = left.div_ceil(pieces) as usize;
+            let piece = if step == rows { batch.clone() } else { batch.slice(at, step) };
+            at += step;
             let cost = cost(&piece);
             channel.metrics.sent(piece.num_rows() as u64, cost);
             channel.outlet.send(Frame::Data { batch: piece, cost }).await?;

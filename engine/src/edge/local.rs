@@ -15,6 +15,11 @@ use parking_lot::Mutex;
 
 use crate::metrics::ChannelMetrics;
 
+/// The part of [`cost`] that a batch with this many columns has, however few its rows.
+pub(crate) fn overhead(columns: usize) -> u64 {
+    64 * (columns as u64 + 1)
+}
+
 /// The credit cost of a batch: its rows plus overhead.
 pub(crate) fn cost(batch: &Batch) -> u64 {
     let listed: u64 = batch.origin().segments().iter().map(|s| 64 + 8 * s.rows.len() as u64).sum();

@@ -81,7 +81,7 @@ impl Output {
         let Output::Sink(sink) = self else { return Ok(Vec::new()) };
         let mut attempts = Attempts::new(sink.retry);
         loop {
-            match with_deadline(&sink.progress, sink.sink.prepare(epoch)).await? {
+            match with_deadline(&sink.progress, &sink.waiting, sink.sink.prepare(epoch)).await? {
                 Ok(staged) => {
                     sink.waiting.end();
                     return Ok(staged);
@@ -120,7 +120,7 @@ impl SinkOutput {
         let rows = batch.num_rows() as u64;
         let mut attempts = Attempts::new(self.retry);
         let refused = loop {
-            match with_deadline(&self.progress, self.sink.write(batch.clone())).await? {
+            match with_deadline(&self.progress, &self.waiting, self.sink.write(batch.clone())).await? {
                 Ok(refused) => break refused,
                 Err(error) => self.pause(&mut attempts, error).await?,
             }

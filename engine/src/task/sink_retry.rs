@@ -6,6 +6,7 @@ use std::time::Duration;
 use conveyor_epoch::Backoff;
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Progress;
+use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result};
 use tokio::sync::watch;
 
@@ -94,22 +95,33 @@ impl Refusals {
 /// Awaits a sink call, giving up if it hangs.
 ///
 /// # Errors
-/// `Unavailable` if epochs keep being aborted meanwhile.
+/// `Unavailable` if epochs keep being aborted meanwhile, and the target answers no request.
 pub(crate) async fn with_deadline<T>(
     progress: &watch::Receiver<Progress>,
+    waiting: &Waiting,
     answer: impl Future<Output = T>,
 ) -> Result<T, Failure> {
     // Both are cancel-safe: what is dropped here ends with its task.
     tokio::select! {
         biased;
         answer = answer => Ok(answer),
-        () = deadline(progress.clone()) => {
+        () = silence(progress, waiting) => {
             let (epochs, time) = UNANSWERED;
             let minutes = time.as_secs() / 60;
             let what = format!("the sink has not answered for {minutes} minutes, in which {epochs} epochs were aborted");
             let error = Error::new(Kind::Unavailable, codes::SINK_SILENT, what)
                 .help("check the target; the pipeline resumes from its committed epoch when it is started again");
             Err(Failure { error, fatal: true })
+        }
+    }
+}
+
+async fn silence(progress: &watch::Receiver<Progress>, waiting: &Waiting) {
+    loop {
+        let answers = waiting.answers();
+        deadline(progress.clone()).await;
+        if waiting.answers() == answers {
+            return;
         }
     }
 }

@@ -74,7 +74,7 @@ impl SourceTask {
                 Ok(read) => {
                     backoff.reset();
                     let began_us = self.worker.shared.now_us();
-                    let rows = if let Read::Rows(rows) = &read { rows.batch.num_rows() } else { 0 };
+                    let rows = if let Read::Rows(rows) = &read { records(rows) as usize } else { 0 };
                     self.take(read).await?;
                     self.last = (rows, self.worker.shared.now_us().saturating_sub(began_us));
                     // Yield, since there may be more tasks than threads; otherwise a barrier could wait for a
@@ -183,10 +183,10 @@ impl SourceTask {
     }
 
     async fn rows(&mut self, read: SourceRows) -> Result<()> {
+        let rows_in = records(&read);
         let SourceRows { batch, split, rejected, pruned, bytes } = read;
         self.quiet = false;
         self.worker.shared.touch();
-        let rows_in = batch.num_rows() as u64 + rejected.len() as u64 + pruned;
         // Rows of one file may be read as several splits, and name the file.
         let named = batch.origin().segments().first().map_or(&split, |segment| &segment.split);
         self.worker.shared.ratio.read(&self.info.name, named, rows_in, self.worker.shared.now_us());
@@ -263,6 +263,11 @@ impl SourceTask {
             None => error.at(&self.info.name),
         }
     }
+}
+
+/// How many records a read has consumed.
+fn records(read: &SourceRows) -> u64 {
+    read.batch.num_rows() as u64 + read.rejected.len() as u64 + read.pruned
 }
 
 fn late_error(time_us: Option<i64>, column: &str, allowed_ms: u64) -> RowError {

@@ -84,6 +84,8 @@ impl Worker {
         let target = if chain.is_empty() { 0 } else { shared.config.coalesce_rows };
         let gathers = if let Output::Sink(sink) = &output { sink.sink.gathers() } else { 0 };
         let batch_size = BatchSizer::new(target, shared.drain_time);
+        let mut coalescer = Coalescer::new(target.max(gathers));
+        coalescer.aim(batch_size.rows().max(gathers));
         metrics.watermark(id, floor);
         Self {
             id,
@@ -93,7 +95,7 @@ impl Worker {
             metrics,
             dead,
             chain,
-            coalescer: Coalescer::new(target.max(gathers)),
+            coalescer,
             gathers,
             gathers_until: None,
             batch_size,

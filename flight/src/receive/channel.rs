@@ -41,7 +41,8 @@ pub(crate) struct Link {
 
 impl Channel {
     pub(crate) fn new(spec: ChannelSpec, clock: Arc<dyn Clock>) -> Self {
-        let state = Mutex::new(ReceiveState::new(Window::new(spec.window_bytes, spec.drain_time)));
+        let window = Window::new(spec.window_bytes, spec.drain_time).starting_at(spec.first_window);
+        let state = Mutex::new(ReceiveState::new(window));
         let channel = Self { spec, clock, state, sender: Mutex::new(None) };
         channel.update(|_| ());
         channel

@@ -213,6 +213,7 @@ mod tests {
             id,
             schema: Arc::new(Schema::empty()),
             window_bytes: 1,
+            first_window: 1,
             drain_time: MAX_DRAIN_TIME,
             meter: Arc::new(Nobody),
         }

@@ -112,7 +112,7 @@ impl ReceiveState {
         if self.last {
             return Err(Failure::protocol("a frame arrived after the last one"));
         }
-        let overrun = self.received.saturating_add(cost) > self.window.granted();
+        let overrun = self.received.saturating_add(cost) > self.window.allowed();
         if overrun && cost > 0 && self.in_flight() > 0 {
             return Err(Failure::Protocol(format!(
                 "the sender has spent {} bytes of {} granted",
@@ -209,5 +209,22 @@ impl ReceiveState {
 
     fn in_flight(&self) -> u64 {
         self.received - self.window.refunded()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_model::credit::{FIRST_WINDOW, MAX_DRAIN_TIME, MAX_WINDOW};
+
+    use super::*;
+
+    #[test]
+    fn a_sender_of_an_earlier_release_may_spend_the_first_window_that_it_assumes() {
+        let mut state = ReceiveState::new(Window::new(MAX_WINDOW, MAX_DRAIN_TIME).starting_at(100));
+        let link = state.begin_link(MAX_WINDOW);
+        assert_eq!(state.credit(1).granted, 100);
+        state.received = 100;
+        assert!(matches!(state.admit(link, 0, FIRST_WINDOW - 100), Ok(Admission::Take)));
+        assert!(state.admit(link, 0, FIRST_WINDOW).is_err());
     }
 }

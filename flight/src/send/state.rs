@@ -24,7 +24,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(spec: ChannelSpec, key: u64, clock: Arc<dyn Clock>) -> Self {
-        let state = Mutex::new(SendState::new(spec.window_bytes));
+        let state = Mutex::new(SendState::new(spec.window_bytes, spec.first_window));
         let shared = Self { spec, key, clock, state };
         shared.update(|_| ());
         shared
@@ -97,11 +97,11 @@ pub(crate) enum Next {
 }
 
 impl SendState {
-    fn new(limit: u64) -> Self {
+    fn new(limit: u64, first_window: u64) -> Self {
         Self {
             limit: limit.min(MAX_WINDOW),
             largest: 0,
-            granted: FIRST_WINDOW.min(limit),
+            granted: FIRST_WINDOW.min(first_window).min(limit),
             spent: 0,
             refunded: 0,
             frames: VecDeque::new(),

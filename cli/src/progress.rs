@@ -219,6 +219,7 @@ mod tests {
     fn the_watermark_has_a_place_on_a_terminal_of_80_columns() {
         let node = NodeSnapshot {
             aside: SetAside::default(),
+            refused: BTreeMap::new(),
             name: "a-source-with-a-long-name".into(),
             kind: "source",
             counters: RowCounters { rows_in: 123_456_789, bytes: 123_456_789_000, ..RowCounters::default() },

@@ -89,6 +89,15 @@ pub fn aside(nodes: &[NodeSnapshot]) -> Option<String> {
     (!out.is_empty()).then_some(out)
 }
 
+/// A line for each source that has refused requests.
+pub fn refused(nodes: &[NodeSnapshot]) -> Vec<String> {
+    let line = |node: &NodeSnapshot| {
+        let counts: Vec<_> = node.refused.iter().map(|(code, count)| format!("{code} ({count})")).collect();
+        format!("warning: {} has refused requests: {}", node.name, counts.join(", "))
+    };
+    nodes.iter().filter(|node| !node.refused.is_empty()).map(line).collect()
+}
+
 /// The error for a finished job whose share of dead letters exceeds the limit. While running, that is checked
 /// per minute and above a minimum row count; here the whole run counts, however small.
 pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {

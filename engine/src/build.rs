@@ -9,7 +9,7 @@ use conveyor_model::dead_letter::DeadLetterContext;
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Outlet};
 use conveyor_model::plan::{Node, NodeInput, NodeOutput, Partition, Plan, SourcePlan};
 use conveyor_model::source::{Source, SourceContext};
-use conveyor_model::{Error, Result, TaskId};
+use conveyor_model::{Error, Result, TaskId, level};
 
 use crate::batch_size::BatchSizer;
 use crate::chain::Chain;
@@ -27,6 +27,7 @@ use crate::restore::{Run, StartState};
 use crate::staging::Rows;
 use crate::task::Shared;
 use crate::task::dead_letters::DeadLetterOutput;
+use crate::task::read_limit::ReadLimit;
 use crate::task::sink::{Output, SinkOutput, named};
 use crate::task::source::SourceTask;
 use crate::task::stage::StageTask;
@@ -205,7 +206,10 @@ impl Builder<'_> {
                 Ok(Task::Source(Box::new(SourceTask {
                     worker,
                     source: opened,
+                    batch_rows: batch_size.rows(),
                     batch_size,
+                    limit: ReadLimit::new(self.limits_epochs()),
+                    epoch_requested: false,
                     last: (0, 0),
                     info: named(&source.name),
                     events,
@@ -217,6 +221,16 @@ impl Builder<'_> {
                 })))
             }
         }
+    }
+
+    /// Whether a sink writes at the commit. A control loop of an earlier release would never raise the limit.
+    fn limits_epochs(&self) -> bool {
+        let mut sinks = publish::sinks(self.plan()).map(|(_, sink)| sink);
+        self.part.level >= level::THIRD
+            && sinks.any(|sink| {
+                publish::connector(&self.components.registry, sink)
+                    .is_ok_and(|connector| connector.writes_at_commit(sink.delivery))
+            })
     }
 
     fn worker(

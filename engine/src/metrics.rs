@@ -139,6 +139,8 @@ pub struct NodeSnapshot {
     pub name: String,
     /// Unreadable input that a source has skipped.
     pub aside: SetAside,
+    /// Requests that a source has answered with an error, by its code.
+    pub refused: BTreeMap<&'static str, u64>,
     /// `source`, `stage` or `sink`.
     pub kind: &'static str,
     /// Rows and bytes.
@@ -205,6 +207,7 @@ struct SubtaskMetrics {
     /// Whether it runs in this process.
     here: AtomicBool,
     aside: Mutex<SetAside>,
+    refused: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl NodeMetrics {
@@ -217,6 +220,7 @@ impl NodeMetrics {
             idle: AtomicBool::new(false),
             here: AtomicBool::new(false),
             aside: Mutex::default(),
+            refused: Mutex::default(),
         });
         Self {
             name,
@@ -281,6 +285,11 @@ impl NodeMetrics {
         self.subtasks[task.subtask as usize].aside.lock().clone_from(aside);
     }
 
+    /// Records the requests that a source subtask has refused so far.
+    pub(crate) fn refused(&self, task: TaskId, refused: BTreeMap<&'static str, u64>) {
+        *self.subtasks[task.subtask as usize].refused.lock() = refused;
+    }
+
     /// Records whether a source subtask's last read found no data.
     pub(crate) fn idle(&self, task: TaskId, idle: bool) {
         self.subtasks[task.subtask as usize].idle.store(idle, Relaxed);
@@ -307,8 +316,13 @@ impl NodeMetrics {
         };
         let mut aside = SetAside::default();
         self.subtasks.iter().for_each(|s| aside.add(&s.aside.lock()));
+        let mut refused = BTreeMap::new();
+        for (code, count) in self.subtasks.iter().flat_map(|s| s.refused.lock().clone()) {
+            *refused.entry(code).or_default() += count;
+        }
         NodeSnapshot {
             aside,
+            refused,
             name: self.name.clone(),
             kind: self.kind,
             counters,

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::backoff::Backoff;
 use crate::carried::Carried;
 use crate::crew::{Crew, Roll, tasks};
+use crate::epoch_size::EpochSize;
 use crate::failpoints::{self, pass};
 use crate::metrics::EpochMetrics;
 use crate::start::{self, Start};
@@ -66,6 +67,7 @@ pub struct Driver {
     counters: BTreeMap<String, RowCounters>,
     watermark: Option<Watermark>,
     carried: Carried,
+    epoch_size: EpochSize,
     state: State,
 }
 
@@ -90,6 +92,8 @@ struct State {
     deadline: Option<Instant>,
     /// How long the last epoch has collected acks.
     took: Duration,
+    /// The epoch being published: the rows of its busiest source task, and the time of its commit.
+    publishing: Option<(u64, u64)>,
     paused: Option<Error>,
     /// The last epoch is committed.
     done: bool,
@@ -127,6 +131,7 @@ impl Driver {
             coordinator: Coordinator::new(tasks(&plan).map(|(id, _)| id)),
             roll: Roll::new(crew),
             carried: Carried::new(&start, &plan, plan_version),
+            epoch_size: EpochSize::new(Duration::from_millis(plan.checkpoint_interval_ms)),
             totals: start.manifest.as_ref().map(|m| m.totals.clone()).unwrap_or_default(),
             rejected: start.manifest.as_ref().map(|m| m.rejected.clone()).unwrap_or_default(),
             watermark: start.manifest.as_ref().and_then(|m| m.watermark),

@@ -9,6 +9,7 @@ mod codes;
 mod conserve;
 mod crew;
 mod driver;
+mod epoch_size;
 mod failpoints;
 mod hold;
 mod metrics;

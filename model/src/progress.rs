@@ -23,7 +23,13 @@ pub struct Progress {
     pub published: Epoch,
     /// Sources must stop reading.
     pub drain: bool,
+    /// Rows that each source task may read for one epoch if a sink writes at the commit; 0 until this control
+    /// loop has timed the publishing of an epoch.
+    pub epoch_rows: u64,
 }
+
+/// [`Progress::epoch_rows`] before anything is known about the targets.
+pub const FIRST_EPOCH_ROWS: u64 = 512;
 
 /// A process's share of one incarnation, numbered from 0 in the order of the assignment.
 pub type Member = u32;
@@ -86,7 +92,7 @@ pub enum Report {
     Ratio(Error),
     /// There is something for the next epoch to commit.
     Changed,
-    /// Requests an early epoch: the budget of uncommitted bytes is used up, or a sink has staged a lot.
+    /// Requests an early epoch: sources may read no more, a client waits, or a sink has staged a lot.
     Full,
     /// A fatal error ended the incarnation.
     Failed(Error),

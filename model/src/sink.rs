@@ -241,6 +241,12 @@ pub trait SinkConnector: Send + Sync {
     /// The strongest delivery guarantee it supports; `plan` reports when that is weaker than requested.
     fn delivery(&self) -> Delivery;
 
+    /// Whether its committer sends the rows, so that a commit takes longer the more rows it has. The engine
+    /// then limits epochs to what the target takes in part of a checkpoint interval.
+    fn writes_at_commit(&self, _delivery: Delivery) -> bool {
+        false
+    }
+
     /// Whether it writes to standard output, in which case nothing else may be printed there.
     fn takes_stdout(&self) -> bool {
         false

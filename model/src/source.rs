@@ -1,5 +1,6 @@
 //! Traits for sources. The connector crates provide a conformance suite for them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
@@ -67,13 +68,30 @@ pub trait Source: Send {
     fn schema(&self) -> SchemaRef;
 
     /// Reads the next rows. A split that appears after `open` is read from its beginning, regardless of the
-    /// configured start position, by the subtask that [`SourceContext::takes`] it. The engine never cancels
-    /// this call, so it must return within about 100 ms when idle, or it delays barriers.
+    /// configured start position, by the subtask that [`SourceContext::takes`] it. It must return within
+    /// about 100 ms when idle, or it delays barriers: see [`Source::read_is_cancel_safe`].
     ///
     /// # Errors
     /// Failures that a retry cannot fix (a file changed while read, a truncated columnar file). Bad records
     /// are not errors.
     async fn read(&mut self) -> Result<Read>;
+
+    /// Whether the engine may drop a pending [`Source::read`] to handle a barrier or a commit at once. It
+    /// then acts as if the read had returned [`Read::Idle`].
+    fn read_is_cancel_safe(&self) -> bool {
+        false
+    }
+
+    /// Polled between reads: whether a client waits for the commit of rows that were read. The engine then
+    /// begins an epoch as soon as the previous one is published.
+    fn wants_epoch(&self) -> bool {
+        false
+    }
+
+    /// How many requests of clients got an error, by its code.
+    fn refused_requests(&self) -> BTreeMap<&'static str, u64> {
+        BTreeMap::new()
+    }
 
     /// The resume position of every split of this subtask: those it has opened or finished and, from `open`
     /// onwards, every restored split assigned to it. The next start gets nothing else, so exactly one subtask

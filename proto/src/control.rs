@@ -63,7 +63,7 @@ pub fn committed_from_wire(committed: v1::Committed) -> Result<Committed> {
 
 impl From<&Progress> for v1::ProgressUpdate {
     fn from(progress: &Progress) -> Self {
-        let Progress { start, inject, aborted, committed, manifest, published, drain } = progress;
+        let Progress { start, inject, aborted, committed, manifest, published, drain, epoch_rows } = progress;
         Self {
             start: *start,
             inject: inject.0,
@@ -72,6 +72,7 @@ impl From<&Progress> for v1::ProgressUpdate {
             manifest: manifest.as_deref().map(Into::into),
             published: published.0,
             drain: *drain,
+            epoch_rows: *epoch_rows,
         }
     }
 }
@@ -87,6 +88,7 @@ impl From<v1::ProgressUpdate> for Progress {
             manifest: manifest.map(Arc::new),
             published: Epoch(update.published),
             drain: update.drain,
+            epoch_rows: update.epoch_rows,
         }
     }
 }

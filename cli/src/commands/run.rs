@@ -207,8 +207,9 @@ fn conclude(
                 } else if !global.quiet {
                     talk(summary::text(&one.plan, &done) + &one.destinations);
                 }
-                let aside = summary::aside(&one.metrics.snapshot().nodes);
-                aside.iter().filter(|_| !global.quiet).for_each(talk);
+                let nodes = one.metrics.snapshot().nodes;
+                let (aside, refused) = (summary::aside(&nodes), summary::refused(&nodes));
+                aside.iter().chain(&refused).filter(|_| !global.quiet).for_each(talk);
                 let left = check_outputs(&one.outputs, &done);
                 if !global.quiet {
                     left.iter().flatten().for_each(talk);

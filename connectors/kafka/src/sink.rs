@@ -41,6 +41,10 @@ impl TypedSink for KafkaSink {
         SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
     }
 
+    fn sends_staged_rows(&self, delivery: Delivery) -> bool {
+        delivery == Delivery::ExactlyOnce
+    }
+
     fn check_schema(&self, config: SinkConfig, schema: &SchemaRef, _mode: Mode) -> Result<()> {
         layout::Layout::new(&config, schema).map(drop)
     }

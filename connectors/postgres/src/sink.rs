@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Probe;
-use conveyor_model::plan::Mode;
+use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Error, Result};
 use serde_json::json;
@@ -134,6 +134,10 @@ impl TypedSink for PostgresSink {
 
     fn capabilities(&self) -> SinkCapabilities {
         SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
+    }
+
+    fn sends_staged_rows(&self, _: Delivery) -> bool {
+        true
     }
 
     fn check_schema(&self, config: Config, schema: &SchemaRef, _mode: Mode) -> Result<()> {

@@ -10,6 +10,7 @@ use conveyor_model::progress::{Progress, Report};
 use conveyor_model::source::{Read, Source, SourceRows};
 use conveyor_model::{Batch, Epoch, Error, Positions, Result, RowCounters, planted};
 
+use super::read_limit::ReadLimit;
 use super::worker::{SourceProgress, Worker};
 use crate::batch_size::BatchSizer;
 use crate::codes;
@@ -33,6 +34,11 @@ pub(crate) struct SourceTask {
     pub(crate) quiet: bool,
     /// How long rows take on their way through this task.
     pub(crate) batch_size: BatchSizer,
+    /// The batch size that the source was given last.
+    pub(crate) batch_rows: usize,
+    pub(crate) limit: ReadLimit,
+    /// The next barrier was requested for a waiting client.
+    pub(crate) epoch_requested: bool,
     /// Rows that were read last, and the time that they have taken so far, in microseconds.
     pub(crate) last: (usize, u64),
     /// The split of the last rows; another one means that splits were opened or finished.
@@ -54,6 +60,10 @@ impl SourceTask {
                 self.worker.progress_changed().await;
                 continue;
             }
+            if !self.epoch_requested && self.limit.is_published() && self.source.wants_epoch() {
+                self.epoch_requested = true;
+                self.worker.shared.report(Report::Full);
+            }
             if let Some(delay) = self.worker.delay() {
                 self.worker.flush().await?;
                 let began_us = self.worker.shared.now_us();
@@ -61,15 +71,15 @@ impl SourceTask {
                 self.last.1 += self.worker.shared.now_us().saturating_sub(began_us);
                 continue;
             }
-            if self.worker.shared.is_full() && !self.draining {
-                self.worker.shared.report(Report::Full);
+            let is_full = self.worker.shared.is_full() || self.limit.is_full();
+            if (is_full || self.limit.room() == 0) && !self.draining {
+                if is_full {
+                    self.worker.shared.report(Report::Full);
+                }
                 self.worker.progress_changed().await;
                 continue;
             }
-            let (rows, us) = std::mem::take(&mut self.last);
-            if self.batch_size.took(rows, us) {
-                self.source.set_batch_rows(self.batch_size.rows());
-            }
+            self.size_next_read();
             match self.read().await? {
                 Ok(read) => {
                     backoff.reset();
@@ -89,19 +99,37 @@ impl SourceTask {
         }
     }
 
+    fn size_next_read(&mut self) {
+        let (rows, us) = std::mem::take(&mut self.last);
+        self.batch_size.took(rows, us);
+        let wanted = self.batch_size.rows().max(self.worker.input_rows());
+        let room = if self.draining { u64::MAX } else { self.limit.room() };
+        let rows = room.min(wanted.min(self.worker.shared.config.batch_rows) as u64) as usize;
+        if std::mem::replace(&mut self.batch_rows, rows) != rows {
+            self.source.set_batch_rows(rows);
+        }
+    }
+
     /// Reads from the source. Buffered rows do not wait for the read.
     async fn read(&mut self) -> Result<Result<Read>> {
+        let is_cancel_safe = self.source.read_is_cancel_safe();
         let mut read = self.source.read();
         if let Ok(read) = tokio::time::timeout(HOLD, &mut read).await {
             return Ok(read);
         }
         self.worker.flush().await?;
-        Ok(read.await)
+        // Both are cancel-safe: the read says so, and the newest progress is read again.
+        tokio::select! {
+            biased;
+            read = read => Ok(read),
+            () = self.worker.progress_changed(), if is_cancel_safe => Ok(Ok(Read::Idle)),
+        }
     }
 
     /// Handles the control loop's requests since the last call.
     async fn follow(&mut self, progress: &Progress) -> Result<()> {
         self.worker.forget(progress);
+        self.limit.follow(progress);
         self.acknowledge(progress.published).await;
         if progress.drain && !self.draining {
             self.draining = true;
@@ -119,6 +147,8 @@ impl SourceTask {
         }
         pass(failpoints::INJECTED)?;
         self.positions.push_back((epoch, read.positions.clone()));
+        self.limit.barrier(epoch);
+        self.epoch_requested = false;
         self.worker.barrier(epoch, read).await?;
         match ahead {
             Some(read) => self.take(read).await,
@@ -155,6 +185,7 @@ impl SourceTask {
         if let Some(aside) = self.source.set_aside() {
             self.worker.metrics.aside(self.worker.id, aside);
         }
+        self.worker.metrics.refused(self.worker.id, self.source.refused_requests());
         self.worker.metrics.idle(self.worker.id, !matches!(read, Read::Rows(_)));
         match read {
             Read::Rows(rows) => self.rows(rows).await,
@@ -185,6 +216,7 @@ impl SourceTask {
     async fn rows(&mut self, read: SourceRows) -> Result<()> {
         let rows_in = records(&read);
         let SourceRows { batch, split, rejected, pruned, bytes } = read;
+        self.limit.count(rows_in);
         self.quiet = false;
         self.worker.shared.touch();
         // Rows of one file may be read as several splits, and name the file.

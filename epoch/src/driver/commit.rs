@@ -74,6 +74,8 @@ impl Driver {
         self.state.epochs += 1;
         let now_us = self.components.clock.monotonic_us();
         self.metrics.committed(epoch.0, self.state.begun_us, now_us);
+        let sources = manifest.tasks.iter().filter(|task| self.state.sources.contains(&task.ack.task));
+        self.state.publishing = sources.map(|task| task.ack.counters.rows_in).max().map(|rows| (rows, now_us));
         self.state.done = last;
         let published = self.roll.published(epoch);
         self.progress.send_modify(|p| {
@@ -185,7 +187,11 @@ impl Driver {
         if published <= self.progress.borrow().published {
             return;
         }
-        self.progress.send_modify(|p| p.published = published);
+        let newest = self.newest();
+        let epoch_rows = self.state.publishing.take_if(|_| published >= newest).map(|(rows, since_us)| {
+            self.epoch_size.published(rows, self.components.clock.monotonic_us().saturating_sub(since_us))
+        });
+        self.progress.send_modify(|p| (p.published, p.epoch_rows) = (published, epoch_rows.unwrap_or(p.epoch_rows)));
         self.state.unclean += 1;
         if self.state.unclean >= self.settings.keep_manifests.max(1) {
             self.state.unclean = 0;

@@ -87,6 +87,12 @@ pub trait TypedSink: Send + Sync {
         SinkCapabilities::default()
     }
 
+    /// Whether, with this delivery, its committer sends the rows from the [`Staging`]. The engine then keeps
+    /// epochs small enough for the destination.
+    fn sends_staged_rows(&self, _delivery: Delivery) -> bool {
+        false
+    }
+
     /// Checks the settings against the schema of the rows when planning, without touching the destination.
     ///
     /// # Errors
@@ -142,6 +148,10 @@ impl<T: TypedSink> SinkConnector for T {
 
     fn delivery(&self) -> Delivery {
         if self.capabilities().exactly_once { Delivery::ExactlyOnce } else { Delivery::AtLeastOnce }
+    }
+
+    fn writes_at_commit(&self, delivery: Delivery) -> bool {
+        self.sends_staged_rows(delivery)
     }
 
     fn takes_stdout(&self) -> bool {

@@ -1,0 +1,94 @@
+//! How many rows an epoch may have, from the time that earlier epochs took to publish.
+
+use std::time::Duration;
+
+use conveyor_model::progress::FIRST_EPOCH_ROWS;
+
+/// Epochs are never made smaller to publish faster than this.
+const LEAST_AIM: Duration = Duration::from_millis(500);
+/// An epoch has at most this many times the rows of one before it: a quota lets a first burst pass at once.
+const GROWTH: u64 = 4;
+/// Epochs that sources may have read before a new limit reaches them.
+const READ_AHEAD: u32 = 2;
+
+/// The limit on the rows that one source task reads for an epoch.
+#[derive(Debug)]
+pub(crate) struct EpochSize {
+    aim_us: u64,
+    rows: u64,
+    /// What publishing takes however few rows there are; `None` until a short or minimal epoch has shown it.
+    fixed_us: Option<u64>,
+    /// How many times in a row the limit was one row.
+    minimal: u32,
+}
+
+impl EpochSize {
+    /// Aims at half an interval, because a drain has two epochs to publish.
+    pub(crate) fn new(interval: Duration) -> Self {
+        let aim_us = (interval / 2).max(LEAST_AIM).as_micros() as u64;
+        Self { aim_us, rows: FIRST_EPOCH_ROWS, fixed_us: None, minimal: 0 }
+    }
+
+    /// Records that an epoch took `us` to publish whose busiest source task had read `rows`. Returns the limit.
+    pub(crate) fn published(&mut self, rows: u64, us: u64) -> u64 {
+        if rows == 0 {
+            return self.rows;
+        }
+        self.fixed_us = match self.fixed_us {
+            _ if self.minimal >= READ_AHEAD => Some(us),
+            Some(fixed_us) => Some(fixed_us.min(us)),
+            None => (us <= self.aim_us).then_some(us),
+        };
+        // Where small epochs are slow too, smaller ones would only lower the throughput.
+        let aim_us = self.fixed_us.map_or(0, |fixed_us| self.aim_us.max(2 * fixed_us));
+        let fit = rows.saturating_mul(aim_us) / us.max(1);
+        self.rows = if us > aim_us { fit.max(1) } else { self.rows.max(fit.min(GROWTH * rows)) };
+        self.minimal = if self.rows == 1 { self.minimal + 1 } else { 0 };
+        self.rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The limit after 40 full epochs, each read while the one before it was published.
+    fn settled(size: &mut EpochSize, us_per_epoch: u64, us_per_row: u64) -> u64 {
+        let mut read = [size.rows; 2];
+        for _ in 0..40 {
+            read = [read[1], size.published(read[0], us_per_epoch + read[0] * us_per_row)];
+        }
+        size.rows
+    }
+
+    fn size() -> EpochSize {
+        EpochSize::new(Duration::from_secs(2))
+    }
+
+    #[test]
+    fn an_epoch_has_what_the_target_takes_in_half_an_interval() {
+        assert_eq!(settled(&mut size(), 0, 1), 1_000_000);
+        assert_eq!(settled(&mut size(), 0, 100_000), 10);
+        let mut size = size();
+        settled(&mut size, 0, 1);
+        assert_eq!(settled(&mut size, 0, 1000), 1000, "the target has become slower");
+        assert_eq!(size.published(3, 3000), 1000, "few rows say nothing against many");
+    }
+
+    #[test]
+    fn a_target_whose_every_commit_is_slow_keeps_half_of_its_throughput() {
+        assert!((2_000_000..4_000_000).contains(&settled(&mut size(), 3_000_000, 1)));
+        let mut size = size();
+        settled(&mut size, 1000, 1);
+        settled(&mut size, 3_000_000, 1);
+        assert!((2_000_000..4_000_000).contains(&settled(&mut size, 3_000_000, 1)), "it was fast at first");
+    }
+
+    #[test]
+    fn an_outage_is_soon_forgotten() {
+        let mut size = size();
+        let before = settled(&mut size, 0, 100);
+        size.published(before, 900_000_000);
+        assert_eq!(settled(&mut size, 0, 100), before);
+    }
+}

@@ -2,11 +2,17 @@
 
 use std::time::Duration;
 
+use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::credit::{MAX_WINDOW, cost};
 use conveyor_model::{Batch, Error, Result, Watermark};
 
 use crate::operator::{Emitter, Failed, Operator, StepInfo};
 use crate::task::uploader::State;
+
+/// The [`Operator::fetch_load`] to aim at. Above 1, so that one slow answer does not leave the others idle.
+const FETCH_LOAD: f64 = 2.0;
+/// Input batches grow by at most this factor for a fetch: the next rows may have more new keys.
+const GROWTH: f64 = 4.0;
 
 /// The output of a chain.
 #[derive(Debug, Default)]
@@ -24,6 +30,8 @@ pub(crate) struct Flow {
 struct Link {
     info: StepInfo,
     operator: Box<dyn Operator>,
+    /// Rows of the chain's input that this step needs for a full fetch; 0 if it has fetched nothing.
+    input_rows: usize,
 }
 
 /// Operators in the order of their steps.
@@ -34,17 +42,24 @@ pub(crate) struct Chain {
     under_way: Vec<(usize, Batch)>,
     /// A step had to split its input.
     divided: bool,
+    /// Rows of the last input batch.
+    last_rows: usize,
 }
 
 impl Chain {
     pub(crate) fn new(operators: impl IntoIterator<Item = (StepInfo, Box<dyn Operator>)>) -> Self {
-        let links = operators.into_iter().map(|(info, operator)| Link { info, operator }).collect();
-        Self { links, under_way: Vec::new(), divided: false }
+        let links = operators.into_iter().map(|(info, operator)| Link { info, operator, input_rows: 0 }).collect();
+        Self { links, under_way: Vec::new(), divided: false, last_rows: 0 }
     }
 
     /// Whether rows pass unchanged.
     pub(crate) fn is_empty(&self) -> bool {
         self.links.is_empty()
+    }
+
+    /// How many rows an input batch should have for the steps that fetch; 0 if none does.
+    pub(crate) fn input_rows(&self) -> usize {
+        self.links.iter().map(|link| link.input_rows).max().unwrap_or(0)
     }
 
     /// Runs a batch through all steps. Returns early if the output is too large to hold in memory; the caller
@@ -53,6 +68,7 @@ impl Chain {
     /// # Errors
     /// A step's error, with the step's name.
     pub(crate) async fn on_batch(&mut self, batch: Batch, flow: &mut Flow) -> Result<()> {
+        self.last_rows = batch.num_rows();
         self.under_way.push((0, batch));
         self.work(flow).await
     }
@@ -83,6 +99,10 @@ impl Chain {
             let place = batch.origin().segments().first().map(|s| (s.split.clone(), first_position(&batch)));
             while let Some(fetch) = link.operator.fetch(&batch).map_err(|e| e.at(&link.info.name))? {
                 fetch.await.map_err(|e| e.at(&link.info.name))?;
+                if let Some(load) = link.operator.fetch_load() {
+                    let rows = self.last_rows as f64 * (FETCH_LOAD / load).min(GROWTH);
+                    link.input_rows = (rows as usize).clamp(1, BATCH_ROWS);
+                }
             }
             let mut out = Emitter::default();
             link.operator.on_batch(batch, &mut out).map_err(|e| locate(e.at(&link.info.name), place))?;

@@ -50,6 +50,12 @@ pub trait Operator: Send {
         Ok(None)
     }
 
+    /// The size of the last fetch, as a multiple of what takes no longer than the smallest one. The runtime
+    /// combines input batches until fetches are large enough.
+    fn fetch_load(&self) -> Option<f64> {
+        None
+    }
+
     /// Processes a batch. Synchronous and vectorized; never blocks.
     ///
     /// # Errors

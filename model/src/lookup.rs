@@ -32,6 +32,11 @@ pub trait KeyedTable: Send + Sync {
     /// # Errors
     /// As for [`LookupConnector::load`].
     async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>>;
+
+    /// How many keys take hardly longer than one. The engine keeps batches large enough to ask for that many.
+    fn concurrency(&self) -> usize {
+        1
+    }
 }
 
 /// A kind of lookup (`file`, later databases).

@@ -172,6 +172,10 @@ struct Table {
 
 #[async_trait]
 impl KeyedTable for Table {
+    fn concurrency(&self) -> usize {
+        self.concurrency
+    }
+
     async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
         let asked = futures::stream::iter(0..keys.num_rows()).map(|row| self.ask(keys.slice(row, 1)));
         let found: Vec<_> = asked.buffer_unordered(self.concurrency).try_collect().await.map_err(for_good)?;

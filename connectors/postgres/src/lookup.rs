@@ -147,6 +147,11 @@ impl Relation {
 
 #[async_trait]
 impl KeyedTable for Relation {
+    /// One query asks for all keys.
+    fn concurrency(&self) -> usize {
+        128
+    }
+
     async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
         let key = names(keys.schema_ref().fields().iter().map(|field| field.name()));
         let (tuples, mut outage) = (self.tuples(keys)?, Outage::default());

@@ -34,6 +34,11 @@ impl Keyed {
         self.refresh
     }
 
+    /// As [`KeyedTable::concurrency`].
+    pub fn concurrency(&self) -> usize {
+        self.table.concurrency().max(1)
+    }
+
     /// Fetches the rows with these keys, retrying for a while on `Unavailable`.
     ///
     /// # Errors

@@ -143,6 +143,10 @@ impl Lookup {
 }
 
 impl Operator for Lookup {
+    fn fetch_load(&self) -> Option<f64> {
+        self.by_key.as_ref().map(ByKey::load)
+    }
+
     fn fetch(&mut self, batch: &Batch) -> Result<Option<Fetch>> {
         let Some(by_key) = &mut self.by_key else { return Ok(None) };
         let keys: Vec<_> = self.keys.iter().map(|&i| batch.rows().column(i).clone()).collect();

@@ -39,6 +39,9 @@ pub(crate) struct Worker {
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) dead: DeadLetterOutput,
     chain: Chain,
+    /// Rows that wait in front of a chain that fetches, and a watermark queued after them.
+    input: Coalescer,
+    input_mark: Option<Watermark>,
     coalescer: Coalescer,
     /// The sink's preferred batch size, and the deadline for filling a batch.
     gathers: usize,
@@ -95,6 +98,8 @@ impl Worker {
             metrics,
             dead,
             chain,
+            input: Coalescer::new(2),
+            input_mark: None,
             coalescer,
             gathers,
             gathers_until: None,
@@ -153,9 +158,14 @@ impl Worker {
         self.chain.delay()
     }
 
+    /// As [`Chain::input_rows`].
+    pub(crate) fn input_rows(&self) -> usize {
+        self.chain.input_rows()
+    }
+
     /// The deadline for coalescing buffered rows; `None` if they are flushed as soon as the input is empty.
     pub(crate) fn linger(&mut self) -> Option<Instant> {
-        let waits = self.gathers > 0 && !self.coalescer.is_empty();
+        let waits = (self.gathers > 0 && !self.coalescer.is_empty()) || !self.input.is_empty();
         waits.then(|| *self.gathers_until.get_or_insert_with(|| Instant::now() + LINGER))
     }
 
@@ -192,6 +202,28 @@ impl Worker {
     /// # Errors
     /// What a step, an edge, the sink or the dead letters report.
     pub(crate) async fn rows(&mut self, batch: Batch) -> Result<()> {
+        let mut ready = Vec::new();
+        match self.input_rows() {
+            0 => return self.process(batch).await,
+            rows => self.input.aim(rows),
+        }
+        self.input.push(batch, &mut ready)?;
+        self.process_input(ready).await
+    }
+
+    /// Processes rows that have left `input`, and the watermark that has waited for them.
+    async fn process_input(&mut self, batches: Vec<Batch>) -> Result<()> {
+        for batch in batches {
+            self.process(batch).await?;
+            self.gathers_until = None;
+        }
+        match self.input_mark.take() {
+            Some(watermark) => self.advance(watermark).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn process(&mut self, batch: Batch) -> Result<()> {
         self.notify_drain();
         let mut flow = Flow::default();
         self.chain.on_batch(batch, &mut flow).await?;
@@ -210,6 +242,10 @@ impl Worker {
     /// As for `rows`.
     pub(crate) async fn advance(&mut self, watermark: Watermark) -> Result<()> {
         if watermark <= self.watermark {
+            return Ok(());
+        }
+        if !self.input.is_empty() {
+            self.input_mark = self.input_mark.max(Some(watermark));
             return Ok(());
         }
         self.watermark = watermark;
@@ -243,6 +279,8 @@ impl Worker {
     /// As for `rows`.
     pub(crate) async fn flush(&mut self) -> Result<()> {
         let mut ready = Vec::new();
+        self.input.flush(&mut ready)?;
+        self.process_input(std::mem::take(&mut ready)).await?;
         self.coalescer.flush(&mut ready)?;
         self.deliver(ready).await?;
         self.send_watermark().await

@@ -34,6 +34,8 @@ pub(super) struct ByKey {
     /// Keys already queried, with or without a match.
     asked: HashSet<Box<[u8]>>,
     since_us: u64,
+    /// Keys of the last query.
+    last_keys: usize,
     index: IndexHandle<Index>,
     clock: Arc<dyn Clock>,
 }
@@ -61,6 +63,7 @@ impl ByKey {
             types: types.clone(),
             since_us: clock.monotonic_us(),
             asked: HashSet::new(),
+            last_keys: 0,
             keyed,
             keys,
             clock,
@@ -70,6 +73,11 @@ impl ByKey {
     /// The index over the cached rows.
     pub(super) fn index(&self) -> &IndexHandle<Index> {
         &self.index
+    }
+
+    /// The keys of the last query, as a multiple of those that the table answers at once.
+    pub(super) fn load(&self) -> f64 {
+        self.last_keys as f64 / self.keyed.concurrency() as f64
     }
 
     /// Queries the keys that are not cached. `keys` has the common types.
@@ -93,6 +101,7 @@ impl ByKey {
             self.forget()?;
             new = self.news(&encoded, whole);
         }
+        self.last_keys = new.len();
         let wanted = self.wanted(keys, new)?;
         let (keyed, lookup, types, index) =
             (self.keyed.clone(), self.lookup.clone(), self.types.clone(), self.index.clone());

@@ -7,6 +7,7 @@ use conveyor_model::Result;
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{NodeOutput, Plan, SinkPlan};
+use serde_json::Value;
 
 use crate::config::{EngineComponents, PreviousPlan};
 use crate::member::Portion;
@@ -31,16 +32,15 @@ pub(crate) async fn publish(
         publisher.claim(&part.holder()).await?;
         publisher.publish(manifest).await
     };
-    let Some(renewed) = renewed(&before.plan, &part.plan, &components.registry) else {
-        return attempt(&before.plan).await;
-    };
-    match attempt(&before.plan).await {
-        Ok(()) => Ok(()),
-        Err(error) => {
-            tracing::warn!(%error, "an epoch cannot be published with the settings that it was committed under; trying the current ones");
-            attempt(&renewed).await
+    let plans = attempts(&before.plan, &part.plan, &components.registry);
+    let (last, others) = plans.split_last().expect("the earlier plan is among them");
+    for plan in others {
+        match attempt(plan).await {
+            Ok(()) => return Ok(()),
+            Err(error) => tracing::warn!(%error, "an epoch of an earlier plan cannot be published; trying other settings"),
         }
     }
+    attempt(last).await
 }
 
 /// When nothing is pending, lets the targets of `before` that current sinks may keep writing to record their
@@ -76,20 +76,35 @@ fn share(before: &Plan, part: &Portion) -> BTreeSet<String> {
     sinks(before).filter(|(_, sink)| mine(sink)).map(|(node, _)| node.name.clone()).collect()
 }
 
+/// The distinct plans to publish under, in order. Current settings come first, since they are often the fix
+/// for what has kept the epoch from being published; those that alter rows, such as a write mode, come last.
+fn attempts(before: &Plan, now: &Plan, registry: &Registry) -> Vec<Plan> {
+    let renewed = |all| renewed(before, now, registry, all);
+    let mut plans = Vec::new();
+    for plan in [renewed(false), before.clone(), renewed(true)] {
+        if !plans.contains(&plan) {
+            plans.push(plan);
+        }
+    }
+    plans
+}
+
 /// The previous plan with current settings, such as new credentials, for sinks whose target is unchanged.
-/// `None` if nothing differs.
-fn renewed(before: &Plan, now: &Plan, registry: &Registry) -> Option<Plan> {
+/// Settings that alter rows are replaced only with `all`.
+fn renewed(before: &Plan, now: &Plan, registry: &Registry, all: bool) -> Plan {
     let mut plan = before.clone();
-    let mut changed = false;
     for node in &mut plan.nodes {
         let NodeOutput::Sink(sink) = &mut node.output else { continue };
         let same = |now: &&SinkPlan| now.name == sink.name && registry.same_target(now, sink);
-        if let Some(now) = sinks(now).map(|(_, s)| s).find(same).filter(|now| now.config != sink.config) {
-            sink.config = now.config.clone();
-            changed = true;
+        let Some(now) = sinks(now).map(|(_, s)| s).find(same) else { continue };
+        let connector = registry.sinks.get(sink.connector.as_str());
+        let is_renewed = |name: &str| all || connector.is_some_and(|connector| !connector.alters_rows(name));
+        if let (Value::Object(old), Value::Object(new)) = (&mut sink.config, &now.config) {
+            old.retain(|name, _| !is_renewed(name));
+            old.extend(new.clone().into_iter().filter(|(name, _)| is_renewed(name)));
         }
     }
-    changed.then_some(plan)
+    plan
 }
 
 #[cfg(test)]
@@ -112,11 +127,20 @@ mod tests {
     #[test]
     fn settings_of_now_are_tried_only_for_the_same_target() {
         let registry = World::new(1, 0, 1).components().registry;
-        let renewed = |before: &Plan, now: &Plan| renewed(before, now, &registry);
+        let attempts = |before: &Plan, now: &Plan| attempts(before, now, &registry);
         let before = plan(json!({"path": "a", "key": "old"}));
-        assert_eq!(renewed(&before, &before), None);
+        assert_eq!(attempts(&before, &before), std::slice::from_ref(&before));
         let key = plan(json!({"path": "a", "key": "new"}));
-        assert_eq!(renewed(&before, &key), Some(key));
-        assert_eq!(renewed(&before, &plan(json!({"path": "b", "key": "new"}))), None);
+        assert_eq!(attempts(&before, &key), [before.clone(), key]);
+        assert_eq!(attempts(&before, &plan(json!({"path": "b", "key": "new"}))), [before]);
+    }
+
+    #[test]
+    fn current_settings_come_first_unless_they_alter_rows() {
+        let registry = World::new(1, 0, 1).components().registry;
+        let before = plan(json!({"path": "a", "mode": "append", "timeout": 2}));
+        let now = plan(json!({"path": "a", "mode": "upsert", "timeout": 300}));
+        let first = plan(json!({"path": "a", "mode": "append", "timeout": 300}));
+        assert_eq!(attempts(&before, &now, &registry), [first, before, now]);
     }
 }

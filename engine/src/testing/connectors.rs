@@ -212,6 +212,10 @@ impl SinkConnector for TargetConnector {
         Delivery::ExactlyOnce
     }
 
+    fn alters_rows(&self, setting: &str) -> bool {
+        setting != "timeout"
+    }
+
     fn check(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
         Ok(())
     }

@@ -244,6 +244,12 @@ impl Mailbox {
         self.inner.lock().listeners.all.len()
     }
 
+    /// Whether every batch is read, and one is not acknowledged.
+    pub(super) fn is_awaited(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.queue.is_empty() && !inner.listeners.all.is_empty()
+    }
+
     /// Positions after what was read.
     pub(super) fn positions(&self) -> Positions {
         self.inner.lock().ledger.positions()

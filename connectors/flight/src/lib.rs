@@ -10,6 +10,7 @@ mod ledger;
 mod source;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::datatypes::Schema;
 use async_trait::async_trait;
@@ -38,6 +39,10 @@ pub struct Config {
     /// Memory for rows that wait to be read. A DoPut blocks while it is full.
     #[setting(kind = Size, default = "32MiB")]
     buffer_bytes: u64,
+    /// When no batch has come for this long, the checkpoint for unacknowledged ones begins before its interval ends. A longer time
+    /// makes fewer files.
+    #[setting(shown_default = "100ms")]
+    commit_delay: Option<Duration>,
 }
 
 /// Takes rows from Arrow Flight clients.
@@ -96,7 +101,7 @@ impl TypedSource for FlightSource {
             .at(&context.name)
             .help("`conveyorctl run` serves it, and so do the sidecars of a cluster")
         })?;
-        source::open(intake, context, config.buffer_bytes)
+        source::open(intake, context, config.buffer_bytes, config.commit_delay)
     }
 }
 

@@ -9,7 +9,7 @@ use conveyor_formats::convert::pick;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::{Read, Source, SourceContext, SourceRows};
 use conveyor_model::{Batch, Epoch, Error, Origin, Positions, Result};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::intake::{Intake, Mailbox};
 use super::ledger::{Ledger, Share};
@@ -17,9 +17,11 @@ use crate::codes;
 
 /// Longest wait before [`Read::Idle`].
 const IDLE: Duration = Duration::from_millis(100);
+/// The default of `commitDelay`. A producer that keeps sending does not wait for its acknowledgements.
+const COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 /// Opens a subtask. Each producer belongs to one subtask, so that its batches stay ordered.
-pub(super) fn open(intake: &Intake, context: SourceContext, room: u64) -> Result<Box<dyn Source>> {
+pub(super) fn open(intake: &Intake, context: SourceContext, room: u64, delay: Option<Duration>) -> Result<Box<dyn Source>> {
     let full = &context.full_schema;
     let fields = context.projection.iter().map(|name| {
         full.field_with_name(name).cloned().map_err(|e| {
@@ -30,13 +32,15 @@ pub(super) fn open(intake: &Intake, context: SourceContext, room: u64) -> Result
     let share = Share { subtask: context.subtask, subtasks: context.parallelism };
     let desk = Arc::new(Mailbox::new(full.clone(), room, Ledger::restore(&context.restore, share)?));
     intake.open(&context.pipeline, &context.name, &desk);
-    Ok(Box::new(Reader { name: context.name, schema, desk }))
+    Ok(Box::new(Reader { name: context.name, schema, desk, delay: delay.unwrap_or(COMMIT_DELAY), last_read: None }))
 }
 
 struct Reader {
     name: Arc<str>,
     schema: SchemaRef,
     desk: Arc<Mailbox>,
+    delay: Duration,
+    last_read: Option<Instant>,
 }
 
 #[async_trait]
@@ -51,6 +55,7 @@ impl Source for Reader {
             Ok(None) => return Ok(Read::End),
             Ok(Some(next)) => next,
         };
+        self.last_read = Some(Instant::now());
         // Never split a batch: deduplication needs it to be entirely in one epoch.
         let rows = pick(&next.rows, &self.schema)?;
         let ids = RowIds::Range { start: next.start, len: rows.num_rows() };
@@ -61,6 +66,14 @@ impl Source for Reader {
             pruned: 0,
             bytes: next.cost,
         }))
+    }
+
+    fn read_is_cancel_safe(&self) -> bool {
+        true
+    }
+
+    fn wants_epoch(&self) -> bool {
+        self.last_read.is_some_and(|at| at.elapsed() >= self.delay) && self.desk.is_awaited()
     }
 
     fn positions_are_whole(&self) -> bool {
@@ -145,8 +158,8 @@ mod tests {
     #[tokio::test]
     async fn a_put_is_answered_once_its_epoch_is_committed_and_not_before() {
         let intake = Intake::default();
-        let mut source = open(&intake, context(Positions::new(), 0), 1 << 20).unwrap();
-        let mut idle = open(&intake, context(Positions::new(), 1), 1 << 20).unwrap();
+        let mut source = open(&intake, context(Positions::new(), 0), 1 << 20, None).unwrap();
+        let mut idle = open(&intake, context(Positions::new(), 1), 1 << 20, None).unwrap();
         assert!(matches!(idle.read().await.unwrap(), Read::Idle));
         assert!(idle.positions().is_empty());
         let mut first = put(&intake, 1, 3).await.unwrap().committed;
@@ -164,9 +177,23 @@ mod tests {
         drop(source);
         assert_eq!(second.await.unwrap_err().code(), "source-ended");
         assert!(intake.put(&id(), offer(Some("a"), Some(2), 2)).await.unwrap().is_none(), "it is nowhere");
-        let mut source = open(&intake, context(positions, 0), 1 << 20).unwrap();
+        let mut source = open(&intake, context(positions, 0), 1 << 20, None).unwrap();
         put(&intake, 2, 2).await.unwrap();
         assert_eq!(rows(&mut *source).await, 2);
+    }
+
+    #[tokio::test]
+    async fn an_epoch_is_wanted_when_a_client_has_stopped_sending_and_waits() {
+        for (delay, wanted) in [(Duration::ZERO, true), (Duration::from_secs(3600), false)] {
+            let intake = Intake::default();
+            let mut source = open(&intake, context(Positions::new(), 0), 1 << 20, Some(delay)).unwrap();
+            let _accepted = put(&intake, 1, 3).await.unwrap();
+            assert!(!source.wants_epoch(), "nothing is read");
+            rows(&mut *source).await;
+            assert_eq!(source.wants_epoch(), wanted);
+            source.committed(Epoch(1), &source.positions()).await.unwrap();
+            assert!(!source.wants_epoch());
+        }
     }
 
     #[tokio::test]
@@ -190,7 +217,7 @@ mod tests {
     #[tokio::test]
     async fn a_put_waits_for_room_and_a_drain_ends_the_waiting() {
         let intake = Intake::default();
-        let mut source = open(&intake, context(Positions::new(), 0), 100).unwrap();
+        let mut source = open(&intake, context(Positions::new(), 0), 100, None).unwrap();
         let taken = put(&intake, 1, 20).await.unwrap();
         let mut waits = Box::pin(put(&intake, 2, 20));
         assert!((&mut waits).now_or_never().is_none());
@@ -211,7 +238,7 @@ mod tests {
     #[tokio::test]
     async fn rows_are_spread_over_the_subtasks() {
         let intake = Intake::default();
-        let mut both = [0, 1].map(|n| open(&intake, context(Positions::new(), n), 1 << 20).unwrap());
+        let mut both = [0, 1].map(|n| open(&intake, context(Positions::new(), n), 1 << 20, None).unwrap());
         for name in ["a", "b", "c", "d", "a", "b", "c", "d"] {
             intake.put(&id(), offer(Some(name), None, 1)).await.unwrap().expect("its subtask is here");
         }

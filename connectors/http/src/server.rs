@@ -1,9 +1,12 @@
 //! The server source. A request gets a 200 response once the epoch that holds all its rows is committed.
 
+mod charset;
 mod inbox;
 mod listener;
+mod refusals;
 mod request;
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::body::{Bodies, Columns, declared_schema};
@@ -78,9 +81,13 @@ pub(super) struct Config {
     /// With `listen`: maximum number of open connections. Others wait.
     #[setting(default = 512, min = 1, max = 10_000)]
     max_connections: usize,
-    /// With `listen`: how long a request waits for its checkpoint before it gets 503. Keep it above the checkpoint interval.
+    /// With `listen`: how long a request waits for its checkpoint before it gets 503.
     #[setting(default = "2m")]
     commit_timeout: Duration,
+    /// With `listen`: how long a request waits for others to share its checkpoint, at most the checkpoint interval. A longer time
+    /// makes fewer files.
+    #[setting(shown_default = "0s")]
+    commit_delay: Option<Duration>,
 }
 
 /// The stored position.
@@ -108,7 +115,7 @@ impl Config {
             )
             .help("set `mode: streaming`"));
         }
-        let note = format!("listens on {address}; a request is answered at the next checkpoint");
+        let note = format!("listens on {address}; a request is answered after a checkpoint of its rows");
         Ok((declared_schema(&request.declared)?, note))
     }
 
@@ -140,12 +147,13 @@ impl Config {
         let port = listener::bind(address).await?;
         tracing::info!(source = %context.name, %address, "listening for HTTP requests");
         let (committed, running) = (watch::Sender::new(state.requests), watch::Sender::new(()));
-        let service = Arc::new(Service::new(self, columns, inbox, committed.subscribe()));
+        let service = Arc::new(Service::new(context.name.clone(), self, columns, inbox, committed.subscribe()));
         let task = tokio::spawn(listener::serve(port, tls, service.clone(), running.subscribe()));
         Ok(Box::new(Server {
             name: context.name,
             service,
             offset: state.offset,
+            waiting_since: None,
             committed,
             serving: Some((running, task)),
         }))
@@ -182,6 +190,8 @@ struct Server {
     name: Arc<str>,
     service: Arc<Service>,
     offset: u64,
+    /// Since when requests that were read have waited for a commit.
+    waiting_since: Option<Instant>,
     committed: watch::Sender<u64>,
     serving: Option<(watch::Sender<()>, JoinHandle<()>)>,
 }
@@ -196,6 +206,7 @@ impl Source for Server {
         loop {
             let next = self.service.inbox.lock().pop();
             if let Some(rows) = next {
+                self.waiting_since.get_or_insert_with(Instant::now);
                 return Ok(Read::Rows(rows.deliver(&self.name, SPLIT, &mut self.offset)));
             }
             if self.service.inbox.lock().has_ended() {
@@ -205,6 +216,19 @@ impl Source for Server {
                 return Ok(Read::Idle);
             }
         }
+    }
+
+    fn read_is_cancel_safe(&self) -> bool {
+        true
+    }
+
+    fn wants_epoch(&self) -> bool {
+        let delay = self.service.config.commit_delay.unwrap_or_default();
+        self.waiting_since.is_some_and(|since| since.elapsed() >= delay)
+    }
+
+    fn refused_requests(&self) -> BTreeMap<&'static str, u64> {
+        self.service.refusals.counts()
     }
 
     fn positions(&self) -> Positions {
@@ -219,6 +243,7 @@ impl Source for Server {
     async fn committed(&mut self, _epoch: Epoch, positions: &Positions) -> Result<()> {
         let state: State = restored(positions, SPLIT)?.unwrap_or_default();
         self.service.inbox.lock().commit(state.requests);
+        self.waiting_since = (self.service.inbox.lock().read() > state.requests).then(Instant::now);
         self.committed.send_modify(|committed| *committed = state.requests.max(*committed));
         // The process may exit right after the last epoch, so its responses must be sent before this returns.
         if let Some((running, task)) = self.serving.take_if(|_| self.service.inbox.lock().is_settled()) {

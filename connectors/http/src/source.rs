@@ -163,6 +163,10 @@ impl Source for IdleSubtask {
         Ok(Read::Idle)
     }
 
+    fn read_is_cancel_safe(&self) -> bool {
+        true
+    }
+
     fn positions(&self) -> Positions {
         Positions::new()
     }

@@ -119,6 +119,11 @@ impl<T> Inbox<T> {
         Some(rows)
     }
 
+    /// How many requests were read.
+    pub(super) fn read(&self) -> u64 {
+        self.read
+    }
+
     /// How many requests were read, and their keys.
     pub(super) fn position(&self) -> (u64, String) {
         let mut bytes = Vec::new();

@@ -18,7 +18,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use super::inbox::{Inbox, Key, full};
-use super::{BadRecords, Config};
+use super::refusals::Refusals;
+use super::{BadRecords, Config, charset};
 use crate::body::{Columns, Format, Rows, decode_blocking};
 use crate::{codes, digest};
 
@@ -38,6 +39,7 @@ pub(super) struct Service {
     pub(super) inbox: Mutex<Inbox<Rows>>,
     /// Notified when the inbox has something to read.
     pub(super) filled: Notify,
+    pub(super) refusals: Refusals,
     /// How many requests are committed; closed when the task has ended.
     committed: watch::Receiver<u64>,
     /// A permit for each byte of the bodies that are not decoded yet.
@@ -49,6 +51,7 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) fn new(
+        name: Arc<str>,
         config: Config,
         columns: Columns,
         inbox: Inbox<Rows>,
@@ -60,6 +63,7 @@ impl Service {
             columns,
             inbox: Mutex::new(inbox),
             filled: Notify::new(),
+            refusals: Refusals::new(name),
             committed,
             arriving: Arc::new(Semaphore::new(room)),
             decoders: Arc::new(Semaphore::new(DECODERS)),
@@ -74,16 +78,16 @@ impl Service {
             return respond(200, &json!({"status": "ok"}));
         }
         let taken = match self.admit(&head, &body) {
-            Ok((format, key)) => self.take(format, key, head.headers, &mut body).await,
+            Ok((format, key)) => self.clone().take(format, key, head.headers, &mut body).await,
             // With `Expect`, the client sends its body only when asked, so there is nothing to drain.
-            Err(error) if head.headers.contains_key(EXPECT) => return refuse(&error),
+            Err(error) if head.headers.contains_key(EXPECT) => return self.refuse(&error),
             Err(error) => Err(error),
         };
         match taken {
             Ok(receipt) => respond(200, &receipt),
             Err(error) => {
                 timeout(DISCARD_FOR, async { while let Some(Ok(_)) = body.frame().await {} }).await.ok();
-                refuse(&error)
+                self.refuse(&error)
             }
         }
     }
@@ -214,6 +218,7 @@ impl Service {
     ) -> Result<(u64, Value)> {
         let body = self.config.bodies.decompress(headers, body)?;
         let checksum = crc32fast::hash(&body).to_le_bytes();
+        let body = if format == Format::Arrow { body } else { charset::to_utf8(headers, body)? };
         let rows = self.config.bodies.records(format, body)?.decode(&self.columns)?;
         let mut receipt = json!({"rows": rows.rows.num_rows(), "rejected": rows.rejected.len()});
         if let Some(first) = rows.rejected.first() {
@@ -236,10 +241,19 @@ impl Service {
         receipt["duplicate"] = taken.duplicate.into();
         Ok((taken.number, receipt))
     }
+
+    fn refuse(&self, error: &Error) -> Response<Full<Bytes>> {
+        let status = status_of(error);
+        self.refusals.record(status, error);
+        let message = error
+            .cause_text()
+            .map_or_else(|| error.message().to_owned(), |why| format!("{}: {why}", error.message()));
+        respond(status, &json!({"code": error.code(), "message": message, "help": error.help_text()}))
+    }
 }
 
-fn refuse(error: &Error) -> Response<Full<Bytes>> {
-    let status = match (error.code(), error.kind()) {
+fn status_of(error: &Error) -> u16 {
+    match (error.code(), error.kind()) {
         (codes::HTTP_UNAUTHORIZED, _) => 401,
         (codes::HTTP_PATH, _) => 404,
         (codes::HTTP_METHOD, _) => 405,
@@ -251,12 +265,7 @@ fn refuse(error: &Error) -> Response<Full<Bytes>> {
         (_, Kind::Unavailable) => 503,
         (_, Kind::Runtime) => 500,
         _ => 400,
-    };
-    tracing::debug!(status, %error, "a request is refused");
-    let message = error
-        .cause_text()
-        .map_or_else(|| error.message().to_owned(), |why| format!("{}: {why}", error.message()));
-    respond(status, &json!({"code": error.code(), "message": message, "help": error.help_text()}))
+    }
 }
 
 fn respond(status: u16, body: &Value) -> Response<Full<Bytes>> {

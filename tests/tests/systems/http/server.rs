@@ -52,7 +52,8 @@ fn arrow(names: [&str; 2], value: i32) -> Vec<u8> {
 #[test]
 fn rows_of_every_format_are_published_when_they_are_answered_and_bad_ones_are_replayed() {
     let (mut rig, address) = rig();
-    serve(&mut rig, address, &spec(address, ""));
+    // A request does not wait for the interval.
+    serve(&mut rig, address, &spec(address, "commitTimeout: 1m").replace("200ms", "1h"));
     let zstd = zstd::encode_all(lines([5]).as_bytes(), 1).expect("it is compressed");
     for (request, total, rejected) in [
         (Message::post(JSON, "[]"), 0, 0),
@@ -60,6 +61,7 @@ fn rows_of_every_format_are_published_when_they_are_answered_and_bad_ones_are_re
         (Message::post(JSON, r#"[{"id": 1}, {"id": 9, "key": "x"}, {"id": 2}]"#), 3, 1),
         (Message::rows(3..5).gzip().with("transfer-encoding", "chunked"), 5, 0),
         (Message::post("application/jsonl", zstd).with("content-encoding", "zstd"), 6, 0),
+        (Message::post("text/csv; charset=utf-16be", b"\0i\0d\0\n".to_vec()), 6, 0),
         (Message::post("text/csv", "id,key\n6,1\n10,x\n"), 7, 1),
         (Message::post("text/csv", "key,id\r\nx,11\r\n1,7"), 8, 1),
         (Message::post(ARROW, arrow(["key", "id"], 8)), 9, 0),
@@ -112,7 +114,9 @@ fn what_is_refused_has_its_status_and_leaves_no_row() {
     assert!(second.refused(&["run", MANIFEST]).contains("http-listen"));
     rig.drain();
     assert_each_once(written(&rig).iter().map(id), 2);
-    assert!(!rig.said().contains("-secret"));
+    let said = rig.said();
+    assert!(!said.contains("-secret"));
+    assert!(said.contains("a request is refused") && said.contains("http-media-type (2)"), "{said}");
     rig.manifest(&spec(([0, 0, 0, 0], address.port()).into(), ""));
     assert!(rig.refused(&["plan", MANIFEST]).contains("insecure: true"));
 }
@@ -120,7 +124,7 @@ fn what_is_refused_has_its_status_and_leaves_no_row() {
 #[test]
 fn a_key_counts_from_its_commit_on_whatever_is_killed_drained_or_edited() {
     let (mut rig, address) = rig();
-    serve(&mut rig, address, &spec(address, "").replace("200ms", "1h"));
+    serve(&mut rig, address, &spec(address, "commitDelay: 1h").replace("200ms", "1h"));
     let request = || Message::rows(0..5).with("idempotency-key", "a");
     let pending = |rig: &Rig| {
         rig.wait("the server", || Message::request("GET", "/healthz", "").send(address));

@@ -2,16 +2,19 @@
 //!
 //! `bool`, `int8`..`int64`, `uint8`..`uint64`, `float32`, `float64`, `string`, `binary`, `date`, `timestamp`
 //! (microseconds, UTC), `timestamp_local` (microseconds, no zone), `time`, `decimal(p, s)`, `list<T>`,
-//! `map<string, T>`, `struct<a: T, b: U>`.
+//! `map<K, T>`, `struct<a: T, b: U>`. `(ns)` after a timestamp or time gives nanoseconds. `duration`, `interval`,
+//! `binary(n)`, `union<T, U>` and `null` are types that columnar sources have.
 
 use std::sync::Arc;
 
-use arrow_schema::{DECIMAL128_MAX_PRECISION, DataType, Field, Fields, Schema, TimeUnit};
-use conveyor_model::types::map_of;
+use arrow_schema::{
+    DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType, Field, Fields, IntervalUnit, Schema, TimeUnit,
+    UnionMode,
+};
 pub use conveyor_model::types::type_name;
 
 /// Deepest nesting of lists and structs in a type name.
-const MAX_DEPTH: usize = 16;
+const MAX_DEPTH: usize = 64;
 
 /// Words that name a type without parameters, for help texts and the JSON Schema.
 pub const SIMPLE_TYPES: &[&str] = &[
@@ -78,11 +81,16 @@ impl<'a> Reader<'a> {
             "float32" => DataType::Float32,
             "float64" => DataType::Float64,
             "string" => DataType::Utf8View,
+            "binary" if self.take('(') => self.fixed_binary()?,
             "binary" => DataType::BinaryView,
             "date" => DataType::Date32,
-            "timestamp" => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
-            "timestamp_local" => DataType::Timestamp(TimeUnit::Microsecond, None),
-            "time" => DataType::Time64(TimeUnit::Microsecond),
+            "timestamp" => DataType::Timestamp(self.unit()?, Some("UTC".into())),
+            "timestamp_local" => DataType::Timestamp(self.unit()?, None),
+            "time" => DataType::Time64(self.unit()?),
+            "duration" => DataType::Duration(TimeUnit::Nanosecond),
+            "interval" => DataType::Interval(IntervalUnit::MonthDayNano),
+            "null" => DataType::Null,
+            "union" => return self.union(depth),
             "decimal" => return self.decimal(),
             "list" => {
                 self.expect('<')?;
@@ -97,6 +105,37 @@ impl<'a> Reader<'a> {
         Ok(simple)
     }
 
+    fn unit(&mut self) -> Result<TimeUnit, String> {
+        if !self.take('(') {
+            return Ok(TimeUnit::Microsecond);
+        }
+        if self.word() != "ns" {
+            return Err("the only unit is `(ns)`, for nanoseconds; without it, a time has microseconds".into());
+        }
+        self.expect(')').map(|()| TimeUnit::Nanosecond)
+    }
+
+    fn fixed_binary(&mut self) -> Result<DataType, String> {
+        let bytes = self.number()?;
+        self.expect(')')?;
+        let bytes = u16::try_from(bytes).ok().filter(|bytes| *bytes > 0);
+        Ok(DataType::FixedSizeBinary(bytes.ok_or("binary(n) takes a length of 1 to 65535 bytes")?.into()))
+    }
+
+    fn union(&mut self, depth: usize) -> Result<DataType, String> {
+        self.expect('<')?;
+        let mut members = Vec::new();
+        for id in 0..=i8::MAX {
+            let member = self.any(depth + 1)?;
+            members.push((id, Arc::new(Field::new(type_name(&member), member, true))));
+            if !self.take(',') {
+                break;
+            }
+        }
+        self.expect('>')?;
+        Ok(DataType::Union(members.into_iter().collect(), UnionMode::Dense))
+    }
+
     fn decimal(&mut self) -> Result<DataType, String> {
         self.expect('(')?;
         let precision = self.number()?;
@@ -107,8 +146,11 @@ impl<'a> Reader<'a> {
             (Ok(p @ 1..=DECIMAL128_MAX_PRECISION), Ok(s)) if scale <= precision => {
                 Ok(DataType::Decimal128(p, s))
             }
+            (Ok(p @ 1..=DECIMAL256_MAX_PRECISION), Ok(s)) if scale <= precision => {
+                Ok(DataType::Decimal256(p, s))
+            }
             _ => Err(format!(
-                "decimal(p, s) takes a precision of 1 to {DECIMAL128_MAX_PRECISION} and a scale of 0 to the \
+                "decimal(p, s) takes a precision of 1 to {DECIMAL256_MAX_PRECISION} and a scale of 0 to the \
                  precision"
             )),
         }
@@ -116,17 +158,19 @@ impl<'a> Reader<'a> {
 
     fn map(&mut self, depth: usize) -> Result<DataType, String> {
         self.expect('<')?;
-        if self.any(depth + 1)? != DataType::Utf8View {
-            return Err("the keys of a map must be text: write `map<string, T>`".to_owned());
-        }
+        let keys = self.any(depth + 1)?;
         self.expect(',')?;
         let values = self.any(depth + 1)?;
         self.expect('>')?;
-        Ok(map_of(values))
+        let pair = vec![Field::new("key", keys, false), Field::new("value", values, true)];
+        Ok(DataType::Map(Arc::new(Field::new_struct("entries", pair, false)), false))
     }
 
     fn structure(&mut self, depth: usize) -> Result<DataType, String> {
         self.expect('<')?;
+        if self.take('>') {
+            return Ok(DataType::Struct(Fields::empty()));
+        }
         let mut fields: Vec<Field> = Vec::new();
         loop {
             let name = self.name()?;
@@ -223,6 +267,13 @@ mod tests {
     fn names_round_trip() {
         let nested = [
             "decimal(10, 2)",
+            "decimal(50, 2)",
+            "timestamp(ns)",
+            "timestamp_local(ns)",
+            "list<time(ns)>",
+            "binary(16)",
+            "union<null, duration, interval>",
+            "map<int32, struct<>>",
             "list<string>",
             "map<string, list<date>>",
             "struct<a: int64, b: list<struct<c: date>>>",
@@ -231,6 +282,7 @@ mod tests {
             let parsed = parse_type(name).expect(name);
             assert_eq!(type_name(&parsed), *name);
         }
+        assert_eq!(parse_type("map<string, bool>"), Ok(conveyor_model::types::map_of(DataType::Boolean)));
     }
 
     #[test]

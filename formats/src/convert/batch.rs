@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, Schema, SchemaRef};
+use arrow::datatypes::{DataType, Schema, SchemaRef, TimeUnit};
 use conveyor_model::credit::column_cost;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
-use super::nested::first_nanoseconds;
+use super::nested::{any_leaf, first_nanoseconds};
 use super::size;
 use super::types::widens_deeply;
 use crate::codes;
@@ -90,12 +90,17 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
             most >> 20
         ));
     }
-    // Only nanoseconds are more precise than what is stored, and a cast would truncate them silently.
-    if let Some(place) = first_nanoseconds(column) {
-        return Err(format!("the time at `{name}{place}` has nanoseconds; only microseconds are supported"));
-    }
     let options = CastOptions { safe: false, ..CastOptions::default() };
-    cast_with_options(column, to, &options).map_err(|e| e.to_string())
+    let converted = cast_with_options(column, to, &options).map_err(|e| e.to_string())?;
+    // A cast to microseconds truncates nanoseconds silently.
+    let micros = |leaf: &ArrayRef| {
+        use TimeUnit::Microsecond;
+        matches!(leaf.data_type(), DataType::Timestamp(Microsecond, _) | DataType::Time64(Microsecond))
+    };
+    match first_nanoseconds(column).filter(|_| any_leaf(&converted, &micros)) {
+        Some(place) => Err(format!("the time at `{name}{place}` has nanoseconds; declare its type with `(ns)`")),
+        None => Ok(converted),
+    }
 }
 
 /// Projects rows to these columns, in this order.
@@ -122,7 +127,7 @@ mod tests {
         TimestampMillisecondArray, TimestampNanosecondArray,
     };
     use arrow::buffer::OffsetBuffer;
-    use arrow::datatypes::{Field, Fields, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType};
+    use arrow::datatypes::{Field, Fields, Int32Type, Int64Type, TimestampMicrosecondType};
 
     use super::*;
 
@@ -152,6 +157,17 @@ mod tests {
         assert_eq!(fitted.column(0).as_primitive::<Int64Type>().values(), &[7, 8]);
         assert_eq!(fitted.column(1).as_string_view().value(1), "y");
         assert_eq!(fitted.column(2).as_primitive::<TimestampMicrosecondType>().values(), &[1000, 2000]);
+    }
+
+    #[test]
+    fn a_column_of_nanoseconds_takes_times_of_every_unit() {
+        let fine = DataType::Timestamp(TimeUnit::Nanosecond, Some("UTC".into()));
+        let expected = TimestampNanosecondArray::from(vec![1_000_000, 7]).with_timezone("UTC");
+        let millis: ArrayRef = Arc::new(TimestampMillisecondArray::from(vec![1]).with_timezone("UTC"));
+        let nanos: ArrayRef = Arc::new(TimestampNanosecondArray::from(vec![7]).with_timezone("+01:00"));
+        for (row, column) in [millis, nanos].iter().enumerate() {
+            assert_eq!(convert("at", column, &fine).unwrap().to_data(), expected.slice(row, 1).to_data());
+        }
     }
 
     #[test]

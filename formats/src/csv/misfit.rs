@@ -20,7 +20,8 @@ pub(super) fn misfit(csv: &CsvOptions, slot: &Slot, cell: Cell, text: &[u8]) -> 
         Cell::Bad(span) | Cell::Text(span) | Cell::Escaped(span) | Cell::Raw(span) => span.of(text),
         _ => &[],
     };
-    let why = why(csv, slot, value.trim_ascii()).map_or(String::new(), |why| format!(": {why}"));
+    let why = slot.kind.finer(value.trim_ascii()).or_else(|| why(csv, slot, value.trim_ascii()));
+    let why = why.map_or(String::new(), |why| format!(": {why}"));
     let message = format!("column `{}`: {} is not {}{why}", slot.name, shown(value), slot.kind.name());
     RowError::new(codes::CAST_FAILED, message).column(&slot.name)
 }

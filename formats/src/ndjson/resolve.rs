@@ -71,7 +71,9 @@ fn misfit(slot: &Slot, token: &[u8]) -> RowError {
     } else if !is_json(token) && !slot.kind.is_temporal() {
         RowError::new(codes::JSON_SYNTAX, format!("column `{name}`: {shown} is not JSON"))
     } else {
-        RowError::new(codes::JSON_TYPE, format!("column `{name}`: expected {wanted}, found {shown}"))
+        let text = token.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\"")).unwrap_or(token);
+        let why = slot.kind.finer(text).map_or(String::new(), |why| format!(": {why}"));
+        RowError::new(codes::JSON_TYPE, format!("column `{name}`: expected {wanted}, found {shown}{why}"))
     };
     error.column(name)
 }

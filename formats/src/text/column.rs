@@ -78,6 +78,17 @@ impl Kind {
         matches!(self, Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_))
     }
 
+    /// The advice for a value that it rejects only because of its nanoseconds.
+    pub(crate) fn finer(self, text: &[u8]) -> Option<String> {
+        let (finer, name) = match self {
+            Kind::Timestamp(_) => (Kind::Timestamp(TimeUnit::Nanosecond), "timestamp"),
+            Kind::Local(_) => (Kind::Local(TimeUnit::Nanosecond), "timestamp_local"),
+            Kind::Time(_) => (Kind::Time(TimeUnit::Nanosecond), "time"),
+            _ => return None,
+        };
+        parse_temporal(finer, text).map(|_| format!("it has nanoseconds; declare `{name}(ns)`"))
+    }
+
     /// Its display name.
     pub(crate) fn name(self) -> &'static str {
         match self {

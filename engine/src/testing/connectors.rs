@@ -14,6 +14,7 @@ use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext}
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Read, Source, SourceConnector, SourceContext, SourceRows,
 };
+use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Error, Position, Positions, Result, RowRef, SplitState};
 use parking_lot::Mutex;
 
@@ -158,6 +159,10 @@ pub(crate) struct Target {
     pub(crate) panic_at: Option<u32>,
     /// Time that a row takes to write.
     pub(crate) row_takes: Duration,
+    /// The time of a write passes in this many requests, each of which is answered.
+    pub(crate) requests: u32,
+    /// Time that a row takes to publish.
+    pub(crate) row_takes_at_commit: Duration,
     /// Rows that are taken before they are written, all at once.
     pub(crate) takes_at_once: usize,
     taken: usize,
@@ -194,6 +199,7 @@ pub(crate) struct TargetConnector(pub(crate) Arc<Mutex<BTreeMap<String, Target>>
 struct TargetSink {
     context: SinkContext,
     targets: Arc<Mutex<BTreeMap<String, Target>>>,
+    waiting: Waiting,
     open: Vec<Row>,
     bytes: u64,
 }
@@ -212,6 +218,10 @@ impl SinkConnector for TargetConnector {
         Delivery::ExactlyOnce
     }
 
+    fn writes_at_commit(&self, _delivery: Delivery) -> bool {
+        self.0.lock().values().any(|target| !target.row_takes_at_commit.is_zero())
+    }
+
     fn alters_rows(&self, setting: &str) -> bool {
         setting != "timeout"
     }
@@ -221,11 +231,11 @@ impl SinkConnector for TargetConnector {
     }
 
     async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        Ok(Box::new(TargetSink { context, targets: self.0.clone(), open: Vec::new(), bytes: 0 }))
+        Ok(Box::new(TargetSink { context, targets: self.0.clone(), waiting: Waiting::unseen(), open: Vec::new(), bytes: 0 }))
     }
 
     async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
-        Ok(Box::new(TargetSink { context, targets: self.0.clone(), open: Vec::new(), bytes: 0 }))
+        Ok(Box::new(TargetSink { context, targets: self.0.clone(), waiting: Waiting::unseen(), open: Vec::new(), bytes: 0 }))
     }
 }
 
@@ -249,8 +259,10 @@ impl Sink for TargetSink {
                 _ => Ok(target.row_takes * std::mem::take(&mut target.taken) as u32),
             }
         })?;
-        if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
+        let requests = self.with(|target| target.requests.max(1));
+        for _ in (0..requests).filter(|_| !pause.is_zero()) {
+            tokio::time::sleep(pause / requests).await;
+            self.waiting.answered();
         }
         self.bytes += 8 * batch.num_rows() as u64;
         for (row, id) in ids(&batch).into_iter().enumerate() {
@@ -292,6 +304,10 @@ impl Sink for TargetSink {
     fn bytes(&self) -> u64 {
         self.bytes
     }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.waiting = waiting;
+    }
 }
 
 #[async_trait]
@@ -301,6 +317,11 @@ impl Committer for TargetSink {
     }
 
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _last: bool) -> Result<()> {
+        let rows: u64 = staged.iter().map(|file| file.rows).sum();
+        let pause = self.with(|target| target.row_takes_at_commit) * rows as u32;
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
         self.with(|target| {
             if target.commit_down > 0 {
                 target.commit_down -= 1;

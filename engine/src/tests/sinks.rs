@@ -104,3 +104,16 @@ fn a_sink_that_never_answers_ends_the_incarnation() {
         assert!((1800..2500).contains(&seconds), "{seconds} s");
     }
 }
+
+#[test]
+fn a_write_of_hours_is_waited_for_while_its_requests_are_answered() {
+    let slow = |target: &mut Target| (target.row_takes, target.requests) = (Duration::from_secs(7200), 100);
+    paused(async {
+        let mut world = World::new(1, 1, 1);
+        world.clock = Arc::new(RuntimeClock::new());
+        world.target("out", slow);
+        let end = world.start(&source_to_sink(Mode::Job)).await.ended().await;
+        assert!(matches!(end, Ok(End::Finished)), "{end:?}");
+        assert_eq!(world.rows("out").len(), 1);
+    });
+}

@@ -47,6 +47,10 @@ impl LookupConnector for Squares {
 
 #[async_trait]
 impl KeyedTable for Squares {
+    fn concurrency(&self) -> usize {
+        8
+    }
+
     async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
         let away = std::mem::replace(&mut *self.away.lock(), 0);
         if away > 0 {
@@ -117,6 +121,12 @@ async fn each_key_is_asked_for_once_until_its_answer_is_too_old() {
     clock.0.store(1_000_000, Ordering::Relaxed);
     chain.on_batch(batch(&input, vec![ints([Some(4)])]), &mut crate::chain::Flow::default()).await.unwrap();
     assert_eq!(*squares.asked.lock(), [2, 3, 4, 4]);
+    // Batches grow until they have twice as many new keys as the table answers at once.
+    for round in 1..=6 {
+        let keys = (0..chain.input_rows() as i64).map(|row| Some(1000 * round + row / 10));
+        chain.on_batch(batch(&input, vec![ints(keys)]), &mut crate::chain::Flow::default()).await.unwrap();
+    }
+    assert!((151..=160).contains(&chain.input_rows()), "{} rows with ten of each key", chain.input_rows());
 }
 
 #[tokio::test]

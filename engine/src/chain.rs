@@ -48,7 +48,8 @@ pub(crate) struct Chain {
 
 impl Chain {
     pub(crate) fn new(operators: impl IntoIterator<Item = (StepInfo, Box<dyn Operator>)>) -> Self {
-        let links = operators.into_iter().map(|(info, operator)| Link { info, operator, input_rows: 0 }).collect();
+        let links =
+            operators.into_iter().map(|(info, operator)| Link { info, operator, input_rows: 0 }).collect();
         Self { links, under_way: Vec::new(), divided: false, last_rows: 0 }
     }
 

@@ -37,7 +37,9 @@ pub(crate) async fn publish(
     for plan in others {
         match attempt(plan).await {
             Ok(()) => return Ok(()),
-            Err(error) => tracing::warn!(%error, "an epoch of an earlier plan cannot be published; trying other settings"),
+            Err(error) => {
+                tracing::warn!(%error, "an epoch of an earlier plan cannot be published; trying other settings")
+            }
         }
     }
     attempt(last).await

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use arrow_schema::{
-    DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType, Field, Fields, IntervalUnit, Schema, TimeUnit,
-    UnionMode,
+    DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType, Field, Fields, IntervalUnit, Schema,
+    TimeUnit, UnionMode,
 };
 pub use conveyor_model::types::type_name;
 
@@ -110,7 +110,9 @@ impl<'a> Reader<'a> {
             return Ok(TimeUnit::Microsecond);
         }
         if self.word() != "ns" {
-            return Err("the only unit is `(ns)`, for nanoseconds; without it, a time has microseconds".into());
+            return Err(
+                "the only unit is `(ns)`, for nanoseconds; without it, a time has microseconds".into()
+            );
         }
         self.expect(')').map(|()| TimeUnit::Nanosecond)
     }

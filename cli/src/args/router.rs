@@ -55,7 +55,7 @@ pub struct RouterArgs {
     #[arg(long, env = "SIDECAR_LEASE", value_name = "DURATION", default_value = "3s", value_parser = parse_duration)]
     pub lease: Duration,
     /// Time after which a checkpoint is aborted and its rows go into the next. Defaults to ten checkpoint
-    /// intervals of the pipeline, and at least a minute.
+    /// intervals of the pipeline, and at least a minute; up to four times that after slow checkpoints.
     #[arg(long, env = "EPOCH_TIMEOUT", value_name = "DURATION", value_parser = parse_duration)]
     pub epoch_timeout: Option<Duration>,
     /// Subtasks per node, unless the manifest sets it.

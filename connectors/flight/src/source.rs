@@ -21,7 +21,12 @@ const IDLE: Duration = Duration::from_millis(100);
 const COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 /// Opens a subtask. Each producer belongs to one subtask, so that its batches stay ordered.
-pub(super) fn open(intake: &Intake, context: SourceContext, room: u64, delay: Option<Duration>) -> Result<Box<dyn Source>> {
+pub(super) fn open(
+    intake: &Intake,
+    context: SourceContext,
+    room: u64,
+    delay: Option<Duration>,
+) -> Result<Box<dyn Source>> {
     let full = &context.full_schema;
     let fields = context.projection.iter().map(|name| {
         full.field_with_name(name).cloned().map_err(|e| {
@@ -32,7 +37,13 @@ pub(super) fn open(intake: &Intake, context: SourceContext, room: u64, delay: Op
     let share = Share { subtask: context.subtask, subtasks: context.parallelism };
     let desk = Arc::new(Mailbox::new(full.clone(), room, Ledger::restore(&context.restore, share)?));
     intake.open(&context.pipeline, &context.name, &desk);
-    Ok(Box::new(Reader { name: context.name, schema, desk, delay: delay.unwrap_or(COMMIT_DELAY), last_read: None }))
+    Ok(Box::new(Reader {
+        name: context.name,
+        schema,
+        desk,
+        delay: delay.unwrap_or(COMMIT_DELAY),
+        last_read: None,
+    }))
 }
 
 struct Reader {

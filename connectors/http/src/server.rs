@@ -147,7 +147,8 @@ impl Config {
         let port = listener::bind(address).await?;
         tracing::info!(source = %context.name, %address, "listening for HTTP requests");
         let (committed, running) = (watch::Sender::new(state.requests), watch::Sender::new(()));
-        let service = Arc::new(Service::new(context.name.clone(), self, columns, inbox, committed.subscribe()));
+        let service =
+            Arc::new(Service::new(context.name.clone(), self, columns, inbox, committed.subscribe()));
         let task = tokio::spawn(listener::serve(port, tls, service.clone(), running.subscribe()));
         Ok(Box::new(Server {
             name: context.name,

@@ -231,11 +231,23 @@ impl SinkConnector for TargetConnector {
     }
 
     async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        Ok(Box::new(TargetSink { context, targets: self.0.clone(), waiting: Waiting::unseen(), open: Vec::new(), bytes: 0 }))
+        Ok(Box::new(TargetSink {
+            context,
+            targets: self.0.clone(),
+            waiting: Waiting::unseen(),
+            open: Vec::new(),
+            bytes: 0,
+        }))
     }
 
     async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
-        Ok(Box::new(TargetSink { context, targets: self.0.clone(), waiting: Waiting::unseen(), open: Vec::new(), bytes: 0 }))
+        Ok(Box::new(TargetSink {
+            context,
+            targets: self.0.clone(),
+            waiting: Waiting::unseen(),
+            open: Vec::new(),
+            bytes: 0,
+        }))
     }
 }
 

@@ -75,7 +75,8 @@ impl Driver {
         let now_us = self.components.clock.monotonic_us();
         self.metrics.committed(epoch.0, self.state.begun_us, now_us);
         let sources = manifest.tasks.iter().filter(|task| self.state.sources.contains(&task.ack.task));
-        self.state.publishing = sources.map(|task| task.ack.counters.rows_in).max().map(|rows| (rows, now_us));
+        self.state.publishing =
+            sources.map(|task| task.ack.counters.rows_in).max().map(|rows| (rows, now_us));
         self.state.done = last;
         let published = self.roll.published(epoch);
         self.progress.send_modify(|p| {
@@ -191,7 +192,8 @@ impl Driver {
         let epoch_rows = self.state.publishing.take_if(|_| published >= newest).map(|(rows, since_us)| {
             self.epoch_size.published(rows, self.components.clock.monotonic_us().saturating_sub(since_us))
         });
-        self.progress.send_modify(|p| (p.published, p.epoch_rows) = (published, epoch_rows.unwrap_or(p.epoch_rows)));
+        self.progress
+            .send_modify(|p| (p.published, p.epoch_rows) = (published, epoch_rows.unwrap_or(p.epoch_rows)));
         self.state.unclean += 1;
         if self.state.unclean >= self.settings.keep_manifests.max(1) {
             self.state.unclean = 0;

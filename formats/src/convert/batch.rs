@@ -98,7 +98,9 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
         matches!(leaf.data_type(), DataType::Timestamp(Microsecond, _) | DataType::Time64(Microsecond))
     };
     match first_nanoseconds(column).filter(|_| any_leaf(&converted, &micros)) {
-        Some(place) => Err(format!("the time at `{name}{place}` has nanoseconds; declare its type with `(ns)`")),
+        Some(place) => {
+            Err(format!("the time at `{name}{place}` has nanoseconds; declare its type with `(ns)`"))
+        }
         None => Ok(converted),
     }
 }

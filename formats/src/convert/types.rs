@@ -131,8 +131,12 @@ pub(super) fn widens_deeply(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
         (a, b) if widens(a, b) => true,
         (T::Dictionary(_, values), to) => widens_deeply(values, to),
-        (T::Timestamp(_, a), T::Timestamp(TimeUnit::Microsecond | TimeUnit::Nanosecond, b)) => a.is_some() == b.is_some(),
-        (T::Time32(_) | T::Time64(_), T::Time64(_)) | (T::Duration(_), T::Duration(TimeUnit::Nanosecond)) => true,
+        (T::Timestamp(_, a), T::Timestamp(TimeUnit::Microsecond | TimeUnit::Nanosecond, b)) => {
+            a.is_some() == b.is_some()
+        }
+        (T::Time32(_) | T::Time64(_), T::Time64(_)) | (T::Duration(_), T::Duration(TimeUnit::Nanosecond)) => {
+            true
+        }
         (T::List(a) | T::LargeList(a) | T::FixedSizeList(a, _), T::List(b) | T::LargeList(b)) => {
             widens_deeply(a.data_type(), b.data_type())
         }

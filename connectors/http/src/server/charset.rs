@@ -22,15 +22,17 @@ pub(super) fn to_utf8(headers: &HeaderMap, body: Bytes) -> Result<Bytes> {
             .help("send UTF-8, or name another WHATWG encoding")
     };
     let (encoding, mark) = Encoding::for_bom(&body).or(named.map(|named| (named, 0))).ok_or_else(unknown)?;
-    let text = encoding.decode_without_bom_handling_and_without_replacement(&body[mark..]).ok_or_else(|| {
-        Error::bad_input(codes::HTTP_BODY, format!("the body is not valid {}", encoding.name()))
-            .help("correct the `charset` in `Content-Type`")
-    })?;
+    let text =
+        encoding.decode_without_bom_handling_and_without_replacement(&body[mark..]).ok_or_else(|| {
+            Error::bad_input(codes::HTTP_BODY, format!("the body is not valid {}", encoding.name()))
+                .help("correct the `charset` in `Content-Type`")
+        })?;
     Ok(text.into_owned().into())
 }
 
 fn label(headers: &HeaderMap) -> Option<&str> {
-    let mut parameters = headers.get(CONTENT_TYPE)?.to_str().ok()?.split(';').filter_map(|p| p.split_once('='));
+    let mut parameters =
+        headers.get(CONTENT_TYPE)?.to_str().ok()?.split(';').filter_map(|p| p.split_once('='));
     let (_, value) = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("charset"))?;
     Some(value.trim().trim_matches('"'))
 }

@@ -170,7 +170,14 @@ pub fn channel_id(incarnation: u64, edge: u32) -> ChannelId {
 pub fn spec_of(id: ChannelId, schema: SchemaRef, window_bytes: u64) -> (ChannelSpec, Arc<Figures>) {
     let meter = Arc::new(Figures::default());
     (
-        ChannelSpec { id, schema, window_bytes, first_window: credit::FIRST_WINDOW, drain_time: credit::MAX_DRAIN_TIME, meter: meter.clone() },
+        ChannelSpec {
+            id,
+            schema,
+            window_bytes,
+            first_window: credit::FIRST_WINDOW,
+            drain_time: credit::MAX_DRAIN_TIME,
+            meter: meter.clone(),
+        },
         meter,
     )
 }

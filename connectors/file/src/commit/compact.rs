@@ -18,6 +18,7 @@ use conveyor_objects::Pieces;
 use tokio::task::spawn_blocking;
 
 use crate::base::decompress::Limits;
+use crate::base::listing::SourceFile;
 use crate::codes;
 use crate::read::parquet;
 use crate::write::config::{Encoding, SinkPlan};
@@ -72,7 +73,12 @@ fn batches(part: PartReader, encoding: &Encoding) -> std::result::Result<Batches
 /// # Errors
 /// When it cannot be read.
 pub(crate) async fn columns(target: &Target, plan: &SinkPlan, name: &str) -> Result<Schema> {
-    let file = Arc::new(target::file(target, name).await?);
+    columns_of(target::file(target, name).await?, plan).await
+}
+
+/// As [`columns`].
+pub(crate) async fn columns_of(file: SourceFile, plan: &SinkPlan) -> Result<Schema> {
+    let file = Arc::new(file);
     let found = match &plan.encoding {
         Encoding::Parquet(_) => parquet::schema(&file).await,
         Encoding::Ipc(_) => crate::read::ipc::schema(&file).await,

@@ -14,7 +14,7 @@ use crate::base::store::Store;
 use crate::codes;
 use crate::write::config::{Encoding, Existing, SinkPlan};
 use crate::write::encode::encoder;
-use crate::write::target::Target;
+use crate::write::target::{self, Target};
 
 /// Number of ledger entries searched for a file.
 const ENTRIES: usize = 16;
@@ -80,7 +80,10 @@ async fn stored_columns(plan: &SinkPlan) -> Result<Schema> {
     encoder(plan, true)?.finish(&mut bytes)?;
     let memory = Target::Remote(Store::new(Arc::new(InMemory::new()), "memory://"), Path::default());
     memory.put_new(NAME, bytes).await?;
-    compact::columns(&memory, plan, NAME).await
+    let mut file = target::file(&memory, NAME).await?;
+    // This store does not accept its own ETags in quotes.
+    file.etag = None;
+    compact::columns_of(file, plan).await
 }
 
 /// Whether readers treat two types as the same: struct members may be missing.

@@ -13,6 +13,7 @@ mod ledger;
 mod lines;
 mod merge;
 mod target;
+mod truncations;
 mod validation;
 mod writer;
 

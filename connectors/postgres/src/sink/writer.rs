@@ -21,6 +21,7 @@ use super::ledger::Ledger;
 use super::lines::Action;
 use super::merge::{BATCH, load};
 use super::target::Target;
+use super::truncations::{Arrivals, Routes};
 use super::validation::{self, Validation};
 use crate::connection::Connection;
 use crate::rows::broken;
@@ -35,6 +36,7 @@ pub(super) struct Writer {
     schema: SchemaRef,
     ledger: Ledger,
     had_table: bool,
+    routes: Routes,
     /// Dropped after any failure, which rolls back its transaction.
     session: Option<(Connection, DryRun)>,
     /// When the table's definition was read in this epoch.
@@ -64,6 +66,7 @@ impl Writer {
             schema: context.schema.clone(),
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
             had_table: false,
+            routes: Routes::default(),
             session: None,
             described: None,
             outage: Outage::default(),
@@ -162,6 +165,22 @@ impl Writer {
         Ok((Validation::Table, connection, trial))
     }
 
+    /// The truncations that are out of order, and the other rows that the table rejects.
+    async fn all_refused(&mut self, rows: &RecordBatch, arrivals: &Arrivals) -> Result<Refused> {
+        if !self.routes.must_check(arrivals) {
+            return self.refused(rows).await;
+        }
+        let (connection, trial) = self.take_session().await?;
+        let mut refused = self.routes.check(&connection, &self.settings, arrivals).await?;
+        self.session = Some((connection, trial));
+        let is_kept = |row: &usize| refused.binary_search_by_key(row, |(row, _)| *row).is_err();
+        let kept: Vec<usize> = (0..rows.num_rows()).filter(is_kept).collect();
+        let others = without(rows, &refused)?;
+        refused.extend(self.refused(&others).await?.into_iter().map(|(row, error)| (kept[row], error)));
+        refused.sort_by_key(|(row, _)| *row);
+        Ok(refused)
+    }
+
     async fn refused(&mut self, rows: &RecordBatch) -> Result<Refused> {
         let (doubt, connection, mut trial) = self.validation_for(rows).await?;
         let mut refused = Refused::new();
@@ -191,6 +210,15 @@ impl Writer {
     }
 }
 
+fn without(rows: &RecordBatch, refused: &Refused) -> Result<RecordBatch> {
+    if refused.is_empty() {
+        return Ok(rows.clone());
+    }
+    let mut kept = vec![true; rows.num_rows()];
+    refused.iter().for_each(|(row, _)| kept[*row] = false);
+    filter_record_batch(rows, &BooleanArray::from(kept)).map_err(broken)
+}
+
 #[async_trait]
 impl Sink for Writer {
     /// A dry run takes several round trips, however few rows it has.
@@ -199,19 +227,16 @@ impl Sink for Writer {
     }
 
     async fn write(&mut self, batch: Batch) -> Result<Refused> {
-        let (mut rows, _) = batch.into_parts();
+        let (rows, origin) = batch.into_parts();
+        let arrivals = Arrivals::of(&self.settings, &rows, &origin)?;
         let refused = loop {
-            match self.refused(&rows).await {
+            match self.all_refused(&rows, &arrivals).await {
                 Ok(refused) => break refused,
                 Err(error) => tokio::time::sleep(self.outage.pause(&self.settings.server, error)?).await,
             }
         };
         self.outage.end(&self.settings.server);
-        if !refused.is_empty() {
-            let mut kept = vec![true; rows.num_rows()];
-            refused.iter().for_each(|(row, _)| kept[*row] = false);
-            rows = filter_record_batch(&rows, &BooleanArray::from(kept)).map_err(broken)?;
-        }
+        let rows = without(&rows, &refused)?;
         let count = rows.num_rows();
         // The session counts these rows as staged. If that fails, their retry must not conflict with them.
         self.gathered.push(rows).await.inspect_err(|_| self.session = None)?;

@@ -16,6 +16,19 @@ pub(super) struct Table {
     pub(super) partitioned: bool,
     pub(super) columns: Vec<Column>,
     pub(super) indexes: Vec<Index>,
+    /// Empty until [`Table::read_partition_keys`] is called.
+    pub(super) partition_keys: PartitionKeys,
+}
+
+/// How the partitions of a table without a key identify their rows. Their changes carry only those columns.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct PartitionKeys {
+    /// The key that all of them have, if any. It is unique only within a partition.
+    pub(super) common: Vec<String>,
+    /// The columns that decide a row's partition.
+    pub(super) bounds: Vec<String>,
+    /// They do not all have the same replica identity.
+    pub(super) differ: bool,
 }
 
 /// One of its columns.
@@ -51,6 +64,10 @@ pub(super) struct Index {
     /// `REPLICA IDENTITY USING INDEX` names it.
     pub(super) identity: bool,
 }
+
+/// Whether a row of `pg_index` is the replica identity of a row of `pg_class`.
+pub(super) const IS_IDENTITY: &str =
+    "(relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident)";
 
 const COLUMNS: &str = "
     SELECT attname AS name, attnum AS number, attnotnull AS not_null, attgenerated <> '' AS generated, attidentity = 'a' AS always_identity,
@@ -93,7 +110,39 @@ impl Table {
         let columns = connection.records(&format!("{COLUMNS} AND attrelid = {oid} ORDER BY attnum")).await?;
         let indexes =
             connection.records(&format!("{INDEXES} AND indrelid = {oid} ORDER BY indexrelid")).await?;
-        Ok(Some(Self { name: name.clone(), oid, partitioned: relkind == 'p', columns, indexes }))
+        let (partitioned, partition_keys) = (relkind == 'p', PartitionKeys::default());
+        Ok(Some(Self { name: name.clone(), oid, partitioned, columns, indexes, partition_keys }))
+    }
+
+    /// Fills [`Table::partition_keys`] if the table is partitioned and has no key.
+    pub(super) async fn read_partition_keys(&mut self, connection: &Connection) -> Result<()> {
+        #[derive(Deserialize)]
+        struct Identity {
+            key: Vec<String>,
+        }
+        if !self.partitioned || !self.key().is_empty() {
+            return Ok(());
+        }
+        let tree = format!("(SELECT relid FROM pg_partition_tree({}::oid))", self.oid);
+        let query = format!(
+            "SELECT DISTINCT ARRAY(SELECT attname FROM pg_index, generate_series(0, indnkeyatts - 1) n, pg_attribute
+                WHERE indrelid = c.oid AND {IS_IDENTITY} AND attrelid = c.oid AND attnum = indkey[n] ORDER BY 1) AS key
+            FROM pg_class c WHERE relkind = 'r' AND oid IN {tree}"
+        );
+        let identities: Vec<Identity> = connection.records(&query).await?;
+        // The columns of a partition key, also those in its expressions, depend on their own table.
+        let query = format!(
+            "SELECT DISTINCT attname FROM pg_depend JOIN pg_attribute ON attrelid = objid AND attnum = objsubid
+            WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = objid AND deptype = 'i' AND objid IN {tree}"
+        );
+        let bounds =
+            connection.rows(&query).await?.iter().filter_map(|row| row.get(0)).map(str::to_owned).collect();
+        let common = match identities.as_slice() {
+            [Identity { key }] if self.are_sent(key) => key.clone(),
+            _ => Vec::new(),
+        };
+        self.partition_keys = PartitionKeys { common, bounds, differ: identities.len() > 1 };
+        Ok(())
     }
 
     /// Looks up a table that must exist.
@@ -110,7 +159,7 @@ impl Table {
         self.columns.iter().find(|column| column.name == name)
     }
 
-    /// The columns that logical replication sends.
+    /// The columns that a source of changes delivers.
     pub(super) fn replicated(&self) -> impl Iterator<Item = &Column> {
         self.columns.iter().filter(|column| !column.generated)
     }
@@ -118,8 +167,11 @@ impl Table {
     /// The columns that identify a change's row; empty if the table has no key.
     pub(super) fn key(&self) -> &[String] {
         let index = self.indexes.iter().find(|i| i.identity).or(self.indexes.iter().find(|i| i.primary));
-        let is_sent = |key: &&[String]| key.iter().all(|name| self.replicated().any(|c| c.name == *name));
-        index.and_then(|index| index.key.as_deref()).filter(is_sent).unwrap_or_default()
+        index.and_then(|index| index.key.as_deref()).filter(|key| self.are_sent(key)).unwrap_or_default()
+    }
+
+    fn are_sent(&self, columns: &[String]) -> bool {
+        columns.iter().all(|name| self.replicated().any(|column| column.name == *name))
     }
 
     /// The table in SQL, with its partitions but without tables that inherit from it.

@@ -5,10 +5,14 @@
 //! snapshot therefore resumes in a new one, once the stream has caught the copied part up to it.
 
 mod batch;
+mod children;
+mod history;
 mod pgoutput;
+mod publication;
 mod relation;
 mod replication;
 mod setup;
+mod slot;
 mod snapshot;
 mod stream;
 
@@ -17,22 +21,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, Int64Array};
-use arrow::datatypes::FieldRef;
+use arrow::datatypes::{Field, FieldRef};
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::plan::Mode;
+use conveyor_model::source::DiscoverRequest;
+use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-pub(super) use self::setup::{advance, probe};
+use self::children::Child;
+use self::history::Timeline;
+use self::setup::Facts;
+pub(super) use self::setup::probe;
+pub(super) use self::slot::advance;
 use self::snapshot::Snapshot;
 use super::catalog::Table;
 use super::connection::Connection;
 use super::rows::Untyped;
 use super::source::Feed;
-use super::sql::TableName;
-use super::types::{Builtin, Type};
+use super::sql::{TableName, list};
+use super::types::{self, Builtin, Type};
 use crate::codes;
 
 /// `insert`, `update`, `delete` or `truncate`.
@@ -45,6 +55,13 @@ const TIME: &str = "_time";
 pub(super) const MISSING: &str = "_missing";
 /// Columns that the plan does not have, as a JSON object.
 pub(super) const EXTRA: &str = "_extra";
+
+/// A row security policy would hide rows that the WAL shows. This makes such a read fail instead.
+const ALL_ROWS: &str = "SET LOCAL row_security = off";
+
+/// What to do about a table whose targets may differ from it.
+const COPY_AGAIN: &str =
+    "empty its targets and copy it again: with `--reset`, or by running once without it in `tables`";
 
 /// The columns that the source adds to those of the tables.
 pub(super) const ADDED: [(&str, Builtin); 7] = [
@@ -103,19 +120,33 @@ enum Toast {
 }
 
 impl Settings {
-    /// The columns of all tables.
-    pub(super) async fn columns(&self, connection: &Connection) -> Result<Vec<(String, Type)>> {
+    /// The columns of all tables, and warnings about behaviour that a user may not expect.
+    pub(super) async fn examine(
+        &self,
+        connection: &Connection,
+        request: &DiscoverRequest,
+    ) -> Result<(Vec<(String, Type)>, Vec<String>)> {
         let tables = self.tables(connection).await?;
         let columns: Vec<_> =
             tables.iter().flat_map(Table::replicated).map(|c| (c.name.clone(), c.base)).collect();
-        match columns.iter().find(|(name, _)| is_added(name)) {
-            Some((name, _)) => Err(Error::bad_input(
+        if let Some((name, _)) = columns.iter().find(|(name, _)| is_added(name)) {
+            return Err(Error::bad_input(
                 codes::POSTGRES_SETTINGS,
                 format!("a table has a column `{name}`, which the source adds itself"),
             )
-            .help("rename the column, or read the table with `mode: query`")),
-            None => Ok(columns),
+            .help("rename the column, or read the table with `mode: query`"));
         }
+        let mut warnings = Vec::from_iter((request.mode == Mode::Job).then(|| SLOT_REMAINS.to_owned()));
+        for field in types::fields(&columns, &[])? {
+            if request.declared.iter().all(|declared| declared.name() != field.name()) {
+                warnings.extend(merged_type(&field, &tables));
+            }
+        }
+        warnings.extend(children::warnings(connection, &tables).await?);
+        if connection.is("current_setting('synchronous_standby_names') LIKE '%*%'").await? {
+            warnings.push(ANY_STANDBY.to_owned());
+        }
+        Ok((columns, warnings))
     }
 
     /// The fields that follow them.
@@ -129,7 +160,8 @@ impl Settings {
     async fn tables(&self, connection: &Connection) -> Result<Vec<Table>> {
         let (mut tables, mut seen) = (Vec::new(), BTreeSet::new());
         for name in &self.tables {
-            let table = Table::get(connection, &TableName::parse(name)?).await?;
+            let mut table = Table::get(connection, &TableName::parse(name)?).await?;
+            table.read_partition_keys(connection).await?;
             if seen.insert(table.oid) {
                 tables.push(table);
             }
@@ -138,11 +170,44 @@ impl Settings {
     }
 }
 
-/// Warnings about behaviour that a user may not expect.
-pub(super) fn warnings(mode: Mode) -> Vec<String> {
-    let warning = "the replication slot remains after the job and makes the server retain its WAL: drop it when it is no longer \
+const SLOT_REMAINS: &str = "the replication slot remains after the job and makes the server retain its WAL: drop it when it is no longer \
      needed (docs/systems/postgres.md), or copy tables once with `mode: query`";
-    Vec::from_iter((mode == Mode::Job).then(|| warning.to_owned()))
+
+const ANY_STANDBY: &str = "`synchronous_standby_names` contains `*`, so the server can choose this source as a synchronous \
+     standby, and its commits then wait for the pipeline's checkpoints: list the standbys by name";
+
+/// The warning about a column whose type is not the one that it has in each table.
+fn merged_type(field: &Field, tables: &[Table]) -> Option<String> {
+    let name = field.name();
+    let uses = || {
+        tables
+            .iter()
+            .filter_map(|table| Some((table, table.replicated().find(|column| column.name == *name)?)))
+    };
+    uses().find(|(_, column)| column.base.field(name) != *field)?;
+    let types = list(uses().map(|(table, column)| {
+        format!("{} in {}", column.sql.split(" COLLATE ").next().unwrap_or_default(), table.name)
+    }));
+    Some(format!(
+        "`{name}` is {types}, so it is read as {} from all of them, and a sink creates it with that type: to keep \
+         each table's type, use a source for each, or cast the column in a step",
+        type_name(field.data_type())
+    ))
+}
+
+/// Names the tables in the server's error about text that is not UTF-8. Other errors stay as they are.
+fn name_invalid_text(error: Error, tables: &str) -> Error {
+    let Some(cause) = error.cause_text().filter(|cause| cause.contains("SQLSTATE 22021")) else {
+        return error;
+    };
+    Error::bad_input(
+        codes::POSTGRES_ENCODING,
+        format!("a row of `{tables}` has text that is not valid UTF-8"),
+    )
+    .because(cause)
+    .help(
+        "correct or delete the row, and run again; a database with the encoding SQL_ASCII accepts any bytes",
+    )
 }
 
 /// The dead letter of an update that lacks values.
@@ -160,6 +225,9 @@ pub(super) fn missing(columns: &str) -> RowError {
 pub(super) struct Progress {
     /// The server's system identifier; empty before the first start.
     system: String,
+    /// The timeline that was read. Releases up to 0.2.0 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    timeline: Option<Timeline>,
     slot: String,
     /// Transactions whose commit record starts before this LSN have been read.
     pub(super) lsn: u64,
@@ -176,9 +244,12 @@ struct Followed {
     copied: Copied,
     /// The columns as they were last accepted.
     columns: BTreeMap<String, Type>,
-    /// The column number that each name last referred to.
+    /// The column number that each name referred to when the stream last caught up with the catalog.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     numbers: BTreeMap<String, i16>,
+    /// Its partitions or inheriting tables, by object id. Releases up to 0.2.0 did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    children: Option<BTreeMap<u32, Child>>,
 }
 
 impl Followed {
@@ -208,6 +279,7 @@ impl Progress {
             copied: Copied::Nothing,
             columns: BTreeMap::new(),
             numbers: BTreeMap::new(),
+            children: None,
         };
         self.tables.entry(table.name.to_string()).or_insert_with(new)
     }
@@ -224,7 +296,10 @@ impl Progress {
 struct Session<'a> {
     settings: &'a Settings,
     connection: Connection,
+    facts: Facts,
     tables: Vec<Table>,
+    /// The end of the WAL just before `tables` were read from the catalog.
+    opened: u64,
     slot: String,
     publication: String,
     /// The tables' columns that the plan has.
@@ -240,22 +315,24 @@ pub(super) async fn read(
     confirmed: watch::Receiver<u64>,
 ) -> Result<()> {
     let saved = at.clone();
-    let session = Session::open(settings, feed, &mut at, confirmed).await?;
+    let (session, observation) = Session::open(settings, feed, &mut at, confirmed).await?;
+    let mut observation = Some(observation);
     if at != saved {
         feed.send(Untyped::default(), &at).await?;
     }
     if at.tables.values().any(|table| table.copied != Copied::All) {
         let snapshot = Snapshot::take(&session).await?;
         if at.tables.values().any(|table| table.copied != Copied::Nothing) {
-            stream::follow(&session, feed, &mut at, snapshot.lsn).await?;
+            stream::follow(&session, feed, &mut at, &mut observation, snapshot.lsn).await?;
         }
         at.reach(snapshot.lsn);
         for table in &session.tables {
-            snapshot.copy(table, &session.columns, feed, &mut at).await?;
+            let copied = snapshot.copy(table, &session.columns, feed, &mut at).await;
+            copied.map_err(|error| name_invalid_text(error, &table.name.to_string()))?;
         }
     }
     let until = at.until.unwrap_or(u64::MAX);
-    stream::follow(&session, feed, &mut at, until).await?;
+    stream::follow(&session, feed, &mut at, &mut observation, until).await?;
     feed.send(Untyped::default(), &at).await
 }
 

@@ -111,15 +111,17 @@ impl TypedSource for PostgresSource {
         let connection = Connection::open(&Server::new(&config.server, READER)?).await?;
         let (columns, added, warnings) = match config.reading() {
             Settings::Changes(of) => {
-                (of.columns(&connection).await?, of.added_fields(), changes::warnings(request.mode))
+                let (columns, warnings) = of.examine(&connection, request).await?;
+                (columns, of.added_fields(), warnings)
             }
             Settings::Query(of) => (of.columns(&connection).await?, Vec::new(), of.warnings()),
         };
         let schema = Arc::new(Schema::new([types::fields(&columns, &request.declared)?, added].concat()));
         let is_text =
             |name: &str| schema.field_with_name(name).is_ok_and(|field| !field.data_type().is_numeric());
-        let numbers =
-            columns.iter().filter(|(name, kind)| kind.builtin() == Builtin::NUMERIC && is_text(name));
+        let numbers = columns.iter().filter(|(name, kind)| {
+            kind.builtin() == Builtin::NUMERIC && !kind.arrow().is_numeric() && is_text(name)
+        });
         let notes = numbers.map(|(name, _)| {
             format!("`{name}` may have over 38 digits and is read as a string; to compute with it, declare it in `schema`, \
                 as `decimal(18, 2)` for example")
@@ -182,16 +184,15 @@ impl TypedSource for PostgresSource {
             self.discover(config, request, &Positions::new()).await?.discovered.schema.fields().len();
         let connection = Connection::open(&Server::new(&config.server, READER)?).await?;
         let right = match config.reading() {
-            Settings::Changes(of) => changes::probe(&connection, &of).await.map(|()| "may replicate")?,
-            Settings::Query(of) => {
-                query::probe(&connection, &super::sql::subquery(&of.query)).await.map(|()| "may read")?
+            Settings::Changes(of) => {
+                let free = changes::probe(&connection, &of, &request.name).await?;
+                format!("may replicate (free slots: {free})")
             }
+            Settings::Query(of) => query::probe(&connection, &super::sql::subquery(&of.query))
+                .await
+                .map(|()| "may read".to_owned())?,
         };
-        Ok(Probe::of([
-            format!("server {}", connection.version),
-            format!("{columns} columns"),
-            right.to_owned(),
-        ]))
+        Ok(Probe::of([format!("server {}", connection.version), format!("{columns} columns"), right]))
     }
 
     fn replay_decoder(&self, _: Config, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {

@@ -1,20 +1,24 @@
 //! Collects changes into a batch, querying the server for what the stream does not provide.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, Int64Array, StringViewArray, TimestampMicrosecondArray};
+use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Result};
 use serde_json::Value;
 
 use super::pgoutput::{Cell, Transaction};
 use super::relation::Relation;
-use super::{CHANGE, EXTRA, LSN, MISSING, Session, TABLE, TIME, Toast, snapshot};
+use super::{
+    ALL_ROWS, CHANGE, EXTRA, LSN, MISSING, Session, TABLE, TIME, Toast, name_invalid_text, snapshot,
+};
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
 use crate::rows::{BATCH_BYTES, Texts, Untyped};
-use crate::sql::{joined, list, names, nullable, quoted};
+use crate::sql::{joined, list, literal, names, nullable, quoted};
 
 /// Maximum changes per batch whose large values are fetched, since their size is not known in advance.
 const FETCHED: usize = 32;
@@ -43,6 +47,32 @@ impl Change<'_> {
         self.relation.needed.iter().copied().filter(|at| matches!(self.cells.get(*at), Some(Cell::Unchanged)))
     }
 
+    /// Whether its row can be looked up in the table.
+    fn can_fetch(&self) -> bool {
+        let is_known = |at: &usize| matches!(self.cells.get(*at), Some(Cell::Null | Cell::Text(_)));
+        !self.relation.lookup.is_empty() && self.relation.lookup.iter().all(is_known)
+    }
+
+    /// The columns to read from the table.
+    fn to_fetch(&self, toast: Toast) -> BTreeSet<usize> {
+        if self.kind == "delete" || !self.can_fetch() {
+            return BTreeSet::new();
+        }
+        self.lacking().filter(|_| toast == Toast::Fetch).chain(self.relation.reread.iter().copied()).collect()
+    }
+
+    /// The dead letter for text that is not UTF-8.
+    fn invalid_text(&self) -> Option<RowError> {
+        let at =
+            self.relation.needed.iter().find(|at| matches!(self.cells.get(**at), Some(Cell::Invalid(_))))?;
+        let (table, name) = (&self.relation.name, self.name(*at));
+        let message = format!(
+            "column `{name}` of `{table}` has text that is not valid UTF-8: correct the row in the table, or replay \
+             the record, which has the invalid bytes as `\\xNN`"
+        );
+        Some(RowError::new(codes::POSTGRES_ENCODING, message).column(name))
+    }
+
     fn missing(&self) -> Option<String> {
         self.lacking().next().map(|_| list(self.lacking().map(|at| self.name(at))))
     }
@@ -66,7 +96,8 @@ pub(super) struct Pending<'a> {
 
 impl<'a> Pending<'a> {
     pub(super) fn push(&mut self, change: Change<'a>) {
-        self.incomplete += usize::from(change.lacking().next().is_some());
+        self.incomplete +=
+            usize::from(change.lacking().next().is_some() || !change.relation.reread.is_empty());
         self.bytes += size_of_val(&change.cells[..]);
         self.changes.push(change);
     }
@@ -90,25 +121,23 @@ impl<'a> Pending<'a> {
             self.keep_copied(&session.connection, table).await?;
         }
         let toast = session.settings.toast;
-        if self.incomplete > 0 && toast == Toast::Fetch {
-            self.await_visible(&session.connection).await?;
-            self.fetch(&session.connection).await?;
+        if self.incomplete > 0 {
+            self.fetch(&session.connection, toast).await?;
         }
         let mut rows = self.columns(&session.columns);
         for (row, change) in self.changes.iter().enumerate() {
-            let missing = change.missing().filter(|_| toast != Toast::Fetch);
+            // After a fetch, a value is missing only if its row is gone.
+            let missing = change.missing().filter(|_| toast != Toast::Fetch || !change.can_fetch());
             if let (Some(columns), Toast::Halt) = (&missing, toast) {
                 let table = &change.relation.name;
                 return Err(Error::bad_input(
                     codes::POSTGRES_VALUE_MISSING,
                     format!("an update of `{table}` lacks the large unchanged value of {columns}"),
                 )
-                .help(format!(
-                    "continue with `toast: fetch` or `toast: dlq`; after `ALTER TABLE {table} REPLICA IDENTITY \
-                     FULL` updates have all values"
-                )));
+                .help("continue with `toast: fetch` or `toast: dlq`; docs/systems/postgres.md says how updates get all values"));
             }
-            let error = change.relation.error.clone().or(missing.as_deref().map(super::missing));
+            let invalid = if session.facts.any_bytes { change.invalid_text() } else { None };
+            let error = change.relation.error.clone().or(invalid).or(missing.as_deref().map(super::missing));
             rows.errors.extend(error.map(|error| (row, error)));
         }
         Ok(rows)
@@ -168,43 +197,36 @@ impl<'a> Pending<'a> {
         Ok(())
     }
 
-    /// A commit is logged before its rows are visible, long before if it awaits a standby. Its locks go last.
-    async fn await_visible(&self, connection: &Connection) -> Result<()> {
-        let xids =
-            list(self.changes.iter().filter(|c| c.lacking().next().is_some()).map(|c| c.transaction.xid));
-        let unseen = format!(
-            "EXISTS (SELECT FROM pg_locks WHERE mode = 'ExclusiveLock' AND transactionid = ANY ('{{{xids}}}'::xid[]))"
-        );
-        let visible = async {
-            while connection.is(&unseen).await? {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            Ok(())
-        };
-        connection.server.answer(visible).await?
-    }
-
-    /// Fetches missing values from the table. They stay missing if the row is gone; a delete will follow.
-    async fn fetch(&mut self, connection: &Connection) -> Result<()> {
+    /// Reads values from the table. Large ones stay missing if the row is gone; a delete will follow.
+    async fn fetch(&mut self, connection: &Connection, toast: Toast) -> Result<()> {
+        let wanted =
+            || self.changes.iter().enumerate().filter(|(_, change)| !change.to_fetch(toast).is_empty());
         let select = |(number, change): (usize, &Change<'_>)| {
-            change.lacking().next().and(change.relation.key.first())?;
-            let key = change
-                .relation
-                .key
-                .iter()
-                .map(|at| format!("{} = {}", quoted(change.name(*at)), nullable(change.text(*at))));
-            let columns = names(change.lacking().map(|at| change.name(at)));
-            Some(format!(
+            let key = change.relation.lookup.iter().map(|at| {
+                let test = change
+                    .text(*at)
+                    .map_or_else(|| "IS NULL".to_owned(), |text| format!("= {}", literal(text)));
+                format!("{} {test}", quoted(change.name(*at)))
+            });
+            let columns = names(change.to_fetch(toast).into_iter().map(|at| change.name(at)));
+            format!(
                 "SELECT {number}, {columns} FROM {} WHERE {}",
                 change.relation.table.only(),
                 joined(key, " AND ")
-            ))
+            )
         };
-        let selects = joined(self.changes.iter().enumerate().filter_map(select), "; ");
-        let rows = connection.rows(&selects).await.map_err(|fault| match fault.state() {
+        let selects = joined(wanted().map(select), "; ");
+        if selects.is_empty() {
+            return Ok(());
+        }
+        let xids = list(wanted().map(|(_, change)| change.transaction.xid));
+        let tables =
+            joined(wanted().map(|(_, change)| &change.relation.name).collect::<BTreeSet<_>>(), "` or `");
+        await_visible(connection, &xids).await?;
+        let rows = connection.rows(&format!("{ALL_ROWS}; {selects}")).await.map_err(|fault| match fault.state() {
             "42703" => Error::from(fault).help("an update lacks a large value whose column has since been dropped or renamed: continue with `toast: \
              dlq`"),
-            _ => fault.into(),
+            _ => name_invalid_text(fault.into(), &tables),
         })?;
         for row in rows {
             let Some(change) =
@@ -212,12 +234,28 @@ impl<'a> Pending<'a> {
             else {
                 continue;
             };
-            let lacking: Vec<usize> = change.lacking().collect();
-            for (from, to) in (1..).zip(lacking) {
+            let fetched = change.to_fetch(toast);
+            change.cells.resize(change.relation.columns.len(), Cell::Null);
+            for (from, to) in (1..row.len()).zip(fetched) {
                 change.cells[to] =
-                    row.get::<usize>(from).map_or(Cell::Null, |text| Cell::Text(text.to_owned().into()));
+                    row.get(from).map_or(Cell::Null, |text| Cell::Text(text.to_owned().into()));
             }
         }
         Ok(())
     }
+}
+
+/// Waits until the transactions in a list are visible. A commit is logged before that, long before if it awaits
+/// a standby. Its locks go last.
+pub(super) async fn await_visible(connection: &Connection, xids: &str) -> Result<()> {
+    let unseen = format!(
+        "EXISTS (SELECT FROM pg_locks WHERE mode = 'ExclusiveLock' AND transactionid = ANY ('{{{xids}}}'::xid[]))"
+    );
+    let visible = async {
+        while connection.is(&unseen).await? {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
+    };
+    connection.server.answer(visible).await?
 }

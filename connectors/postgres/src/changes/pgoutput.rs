@@ -4,6 +4,7 @@ use bytes::{Buf, Bytes, TryGetError};
 use conveyor_model::{Error, Result};
 
 use crate::fault::malformed;
+use crate::sql::{TableName, joined};
 use crate::types::{MILLENNIUM_US, Type};
 
 /// A value of a row.
@@ -13,13 +14,16 @@ pub(super) enum Cell {
     /// A TOASTed value that an update did not change, which the server does not send.
     Unchanged,
     Text(Bytes),
+    /// Text that is not UTF-8, with its invalid bytes as `\xNN`.
+    Invalid(Box<str>),
 }
 
 impl Cell {
-    /// Its text, if it has one. The server sends UTF-8, which [`parse`] has checked.
+    /// Its text, if it has one. [`parse`] has checked that it is UTF-8.
     pub(super) fn text(&self) -> Option<&str> {
         match self {
             Self::Text(bytes) => simdutf8::basic::from_utf8(bytes).ok(),
+            Self::Invalid(text) => Some(text),
             _ => None,
         }
     }
@@ -52,6 +56,8 @@ pub(super) enum Message {
     /// The columns of the following changes. `key` lists those that identify a row, unless all do.
     Relation {
         oid: u32,
+        /// The table's name at that LSN.
+        name: TableName,
         columns: Vec<Attribute>,
         key: Option<Vec<usize>>,
     },
@@ -116,8 +122,7 @@ fn message(data: &mut Bytes) -> Result<Message, Broken> {
 }
 
 fn relation(data: &mut Bytes) -> Result<Message, Broken> {
-    let (oid, _schema, _table, identity) =
-        (data.try_get_u32()?, name(data)?, name(data)?, data.try_get_u8()?);
+    let (oid, schema, table, identity) = (data.try_get_u32()?, name(data)?, name(data)?, data.try_get_u8()?);
     let (mut columns, mut key) = (Vec::new(), Vec::new());
     for number in 0..usize::from(data.try_get_u16()?) {
         if data.try_get_u8()? & 1 == 1 {
@@ -128,7 +133,12 @@ fn relation(data: &mut Bytes) -> Result<Message, Broken> {
             kind: Type { oid: data.try_get_u32()?, modifier: data.try_get_i32()? },
         });
     }
-    Ok(Message::Relation { oid, columns, key: (identity != b'f').then_some(key) })
+    Ok(Message::Relation {
+        oid,
+        name: TableName { schema, name: table },
+        columns,
+        key: (identity != b'f').then_some(key),
+    })
 }
 
 fn name(data: &mut Bytes) -> Result<String, Broken> {
@@ -145,13 +155,21 @@ fn row(data: &mut Bytes) -> Result<Vec<Cell>, Broken> {
             b'u' => Cell::Unchanged,
             b't' => {
                 let length = data.try_get_u32()? as usize;
-                simdutf8::basic::from_utf8(data.get(..length).ok_or(Broken)?).map_err(|_| Broken)?;
-                Cell::Text(data.split_to(length))
+                let is_valid = simdutf8::basic::from_utf8(data.get(..length).ok_or(Broken)?).is_ok();
+                let bytes = data.split_to(length);
+                if is_valid { Cell::Text(bytes) } else { Cell::Invalid(escaped(&bytes).into()) }
             }
             _ => return Err(Broken),
         });
     }
     Ok(cells)
+}
+
+fn escaped(bytes: &[u8]) -> String {
+    joined(
+        bytes.utf8_chunks().map(|chunk| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii())),
+        "",
+    )
 }
 
 #[cfg(test)]

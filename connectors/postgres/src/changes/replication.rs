@@ -81,6 +81,18 @@ impl Replication {
         }
     }
 
+    /// The history file of a timeline; empty if the server cannot provide it.
+    pub(super) async fn timeline_history(&mut self, timeline: u32) -> Result<String, Fault> {
+        match self.command::<2>(&format!("TIMELINE_HISTORY {timeline}")).await {
+            Ok([_name, file]) => Ok(file),
+            Err(Fault::Server(_)) => {
+                while self.incoming.next().await?.0 != b'Z' {}
+                Ok(String::new())
+            }
+            Err(fault) => Err(fault),
+        }
+    }
+
     /// Acquires the slot and starts its stream.
     pub(super) async fn start(mut self, slot: &str, publication: &str, lsn: u64) -> Result<Self, Fault> {
         let publication = quoted(publication).replace('\'', "''");

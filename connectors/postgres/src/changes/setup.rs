@@ -1,33 +1,49 @@
-//! Creates the slot and publication, and checks that they still hold every change since a position.
+//! Starts a session: checks the server and the tables, and prepares the slot and the publication.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::SourceContext;
 use conveyor_model::{Error, Kind, Result};
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::replication::{IN_USE, Replication, lsn_text, parse_lsn};
-use super::{Copied, Progress, Session, Settings, is_added};
+use super::children::Observation;
+use super::history::History;
+use super::slot::{Slot, probe_free, slot_name};
+use super::{ALL_ROWS, COPY_AGAIN, Copied, Progress, Session, Settings, is_added, publication};
 use crate::catalog::Table;
+use crate::codes;
 use crate::connection::Connection;
-use crate::fault::Fault;
-use crate::server::Server;
+use crate::fault::malformed;
 use crate::source::Feed;
-use crate::sql::{list, literal, quoted};
-use crate::{codes, query};
+use crate::sql::{joined, list};
 
+/// Properties of the server.
 #[derive(Deserialize)]
-struct Slot {
-    /// It is of this database, and for `pgoutput`.
-    fits: bool,
-    /// The server has removed log that it needs.
-    lost: bool,
-    active_pid: Option<u32>,
-    confirmed: u64,
+pub(super) struct Facts {
+    /// The major version.
+    pub(super) version: u32,
+    pub(super) standby: bool,
+    /// The database's encoding is `SQL_ASCII`, so its text may be any bytes.
+    pub(super) any_bytes: bool,
+    logical: bool,
+}
+
+impl Facts {
+    /// Fails if the server cannot do logical replication.
+    async fn read(connection: &Connection) -> Result<Self> {
+        let query = "SELECT current_setting('server_version_num')::int / 10000 AS version, pg_is_in_recovery() AS standby,
+            current_setting('server_encoding') = 'SQL_ASCII' AS any_bytes, current_setting('wal_level') = 'logical' AS logical";
+        let facts: Self =
+            connection.records(query).await?.pop().ok_or_else(|| malformed("a row is missing"))?;
+        if !facts.logical {
+            return Err(Error::bad_input(
+                codes::POSTGRES_WAL_LEVEL,
+                "the server does not log enough for logical replication",
+            )
+            .in_split(&connection.server.place)
+            .help("run `ALTER SYSTEM SET wal_level = logical`, and restart it"));
+        }
+        Ok(facts)
+    }
 }
 
 impl<'a> Session<'a> {
@@ -37,258 +53,125 @@ impl<'a> Session<'a> {
         feed: &Feed,
         at: &mut Progress,
         confirmed: watch::Receiver<u64>,
-    ) -> Result<Self> {
+    ) -> Result<(Self, Observation)> {
         let connection = Connection::open(&feed.server).await?;
-        // A row security policy would hide rows that the WAL shows. This makes such a read fail instead.
-        connection.run("SET row_security = off").await?;
-        let tables = settings.tables(&connection).await?;
-        let (system, flushed) = check_server(&connection, &tables).await?;
+        let facts = Facts::read(&connection).await?;
+        let (_, history) = History::connect(&feed.server).await?;
         let first = at.system.is_empty();
         if first {
             at.slot = settings.slot.clone().unwrap_or_else(|| slot_name(&feed.context, &feed.server));
-        } else if at.system != system || at.lsn > flushed {
-            return Err(Error::bad_input(
-                codes::POSTGRES_OTHER_SERVER,
-                "the saved position is not in this server's WAL: it is another server, or was restored from a \
-                 backup",
-            )
-            .in_split(&feed.server.place)
-            .help("check `url`, or empty the targets and start a new snapshot with `--reset`"));
         }
-        let publication = settings.publication.clone().unwrap_or_else(|| at.slot.clone());
-        let columns = feed
-            .context
-            .full_schema
-            .fields()
-            .iter()
-            .map(|f| f.name().clone())
-            .filter(|name| !is_added(name))
-            .collect();
-        let session =
-            Self { settings, connection, tables, slot: at.slot.clone(), publication, columns, confirmed };
+        if facts.standby
+            && (facts.version < 16
+                || Slot::find(&connection, &at.slot).await?.is_some_and(|slot| slot.synced == Some(true)))
+        {
+            // During a failover, the address may lead to the standby before it is promoted.
+            return Err(not_promoted(&connection, if first { Kind::BadInput } else { Kind::Unavailable }));
+        }
+        if !first {
+            history.check(at, &feed.server)?;
+        }
+        let tables = settings.tables(&connection).await?;
+        check_keys(&connection, &tables).await?;
+        let planned = feed.context.full_schema.fields().iter().map(|field| field.name().clone());
+        let session = Self {
+            publication: settings.publication.clone().unwrap_or_else(|| at.slot.clone()),
+            columns: planned.filter(|name| !is_added(name)).collect(),
+            slot: at.slot.clone(),
+            opened: history.flushed,
+            settings,
+            connection,
+            facts,
+            tables,
+            confirmed,
+        };
         at.tables.retain(|name, _| session.tables.iter().any(|table| table.name.to_string() == *name));
+        at.timeline = Some(history.timeline);
+        let observation = Observation::take(&session, at).await?;
         if first {
-            (at.system, at.lsn) = (system, session.create_slot().await?);
+            (at.system, at.lsn) = (history.system, session.create_slot().await?);
         } else {
             session.check_slot(at.lsn).await?;
             session.check_tables(at).await?;
             session.publish().await?;
         }
+        session.enable_failover().await?;
         for table in &session.tables {
             let followed = at.of(table);
+            if followed.children.is_none() || followed.copied == Copied::Nothing {
+                observation.record(table, followed);
+            }
+            if followed.numbers.is_empty() {
+                followed.number(table);
+            }
             if !settings.snapshot {
                 followed.copied = Copied::All;
             }
         }
         // A finished job that is run again reads the changes since then.
         let ended = feed.context.restore.values().any(|state| state.done);
+        let end = history.flushed.max(observation.lsn);
         at.until = (feed.context.mode == Mode::Job)
-            .then(|| at.until.filter(|until| !ended || *until > at.lsn).unwrap_or(flushed));
-        Ok(session)
+            .then(|| at.until.filter(|until| !ended || *until > at.lsn).map_or(end, |until| until.min(end)));
+        Ok((session, observation))
     }
 
-    async fn slot(&self) -> Result<Option<Slot>> {
-        let query = format!(
-            "SELECT (plugin = 'pgoutput' AND database = current_database()) IS TRUE AS fits, (wal_status = 'lost') IS TRUE AS lost, active_pid,
-                coalesce(confirmed_flush_lsn - '0/0', 0) AS confirmed FROM pg_replication_slots WHERE slot_name = {}",
-            literal(&self.slot)
-        );
-        Ok(self.connection.records(&query).await?.pop())
-    }
-
-    /// Returns the slot's LSN. An existing slot, from a run that was reset or never committed, is reused.
-    async fn create_slot(&self) -> Result<u64> {
-        let (name, found) = (&self.slot, self.slot().await?);
-        if found.as_ref().is_some_and(|slot| !slot.fits) {
-            return Err(Error::bad_input(
-                codes::POSTGRES_SETTINGS,
-                format!("the slot `{name}` belongs to another database or does not use pgoutput"),
-            )
-            .help("name another one in `slot`"));
-        }
-        if let Some(process) = found.as_ref().and_then(|slot| slot.active_pid) {
-            return Err(Error::new(
-                Kind::Unavailable,
-                codes::POSTGRES_SLOT_IN_USE,
-                format!("the server process {process} is reading the slot `{name}`"),
-            )
-            .in_split(&self.connection.server.place)
-            .help("stop the other reader, or give this source its own `slot`"));
-        }
-        // The server cannot decode changes that are older than their publication.
-        let is_new = !self.has_publication().await?;
-        if is_new && found.is_some() && self.settings.slot.is_some() {
-            return Err(Error::bad_input(
-                codes::POSTGRES_PUBLICATION,
-                format!("the slot `{name}` exists, but the publication `{}` does not", self.publication),
-            )
-            .help("name the slot's publication in `publication`, or drop the slot"));
-        }
-        if found.is_some() && self.settings.slot.is_none() {
-            tracing::warn!(
-                "the slot `{name}` exists and is taken over. That is expected after a reset; if another \
-                 installation of this pipeline uses it, that one now needs a new snapshot, and each needs its own \
-                 `slot`"
-            );
-        }
-        self.publish().await?;
-        match found {
-            Some(slot) if !slot.lost && !is_new => return Ok(slot.confirmed),
-            Some(_) => {
-                self.connection.run(&format!("SELECT pg_drop_replication_slot({})", literal(name))).await?
-            }
-            None => {}
-        }
-        let create =
-            format!("SELECT lsn FROM pg_create_logical_replication_slot({}, 'pgoutput')", literal(name));
-        parse_lsn(&self.connection.value(&create).await?.unwrap_or_default())
-    }
-
-    /// The server would silently start a slot that is ahead at the slot's own position.
-    pub(super) async fn check_slot(&self, lsn: u64) -> Result<()> {
-        let name = &self.slot;
-        let error = match self.slot().await?.filter(|slot| slot.fits && !slot.lost) {
-            Some(slot) if slot.confirmed <= lsn => return Ok(()),
-            Some(slot) => {
-                let message = format!(
-                    "the slot `{name}` is at {}, ahead of the saved position {}",
-                    lsn_text(slot.confirmed),
-                    lsn_text(lsn)
-                );
-                Error::new(Kind::Fenced, codes::POSTGRES_SLOT_AHEAD, message).help(
-                    "another reader has used it, or this data directory is an old copy: use the newest one, or \
-                     empty the targets and start a new snapshot with `--reset`",
-                )
-            }
-            None => Error::bad_input(
-                codes::POSTGRES_SLOT_GONE,
-                format!("the slot `{name}` was dropped or has lost its WAL, so changes are lost"),
-            )
-            .help("empty the targets and start a new snapshot with `--reset`"),
-        };
-        Err(error.in_split(&self.connection.server.place))
-    }
-
-    /// A table that was dropped and created again, or taken out of the publication, would just seem quiet.
+    /// A table that was replaced, or taken out of the publication, would just seem quiet.
     pub(super) async fn check_tables(&self, at: &Progress) -> Result<()> {
-        let published = published(&self.connection, &self.publication).await?;
-        for table in &self.tables {
-            let oid = at.tables.get(&table.name.to_string()).map(|followed| followed.oid);
-            if oid.is_some_and(|oid| oid != table.oid || !published.contains(&oid)) {
-                let message = format!(
-                    "the table `{}` was replaced, or is no longer in the publication `{}`",
-                    table.name, self.publication
-                );
-                return Err(Error::bad_input(codes::POSTGRES_TABLE_REPLACED, message)
-                    .in_split(&self.connection.server.place)
-                    .help("empty its targets and copy it again: with `--reset`, or by running once without it in \
-                     `tables`"));
+        self.check_names(at).await?;
+        let published = publication::published(&self.connection, &self.publication).await?;
+        let is_followed = |table: &&Table| at.tables.contains_key(&table.name.to_string());
+        match self.tables.iter().filter(is_followed).find(|table| !published.contains(&table.oid)) {
+            Some(table) => {
+                Err(self.lost(table, &format!("is no longer in the publication `{}`", self.publication)))
             }
+            None => Ok(()),
         }
-        Ok(())
     }
 
-    async fn has_publication(&self) -> Result<bool, Fault> {
-        self.connection
-            .is(&format!(
-                "EXISTS (SELECT FROM pg_publication WHERE pubname = {})",
-                literal(&self.publication)
+    /// Checks that each name still refers to the table that was copied.
+    pub(super) async fn check_names(&self, at: &Progress) -> Result<()> {
+        let select = |(number, table): (usize, &Table)| {
+            let oid = at.tables.get(&table.name.to_string())?.oid;
+            Some(format!(
+                "SELECT {number} WHERE NOT EXISTS (SELECT {} AND oid = {oid})",
+                table.name.in_catalog()
             ))
-            .await
+        };
+        let query = joined(self.tables.iter().enumerate().filter_map(select), "; ");
+        match self
+            .connection
+            .value(&query)
+            .await?
+            .and_then(|number| self.tables.get(number.parse::<usize>().ok()?))
+        {
+            Some(table) => Err(self.lost(table, "was replaced, renamed or dropped")),
+            None => Ok(()),
+        }
     }
 
-    /// Creates or extends the source's own publication, and checks a user's.
-    async fn publish(&self) -> Result<()> {
-        let (connection, name) = (&self.connection, &self.publication);
-        if self.settings.publication.is_some() {
-            return check_publication(connection, name, &self.tables).await;
-        }
-        let exists = self.has_publication().await?;
-        let published = published(connection, name).await?;
-        if !exists {
-            connection.run(&create_publication(name, &self.tables)).await?;
-        }
-        // Never remove tables: the run that drops one may not commit, and an earlier plan may be restored.
-        for table in self.tables.iter().filter(|table| exists && !published.contains(&table.oid)) {
-            connection.run(&format!("ALTER PUBLICATION {} ADD TABLE {}", quoted(name), table.only())).await?;
-        }
-        check_publication(connection, name, &self.tables).await
+    fn lost(&self, table: &Table, how: &str) -> Error {
+        Error::bad_input(codes::POSTGRES_TABLE_REPLACED, format!("the table `{}` {how}", table.name))
+            .in_split(&self.connection.server.place)
+            .help(COPY_AGAIN)
     }
 }
 
-/// Slot names are server-wide and restricted, so a hash distinguishes what the readable part cannot.
-fn slot_name(context: &SourceContext, server: &Server) -> String {
-    let whole =
-        format!("{}/{}/{}", server.config.get_dbname().unwrap_or_default(), context.pipeline, context.name);
-    let readable = format!("{}_{}", context.pipeline.name, context.name).to_ascii_lowercase();
-    format!(
-        "conveyor_{:.45}_{:08x}",
-        readable.replace(|c: char| !c.is_ascii_alphanumeric(), "_"),
-        fnv1a(whole) as u32
-    )
-}
-
-fn create_publication(name: &str, tables: &[Table]) -> String {
-    format!(
-        "CREATE PUBLICATION {} FOR TABLE {} WITH (publish_via_partition_root = true)",
-        quoted(name),
-        list(tables.iter().map(Table::only))
-    )
-}
-
-/// The tables that a publication covers completely: every change, row and column.
-async fn published(connection: &Connection, publication: &str) -> Result<Vec<u32>> {
-    // Row filters and column lists were added in version 15; querying as JSON works on any version.
-    let query = format!(
-        "SELECT c.oid FROM pg_publication p JOIN pg_publication_tables USING (pubname)
-            JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON relnamespace = n.oid AND relname = tablename
-        WHERE pubname = {} AND pubinsert AND pubupdate AND pubdelete AND pubtruncate AND NOT EXISTS (
-            SELECT FROM pg_publication_rel r WHERE prpubid = p.oid AND prrelid = c.oid
-                AND jsonb_strip_nulls(to_jsonb(r)) ?| ARRAY['prqual', 'prattrs'])",
-        literal(publication)
-    );
-    Ok(connection.rows(&query).await?.iter().filter_map(|row| row.get(0)?.parse().ok()).collect())
-}
-
-async fn check_publication(connection: &Connection, name: &str, tables: &[Table]) -> Result<()> {
-    let published = published(connection, name).await?;
-    let Some(table) = tables.iter().find(|table| !published.contains(&table.oid)) else { return Ok(()) };
-    Err(Error::bad_input(
-        codes::POSTGRES_PUBLICATION,
-        format!("the publication `{name}` does not include all changes of `{}`", table.name),
+fn not_promoted(connection: &Connection, kind: Kind) -> Error {
+    Error::new(
+        kind,
+        codes::POSTGRES_STANDBY,
+        "the server is a standby that cannot send changes until it is promoted",
     )
     .in_split(&connection.server.place)
-    .help(format!("create it without filters: {}", create_publication(name, tables))))
+    .help("set `url` to the primary")
 }
 
-/// Checks that the tables can be replicated. Returns the server's identifier and the end of its WAL.
-async fn check_server(connection: &Connection, tables: &[Table]) -> Result<(String, u64)> {
-    let place = &connection.server.place;
-    if !connection.is("current_setting('wal_level') = 'logical'").await? {
-        return Err(Error::bad_input(
-            codes::POSTGRES_WAL_LEVEL,
-            "the server does not log enough for logical replication",
-        )
-        .in_split(place)
-        .help("run `ALTER SYSTEM SET wal_level = logical`, and restart it"));
-    }
-    let oids = list(tables.iter().map(|table| table.oid));
-    let without_identity = format!(
-        "SELECT c.oid::regclass FROM pg_class c
-        WHERE (c.oid IN ({oids}) OR c.oid IN (SELECT relid FROM unnest(ARRAY[{oids}]::oid[]) root, pg_partition_tree(root)))
-            AND relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indimmediate
-                AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident))"
-    );
-    if let Some(table) = connection.value(&without_identity).await? {
-        let message = format!(
-            "the table `{table}` has no replica identity: once it is published, the server refuses its updates and deletes"
-        );
-        return Err(Error::bad_input(codes::POSTGRES_REPLICA_IDENTITY, message)
-            .in_split(place)
-            .help(format!("give it a primary key, or run `ALTER TABLE {table} REPLICA IDENTITY FULL`")));
-    }
+async fn check_keys(connection: &Connection, tables: &[Table]) -> Result<()> {
+    publication::check_identity(connection, tables).await?;
     let deferrable = format!(
-        "SELECT indrelid::regclass FROM pg_index WHERE indrelid IN ({oids}) AND indisprimary AND NOT indimmediate"
+        "SELECT indrelid::regclass FROM pg_index WHERE indrelid IN ({}) AND indisprimary AND NOT indimmediate",
+        list(tables.iter().map(|table| table.oid))
     );
     if let Some(table) = connection.value(&deferrable).await? {
         tracing::warn!(
@@ -296,47 +179,23 @@ async fn check_server(connection: &Connection, tables: &[Table]) -> Result<(Stri
              that key loses one of them"
         );
     }
-    let [system, _timeline, flushed] =
-        Replication::open(&connection.server).await?.command("IDENTIFY_SYSTEM").await?;
-    Ok((system, parse_lsn(&flushed)?))
+    Ok(())
 }
 
-/// Checks the server, permissions and tables, without changing anything.
-pub(crate) async fn probe(connection: &Connection, settings: &Settings) -> Result<()> {
-    let tables = settings.tables(connection).await?;
-    check_server(connection, &tables).await?;
-    connection.run("SET row_security = off; SET lock_timeout = '10s'").await?;
-    for table in &tables {
-        query::probe(connection, &table.only()).await?;
+/// Checks the server, permissions and tables, without changing anything. Returns how many slots are free.
+pub(crate) async fn probe(connection: &Connection, settings: &Settings, source: &str) -> Result<usize> {
+    let (facts, tables) = (Facts::read(connection).await?, settings.tables(connection).await?);
+    History::connect(&connection.server).await?;
+    if facts.standby && facts.version < 16 {
+        return Err(not_promoted(connection, Kind::BadInput));
     }
+    check_keys(connection, &tables).await?;
+    let selects = joined(tables.iter().map(|table| format!("SELECT * FROM {} LIMIT 0", table.only())), "; ");
+    connection.run(&format!("BEGIN; {ALL_ROWS}; SET LOCAL lock_timeout = '10s'; {selects}")).await?;
     match &settings.publication {
-        Some(name) => check_publication(connection, name, &tables).await,
-        None => Ok(connection
-            .run(&format!("BEGIN; {}; ROLLBACK", create_publication("conveyor probe", &tables)))
-            .await?),
+        Some(name) => publication::check(connection, &facts, name, &tables).await?,
+        None => publication::probe(connection, &facts, &tables).await?,
     }
-}
-
-/// Advances the slot to a committed position when no stream is left to do so.
-pub(crate) async fn advance(server: &Arc<Server>, to: &Progress) -> Result<()> {
-    let connection = Connection::open(server).await?;
-    let (slot, lsn) = (literal(&to.slot), lsn_text(to.lsn));
-    let sql = format!(
-        "SELECT pg_replication_slot_advance(slot_name, '{lsn}') FROM pg_replication_slots WHERE slot_name = {slot} AND confirmed_flush_lsn < '{lsn}'"
-    );
-    server.connecting(when_released(|| connection.run(&sql))).await?
-}
-
-/// Runs an operation on a slot, retrying while a just-closed session still holds it.
-pub(super) async fn when_released<T, F: Future<Output = Result<T, Fault>>>(
-    take: impl Fn() -> F,
-) -> Result<T> {
-    for pause_ms in [10, 40, 150, 500, 1500, 5000] {
-        match take().await {
-            Err(fault) if fault.state() == IN_USE => {}
-            taken => return Ok(taken?),
-        }
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-    }
-    Ok(take().await?)
+    connection.run("ROLLBACK").await?;
+    probe_free(connection, settings, source).await
 }

@@ -7,7 +7,8 @@ use conveyor_model::{Error, Kind, Result};
 use tokio_postgres::SimpleQueryRow;
 
 use super::replication::{Replication, parse_lsn};
-use super::{CHANGE, Copied, Progress, Session, TABLE};
+use super::slot::check_free;
+use super::{ALL_ROWS, CHANGE, COPY_AGAIN, Copied, Progress, Session, TABLE};
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
@@ -21,9 +22,17 @@ pub(super) struct Snapshot {
     pub(super) lsn: u64,
 }
 
+/// The key of a table or, failing that, of its partitions.
+fn key_of(table: &Table) -> &[String] {
+    match table.key() {
+        [] => &table.partition_keys.common,
+        key => key,
+    }
+}
+
 /// The columns that order a table's rows: its key, or else all.
 pub(super) fn ordering_columns(table: &Table) -> Vec<String> {
-    match table.key() {
+    match key_of(table) {
         [] => table.replicated().map(|column| column.name.clone()).collect(),
         key => key.to_vec(),
     }
@@ -31,7 +40,7 @@ pub(super) fn ordering_columns(table: &Table) -> Vec<String> {
 
 /// The expressions that order them.
 fn order_of(table: &Table) -> Vec<String> {
-    match table.key() {
+    match key_of(table) {
         [] => vec![digest(&ordering_columns(table))],
         key => key.iter().map(|name| quoted(name)).collect(),
     }
@@ -49,9 +58,7 @@ pub(super) fn remaining(table: &Table, copied: &Copied) -> Result<String> {
             codes::POSTGRES_TABLE_REPLACED,
             format!("the key of `{}` has changed while its snapshot was interrupted", table.name),
         )
-        .help(
-            "empty its targets and copy it again: with `--reset`, or by running once without it in `tables`",
-        )),
+        .help(COPY_AGAIN)),
     }
 }
 
@@ -59,6 +66,7 @@ impl Snapshot {
     /// Only creating a slot ties a snapshot to an LSN, so a temporary one is created for that.
     pub(super) async fn take(session: &Session<'_>) -> Result<Self> {
         let server = &session.connection.server;
+        check_free(&session.connection, 1).await?;
         let (connection, mut exporter) = (Connection::open(server).await?, Replication::open(server).await?);
         let [process] = exporter.command("SELECT pg_backend_pid()").await?;
         let create = format!(
@@ -66,7 +74,7 @@ impl Snapshot {
         );
         let [_slot, lsn, name] = exporter.command(&create).await?;
         let begin = format!(
-            "SET row_security = off; BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {}; LOCK {} IN ACCESS SHARE MODE",
+            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {}; {ALL_ROWS}; LOCK {} IN ACCESS SHARE MODE",
             literal(&name),
             list(session.tables.iter().map(Table::only))
         );
@@ -78,8 +86,11 @@ impl Snapshot {
                     AND relfilenode <> pg_relation_filenode(oid))",
                 table.oid
             );
+            let is_same = |now: Table| {
+                (now.oid, &now.columns, &now.indexes) == (table.oid, &table.columns, &table.indexes)
+            };
             if connection.is(&rewritten).await?
-                || Table::find(&connection, &table.name).await?.as_ref() != Some(table)
+                || !Table::find(&connection, &table.name).await?.is_some_and(is_same)
             {
                 let message = format!("the table `{}` was altered while its snapshot began", table.name);
                 return Err(Error::new(Kind::Unavailable, codes::POSTGRES_TABLE_ALTERED, message));

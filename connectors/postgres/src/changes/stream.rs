@@ -7,13 +7,15 @@ use std::time::Duration;
 use conveyor_model::Result;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::batch::{Change, Pending};
+use super::batch::{Change, Pending, await_visible};
+use super::children::Observation;
+use super::history::History;
 use super::pgoutput::{self, Attribute, Cell, Message, Transaction};
 use super::relation::Relation;
 use super::replication::{Incoming, Replication};
-use super::setup::when_released;
+use super::slot::when_released;
 use super::{Copied, Progress, Session};
-use crate::fault::{malformed, unreachable};
+use crate::fault::{Fault, malformed, unreachable};
 use crate::source::Feed;
 
 /// Maximum time that a change waits for others to fill its batch.
@@ -26,24 +28,40 @@ pub(super) async fn follow(
     session: &Session<'_>,
     feed: &mut Feed,
     at: &mut Progress,
+    observation: &mut Option<Observation>,
     until: u64,
 ) -> Result<()> {
     let (lsn, server) = (at.lsn, &session.connection.server);
     if lsn >= until {
         return Ok(());
     }
-    let start =
-        || async { Replication::open(server).await?.start(&session.slot, &session.publication, lsn).await };
+    let saved = &*at;
+    let start = || async {
+        // The address may lead to another server than when the session began.
+        let (mut replication, history) = History::connect(server).await?;
+        history.check(saved, server)?;
+        if session.facts.any_bytes {
+            // Otherwise the server ends the stream at each attempt to pass a value that is not UTF-8.
+            replication.command::<0>("SET client_encoding = 'SQL_ASCII'").await?;
+        }
+        Ok::<_, Fault>((replication.start(&session.slot, &session.publication, lsn).await?, history.timeline))
+    };
     let started = when_released(start).await;
     // Check here, because only now can no other reader move the slot.
     session.check_slot(lsn).await?;
-    let (incoming, _reporter) = started?.report(session.confirmed.clone(), feed.context.clock.clone());
+    let (replication, timeline) = started?;
+    at.timeline = Some(timeline);
+    let (incoming, _reporter) = replication.report(session.confirmed.clone(), feed.context.clock.clone());
+    let standby = if session.facts.standby { Some(Replication::open(server).await?) } else { None };
     server.proceeds();
     let mut stream = Stream {
         session,
         feed,
         at,
         until,
+        observation,
+        standby,
+        renamed: None,
         described: BTreeMap::new(),
         relations: BTreeMap::new(),
         transaction: None,
@@ -70,6 +88,12 @@ struct Stream<'a> {
     /// The position after the pending changes.
     at: &'a mut Progress,
     until: u64,
+    /// The catalog as of an LSN that the stream has yet to reach.
+    observation: &'a mut Option<Observation>,
+    /// A second connection to a standby, whose timeline can change while it streams.
+    standby: Option<Replication>,
+    /// The last transaction among the pending changes in which a table had another name.
+    renamed: Option<u32>,
     /// Columns and keys announced by the server. They are checked at the first change that is not skipped.
     described: BTreeMap<u32, (Vec<Attribute>, Option<Vec<usize>>)>,
     relations: BTreeMap<u32, Arc<Relation<'a>>>,
@@ -77,7 +101,7 @@ struct Stream<'a> {
     /// Changes so far in that transaction, across all tables of the publication.
     number: u64,
     pending: Pending<'a>,
-    /// The last LSN delivered.
+    /// The last LSN delivered; 0 if the position has changed in another way since.
     sent: u64,
 }
 
@@ -91,6 +115,7 @@ impl<'a> Stream<'a> {
                 self.take(pgoutput::parse(data)?)?;
                 self.pending.count(bytes);
                 if self.at.lsn >= self.until {
+                    self.catch_up();
                     return self.flush().await;
                 }
                 if self.pending.is_full(self.feed.batch_rows()) {
@@ -99,6 +124,7 @@ impl<'a> Stream<'a> {
                 }
             }
             let now = Instant::now();
+            self.catch_up();
             // Commit the new position even without rows, or the slot would retain other tables' WAL.
             if due.is_some_and(|due| now >= due) || now >= beat && self.at.lsn > self.sent {
                 self.flush().await?;
@@ -106,6 +132,9 @@ impl<'a> Stream<'a> {
             }
             if now >= beat {
                 self.session.check_tables(self.at).await?;
+                if self.observation.is_none() {
+                    *self.observation = Some(Observation::take(self.session, self.at).await?);
+                }
                 self.feed.quiet().await;
                 beat = now + heartbeat;
             }
@@ -121,7 +150,33 @@ impl<'a> Stream<'a> {
         }
     }
 
+    /// Updates the position from the catalog, once all changes from before it was read have been taken.
+    fn catch_up(&mut self) {
+        let lsn = self.at.lsn;
+        if let Some(observation) = self.observation.take_if(|observation| observation.lsn <= lsn) {
+            let before = self.at.clone();
+            observation.compare(&self.session.tables, self.at);
+            for table in &self.session.tables {
+                self.at.of(table).number(table);
+            }
+            if *self.at != before {
+                self.sent = 0;
+            }
+        }
+    }
+
     async fn flush(&mut self) -> Result<()> {
+        // The changes of a table that was renamed to make room for another must not reach the targets. The
+        // server announces a new name before the next change, but not always that of a partitioned table.
+        if let Some(xid) = self.renamed.take() {
+            await_visible(&self.session.connection, &xid.to_string()).await?;
+            self.session.check_names(self.at).await?;
+        } else if !self.pending.is_empty() && self.session.tables.iter().any(|table| table.partitioned) {
+            self.session.check_names(self.at).await?;
+        }
+        if let Some(standby) = &mut self.standby {
+            self.at.timeline = Some(History::read(standby).await?.timeline);
+        }
         let rows = std::mem::take(&mut self.pending).into_rows(self.session).await?;
         self.sent = self.at.lsn;
         super::send(self.feed, rows, self.at).await
@@ -138,7 +193,12 @@ impl<'a> Stream<'a> {
                 self.at.reach(end);
                 self.transaction = None;
             }
-            Message::Relation { oid, columns, key } => drop(self.described.insert(oid, (columns, key))),
+            Message::Relation { oid, name, columns, key } => {
+                if self.session.tables.iter().any(|table| table.oid == oid && table.name != name) {
+                    self.renamed = self.transaction.map(|transaction| transaction.xid);
+                }
+                self.described.insert(oid, (columns, key));
+            }
             Message::Row { tag, oid, old, new } => {
                 if let Some(transaction) = self.unread()?
                     && let Some(relation) = self.relation(oid)?
@@ -150,8 +210,11 @@ impl<'a> Stream<'a> {
             }
             Message::Truncate(oids) => {
                 let Some(transaction) = self.unread()? else { return Ok(()) };
+                self.catch_up();
                 for oid in oids {
                     let Some(relation) = self.relation(oid)? else { continue };
+                    let children = self.at.of(relation.table).children.iter_mut().flatten();
+                    children.for_each(|(_, child)| child.file = None);
                     self.pending.push(Change { kind: "truncate", transaction, relation, cells: Vec::new() });
                 }
             }
@@ -177,8 +240,9 @@ impl<'a> Stream<'a> {
             && let Some(table) = self.session.tables.iter().find(|table| table.oid == oid)
             && self.at.of(table).copied != Copied::Nothing
         {
+            let (context, is_past) = (&self.feed.context, self.at.lsn < self.session.opened);
             let relation =
-                Relation::new(self.session, &self.feed.context, table, self.at.of(table), described)?;
+                Relation::new(self.session, context, table, self.at.of(table), described, is_past)?;
             self.relations.insert(oid, Arc::new(relation));
         }
         Ok(self.relations.get(&oid).cloned())

@@ -33,19 +33,28 @@ impl Arrivals {
     /// Empty unless the rows are changes from a topic.
     pub(super) fn of(settings: &Settings, rows: &RecordBatch, origin: &Origin) -> Result<Self> {
         let (mut arrivals, mut end) = (Self::default(), 0);
-        if settings.mode != WriteMode::Changes || origin.segments().iter().all(|of| partition(&of.split).is_none()) {
+        if settings.mode != WriteMode::Changes
+            || origin.segments().iter().all(|of| partition(&of.split).is_none())
+        {
             return Ok(arrivals);
         }
         let texts = |name: &str| {
-            rows.column_by_name(name).map(|column| cast(column, &DataType::Utf8View)).transpose().map_err(broken)
+            rows.column_by_name(name)
+                .map(|column| cast(column, &DataType::Utf8View))
+                .transpose()
+                .map_err(broken)
         };
-        let (Some(changes), tables) = (texts(&settings.change_column)?, texts(TABLE)?) else { return Ok(arrivals) };
-        let (changes, tables) = (changes.as_string_view(), tables.as_ref().map(|tables| tables.as_string_view()));
+        let (Some(changes), tables) = (texts(&settings.change_column)?, texts(TABLE)?) else {
+            return Ok(arrivals);
+        };
+        let (changes, tables) =
+            (changes.as_string_view(), tables.as_ref().map(|tables| tables.as_string_view()));
         for segment in origin.segments() {
             let start = end;
             end += segment.rows.len();
             let Some((topic, number)) = partition(&segment.split) else { continue };
-            let (route, mut seen) = (|table: &str| (topic.to_owned(), table.to_owned(), number), BTreeSet::new());
+            let (route, mut seen) =
+                (|table: &str| (topic.to_owned(), table.to_owned(), number), BTreeSet::new());
             for row in start..end {
                 let table = tables.filter(|of| of.is_valid(row)).map_or("", |of| of.value(row));
                 seen.insert(table);
@@ -73,10 +82,20 @@ impl Routes {
     }
 
     /// Records new routes, and returns the truncations of tables that have several. Call outside a transaction.
-    pub(super) async fn check(&mut self, connection: &Connection, settings: &Settings, arrivals: &Arrivals) -> Result<Refused> {
+    pub(super) async fn check(
+        &mut self,
+        connection: &Connection,
+        settings: &Settings,
+        arrivals: &Arrivals,
+    ) -> Result<Refused> {
         let (ledger, target) = (settings.ledger.sql(), literal(&settings.table.to_string()));
         let name = |(topic, table, number): &Route| format!("{topic}/{number} {}", table.replace('\0', ""));
-        let values = list(arrivals.routes.iter().map(|route| format!("({target}, '', {}, 1, '', 0, '')", literal(&name(route)))));
+        let values = list(
+            arrivals
+                .routes
+                .iter()
+                .map(|route| format!("({target}, '', {}, 1, '', 0, '')", literal(&name(route)))),
+        );
         let ours = format!("FROM {ledger} WHERE (target, pipeline) = ({target}, '')");
         let record = format!(
             "INSERT INTO {ledger} (target, pipeline, sink, format, life, incarnation, start) VALUES {values}
@@ -86,8 +105,11 @@ impl Routes {
             let (split, table) = name.split_once(' ')?;
             partition(split).map(|(topic, number)| (topic.to_owned(), table.to_owned(), number))
         };
-        let recorded: BTreeSet<Route> = connection.rows(&record).await?.iter().filter_map(|row| parse(row.get(0)?)).collect();
-        let has_others = |route: &Route| recorded.iter().any(|other| (&other.0, &other.1) == (&route.0, &route.1) && other.2 != route.2);
+        let recorded: BTreeSet<Route> =
+            connection.rows(&record).await?.iter().filter_map(|row| parse(row.get(0)?)).collect();
+        let has_others = |route: &Route| {
+            recorded.iter().any(|other| (&other.0, &other.1) == (&route.0, &route.1) && other.2 != route.2)
+        };
         let table = &settings.table;
         for (topic, ..) in self.truncated.iter().filter(|route| has_others(route)) {
             tracing::warn!(
@@ -116,7 +138,8 @@ impl Routes {
     }
 }
 
-const ADVICE: &str = "empty it and copy the source again, through a new topic with one partition or with `key: _table`";
+const ADVICE: &str =
+    "empty it and copy the source again, through a new topic with one partition or with `key: _table`";
 
 /// The topic and the number of a split that is a partition.
 fn partition(split: &str) -> Option<(&str, u32)> {

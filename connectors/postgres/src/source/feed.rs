@@ -126,6 +126,12 @@ mod tests {
         assert_stays::<changes::Progress>(
             json!({"system": "71", "slot": "s", "lsn": 9, "skip": 2, "until": null, "tables": {"public.t": table}}),
         );
+        let child = json!({"name": "public.t_1", "link": 740, "file": 16390});
+        let table = json!({"oid": 16384, "copied": "all", "columns": {}, "children": {"16390": child}});
+        assert_stays::<changes::Progress>(json!({
+            "system": "71", "timeline": {"id": 2, "start": 8}, "slot": "s", "lsn": 9, "skip": 0, "until": null,
+            "tables": {"public.t": table},
+        }));
         assert_stays::<query::Progress>(
             json!({"value": "5", "seen": [1, 2], "floor": null, "closed": false, "digestOf": 3, "sum": 0}),
         );

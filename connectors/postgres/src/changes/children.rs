@@ -1,0 +1,190 @@
+//! Watches partitions and inheriting tables, through which a table gains and loses rows that the stream lacks.
+
+use std::collections::BTreeMap;
+
+use conveyor_model::Result;
+use serde::{Deserialize, Serialize};
+
+use super::replication::parse_lsn;
+use super::{COPY_AGAIN, Copied, Followed, Progress, Session};
+use crate::catalog::Table;
+use crate::connection::Connection;
+use crate::sql::list;
+
+/// A partition or an inheriting table, at any depth, as a position records it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Child {
+    name: String,
+    /// The transaction that linked it to its parent.
+    link: u32,
+    /// Its file, which a truncation replaces. `None` after a truncation that the stream has delivered.
+    pub(super) file: Option<u32>,
+}
+
+#[derive(Deserialize)]
+struct Found {
+    root: u32,
+    oid: u32,
+    /// It is unlogged or foreign.
+    unlogged: bool,
+    child: Child,
+}
+
+/// The children of all tables at one moment.
+pub(super) struct Observation {
+    /// The end of the WAL at that moment.
+    pub(super) lsn: u64,
+    found: Vec<Found>,
+    /// The new partitions that were attached, not created in place, and are not empty.
+    attached: Vec<u32>,
+}
+
+impl Observation {
+    pub(super) async fn take(session: &Session<'_>, at: &Progress) -> Result<Self> {
+        let connection = &session.connection;
+        let found = find(connection, &session.tables).await?;
+        let end = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END";
+        let lsn = parse_lsn(&connection.value(end).await?.unwrap_or_default())?;
+        let is_new = |found: &&Found| {
+            let followed = at.tables.values().find(|followed| followed.oid == found.root);
+            followed.and_then(|of| of.children.as_ref()).is_some_and(|known| !known.contains_key(&found.oid))
+        };
+        let (new, mut attached) = (list(found.iter().filter(is_new).map(|found| found.oid)), Vec::new());
+        if !new.is_empty() {
+            // Attaching a table updates the catalog rows of all its columns, except those of the system columns.
+            let query = format!(
+                "SELECT oid FROM pg_class c WHERE oid IN ({new}) AND NOT EXISTS (
+                    SELECT FROM pg_attribute own JOIN pg_attribute sys USING (attrelid)
+                    WHERE attrelid = c.oid AND own.attnum > 0 AND NOT own.attisdropped AND sys.attnum = -1
+                        AND own.xmin = sys.xmin AND own.cmin = sys.cmin)
+                AND EXISTS (SELECT FROM pg_partition_tree(c.oid) WHERE pg_relation_size(relid) > 0)"
+            );
+            attached =
+                connection.rows(&query).await?.iter().filter_map(|row| row.get(0)?.parse().ok()).collect();
+        }
+        Ok(Self { lsn, found, attached })
+    }
+
+    /// Makes these the known children of a table.
+    pub(super) fn record(&self, table: &Table, followed: &mut Followed) {
+        followed.children =
+            Some(below(&self.found, table).map(|found| (found.oid, found.child.clone())).collect());
+    }
+
+    /// Warns of differences from the known children, and records the new ones. Call once the stream has
+    /// reached [`Self::lsn`], so that it has shown whether a whole table was truncated.
+    pub(super) fn compare(&self, tables: &[Table], at: &mut Progress) {
+        for table in tables {
+            let followed = at.of(table);
+            if let Some(known) = followed.children.as_ref().filter(|_| followed.copied != Copied::Nothing) {
+                let warnings = if table.partitioned {
+                    self.partition_changes(table, known)
+                } else {
+                    let new = below(&self.found, table).filter(|found| !known.contains_key(&found.oid));
+                    Vec::from_iter(inheritance(table, new, tables))
+                };
+                for warning in warnings {
+                    tracing::warn!("{warning}");
+                }
+            }
+            self.record(table, followed);
+        }
+    }
+
+    fn partition_changes(&self, table: &Table, known: &BTreeMap<u32, Child>) -> Vec<String> {
+        let (mut gone, mut attached, mut rewritten) = (known.clone(), Vec::new(), Vec::new());
+        for Found { oid, child, .. } in below(&self.found, table) {
+            match gone.remove(oid) {
+                None if self.attached.contains(oid) => attached.push(child),
+                Some(before) if before.link != child.link => attached.push(child),
+                Some(before) if before.file.is_some() && before.file != child.file => rewritten.push(child),
+                _ => {}
+            }
+        }
+        [
+            (attached, "attached", "lack the rows that they had then"),
+            (gone.values().collect(), "detached or dropped", "keep their rows"),
+            (rewritten, "truncated or rewritten", "keep any rows that were truncated"),
+        ]
+        .into_iter()
+        .filter(|(children, ..)| !children.is_empty())
+        .map(|(children, what, result)| {
+            format!(
+                "partitions of `{}` were {what}: {}. PostgreSQL does not send that as changes, so the targets \
+                 {result}. For an exact copy of the table, {COPY_AGAIN}",
+                table.name,
+                names(children.into_iter())
+            )
+        })
+        .collect()
+    }
+}
+
+/// Warnings about the tables' current children.
+pub(super) async fn warnings(connection: &Connection, tables: &[Table]) -> Result<Vec<String>> {
+    let (found, mut warnings) = (find(connection, tables).await?, Vec::new());
+    for table in tables {
+        let name = &table.name;
+        if !table.partitioned {
+            warnings.extend(inheritance(table, below(&found, table), tables));
+            continue;
+        }
+        let unlogged = names(below(&found, table).filter(|found| found.unlogged).map(|found| &found.child));
+        if !unlogged.is_empty() {
+            warnings.push(format!(
+                "PostgreSQL sends no changes of the unlogged or foreign partitions of `{name}`: {unlogged}. Make them \
+                 logged tables, or read the table with `mode: query`"
+            ));
+        }
+        if !table.indexes.iter().any(|index| index.primary && index.key.is_some()) {
+            warnings.push(format!(
+                "`{name}` has no primary key for new partitions to inherit: give each a primary key or `REPLICA \
+                 IDENTITY FULL` when you create it, or the server refuses its updates and deletes"
+            ));
+        }
+        if table.partition_keys.differ {
+            warnings.push(format!(
+                "the partitions of `{name}` have different replica identities, so large unchanged values cannot be \
+                 fetched, and an interrupted snapshot can miss changes: give all the same primary key, or `REPLICA \
+                 IDENTITY FULL`"
+            ));
+        }
+    }
+    Ok(warnings)
+}
+
+/// The warning about those of a table's children that are not read.
+fn inheritance<'a>(
+    table: &Table,
+    children: impl Iterator<Item = &'a Found>,
+    tables: &[Table],
+) -> Option<String> {
+    let unread = children.filter(|found| tables.iter().all(|table| table.oid != found.oid));
+    let unread = Some(names(unread.map(|found| &found.child))).filter(|names| !names.is_empty())?;
+    Some(format!(
+        "the rows of tables that inherit from `{}` are not read; to read them, add to `tables`: {unread}",
+        table.name
+    ))
+}
+
+fn names<'a>(children: impl Iterator<Item = &'a Child>) -> String {
+    list(children.map(|child| &child.name))
+}
+
+fn below<'a>(found: &'a [Found], table: &'a Table) -> impl Iterator<Item = &'a Found> {
+    found.iter().filter(move |found| found.root == table.oid)
+}
+
+/// Unlike `pg_partition_tree`, this takes no locks on the tables.
+async fn find(connection: &Connection, tables: &[Table]) -> Result<Vec<Found>> {
+    let query = format!(
+        "WITH RECURSIVE below (root, oid, link) AS (
+            SELECT inhparent, inhrelid, xmin::text::int8 FROM pg_inherits WHERE inhparent IN ({})
+            UNION SELECT root, inhrelid, i.xmin::text::int8 FROM below JOIN pg_inherits i ON inhparent = below.oid)
+        SELECT DISTINCT ON (root, c.oid) root::int8, c.oid::int8, relkind = 'f' OR relkind = 'r' AND relpersistence = 'u' AS unlogged,
+            json_build_object('name', format('%I.%I', nspname, relname), 'link', link, 'file', relfilenode::int8) AS child
+        FROM below JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace WHERE relpersistence <> 't'",
+        list(tables.iter().map(|table| table.oid))
+    );
+    connection.records(&query).await
+}

@@ -194,6 +194,10 @@ impl Encoder<'_> {
         self.gauge("waits", help, SECONDS, some(&|n| n.waits.as_ref().map(|wait| wait.seconds)))?;
         let help = "Rows of a node that matched no step or sink after it";
         self.counter("rows_unmatched", help, None, each(|n| n.counters.unmatched))?;
+        let help = "Rows that came too late for dedupe to check them";
+        self.counter("rows_unchecked", help, None, each(|n| n.counters.unchecked))?;
+        let help = "Values that a source dropped because its inferred schema lacks their key or column";
+        self.counter("values_dropped", help, None, each(|n| n.counters.dropped_values))?;
         self.counter("dead_letters", "Dead letters by code", None, dead)
     }
 

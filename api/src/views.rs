@@ -380,6 +380,12 @@ pub struct RowCounters {
     /// The subset of `filtered` that matched no step or sink. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmatched: Option<u64>,
+    /// Rows that came too late for `dedupe` to check them. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchecked: Option<u64>,
+    /// Values whose key, member or column is not in a source's inferred schema. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped_values: Option<u64>,
 }
 
 /// A router to add.

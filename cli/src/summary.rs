@@ -35,6 +35,9 @@ pub fn text(plan: &Plan, summary: &Summary) -> String {
     for node in summary.nodes.iter().filter(|node| node.counters.unmatched > 0) {
         out.push_str(&unmatched(plan, node));
     }
+    for node in &summary.nodes {
+        notices(&node.counters).for_each(|notice| out.push_str(&format!("  {}: {notice}\n", node.name)));
+    }
     let dead: u64 = summary.dead_letters_by_code.values().sum();
     out.push_str(&format!("  dead letters {dead}"));
     if dead > 0 {
@@ -52,6 +55,16 @@ fn show_command(PipelineId { namespace, name }: &PipelineId) -> String {
     let name = name.split_once(REPLAY).map_or(name.as_str(), |(replayed, _)| replayed);
     let namespace = if namespace == NAMESPACE { String::new() } else { format!(" -n {namespace}") };
     format!("conveyorctl dlq show --pipeline {name}{namespace}")
+}
+
+/// Explains a node's unchecked rows and dropped values, if it has any.
+pub fn notices(counters: &RowCounters) -> impl Iterator<Item = String> + use<> {
+    let late = "rows came too late for `dedupe` to check them, and may be duplicates; remove its `within` to \
+                compare by key alone, or raise `allowedLateness` in the source's `eventTime`";
+    let dropped = "values were dropped because their keys or columns are not in the inferred schema; the log \
+                   names them. Add them to the source's `schema`";
+    let all = [(counters.unchecked, late), (counters.dropped_values, dropped)];
+    all.into_iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}"))
 }
 
 /// Where the sinks write, as further lines of [`text`].

@@ -25,6 +25,8 @@ pub(crate) struct Flow {
     pub(crate) filtered: u64,
     /// Rows added.
     pub(crate) expanded: u64,
+    /// Rows that came too late to be checked for duplicates.
+    pub(crate) unchecked: u64,
 }
 
 struct Link {
@@ -126,6 +128,7 @@ impl Chain {
         let (filtered, expanded) = out.take_counts();
         flow.filtered += filtered;
         flow.expanded += expanded;
+        flow.unchecked += out.take_unchecked();
         let info = &self.links[at].info;
         flow.failed.extend(out.take_failed().into_iter().map(|f| (info.clone(), f)));
         self.under_way.extend(out.take_batches().into_iter().rev().map(|batch| (at + 1, batch)));

@@ -191,6 +191,8 @@ pub(crate) struct NodeMetrics {
     expanded: AtomicU64,
     bytes: AtomicU64,
     unmatched: AtomicU64,
+    unchecked: AtomicU64,
+    dropped_values: AtomicU64,
     rejected: Mutex<BTreeMap<String, u64>>,
     subtasks: Vec<SubtaskMetrics>,
     waits: Waits,
@@ -232,6 +234,8 @@ impl NodeMetrics {
             expanded: AtomicU64::default(),
             bytes: AtomicU64::default(),
             unmatched: AtomicU64::default(),
+            unchecked: AtomicU64::default(),
+            dropped_values: AtomicU64::default(),
             rejected: Mutex::default(),
             subtasks: subtasks.collect(),
             waits: Waits::default(),
@@ -252,7 +256,7 @@ impl NodeMetrics {
     }
 
     pub(crate) fn add(&self, delta: &RowCounters) {
-        let RowCounters { rows_in, rows_out, dead_letters, filtered, expanded, bytes, unmatched } = delta;
+        let RowCounters { rows_in, rows_out, dead_letters, filtered, expanded, bytes, unmatched, unchecked, dropped_values } = delta;
         self.rows_in.fetch_add(*rows_in, Relaxed);
         self.rows_out.fetch_add(*rows_out, Relaxed);
         self.dead_letters.fetch_add(*dead_letters, Relaxed);
@@ -260,6 +264,8 @@ impl NodeMetrics {
         self.expanded.fetch_add(*expanded, Relaxed);
         self.bytes.fetch_add(*bytes, Relaxed);
         self.unmatched.fetch_add(*unmatched, Relaxed);
+        self.unchecked.fetch_add(*unchecked, Relaxed);
+        self.dropped_values.fetch_add(*dropped_values, Relaxed);
     }
 
     pub(crate) fn reject(&self, codes: &BTreeMap<String, u64>) {
@@ -304,6 +310,8 @@ impl NodeMetrics {
             expanded: self.expanded.load(Relaxed),
             bytes: self.bytes.load(Relaxed),
             unmatched: self.unmatched.load(Relaxed),
+            unchecked: self.unchecked.load(Relaxed),
+            dropped_values: self.dropped_values.load(Relaxed),
         };
         let here = || self.subtasks.iter().filter(|s| s.here.load(Relaxed));
         let marks = here().map(|s| (Watermark(s.watermark.load(Relaxed)), !s.rests.load(Relaxed)));

@@ -151,6 +151,7 @@ pub struct Emitter {
     failed: Vec<Failed>,
     filtered: u64,
     expanded: u64,
+    unchecked: u64,
     given_back: Option<Batch>,
 }
 
@@ -187,6 +188,16 @@ impl Emitter {
     /// Counts rows added by expansion: turning one row into `k` adds `k - 1`.
     pub fn expanded(&mut self, rows: u64) {
         self.expanded += rows;
+    }
+
+    /// Counts emitted rows that came too late to be checked for duplicates.
+    pub fn unchecked(&mut self, rows: u64) {
+        self.unchecked += rows;
+    }
+
+    /// Takes the count of unchecked rows since the last call.
+    pub fn take_unchecked(&mut self) -> u64 {
+        std::mem::take(&mut self.unchecked)
     }
 
     /// Takes the emitted batches, in order.

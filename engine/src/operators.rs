@@ -35,6 +35,7 @@ type Build = fn(&Step, &Extension, &BuildContext<'_>) -> Result<Box<dyn Operator
 
 /// The operators of steps that are stored as an [`Extension`], by keyword. A new step adds its line here.
 const EXTENSIONS: &[(&str, Build)] = &[
+    ("dedupe", dedupe::Dedupe::by_key),
     #[cfg(test)]
     ("example", tests::example::build),
 ];

@@ -22,6 +22,12 @@ pub struct RowCounters {
     /// The subset of `filtered` that matched the condition of no step or sink.
     #[serde(skip_serializing_if = "is_none")]
     pub unmatched: u64,
+    /// Rows that `dedupe` passed although it may have forgotten their duplicates: they were behind the watermark.
+    #[serde(skip_serializing_if = "is_none")]
+    pub unchecked: u64,
+    /// Values that a source did not read because its inferred schema lacks their key, member or column.
+    #[serde(skip_serializing_if = "is_none")]
+    pub dropped_values: u64,
 }
 
 /// Omits a field that the first release's counters lack.
@@ -44,5 +50,7 @@ impl RowCounters {
         self.expanded += other.expanded;
         self.bytes += other.bytes;
         self.unmatched += other.unmatched;
+        self.unchecked += other.unchecked;
+        self.dropped_values += other.dropped_values;
     }
 }

@@ -8,6 +8,7 @@
 // Derived code names this crate, also where it is used in it.
 extern crate self as conveyor_model;
 
+pub mod advice;
 pub mod batch;
 pub mod cause;
 pub mod clock;

@@ -177,15 +177,7 @@ impl Op {
             | Op::Sql { .. } => Properties::STATELESS,
             // Two equal rate limits let twice as many rows pass as one.
             Op::RateLimit { .. } => Properties { own_node: true, shareable: false, ..Properties::STATELESS },
-            Op::Dedupe(dedupe) => Properties {
-                stateful: true,
-                partitioning: Partitioning::ByKey(dedupe.keys.clone()),
-                holds_rows: false,
-                memory_bytes: 0,
-                own_node: true,
-                shareable: true,
-                seeds_replay: true,
-            },
+            Op::Dedupe(dedupe) => Properties::of_dedupe(&dedupe.keys),
             Op::MergeByTime { max_bytes, .. } => Properties {
                 stateful: true,
                 partitioning: Partitioning::Any,
@@ -234,6 +226,11 @@ impl Properties {
         shareable: true,
         seeds_replay: false,
     };
+
+    fn of_dedupe(keys: &[String]) -> Self {
+        let partitioning = Partitioning::ByKey(keys.to_vec());
+        Self { stateful: true, partitioning, own_node: true, seeds_replay: true, ..Self::STATELESS }
+    }
 
     /// Whether the step starts a node. State is found by the name of its node, and rows are partitioned on edges.
     pub fn starts_node(&self) -> bool {
@@ -453,4 +450,20 @@ pub struct Dedupe {
     pub within_ms: u64,
     /// Maximum keys per subtask. Beyond it the pipeline stops, since evicting keys would pass duplicates.
     pub max_keys: u64,
+}
+
+/// Keeps the first row of each key, and never forgets a key: the settings of the [`Extension`] `dedupe`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DedupeByKey {
+    /// Key columns. Null is treated as an ordinary value.
+    pub keys: Vec<String>,
+    /// Maximum keys per subtask. Beyond it the pipeline stops.
+    pub max_keys: u64,
+}
+
+impl From<DedupeByKey> for Op {
+    fn from(by_key: DedupeByKey) -> Self {
+        Op::extension("dedupe", &by_key, Properties::of_dedupe(&by_key.keys))
+    }
 }

@@ -135,7 +135,6 @@ pub(crate) struct StepKind {
 
 impl StepKind {
     /// A step that is stored as an [`Extension`] whose settings are an `O`.
-    #[allow(dead_code, reason = "a program may have no such step")]
     const fn extension<D: Definition + 'static, O: Operation + DeserializeOwned + 'static>(key: Key) -> Self {
         Self { load: |extension| Some(Box::new(extension.settings::<O>().ok()?)), ..Self::fixed::<D>(key) }
     }

@@ -1,7 +1,8 @@
-//! `dedupe`: passes the first row of each key within an event-time window.
+//! `dedupe`: passes the first row of each key, within an event-time window or for ever.
 //!
 //! A key expires once the watermark passes its window. Expiry depends only on the watermark and event time,
-//! not on when memory was last swept, so a restart from a snapshot gives the same results.
+//! not on when memory was last swept, so a restart from a snapshot gives the same results. Without a
+//! window, all rows have the time 0 and watermarks are ignored.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
 use arrow_row::RowConverter;
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::step::{self, Step};
+use conveyor_model::step::{self, Extension, Step};
 use conveyor_model::{Batch, Error, Kind, Result, Watermark};
 use smallvec::SmallVec;
 
@@ -33,6 +34,8 @@ const PARTS: &str = "dedupe/2";
 const WATERMARK: &str = "watermark";
 /// Snapshot metadata for keys added during a drain: their count, a space, and their latest time.
 const DRAINED: &str = "drained";
+/// Snapshot metadata: the earliest event time of a row that passed. Releases up to 0.2.0 did not write it.
+const EARLIEST: &str = "earliest";
 /// Last column of the snapshot: event time of the row that passed, in microseconds.
 const PASSED: &str = "passed_us";
 /// Keys in one batch of a snapshot.
@@ -41,7 +44,8 @@ const SNAPSHOT_ROWS: usize = 65_536;
 /// Remembers, for each key, when a row of it was let through.
 pub(super) struct Dedupe {
     name: String,
-    time: usize,
+    /// The event-time column; `None` if keys never expire.
+    time: Option<usize>,
     time_name: String,
     within_us: i64,
     max_keys: usize,
@@ -55,6 +59,8 @@ pub(super) struct Dedupe {
     /// these are exempt from `max_keys`; otherwise the pipeline could neither stop nor resume.
     drained: Option<(usize, i64)>,
     watermark: i64,
+    /// The earliest time of any row that passed. No key has expired while that one is remembered.
+    earliest: i64,
     /// The watermark at the start of the current sweep, and the number of shards swept.
     swept: (i64, usize),
     subtask: u32,
@@ -108,8 +114,30 @@ impl Dedupe {
     /// # Errors
     /// If a column is missing, cannot be a key, or the event time is no time.
     pub(super) fn new(step: &Step, dedupe: &step::Dedupe, context: &BuildContext<'_>) -> Result<Self> {
+        Self::with_time(step, dedupe, Some(event_time::column(step, &dedupe.event_time)?), context)
+    }
+
+    /// The operator of a `dedupe` step without a window.
+    ///
+    /// # Errors
+    /// If a column is missing or cannot be a key.
+    pub(super) fn by_key(
+        step: &Step,
+        extension: &Extension,
+        context: &BuildContext<'_>,
+    ) -> Result<Box<dyn Operator>> {
+        let step::DedupeByKey { keys, max_keys } = extension.settings()?;
+        let dedupe = step::Dedupe { keys, event_time: String::new(), within_ms: 0, max_keys };
+        Ok(Box::new(Self::with_time(step, &dedupe, None, context)?))
+    }
+
+    fn with_time(
+        step: &Step,
+        dedupe: &step::Dedupe,
+        time: Option<usize>,
+        context: &BuildContext<'_>,
+    ) -> Result<Self> {
         let keys = dedupe.keys.iter().map(|k| column_index(step, k)).collect::<Result<Vec<_>>>()?;
-        let time = event_time::column(step, &dedupe.event_time)?;
         let mut saved: Vec<_> =
             keys.iter().map(|&i| step.input.field(i).as_ref().clone().with_nullable(true)).collect();
         let encoder = Arc::new(KeyEncoder::new(&step.input, &dedupe.keys).map_err(|e| e.at(&step.name))?);
@@ -127,6 +155,7 @@ impl Dedupe {
             draining: false,
             drained: None,
             watermark: i64::MIN,
+            earliest: i64::MAX,
             swept: (i64::MIN, 0),
             subtask: context.subtask,
             parallelism: context.parallelism,
@@ -166,6 +195,12 @@ impl Dedupe {
     }
 
     fn overflow(&self) -> Error {
+        if self.time.is_none() {
+            let message = format!("`dedupe` has seen more than {} different keys", self.max_keys);
+            return Error::new(Kind::Exhausted, codes::DEDUPE_KEYS, message)
+                .at(&self.name)
+                .help("raise `maxKeys`; keys expire only with `within` and an event time");
+        }
         let message = format!("more than {} keys are within the `dedupe` window", self.max_keys);
         Error::new(Kind::Exhausted, codes::DEDUPE_KEYS, message)
             .at(&self.name)
@@ -251,8 +286,10 @@ impl Dedupe {
         Ok(self.load_facts(&part.facts))
     }
 
-    /// Loads the drain metadata and returns the watermark.
+    /// Loads the metadata and returns the watermark.
     fn load_facts(&mut self, facts: &HashMap<String, String>) -> Option<i64> {
+        let earliest = facts.get(EARLIEST).and_then(|time| time.parse().ok());
+        self.earliest = self.earliest.min(earliest.unwrap_or(i64::MIN));
         if let Some((keys, newest)) = facts.get(DRAINED).and_then(|fact| fact.split_once(' '))
             && let (Ok(keys), Ok(newest)) = (keys.parse(), newest.parse())
         {
@@ -264,14 +301,18 @@ impl Dedupe {
 
     fn facts(&self) -> HashMap<String, String> {
         let drained = self.drained.map(|(keys, newest)| (DRAINED.to_owned(), format!("{keys} {newest}")));
-        drained.into_iter().chain([(WATERMARK.to_owned(), self.watermark.to_string())]).collect()
+        let times = [(WATERMARK, self.watermark), (EARLIEST, self.earliest)];
+        drained.into_iter().chain(times.map(|(name, time)| (name.to_owned(), time.to_string()))).collect()
     }
 }
 
 impl Operator for Dedupe {
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
         let keys = self.encoder.encode(batch.rows())?;
-        let times = event_time::micros(batch.rows().column(self.time))?;
+        let times = match self.time {
+            Some(column) => event_time::micros(batch.rows().column(column))?,
+            None => Int64Array::from_value(0, batch.num_rows()),
+        };
         let mut failed = Failed::default();
         let mut pass = Vec::with_capacity(batch.num_rows());
         for (row, key) in keys.iter().enumerate() {
@@ -289,7 +330,16 @@ impl Operator for Dedupe {
                 pass.push(false);
                 continue;
             }
-            pass.push(self.admit(key.data(), times.value(row))?);
+            let time = times.value(row);
+            let passes = self.admit(key.data(), time)?;
+            if passes {
+                // Behind the watermark, the row's window reaches back to keys that have expired.
+                if time < self.watermark && !remembers(self.watermark, self.within_us, self.earliest) {
+                    out.unchecked(1);
+                }
+                self.earliest = self.earliest.min(time);
+            }
+            pass.push(passes);
         }
         let passed = pass.iter().filter(|p| **p).count();
         out.filtered((batch.num_rows() - passed - failed.len()) as u64);
@@ -310,7 +360,7 @@ impl Operator for Dedupe {
 
     fn on_watermark(&mut self, watermark: Watermark, _out: &mut Emitter) -> Result<()> {
         // End of input must not expire keys: the next run of a finished job deduplicates against it.
-        if watermark == Watermark::MAX {
+        if watermark == Watermark::MAX || self.time.is_none() {
             return Ok(());
         }
         self.watermark = self.watermark.max(watermark.0);

@@ -321,8 +321,8 @@ impl Worker {
     }
 
     async fn carry(&mut self, flow: Flow) -> Result<()> {
-        let Flow { batches, failed, filtered, expanded } = flow;
-        let mut delta = RowCounters { filtered, expanded, ..RowCounters::default() };
+        let Flow { batches, failed, filtered, expanded, unchecked } = flow;
+        let mut delta = RowCounters { filtered, expanded, unchecked, ..RowCounters::default() };
         for (step, rows) in failed {
             delta.dead_letters += self.dead.typed(&step, rows).await?;
         }

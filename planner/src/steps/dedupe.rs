@@ -1,15 +1,16 @@
-//! `dedupe`: keeps the first row of each key within a window of event time.
+//! `dedupe`: keeps the first row of each key, within a window of event time or for ever.
 
-use conveyor_model::step::Dedupe;
+use conveyor_model::advice::{compute, identifier, yaml};
+use conveyor_model::step::{Dedupe, DedupeByKey};
 use conveyor_model::units::show_duration;
 
 use super::prelude::*;
 use crate::codes;
 
-pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
+pub(super) const KIND: StepKind = StepKind::extension::<Written, DedupeByKey>(key(
     "dedupe",
     Shape::Object(&DEDUPE),
-    "Keeps the first row of each key within a window of event time.",
+    "Keeps the first row of each key, within a window of event time or for ever.",
 ));
 
 const DEFAULT_MAX_KEYS: u64 = 10_000_000;
@@ -18,12 +19,12 @@ static DEDUPE: Table = Table {
     connector: None,
     fields: &[
         required("key", NAMES, "Key columns."),
-        required(
+        key(
             "within",
             Shape::Duration,
-            "Rows with the same key within this span of event time are duplicates.",
+            "Rows with the same key within this span of event time are duplicates. Without it, keys never expire.",
         ),
-        key("eventTime", Shape::Text, "Event-time column; the source's by default."),
+        key("eventTime", Shape::Text, "Event-time column for `within`; the source's by default."),
         key(
             "maxKeys",
             Shape::Integer { min: 1, max: 1_000_000_000 },
@@ -35,7 +36,7 @@ static DEDUPE: Table = Table {
 #[derive(Debug)]
 struct Written {
     keys: Vec<Located<String>>,
-    within_ms: u64,
+    within_ms: Option<u64>,
     event_time: Option<Located<String>>,
     max_keys: u64,
 }
@@ -44,7 +45,7 @@ impl Definition for Written {
     fn read(_: &mut Checker<'_>, node: &Node) -> Option<Self> {
         Some(Self {
             keys: names(node.get("key")),
-            within_ms: duration(node, "within")?,
+            within_ms: if node.get("within").is_some() { Some(duration(node, "within")?) } else { None },
             event_time: text(node, "eventTime"),
             max_keys: integer(node, "maxKeys").and_then(|v| v.try_into().ok()).unwrap_or(DEFAULT_MAX_KEYS),
         })
@@ -61,6 +62,33 @@ impl Definition for Written {
         if self.keys.is_empty() {
             cx.diags.error(codes::MISSING_KEY, cx.at, "`key` names no column");
         }
+        let keys = self.keys.iter().map(|k| k.value.clone()).collect();
+        let Some(within_ms) = self.within_ms else {
+            if let Some(column) = &self.event_time {
+                let help = "add `within: 1h`, or remove `eventTime` to compare by key alone".to_owned();
+                cx.diags.error_help(codes::MISSING_KEY, &column.at, "`eventTime` needs `within`", help);
+            }
+            return Some(DedupeByKey { keys, max_keys: self.max_keys }.into());
+        };
+        let event_time = self.event_time(cx)?;
+        if cx.event_times.iter().any(Option::is_none) {
+            let help = "rows are compared correctly until there are `maxKeys` keys. To compare by key alone, remove \
+                        `within` and `eventTime`. With an `eventTime` on the source keys expire, but rows that are \
+                        out of order by more than its `allowedLateness` pass unchecked";
+            cx.diags.warning(
+                codes::NO_WATERMARK,
+                cx.at,
+                "with a source that has no event time, `dedupe` can never expire its keys",
+                help.to_owned(),
+            );
+        }
+        Some(Op::Dedupe(Dedupe { keys, event_time, within_ms, max_keys: self.max_keys }))
+    }
+}
+
+impl Written {
+    /// The event-time column: the step's own, or that of all its sources.
+    fn event_time(&self, cx: &mut Context<'_>) -> Option<String> {
         let event_time = match &self.event_time {
             Some(column) => column.clone(),
             None => {
@@ -72,8 +100,7 @@ impl Definition for Written {
                         0 => "`dedupe` needs an event time, and the source has none",
                         _ => "`dedupe` needs an event time, and the sources have different ones",
                     };
-                    let help =
-                        "add `eventTime: {column: ...}` to the source, or `eventTime: column` to the step";
+                    let help = "remove `within` to compare by key alone, or add `eventTime: column` to the step";
                     cx.diags.error_help(codes::MISSING_EVENT_TIME, cx.at, message, help.to_owned());
                     return None;
                 };
@@ -81,30 +108,59 @@ impl Definition for Written {
             }
         };
         match cx.column(&event_time)? {
-            DataType::Timestamp(..) => {}
+            DataType::Timestamp(..) => Some(event_time.value),
             other => {
                 let message =
                     format!("the event time `{}` is {}, not timestamp", event_time.value, type_name(&other));
-                let help = format!("cast it first: `cast: {{{}: timestamp}}`", event_time.value);
+                let name = &event_time.value;
+                let help = match other.is_numeric() {
+                    true => format!("convert it first: `{}`", compute(name, &format!("to_timestamp_seconds({})", identifier(name)))),
+                    false => format!("cast it first: `cast: {{{}: timestamp}}`", yaml(name)),
+                };
                 cx.diags.error_help(codes::TYPE_MISMATCH, &event_time.at, message, help);
-                return None;
+                None
             }
         }
-        if cx.event_times.iter().any(Option::is_none) {
-            let help = "add `eventTime: {column: ...}` to the source".to_owned();
-            cx.diags.warning(
-                codes::NO_WATERMARK,
-                cx.at,
-                "with a source that has no event time, `dedupe` can never expire its keys",
-                help,
-            );
+    }
+}
+
+const FORGOTTEN: &str = "the keys seen so far would be forgotten, so their duplicates would pass";
+const OTHER_KEYS: &str = "the key columns change, so the keys seen so far no longer apply";
+
+/// The key columns of a step, with their types.
+fn typed<'a>(keys: &'a [String], step: &'a Step) -> Vec<(&'a String, Option<&'a DataType>)> {
+    keys.iter().map(|key| (key, step.input.field_with_name(key).ok().map(|f| f.data_type()))).collect()
+}
+
+impl Operation for DedupeByKey {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        Ok(input.schema.clone())
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, _: &SchemaRef) {
+        columns.extend(self.keys.iter().cloned());
+    }
+
+    fn describe(&self) -> String {
+        format!("by {}, up to {} keys per subtask", self.keys.join(", "), self.max_keys)
+    }
+
+    fn state_name(&self) -> &'static str {
+        "keys"
+    }
+
+    fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
+        let new = after.and_then(|step| match &step.op {
+            Op::Extension(new) if new.keyword == before.op.keyword() => Some((new.settings::<Self>().ok()?, step)),
+            _ => None,
+        });
+        match new {
+            None => (StateVerdict::Drop, FORGOTTEN.into()),
+            Some((new, after)) if typed(&self.keys, before) != typed(&new.keys, after) => {
+                (StateVerdict::Drop, OTHER_KEYS.into())
+            }
+            Some(_) => (StateVerdict::Keep, String::new()),
         }
-        Some(Op::Dedupe(Dedupe {
-            keys: self.keys.iter().map(|k| k.value.clone()).collect(),
-            event_time: event_time.value,
-            within_ms: self.within_ms,
-            max_keys: self.max_keys,
-        }))
     }
 }
 
@@ -127,17 +183,10 @@ impl Operation for &Dedupe {
 
     fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
         let Some(after @ Step { op: Op::Dedupe(new), .. }) = after else {
-            let reason = "the keys seen so far would be forgotten, so their duplicates would pass";
-            return (StateVerdict::Drop, reason.into());
+            return (StateVerdict::Drop, FORGOTTEN.into());
         };
-        let types = |d: &Dedupe, s: &Step| -> Vec<_> {
-            d.keys.iter().map(|k| s.input.field_with_name(k).ok().map(|f| f.data_type().clone())).collect()
-        };
-        if self.keys != new.keys || types(self, before) != types(new, after) {
-            return (
-                StateVerdict::Drop,
-                "the key columns change, so the keys seen so far no longer apply".into(),
-            );
+        if typed(&self.keys, before) != typed(&new.keys, after) {
+            return (StateVerdict::Drop, OTHER_KEYS.into());
         }
         if self.event_time != new.event_time {
             return (

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conveyor_model::Kind;
-use conveyor_model::step::Dedupe;
+use conveyor_model::step::{Dedupe, DedupeByKey};
 use proptest::prelude::*;
 
 use super::*;
@@ -62,6 +62,34 @@ fn keys_are_forgotten_behind_the_watermark_and_never_too_early() {
     operator.on_watermark(Watermark(1001), &mut out).unwrap();
     operator.on_batch(rows(&[("c", Some(1001))]), &mut out).unwrap();
     assert_eq!(out.take_counts(), (0, 0));
+}
+
+#[test]
+fn rows_whose_duplicates_may_be_forgotten_are_counted_also_after_a_restart() {
+    let (mut first, mut out) = (build_alone(&dedupe(1, 10)).unwrap(), Emitter::default());
+    first.on_batch(rows(&[("a", Some(0)), ("b", Some(900))]), &mut out).unwrap();
+    first.on_watermark(Watermark(900), &mut out).unwrap();
+    let mut next = build_alone(&dedupe(1, 10)).unwrap();
+    next.restore(&[first.snapshot().unwrap().write().unwrap()]).unwrap();
+    next.on_batch(rows(&[("c", Some(100)), ("a", Some(0))]), &mut out).unwrap();
+    assert_eq!((out.take_counts().0, out.take_unchecked()), (1, 0), "no key has expired yet");
+    next.on_watermark(Watermark(1500), &mut out).unwrap();
+    let late = [("a", Some(0)), ("b", Some(900)), ("c", Some(1000)), ("d", Some(1500))];
+    next.on_batch(rows(&late), &mut out).unwrap();
+    assert_eq!((out.take_counts().0, out.take_unchecked()), (1, 2), "`a` and `c` have expired");
+}
+
+#[test]
+fn by_key_alone_nothing_expires_and_max_keys_stops_the_pipeline() {
+    let step = step(DedupeByKey { keys: vec!["k".into()], max_keys: 2 }.into(), &keyed(), &keyed());
+    let (mut first, mut out) = (build_alone(&step).unwrap(), Emitter::default());
+    first.on_batch(rows(&[("a", Some(0)), ("b", None), ("a", Some(1 << 50))]), &mut out).unwrap();
+    first.on_watermark(Watermark(1 << 60), &mut out).unwrap();
+    let mut next = build_alone(&step).unwrap();
+    next.restore(&[first.snapshot().unwrap().write().unwrap()]).unwrap();
+    next.on_batch(rows(&[("b", Some(7)), ("a", None)]), &mut out).unwrap();
+    assert_eq!((out.take_counts().0, out.take_unchecked(), out.take_failed().len()), (3, 0, 0));
+    assert_eq!(next.on_batch(rows(&[("c", None)]), &mut out).unwrap_err().code(), "dedupe-keys");
 }
 
 #[test]

@@ -213,6 +213,7 @@ impl Builder<'_> {
                     last: (0, 0),
                     info: named(&source.name),
                     events,
+                    omitted: source.omitted.clone(),
                     retry: source.retry,
                     positions: VecDeque::new(),
                     draining: false,

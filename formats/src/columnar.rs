@@ -2,13 +2,14 @@
 //! and the predicate if the format could not apply it.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 
-use arrow::array::{BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{Array, BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::dropped::Unplanned;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::types::type_name;
@@ -56,6 +57,10 @@ pub struct Columns {
     planned: SchemaRef,
     /// Compares the file's columns with the planned ones once.
     compared: Once,
+    /// The names of all columns of the source.
+    names: HashSet<String>,
+    /// How many of the file's columns are not decoded because they are not among those.
+    undecoded: OnceLock<usize>,
 }
 
 impl Columns {
@@ -80,6 +85,8 @@ impl Columns {
             tested,
             planned: wanted.full_schema.clone(),
             compared: Once::new(),
+            names: unplanned::names(&wanted.full_schema).map(str::to_owned).collect(),
+            undecoded: OnceLock::new(),
         }
     }
 
@@ -90,8 +97,7 @@ impl Columns {
     /// Warns about columns in the data that the plan lacks. Not needed for the first schema read.
     pub fn warn_of_unplanned(&self, file: &Schema) {
         let (warner, found) = (UnplannedWarner::of(&self.planned), places(file));
-        let planned: HashSet<&str> = unplanned::names(&self.planned).collect();
-        unplanned::names(file).filter(|name| !planned.contains(name)).for_each(|name| warner.column(name));
+        unplanned::names(file).filter(|name| self.is_unplanned(name)).for_each(|name| warner.column(name));
         for field in &self.needed {
             if let Some(at) = found.get(field.name().as_str()) {
                 convert::unplanned(file.field(*at).data_type(), field.data_type(), field.name(), warner);
@@ -99,9 +105,31 @@ impl Columns {
         }
     }
 
+    fn is_unplanned(&self, name: &str) -> bool {
+        name != ROW && !self.names.contains(name)
+    }
+
+    /// Counts the values of these rows that the plan lacks. A column that is not decoded counts once in each row.
+    fn unplanned(&self, rows: &RecordBatch) -> Unplanned {
+        let mut found = Unplanned::default();
+        let mut values = self.undecoded.get().unwrap_or(&0) * rows.num_rows();
+        for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
+            if self.is_unplanned(field.name()) {
+                values += column.len() - column.logical_null_count();
+            } else if field.data_type().is_nested()
+                && let Some(planned) = self.needed[..self.projected].iter().find(|f| f.name() == field.name())
+            {
+                found.add_members(field.name(), convert::unplanned_values(column, planned.data_type()) as u64);
+            }
+        }
+        found.columns = values as u64;
+        found
+    }
+
     /// Indices of the file's top-level columns to decode, ascending.
     pub fn indices(&self, file: &Schema) -> Vec<usize> {
         self.compare(file);
+        self.undecoded.get_or_init(|| file.fields().iter().filter(|f| self.is_unplanned(f.name())).count());
         let found = places(file);
         let mut all: Vec<usize> =
             self.needed.iter().filter_map(|f| found.get(f.name().as_str()).copied()).collect();
@@ -149,20 +177,21 @@ impl Columns {
             Error::bad_input(codes::FILE_SCHEMA, "the file's columns do not fit the planned schema")
                 .because(e)
         })?;
+        let mut unplanned = self.unplanned(decoded);
         let (out, kept) = match &wanted.keep {
             None => (out, ids.clone()),
             Some(keep) => {
-                let kept = keep_ids(ids, keep);
-                let filtered = filter_record_batch(&out, &BooleanArray::new(keep.clone(), None));
-                (
-                    filtered.map_err(|e| {
-                        Error::runtime(codes::FILTER_FAILED, "rows could not be filtered").because(e)
-                    })?,
-                    kept,
-                )
+                let filtered = |rows: &RecordBatch| {
+                    filter_record_batch(rows, &BooleanArray::new(keep.clone(), None))
+                        .map_err(|e| Error::runtime(codes::FILTER_FAILED, "rows could not be filtered").because(e))
+                };
+                if !unplanned.is_empty() {
+                    unplanned = self.unplanned(&filtered(decoded)?);
+                }
+                (filtered(&out)?, keep_ids(ids, keep))
             }
         };
-        Ok(Piece { rows: out, ids: kept, rejected: wanted.rejected, pruned: wanted.pruned, bytes })
+        Ok(Piece { rows: out, ids: kept, rejected: wanted.rejected, pruned: wanted.pruned, unplanned, bytes })
     }
 
     /// Selects the rows to keep. A row whose predicate columns are valid and whose predicate is not true is

@@ -29,7 +29,7 @@ use conveyor_model::{Error, Result};
 
 pub use self::batch::{fit, pick};
 pub use self::canonical::{Meaning, canonical, canonical_field};
-pub(crate) use self::nested::{any_leaf, unplanned};
+pub(crate) use self::nested::{any_leaf, unplanned, unplanned_values};
 pub use self::text::{for_cast, numbers_as_text, typed};
 pub use self::types::common;
 use self::types::{changes_meaning, keeps_all, may_lose};

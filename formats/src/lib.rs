@@ -47,6 +47,7 @@ use arrow::buffer::ScalarBuffer;
 use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::dropped::Unplanned;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::sink::Refused;
 use conveyor_model::types::type_name;
@@ -174,6 +175,8 @@ pub struct Decoded {
     pub rejected: Vec<RejectedRecord>,
     /// Rows dropped by the predicate.
     pub pruned: u64,
+    /// Values of the rows that the schema has no place for.
+    pub unplanned: Unplanned,
     /// Bytes of input consumed; 0 means that the input ends within its first record.
     pub consumed: usize,
     /// The last record was rejected as too long and continues past the input: see [`TextDecoder::skip`].

@@ -4,7 +4,7 @@
 //! A record is a line (`\n` or `\r\n`); blank lines are skipped. Decoding is schema-driven: only the needed
 //! columns are parsed, straight from the bytes into Arrow arrays.
 //!
-//! - A missing key and `null` are null. Unknown keys are ignored, with a warning. A duplicate of a needed key
+//! - A missing key and `null` are null. Values of unknown keys are counted, with a warning. A duplicate of a needed key
 //!   is ambiguous and rejects the record (`json-key-twice`).
 //! - A record that fails the predicate is dropped despite other errors, provided the predicate's values are
 //!   complete and the line cannot hide another record.
@@ -41,7 +41,7 @@ pub use encoder::Encoder;
 pub(crate) use encoder::record;
 pub use encoder::texts;
 pub(crate) use members::MemberIndex;
-pub(crate) use nested::{nested_array, readable, value_in_text};
+pub(crate) use nested::{nested_array, readable, unplanned_members, value_in_text};
 pub use split::{JsonSplitter, is_list};
 pub(crate) use tree::{Json, JsonField};
 pub(crate) use value::{EncodeError, Value, writable};

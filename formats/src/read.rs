@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
 use conveyor_model::dead_letter::Rejected;
+use conveyor_model::dropped::Unplanned;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::SourceRows;
@@ -39,6 +40,8 @@ pub struct Piece {
     pub rejected: Vec<RejectedRecord>,
     /// Rows dropped by the predicate.
     pub pruned: u64,
+    /// Values of the rows that the schema has no place for.
+    pub unplanned: Unplanned,
     /// Bytes read for it.
     pub bytes: u64,
 }
@@ -60,7 +63,7 @@ impl Piece {
         });
         Ok(SourceRows {
             rejected: rejected.collect(),
-            batch: Batch::new(self.rows, Origin::new(source.clone(), known_as.clone(), self.ids)),
+            batch: Batch::new(self.rows, Origin::new(source.clone(), known_as.clone(), self.ids)).with_unplanned(self.unplanned),
             split: split.clone(),
             pruned: self.pruned,
             bytes: self.bytes,

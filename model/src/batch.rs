@@ -4,6 +4,7 @@ use arrow_array::{Array, BooleanArray, RecordBatch, UInt32Array};
 use arrow_schema::{ArrowError, SchemaRef};
 use arrow_select::{concat::concat_batches, filter::filter_record_batch, take::take_record_batch};
 
+use crate::dropped::Unplanned;
 use crate::origin::Origin;
 
 /// Target number of rows in a batch.
@@ -16,6 +17,7 @@ pub const BATCH_ROWS: usize = 8192;
 pub struct Batch {
     rows: RecordBatch,
     origin: Origin,
+    unplanned: Option<Box<Unplanned>>,
 }
 
 impl Batch {
@@ -25,7 +27,19 @@ impl Batch {
     /// If their lengths differ, which is a bug in the operator.
     pub fn new(rows: RecordBatch, origin: Origin) -> Self {
         assert_eq!(rows.num_rows(), origin.len(), "a batch and its origin must have the same number of rows");
-        Self { rows, origin }
+        Self { rows, origin, unplanned: None }
+    }
+
+    /// Records, for a batch that a source returns, the values of its records that were not read. Batches derived
+    /// from this one do not inherit the counts.
+    #[must_use]
+    pub fn with_unplanned(self, unplanned: Unplanned) -> Self {
+        Self { unplanned: (!unplanned.is_empty()).then(|| Box::new(unplanned)), ..self }
+    }
+
+    /// The counts given to [`Batch::with_unplanned`], unless all are zero.
+    pub fn unplanned(&self) -> Option<&Unplanned> {
+        self.unplanned.as_deref()
     }
 
     /// The columns.
@@ -70,7 +84,7 @@ impl Batch {
     /// Rows `offset .. offset + length`, without a copy.
     #[must_use]
     pub fn slice(&self, offset: usize, length: usize) -> Self {
-        Self { rows: self.rows.slice(offset, length), origin: self.origin.slice(offset, length) }
+        Self::new(self.rows.slice(offset, length), self.origin.slice(offset, length))
     }
 
     /// The rows where `keep` is true; null counts as false.
@@ -83,7 +97,7 @@ impl Batch {
             Some(nulls) => self.origin.filter(&(keep.values() & nulls.inner())),
             None => self.origin.filter(keep.values()),
         };
-        Ok(Self { rows, origin })
+        Ok(Self { rows, origin, unplanned: None })
     }
 
     /// The rows at `indices`, which may repeat.
@@ -92,7 +106,7 @@ impl Batch {
     /// If an index is out of bounds.
     pub fn take(&self, indices: &UInt32Array) -> Result<Self, ArrowError> {
         let rows = take_record_batch(&self.rows, indices)?;
-        Ok(Self { rows, origin: self.origin.take(indices.values()) })
+        Ok(Self { rows, origin: self.origin.take(indices.values()), unplanned: None })
     }
 
     /// Concatenates `parts` into one batch.
@@ -101,6 +115,6 @@ impl Batch {
     /// If a part's schema is not `schema`.
     pub fn concat(schema: &SchemaRef, parts: &[Batch]) -> Result<Self, ArrowError> {
         let rows = concat_batches(schema, parts.iter().map(|b| &b.rows))?;
-        Ok(Self { rows, origin: Origin::concat(parts.iter().map(|b| &b.origin)) })
+        Ok(Self { rows, origin: Origin::concat(parts.iter().map(|b| &b.origin)), unplanned: None })
     }
 }

@@ -18,6 +18,7 @@ pub mod connector;
 pub mod counters;
 pub mod credit;
 pub mod dead_letter;
+pub mod dropped;
 pub mod edge;
 pub mod epoch;
 pub mod error;

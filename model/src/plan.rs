@@ -7,6 +7,7 @@ use arrow_schema::{FieldRef, SchemaRef};
 use serde::{Deserialize, Serialize};
 
 use crate::credit::{MAX_DRAIN_TIME, MIN_DRAIN_TIME};
+use crate::dropped::Omitted;
 use crate::predicate::Predicate;
 use crate::step::Step;
 use crate::{NodeId, PipelineId};
@@ -208,6 +209,9 @@ pub struct SourcePlan {
     pub predicate: Predicate,
     /// Event time.
     pub event_time: Option<EventTime>,
+    /// What is not counted as dropped if the schema lacks it.
+    #[serde(default, skip_serializing_if = "Omitted::is_empty")]
+    pub omitted: Omitted,
     /// Retry policy for reads that fail with `Unavailable`.
     pub retry: Retry,
 }

@@ -4,6 +4,7 @@ pub(crate) mod emit;
 pub(crate) mod flow;
 pub(crate) mod lower;
 pub(crate) mod needs;
+mod omitted;
 pub(crate) mod optimize;
 pub(crate) mod order;
 pub(crate) mod output;

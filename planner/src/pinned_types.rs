@@ -136,6 +136,7 @@ mod tests {
             projection: Vec::new(),
             predicate: Predicate::default(),
             event_time: None,
+            omitted: conveyor_model::dropped::Omitted::default(),
             retry: Retry::default(),
         };
         for (config, declared, same) in [

@@ -94,9 +94,15 @@ pub fn fingerprint(plan: &Plan) -> Result<String> {
     Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// A plan's stored form, without its list of discarded state.
+/// A plan's stored form, without its list of discarded state, and without what only affects counters: plans of
+/// earlier releases lack that, and are still the same plans.
 fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
-    let plan = Plan { forget: Forget::default(), ..plan.clone() };
+    let mut plan = Plan { forget: Forget::default(), ..plan.clone() };
+    for node in &mut plan.nodes {
+        if let conveyor_model::plan::NodeInput::Source(source) = &mut node.input {
+            source.omitted = conveyor_model::dropped::Omitted::default();
+        }
+    }
     serde_json::to_value(plan)
         .map_err(|e| Error::runtime(codes::PLAN_JSON, "the plan cannot be written as JSON").because(e))
 }

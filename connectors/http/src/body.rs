@@ -14,6 +14,7 @@ use conveyor_formats::{CsvOptions, DecodeOptions, RejectedRecord, TextFormat};
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::credit::cost;
 use conveyor_model::dead_letter::Rejected;
+use conveyor_model::dropped::Unplanned;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::{Reread, Rereader, SourceContext, SourceRows};
@@ -201,6 +202,7 @@ impl Records {
             format: self.format,
             bytes: self.bytes.len() as u64,
             memory: 0,
+            unplanned: Unplanned::default(),
         };
         let mut parts = Vec::new();
         if self.format == Format::Arrow {
@@ -245,6 +247,7 @@ impl Records {
             rows.count(&decoded.rows, &decoded.rejected, self.limit)?;
             rows.at.extend_from_slice(&decoded.at);
             rows.rejected.extend(decoded.rejected);
+            rows.unplanned.add(&decoded.unplanned);
             parts.push(decoded.rows);
         }
         Ok(parts)
@@ -276,6 +279,7 @@ pub(super) struct Rows {
     bytes: u64,
     /// Memory used, in bytes.
     pub(super) memory: usize,
+    unplanned: Unplanned,
 }
 
 impl Rows {
@@ -303,7 +307,7 @@ impl Rows {
         let ids = RowIds::Listed { at: self.at.iter().map(|at| first + at).collect(), sub: None };
         SourceRows {
             rejected: rejected.collect(),
-            batch: Batch::new(self.rows, Origin::new(source.clone(), named, ids)),
+            batch: Batch::new(self.rows, Origin::new(source.clone(), named, ids)).with_unplanned(self.unplanned),
             split: split.into(),
             pruned: 0,
             bytes: self.bytes,

@@ -16,6 +16,7 @@ use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::interleave;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
+use conveyor_model::dropped::Unplanned;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 
@@ -33,6 +34,7 @@ pub(super) struct Decoded {
     /// Batches of one schema each, with their rows' record indices in ascending order.
     parts: Vec<(RecordBatch, Vec<usize>)>,
     bad: Refused,
+    pub(super) unplanned: Unplanned,
 }
 
 impl Decoded {

@@ -127,6 +127,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
         projection,
         predicate: Predicate::default(),
         event_time: None,
+        omitted: conveyor_model::dropped::Omitted::default(),
         retry: Retry::default(),
     };
     let first = Node {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use conveyor_epoch::Backoff;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::dropped::Omitted;
 use conveyor_model::plan::{Late, Retry};
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::source::{Read, Source, SourceRows};
@@ -26,6 +27,7 @@ pub(crate) struct SourceTask {
     pub(crate) source: Box<dyn Source>,
     pub(crate) info: StepInfo,
     pub(crate) events: Option<EventTimes>,
+    pub(crate) omitted: Omitted,
     pub(crate) retry: Retry,
     /// Positions of epochs that are not known to be committed.
     pub(crate) positions: VecDeque<(Epoch, Positions)>,
@@ -228,6 +230,7 @@ impl SourceTask {
             conveyor_model::credit::cost(batch.rows())
         });
         let mut delta = RowCounters { rows_in, filtered: pruned, bytes, ..RowCounters::default() };
+        delta.dropped_values = batch.unplanned().map_or(0, |values| values.dropped(&self.omitted));
         delta.dead_letters = self.worker.dead.raw(&self.info, rejected).await?;
         if self.split.as_ref() != Some(&split) {
             self.sync_splits();

@@ -67,6 +67,7 @@ impl PlanBuilder {
             projection: self.1.fields().iter().map(|f| f.name().clone()).collect(),
             predicate: Predicate::default(),
             event_time,
+            omitted: conveyor_model::dropped::Omitted::default(),
             retry: Retry::default(),
         };
         self.node(name, parallelism, NodeInput::Source(Box::new(source)), Vec::new(), NodeOutput::Edges)

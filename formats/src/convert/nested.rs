@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use arrow::array::{Array, ArrayRef, AsArray, downcast_dictionary_array};
 use arrow::buffer::NullBuffer;
-use arrow::datatypes::{DataType, Time64NanosecondType, TimestampNanosecondType};
+use arrow::datatypes::{DataType, FieldRef, Time64NanosecondType, TimestampNanosecondType};
 
 use super::canonical::value_type;
 use super::types::{item, same};
@@ -36,6 +36,30 @@ pub(crate) fn unplanned(found: &DataType, planned: &DataType, path: &str, warner
         }
     } else if let (Some(found), Some(planned)) = (inner(found), inner(planned)) {
         unplanned(found, planned, path, warner);
+    }
+}
+
+/// Counts the values, at any depth, of members that the planned type lacks.
+pub(crate) fn unplanned_values(found: &ArrayRef, planned: &DataType) -> usize {
+    match (found.as_struct_opt(), planned) {
+        _ if found.is_empty() || found.data_type() == planned => 0,
+        (Some(whole), DataType::Struct(planned)) => {
+            let count = |(at, (field, member)): (usize, (&FieldRef, &ArrayRef))| match same(planned, field.name(), at) {
+                Some(same) => unplanned_values(member, planned[same].data_type()),
+                None => {
+                    let nulls = NullBuffer::union(whole.nulls(), member.logical_nulls().as_ref());
+                    member.len() - nulls.map_or(0, |nulls| nulls.null_count())
+                }
+            };
+            whole.fields().iter().zip(whole.columns()).enumerate().map(count).sum()
+        }
+        _ => {
+            let inner = item(planned).or_else(|| value_type(planned));
+            let Some(((places, values), planned)) = items(found).zip(inner) else { return 0 };
+            let values = found.as_map_opt().map_or(&values, |map| map.values());
+            let (from, to) = (places(0).start, places(found.len() - 1).end);
+            unplanned_values(&values.slice(from, to - from), planned)
+        }
     }
 }
 

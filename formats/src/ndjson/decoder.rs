@@ -6,7 +6,7 @@ use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
 
 use super::cell::read_value;
-use super::keys::{Keys, UNWANTED};
+use super::keys::{Keys, UNPLANNED, UNWANTED};
 use super::nested;
 use super::resolve::resolve;
 use crate::text::column::{Cell, Column, Span};
@@ -35,6 +35,8 @@ struct Line {
     /// Number of columns with conditions, and how many are not yet known to hold in this line.
     tested: usize,
     undecided: usize,
+    /// Values in this line, other than null, whose keys are not in the plan.
+    unplanned: u64,
 }
 
 /// The outcome of reading a line.
@@ -99,7 +101,7 @@ impl Decoder {
         let wants_most = 2 * records.slots.len() >= options.full_schema.fields().len();
         let cells = vec![Cell::Missing; records.slots.len()];
         let tested = records.slots.iter().filter(|slot| !slot.tests.is_empty()).count();
-        Ok(Self { records, line: Line { keys, cells, wants_most, tested, undecided: 0 } })
+        Ok(Self { records, line: Line { keys, cells, wants_most, tested, undecided: 0, unplanned: 0 } })
     }
 }
 
@@ -162,7 +164,7 @@ impl Decoder {
             return;
         }
         match self.line.read(&mut self.records, text, first, end, position) {
-            Outcome::Row => {}
+            Outcome::Row => self.records.unplanned.columns += self.line.unplanned,
             Outcome::Pruned => self.records.prune(),
             Outcome::Rejected(error) => {
                 self.records.reject(position, error, &text[start..end]);
@@ -184,6 +186,7 @@ impl Line {
     ) -> Outcome {
         self.cells.fill(Cell::Missing);
         self.undecided = self.tested;
+        self.unplanned = 0;
         match self.cells(records, text, (start, end)) {
             Ok(true) => {}
             Ok(false) => return Outcome::Pruned,
@@ -229,7 +232,8 @@ impl Line {
                     None => return Ok(true),
                 },
             };
-            if slot == UNWANTED {
+            if slot >= UNWANTED {
+                self.skipped(slot, text, value);
                 at = value_end(text, value)?;
                 continue;
             }
@@ -267,6 +271,14 @@ impl Line {
         }
     }
 
+    /// Counts the value at `at`, which is not read, if its key is not in the plan.
+    #[inline(always)]
+    fn skipped(&mut self, slot: usize, text: &[u8], at: usize) {
+        if slot == UNPLANNED && byte(text, at) != b'n' {
+            self.unplanned += 1;
+        }
+    }
+
     /// Records a duplicate value at `start..end`, undoing any condition that the first one decided.
     #[cold]
     fn twice(&mut self, slot: usize, start: usize, end: usize) {
@@ -298,7 +310,9 @@ impl Line {
                 },
             };
             let behind = value_end(text, value)?;
-            if slot != UNWANTED && self.cells[slot] != Cell::Missing {
+            if slot >= UNWANTED {
+                self.skipped(slot, text, value);
+            } else if self.cells[slot] != Cell::Missing {
                 self.twice(slot, value, behind);
             }
             (at, place) = (behind, next);

@@ -8,8 +8,11 @@ use memchr::memmem::Finder;
 use crate::text::scan::{byte, sixteen};
 use crate::unplanned::{self, UnplannedWarner};
 
-/// The slot of a key that is not needed.
-pub(super) const UNWANTED: usize = usize::MAX;
+/// The slot of a planned key that is not needed.
+pub(super) const UNWANTED: usize = usize::MAX - 1;
+
+/// The slot of a key that is not in the plan.
+pub(super) const UNPLANNED: usize = usize::MAX;
 
 /// Maximum keys learned besides the known ones, so that ever-changing keys cannot exhaust memory.
 const MAX_LEARNED: usize = 1024;
@@ -87,7 +90,7 @@ impl Keys {
         memchr::memchr(b'\\', text).is_some() || finders.iter().any(|finder| finder.find(text).is_some())
     }
 
-    /// The slot of a key, or [`UNWANTED`].
+    /// The slot of a key, or [`UNWANTED`], or [`UNPLANNED`].
     pub(super) fn slot(&mut self, key: &[u8]) -> usize {
         if let Some(slot) = self.slots.get(key) {
             return *slot;
@@ -96,10 +99,10 @@ impl Keys {
             self.unplanned += 1;
             self.warner.column(&String::from_utf8_lossy(key));
             if key.len() <= MAX_TEXT {
-                self.slots.insert(key.into(), UNWANTED);
+                self.slots.insert(key.into(), UNPLANNED);
             }
         }
-        UNWANTED
+        UNPLANNED
     }
 
     /// If the text at `at` was seen at or just after position `place` of an earlier record, returns the next

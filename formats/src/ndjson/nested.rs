@@ -47,7 +47,7 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
     let name = &slot.name;
     let value = Json::parse(token)
         .map_err(|wrong| RowError::new(wrong.code, format!("column `{name}`: {}", wrong.why)).column(name))?;
-    match fits(&slot.data_type, &slot.members, &value, &|path| slot.warner.member(&format!("{name}.{path}")))
+    match fits(&slot.data_type, &slot.members, &value, &|_| slot.has_unplanned.set(true))
     {
         Ok(()) => Ok(value),
         Err((wanted, found)) => {
@@ -56,6 +56,18 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
             Err(RowError::new(codes::JSON_TYPE, message).column(name))
         }
     }
+}
+
+/// Counts the members of a column's values that its type lacks, and warns about them.
+pub(crate) fn unplanned_members(slot: &Slot, values: &[Option<Json>]) -> u64 {
+    let count = std::cell::Cell::new(0);
+    let found = |path: &str| {
+        count.set(count.get() + 1);
+        slot.warner.member(&format!("{}.{path}", slot.name));
+    };
+    // All of them are known to fit.
+    values.iter().flatten().for_each(|value| drop(fits(&slot.data_type, &slot.members, value, &found)));
+    count.get()
 }
 
 /// Parses a nested column's value from text: JSON, or base64 for binary.
@@ -77,7 +89,7 @@ pub(crate) fn value_in_text(slot: &Slot, text: &[u8]) -> Result<Json, RowError> 
 }
 
 /// Whether a value fits a type; if not, the innermost type and value that do not. Calls `unplanned` with the
-/// path of each member that the type lacks.
+/// path of each member that the type lacks, unless it is null.
 fn fits(
     data_type: &DataType,
     index: &MemberIndex,
@@ -94,6 +106,7 @@ fn fits(
                 let within = |path: &str| unplanned(&format!("{name}.{path}"));
                 match index.places.find(fields, name, guess) {
                     Some(at) => fits(fields[at].data_type(), &index.inner[at], value, &within)?,
+                    None if *value == Json::Null => {}
                     None => unplanned(name),
                 }
             }

@@ -319,6 +319,11 @@ impl Column {
         }
     }
 
+    /// The values appended with [`Column::push_other`], and nulls.
+    pub(crate) fn others(&self) -> &[Option<Json>] {
+        if let Values::Other(values) = &self.values { values } else { &[] }
+    }
+
     /// The array of the rows so far; the column is empty again.
     pub(crate) fn finish(&mut self) -> Result<ArrayRef> {
         let nulls = self.nulls.finish();

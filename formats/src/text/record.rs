@@ -7,11 +7,12 @@ use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::dropped::Unplanned;
 use conveyor_model::{Error, Result};
 
 use super::column::{Cell, Column, Kind, Span};
 use super::predicate::ColumnFilter;
-use crate::ndjson::MemberIndex;
+use crate::ndjson::{MemberIndex, unplanned_members};
 use crate::unplanned::UnplannedWarner;
 use crate::{DecodeOptions, Decoded, OVERLONG_KEPT, RejectedRecord, codes};
 
@@ -44,6 +45,8 @@ pub(crate) struct Slot {
     pub(crate) members: MemberIndex,
     /// Warns about members that its type lacks.
     pub(crate) warner: UnplannedWarner,
+    /// Whether a value of this call had such a member.
+    pub(crate) has_unplanned: std::cell::Cell<bool>,
 }
 
 /// The needed columns, and the output of one `decode` call.
@@ -66,6 +69,8 @@ pub(crate) struct Records {
     rejected: Vec<RejectedRecord>,
     rejected_bytes: usize,
     pruned: u64,
+    /// Values of the rows so far that the schema has no place for.
+    pub(crate) unplanned: Unplanned,
 }
 
 /// Maps a schema's column names to indices.
@@ -106,6 +111,7 @@ impl Records {
                 tests: ColumnFilter::default(),
                 members,
                 warner,
+                has_unplanned: false.into(),
             });
             Ok(slots.len() - 1)
         };
@@ -132,6 +138,7 @@ impl Records {
             rejected: Vec::new(),
             rejected_bytes: 0,
             pruned: 0,
+            unplanned: Unplanned::default(),
         })
     }
 
@@ -222,6 +229,12 @@ impl Records {
 
     /// Everything gathered since [`Records::begin`].
     pub(crate) fn finish(&mut self, consumed: usize, overlong: bool) -> Result<Decoded> {
+        for (slot, column) in &self.columns {
+            let slot = &self.slots[*slot];
+            if slot.has_unplanned.take() {
+                self.unplanned.add_members(&slot.name, unplanned_members(slot, column.others()));
+            }
+        }
         let columns: Result<Vec<_>> = self.columns.iter_mut().map(|(_, c)| c.finish()).collect();
         let options = RecordBatchOptions::new().with_row_count(Some(self.at.len()));
         let rows =
@@ -234,6 +247,7 @@ impl Records {
             at: std::mem::take(&mut self.at).into(),
             rejected: std::mem::take(&mut self.rejected),
             pruned: std::mem::take(&mut self.pruned),
+            unplanned: std::mem::take(&mut self.unplanned),
             consumed,
             overlong,
         })

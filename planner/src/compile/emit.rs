@@ -12,6 +12,7 @@ use conveyor_model::{Columns, NodeId, PipelineId};
 
 use super::flow::{Kind, Vertex, consumers};
 use super::needs::{before, everything, needed};
+use super::omitted::omitted;
 use super::optimize::Optimized;
 use super::order::keys;
 use super::output::{TypeError, output};
@@ -179,6 +180,7 @@ impl Emitter<'_> {
             def.connector.as_ref().map(|c| (c.name.clone(), c.config.clone())).unwrap_or_default();
         let config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
         let plan = SourcePlan {
+            omitted: omitted(self.graph, source, &full),
             name: def.name.value.clone(),
             connector,
             config,

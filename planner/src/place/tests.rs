@@ -66,6 +66,7 @@ fn source() -> SourcePlan {
         projection: Vec::new(),
         predicate: Predicate::default(),
         event_time: None,
+        omitted: conveyor_model::dropped::Omitted::default(),
         retry: Retry::default(),
     }
 }

@@ -267,6 +267,7 @@ pub(super) fn plan(name: &str, mode: Mode) -> Plan {
         projection: Vec::new(),
         predicate: Predicate::default(),
         event_time: None,
+        omitted: conveyor_model::dropped::Omitted::default(),
         retry: Retry::default(),
     };
     let sink = SinkPlan {

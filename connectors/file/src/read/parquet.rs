@@ -20,6 +20,7 @@ use conveyor_formats::convert::canonical_field;
 use conveyor_formats::guard::{corrupt, guarded, guarded_async};
 use conveyor_formats::predicate::evaluate;
 use conveyor_formats::read::{Piece, ReadRequest};
+use conveyor_model::dropped::Unplanned;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::{Error, Result};
@@ -331,7 +332,7 @@ impl ParquetReader {
         let empty = self.columns.empty();
         let bytes = (left as f64 * self.bytes_per_row) as u64;
         let ids = RowIds::Range { start: self.end, len: 0 };
-        Ok(Next::Rows(Piece { rows: empty, ids, rejected: Vec::new(), pruned: left, bytes }))
+        Ok(Next::Rows(Piece { rows: empty, ids, rejected: Vec::new(), pruned: left, unplanned: Unplanned::default(), bytes }))
     }
 }
 

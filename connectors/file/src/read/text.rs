@@ -372,6 +372,7 @@ impl TextReader {
             ids: RowIds::Listed { at: decoded.at, sub: None },
             rejected: rejected.map(|r| self.bad(r)).collect(),
             pruned: decoded.pruned,
+            unplanned: decoded.unplanned,
             bytes,
         }))
     }

@@ -101,7 +101,9 @@ impl Rows {
 
     /// Each record becomes a row, is rejected, or is counted as filtered.
     pub(super) fn decode(&mut self, split: &str, records: &[Record]) -> Result<Piece> {
-        let (values, from, mut bad) = self.values(parts(split).0, records)?.merged(&self.of_values)?;
+        let mut decoded = self.values(parts(split).0, records)?;
+        let unplanned = std::mem::take(&mut decoded.unplanned);
+        let (values, from, mut bad) = decoded.merged(&self.of_values)?;
         let mut kept: Vec<&Record> = from.iter().map(|at| &records[*at]).collect();
         let (mut values, mut columns, mut keep) =
             (values.columns().iter(), Vec::new(), vec![true; kept.len()]);
@@ -131,7 +133,7 @@ impl Rows {
             bytes: letter::write(&records[at], self.whole_letters),
         });
         let ids = RowIds::Listed { at: kept.iter().map(|record| record.offset as u64).collect(), sub: None };
-        Ok(Piece { rows, ids, rejected: rejected.collect(), pruned, bytes: 0 })
+        Ok(Piece { rows, ids, rejected: rejected.collect(), pruned, unplanned, bytes: 0 })
     }
 
     fn values(&mut self, topic: &str, records: &[Record]) -> Result<Decoded> {

@@ -48,6 +48,7 @@ impl JsonReader {
             let decoded = self.decoder.decode(&lines.slice(done..), done as u64 + 1, true)?;
             out.add(decoded.rows, decoded.at.iter().map(|byte| record(*byte)).collect());
             out.bad.extend(decoded.rejected.into_iter().map(|bad| (record(bad.offset), bad.error)));
+            out.unplanned.add(&decoded.unplanned);
             done += decoded.consumed;
         }
         Ok(())

@@ -193,6 +193,7 @@ impl SchemaReader {
                     RowIds::Listed { at, .. } => at.iter().copied().map(record).collect(),
                 };
                 out.add(piece.rows, from);
+                out.unplanned.add(&piece.unplanned);
                 out.bad.extend(piece.rejected.into_iter().map(|bad| (record(bad.offset), bad.error)));
             }
             Err(error) => {

@@ -43,6 +43,7 @@ pub(crate) fn source(
         projection: schema.fields().iter().map(|f| f.name().clone()).collect(),
         predicate: Predicate::default(),
         event_time,
+        omitted: conveyor_model::dropped::Omitted::default(),
         retry: PATIENT,
     }))
 }

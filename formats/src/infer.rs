@@ -146,6 +146,25 @@ pub struct Inferred {
     pub warnings: Vec<(String, String)>,
     /// Columns without a value.
     pub empty: Vec<String>,
+    /// The evidence behind the types, if the sample is JSON.
+    pub json: JsonTypes,
+}
+
+/// The types of the JSON values in one or more samples. Unlike a schema, it distinguishes text from members that
+/// were only ever null or empty.
+#[derive(Debug, Clone, Default)]
+pub struct JsonTypes(Members);
+
+impl JsonTypes {
+    /// Adds the evidence of another sample.
+    pub fn add(&mut self, other: JsonTypes) {
+        other.0.types.into_iter().for_each(|(name, common)| self.0.add(&name, common));
+    }
+
+    /// The type that a column would have if all samples were one.
+    pub fn column(&self, name: &str) -> Option<DataType> {
+        self.0.names.get(name).map(|at| self.0.types[*at].1.clone().data_type())
+    }
 }
 
 /// Infers a column's type from these values, by the CSV rules.
@@ -364,5 +383,5 @@ pub(crate) fn lines(declared: &[FieldRef]) -> Result<Inferred> {
             format!("the column `{COLUMN}` of plain lines is text, not {}", schema.field(0).data_type());
         return Err(Error::bad_input(codes::LINES_SCHEMA, message).help("cast it in a step"));
     }
-    Ok(Inferred { schema, notes: Vec::new(), warnings: Vec::new(), empty: Vec::new() })
+    Ok(Inferred { schema, notes: Vec::new(), warnings: Vec::new(), empty: Vec::new(), json: JsonTypes::default() })
 }

@@ -11,6 +11,9 @@ use serde_json::Value;
 
 use crate::types::type_name;
 
+/// Most bytes of type names in a warning.
+const LONGEST_TYPES: usize = 400;
+
 /// Gives a source's columns the types they have in `plan`, if the manifest still describes the same source.
 /// New columns are appended. `connector` says which settings are sniffed rather than written.
 pub fn keep(plan: &Plan, connector: &dyn SourceConnector, request: &DiscoverRequest, found: &mut Examined) {
@@ -80,11 +83,19 @@ fn pin_types(before: &SourcePlan, found: &mut Examined) {
         {
             let (name, kept, other) =
                 (field.name(), type_name(field.data_type()), type_name(today.data_type()));
-            found.warnings.push(format!(
-                "`{name}` stays {kept}, the type that the pipeline started with; its current files suggest \
-                 {other}. Values that do not fit become dead letters. Set `schema: {{{name}: {other}}}` to change \
-                 it"
-            ));
+            found.warnings.push(if kept.len() + other.len() > LONGEST_TYPES {
+                format!(
+                    "`{name}` keeps the type that the pipeline started with, although its current files suggest \
+                     another. Values that do not fit become dead letters, and new members are dropped. Declare its \
+                     type under `schema` to change it"
+                )
+            } else {
+                format!(
+                    "`{name}` stays {kept}, the type that the pipeline started with; its current files suggest \
+                     {other}. Values that do not fit become dead letters. Set `{}` to change it",
+                    conveyor_model::advice::schema(name, &other)
+                )
+            });
         }
     }
     let new = now.fields().iter().filter(|field| !had.has(field.name()));

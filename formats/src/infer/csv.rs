@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use arrow::datatypes::FieldRef;
 use conveyor_model::{Error, Result};
 
-use super::{Common, Inferred, Members, Outliers, declare, notes};
+use super::{Common, Inferred, JsonTypes, Members, Outliers, declare, notes};
 use crate::codes;
 use crate::csv::{
     CsvOptions, Ending, Fields, ending, is_blank, may_be_thousands, skip_lines, strip, unnamed, unquote,
@@ -205,7 +205,7 @@ pub(crate) fn csv(
     // Such columns become numbers if other files have numbers in them.
     let empty = members.empty().into_iter().chain(grouped).collect();
     let schema = declare(members.fields(), declared, false)?;
-    Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty })
+    Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty, json: JsonTypes::default() })
 }
 
 /// The error for when no record has as many values as the header has names.

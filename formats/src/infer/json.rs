@@ -6,7 +6,7 @@ use arrow::datatypes::FieldRef;
 use conveyor_model::nested::{MAX_LEVELS, brackets};
 use conveyor_model::{Error, Result};
 
-use super::{Common, Inferred, MANY_KEYS, Members, Outliers, declare, notes, whole};
+use super::{Common, Inferred, JsonTypes, MANY_KEYS, Members, Outliers, declare, notes, whole};
 use crate::codes;
 use crate::ndjson::{Json, JsonField};
 use crate::sniff::split_lines;
@@ -81,8 +81,8 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
         .filter_map(keys_as_data)
         .filter(|(name, _)| !declared.iter().any(|d| d.name() == name));
     let warnings = warnings.chain(broken).chain(maps).chain(columns_as_records(records, &members)).collect();
-    let schema = declare(members.fields(), declared, true)?;
-    Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty })
+    let schema = declare(members.clone().fields(), declared, true)?;
+    Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty, json: JsonTypes(members) })
 }
 
 /// Warns that an object column has so many members that its keys are probably data.

@@ -1,17 +1,50 @@
-//! Finds the value and file that force a column to text when all other files agree on another type.
+//! Finds the value and file that force a column to text when all other files agree on another type,
+//! and the JSON members that are text because the files disagree.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
 use bytes::Bytes;
 use conveyor_formats::DecodeOptions;
 use conveyor_formats::convert::common;
+use conveyor_model::advice;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::types::type_name;
 
 use super::discover::Columns;
 
-/// Reports each such column, with a suggested fix.
+/// Most paths named in one warning.
+const NAMED: usize = 5;
+
+/// Names the places in these JSON columns that are text although a file has another type there.
+pub(crate) fn json_texts<'a>(columns: impl Iterator<Item = &'a Field>, files: &[Columns]) -> Option<String> {
+    let mut paths = BTreeSet::new();
+    for field in columns {
+        for own in files.iter().filter_map(|file| file.schema.field_with_name(field.name()).ok()) {
+            made_text(own.data_type(), field.data_type(), field.name(), &mut paths);
+        }
+    }
+    let named: Vec<String> = paths.iter().take(NAMED).map(|path| format!("`{path:.128}`")).collect();
+    let more = if paths.len() > NAMED { format!(" and {} more", paths.len() - NAMED) } else { String::new() };
+    (!paths.is_empty())
+        .then(|| format!("read as JSON text, because the type differs between files: {}{more}", named.join(", ")))
+}
+
+fn made_text(own: &DataType, merged: &DataType, path: &str, paths: &mut BTreeSet<String>) {
+    match (own, merged) {
+        (DataType::Utf8View, _) => {}
+        (_, DataType::Utf8View) => drop(paths.insert(path.to_owned())),
+        (DataType::List(own), DataType::List(merged)) => made_text(own.data_type(), merged.data_type(), path, paths),
+        (DataType::Struct(own), DataType::Struct(merged)) => {
+            for (own, (_, merged)) in own.iter().filter_map(|own| Some((own, merged.find(own.name())?))) {
+                made_text(own.data_type(), merged.data_type(), &format!("{path}.{}", own.name()), paths);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Reports each column that one file forces to text, with a suggested fix.
 pub(crate) fn texts(schema: &Schema, declared: &[FieldRef], files: &[Columns]) -> Vec<String> {
     let texts = schema.fields().iter().filter(|field| *field.data_type() == DataType::Utf8View);
     let typed = files.iter().flat_map(|file| {
@@ -51,7 +84,8 @@ fn text(name: &str, files: &[Columns]) -> Option<String> {
     let wanted = type_name(&wanted);
     Some(format!(
         "`{name}` is text because of record {record} of {file}: {why}. In other files it is {wanted}: set \
-         `schema: {{{name}: {wanted}}}`, and records such as this one become dead letters"
+         `{}`, and records such as this one become dead letters",
+        advice::schema(name, &wanted)
     ))
 }
 

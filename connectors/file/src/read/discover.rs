@@ -3,11 +3,12 @@
 //! Each text file is sniffed separately; the first file's dialect is added to the settings. The schema is
 //! merged from many files, using the first bytes or the footer of each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_connector_sdk::settings::ConnectorSettings as _;
+use conveyor_formats::infer::JsonTypes;
 use conveyor_formats::sniff::Sniffed;
 use conveyor_formats::{TextFormat, columnar, infer};
 use conveyor_model::plan::Mode;
@@ -206,12 +207,13 @@ impl Found {
         let (mut seen, mut warnings, mut blank, mut long) = (Vec::new(), Vec::new(), false, false);
         for (number, look) in looks.into_iter().enumerate() {
             let name = look.file.url.rsplit('/').next().unwrap_or_default().to_owned();
-            let columns = match look.columns(&self.config, number == 0).await {
+            let mut columns = match look.columns(&self.config, number == 0).await {
                 Ok(columns) => columns,
                 Err(e) if number == 0 => return Err(e),
                 Err(_) => continue,
             };
             union.add(&columns.schema, &columns.empty);
+            union.add_json(std::mem::take(&mut columns.json));
             if number == 0 {
                 (blank, long) = (columns.blank, columns.long);
                 self.notes.extend(columns.notes.iter().cloned());
@@ -239,10 +241,15 @@ impl Found {
             let kind = self.schema.field_with_name(column).map(|field| field.data_type().clone());
             why.contains(&format!("`{column}` is text")) && kind.is_ok_and(|kind| kind != DataType::Utf8View)
         };
-        warnings.retain(|(column, why)| !decided(column, why));
+        // One warning is enough for a column.
+        let mut told = HashSet::new();
+        warnings.retain(|(column, why)| !decided(column, why) && (column.is_empty() || told.insert(column.clone())));
         self.warnings.extend(warnings.into_iter().map(|(_, why)| why));
         self.warnings.extend(conflicts::texts(&self.schema, declared, &seen));
-        self.warnings.extend(union.warnings());
+        self.warnings.extend(union.warnings().chain(conflicts::json_texts(union.resolved(), &seen)));
+        if adds && self.config.given().contains_key("nullValues") {
+            self.warnings.push("`nullValues` applies only to CSV, and has no effect on JSON: remove it".to_owned());
+        }
         Ok(())
     }
 
@@ -333,6 +340,7 @@ pub(crate) struct Columns {
     pub(crate) schema: Schema,
     /// Columns with no value in the sample.
     pub(crate) empty: Vec<String>,
+    json: JsonTypes,
     notes: Vec<String>,
     /// Each with the name of the column it concerns.
     pub(crate) warnings: Vec<(String, String)>,
@@ -378,6 +386,7 @@ impl Look {
             long: !start.complete,
             schema: Schema::empty(),
             empty: Vec::new(),
+            json: JsonTypes::default(),
             notes: Vec::new(),
             warnings: Vec::new(),
             text: None,
@@ -387,7 +396,7 @@ impl Look {
             let found =
                 format.infer(&start.bytes, start.complete, &[]).map_err(|e| e.in_split(&columns.file.url))?;
             columns.schema = found.schema.as_ref().clone();
-            (columns.empty, columns.notes) = (found.empty, found.notes);
+            (columns.empty, columns.notes, columns.json) = (found.empty, found.notes, found.json);
             let found_of_all = config.found();
             let doubts =
                 told.warnings.into_iter().filter(|(setting, _)| !found_of_all.contains_key(*setting));
@@ -417,6 +426,7 @@ async fn columnar(file: Arc<SourceFile>, config: &SourceConfig) -> Result<Column
         blank: false,
         long: false,
         empty: empty.collect(),
+        json: JsonTypes::default(),
         schema,
         notes: vec!["schema read from the file".to_owned()],
         warnings: Vec::new(),
@@ -434,6 +444,7 @@ async fn sample_later_parts(format: &TextFormat, from: u64, seen: &mut Columns) 
     let file = seen.file.clone();
     let mut union = MergedSchema::default();
     union.add(&seen.schema, &seen.empty);
+    union.add_json(std::mem::take(&mut seen.json));
     let step = (file.size - from) / PARTS;
     for part in 1..=PARTS {
         let end = if part == PARTS { file.size } else { from + step * part };
@@ -442,9 +453,11 @@ async fn sample_later_parts(format: &TextFormat, from: u64, seen: &mut Columns) 
         let Some(first) = memchr::memchr(b'\n', &bytes) else { continue };
         if let Ok(found) = format.infer(&bytes[first + 1..], part == PARTS, &[]) {
             union.add(&found.schema, &found.empty);
+            union.add_json(found.json);
         }
     }
     seen.empty = union.empty();
     seen.schema = union.schema();
+    seen.json = union.json;
     Ok(())
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_formats::convert::common;
+use conveyor_formats::infer::JsonTypes;
 use conveyor_model::types::type_name;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Result, advice};
 
 use crate::codes;
 
@@ -20,6 +21,8 @@ pub(crate) struct MergedSchema {
     alike: HashMap<String, usize>,
     /// Treat names that differ only in case and spaces as one column, as for CSV headers.
     pub(crate) near: bool,
+    /// The evidence of all JSON files so far.
+    pub(crate) json: JsonTypes,
 }
 
 #[derive(Debug)]
@@ -32,8 +35,10 @@ struct Column {
 
 #[derive(Debug)]
 enum Conflict {
-    /// Incompatible types; the first is kept.
-    Types(DataType, DataType),
+    /// Incompatible types at this path; the first is kept.
+    Types(String, DataType, DataType),
+    /// Incompatible types in JSON files, resolved as within one file.
+    Json,
     /// Timestamps with and without a zone, which only text can distinguish.
     Zones,
 }
@@ -68,6 +73,22 @@ impl MergedSchema {
                 known.field = known.field.clone().with_metadata(HashMap::new());
             }
         }
+    }
+
+    /// Adds the evidence of the JSON file that was added last, and resolves the conflicts that it caused.
+    pub(crate) fn add_json(&mut self, types: JsonTypes) {
+        self.json.add(types);
+        for column in self.columns.iter_mut().filter(|column| column.apart.is_some()) {
+            if let Some(kind) = self.json.column(column.field.name()) {
+                column.field.set_data_type(kind);
+                column.apart = Some(Conflict::Json);
+            }
+        }
+    }
+
+    /// The columns whose conflicts [`MergedSchema::add_json`] resolved.
+    pub(crate) fn resolved(&self) -> impl Iterator<Item = &Field> {
+        self.columns.iter().filter(|c| matches!(c.apart, Some(Conflict::Json))).map(|c| &c.field)
     }
 
     /// The index of the column that a file calls `name`.
@@ -140,17 +161,21 @@ impl MergedSchema {
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         self.columns.iter().filter_map(|column| {
             let name = column.field.name();
-            let Conflict::Types(first, other) = column.apart.as_ref()? else {
-                return Some(format!(
-                    "`{name}` is text because some files have times with a zone and others without; set `schema: \
-                     {{{name}: timestamp}}` if those without are in UTC"
-                ));
-            };
-            let (first, other) = (type_name(first), type_name(other));
-            Some(format!(
-                "`{name}` is {first} in the first file and {other} in another: values that are not {first} become \
-                 dead letters; declare its type under `schema` if that is not intended"
-            ))
+            match column.apart.as_ref()? {
+                Conflict::Json => None,
+                Conflict::Zones => Some(format!(
+                    "`{name}` is text because some files have times with a zone and others without; set `{}` if \
+                     those without are in UTC",
+                    advice::schema(name, "timestamp")
+                )),
+                Conflict::Types(path, first, other) => {
+                    let (first, other) = (type_name(first), type_name(other));
+                    Some(format!(
+                        "`{path}` is {first:.80} in the first file and {other:.80} in another: values that are not \
+                         {first:.80} become dead letters; declare its type under `schema` if that is not intended"
+                    ))
+                }
+            }
         })
     }
 }
@@ -158,13 +183,42 @@ impl MergedSchema {
 impl Column {
     fn widen(&mut self, other: &DataType) {
         let known = self.field.data_type();
-        match (common(known, other), known, other) {
-            (Some(wider), ..) => self.field.set_data_type(wider),
+        let wider = match (common(known, other), known, other) {
+            (Some(wider), ..) => wider,
             (None, DataType::Timestamp(..), DataType::Timestamp(..)) => {
                 self.apart = Some(Conflict::Zones);
-                self.field.set_data_type(DataType::Utf8View);
+                DataType::Utf8View
             }
-            (None, ..) => drop(self.apart.get_or_insert(Conflict::Types(known.clone(), other.clone()))),
+            (None, ..) => merged(known, other, self.field.name(), &mut self.apart),
+        };
+        self.field.set_data_type(wider);
+    }
+}
+
+/// Merges two types member by member. Where they conflict, the first is kept, and the first such place recorded.
+fn merged(first: &DataType, other: &DataType, path: &str, conflict: &mut Option<Conflict>) -> DataType {
+    let with = |field: &Field, kind| field.clone().with_data_type(kind).with_nullable(true);
+    match (common(first, other), first, other) {
+        (Some(wider), ..) => wider,
+        (None, DataType::List(a), DataType::List(b)) => {
+            DataType::List(Arc::new(with(a, merged(a.data_type(), b.data_type(), path, conflict))))
+        }
+        (None, DataType::Struct(a), DataType::Struct(b)) => {
+            let mut all: Vec<Field> = a.iter().map(|field| with(field, field.data_type().clone())).collect();
+            let places: HashMap<&String, usize> = a.iter().map(|field| field.name()).zip(0..).collect();
+            for field in b {
+                let Some(&at) = places.get(field.name()) else {
+                    all.push(with(field, field.data_type().clone()));
+                    continue;
+                };
+                let path = format!("{path}.{}", field.name());
+                all[at].set_data_type(merged(a[at].data_type(), field.data_type(), &path, conflict));
+            }
+            DataType::Struct(all.into())
+        }
+        (None, ..) => {
+            conflict.get_or_insert_with(|| Conflict::Types(path.to_owned(), first.clone(), other.clone()));
+            first.clone()
         }
     }
 }
@@ -183,6 +237,19 @@ mod tests {
         assert_eq!(common(&list(uuid.clone()), &list(text("item"))), Some(list(text("item"))));
         assert_eq!(common(&object(uuid.clone()), &object(text("item"))), Some(object(text("item"))));
         assert_eq!(common(&list(uuid.clone()), &list(uuid.clone())), Some(list(uuid)));
+    }
+
+    #[test]
+    fn a_conflict_in_one_member_leaves_the_others_alone() {
+        let column = |members: &[(&str, DataType)]| {
+            let members = members.iter().map(|(name, kind)| Field::new(*name, kind.clone(), true));
+            Schema::new(vec![Field::new("o", DataType::Struct(members.collect()), true)])
+        };
+        let mut union = MergedSchema::default();
+        union.add(&column(&[("a", DataType::Int64)]), &[]);
+        union.add(&column(&[("a", DataType::Boolean), ("b", DataType::Int32)]), &[]);
+        assert_eq!(union.schema(), column(&[("a", DataType::Int64), ("b", DataType::Int32)]));
+        assert!(union.warnings().any(|w| w.starts_with("`o.a` is int64 in the first file and bool")));
     }
 
     #[test]

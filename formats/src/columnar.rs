@@ -148,6 +148,10 @@ impl Columns {
     /// If a column's type cannot be converted to the requested one.
     pub fn piece(&self, decoded: &RecordBatch, ids: &RowIds, bytes: u64) -> Result<Piece> {
         self.compare(decoded.schema_ref());
+        let widened = convert::widened(decoded).map_err(|e| {
+            Error::bad_input(codes::COLUMN_TYPE, "a decimal has more digits than its type allows").because(e)
+        })?;
+        let decoded = widened.as_ref().unwrap_or(decoded);
         let rows = decoded.num_rows();
         let mut columns = Vec::with_capacity(self.needed.len());
         let mut bad: Vec<(usize, usize)> = Vec::new();

@@ -12,6 +12,7 @@
 
 mod batch;
 mod canonical;
+mod digits;
 mod nested;
 mod size;
 mod text;
@@ -29,6 +30,7 @@ use conveyor_model::{Error, Result};
 
 pub use self::batch::{fit, pick};
 pub use self::canonical::{Meaning, canonical, canonical_field};
+pub(crate) use self::digits::widened;
 pub(crate) use self::nested::{any_leaf, unplanned, unplanned_values};
 pub use self::text::{for_cast, numbers_as_text, typed};
 pub use self::types::common;

@@ -10,6 +10,7 @@ use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
 use super::nested::{any_leaf, first_nanoseconds};
+use super::digits::overflows;
 use super::size;
 use super::types::widens_deeply;
 use crate::codes;
@@ -24,10 +25,14 @@ const MOST_GROWTH: u64 = 8;
 /// # Errors
 /// `BadInput` if a column is missing, undeclared, duplicated, or cannot be converted losslessly.
 pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
-    if rows.schema_ref() == declared {
+    let given = rows.schema_ref();
+    if let Some(at) = rows.columns().iter().position(overflows) {
+        let why = format!("the column `{}` has a decimal with more digits than its type allows", given.field(at).name());
+        return Err(wrong(codes::COLUMN_TYPE, why, declared));
+    }
+    if given == declared {
         return Ok(rows.clone());
     }
-    let given = rows.schema_ref();
     for field in given.fields() {
         if declared.index_of(field.name()).is_err() {
             return Err(wrong(

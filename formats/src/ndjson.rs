@@ -15,6 +15,7 @@
 //!   (out of range), `invalid-utf8` (including an unpaired surrogate escape), `json-syntax` (malformed JSON,
 //!   with the byte offset in the line), `json-depth` (nested deeper than 64), `record-too-long`.
 //! - A text column accepts any value, with non-strings as JSON text. Integers may be written `1.0` or `1e3`.
+//!   Numbers and booleans may be in quotes.
 //!   Timestamps and dates are RFC 3339 strings. Binary is base64. `\u0000` is an ordinary character.
 //!
 //! # Writing
@@ -41,6 +42,7 @@ pub use encoder::Encoder;
 pub(crate) use encoder::record;
 pub use encoder::texts;
 pub(crate) use members::MemberIndex;
+pub use nested::quote_nested;
 pub(crate) use nested::{nested_array, readable, unplanned_members, value_in_text};
 pub use split::{JsonSplitter, is_list};
 pub(crate) use tree::{Json, JsonField};

@@ -90,27 +90,27 @@ fn read_other(kind: Kind, text: &[u8], at: usize) -> Result<(Cell, usize), LineE
     let end = value_end(text, at)?;
     let token = &text[at..end];
     let span = Span::new(at, end, false);
-    let cell = match (kind, token) {
-        (_, b"null") => Cell::Null,
+    // Web servers write all values as strings, and most programs do so with decimals and 64-bit integers.
+    let bare = token.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\"")).unwrap_or(token);
+    let cell = match (kind, bare) {
+        _ if token == b"null" => Cell::Null,
         (Kind::Bool, b"true") => Cell::Bool(true),
         (Kind::Bool, b"false") => Cell::Bool(false),
-        (Kind::Int(least, greatest), _) => match whole(token) {
+        (Kind::Int(least, greatest), _) => match whole(bare) {
             Ok(v) if i128::from(least) <= v && v <= i128::from(greatest) => Cell::Int(v as i64),
             _ => Cell::Bad(span),
         },
-        (Kind::Unsigned, _) => match whole(token) {
+        (Kind::Unsigned, _) => match whole(bare) {
             Ok(v) if v >= 0 && v <= i128::from(u64::MAX) => Cell::Wide(v),
             _ => Cell::Bad(span),
         },
-        (Kind::Decimal(precision, scale), _) => {
-            // Most programs write decimals as strings, so that readers do not parse them as floats.
-            let digits = token.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\""));
-            decimal(digits.unwrap_or(token), precision, scale).map_or(Cell::Bad(span), Cell::Wide)
+        (Kind::Decimal(precision, scale), _) => decimal(bare, precision, scale).map_or(Cell::Bad(span), Cell::Wide),
+        (Kind::Float | Kind::Single, _) => {
+            let number = float(bare, 0).filter(|(_, end)| *end == bare.len());
+            let number = number.and_then(|(v, _)| if kind == Kind::Single { single(bare, v) } else { Some(v) });
+            let word = || NOT_FINITE.iter().find(|(word, _)| *word == bare).map(|(_, value)| *value);
+            number.or_else(word).map_or(Cell::Bad(span), Cell::Float)
         }
-        (Kind::Float | Kind::Single, _) => match NOT_FINITE.iter().find(|(word, _)| *word == token) {
-            Some((_, value)) => Cell::Float(*value),
-            None => Cell::Bad(span),
-        },
         (Kind::Text, _) if is_json(token) => Cell::Text(span),
         (Kind::Other, _) => Cell::Raw(span),
         _ => Cell::Bad(span),

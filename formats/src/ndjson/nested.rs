@@ -58,6 +58,36 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
     }
 }
 
+/// Rewrites a JSON object so that each list or object in the place of a text field is a string with its JSON text.
+/// `None` if there is no such value, or the text is not valid JSON.
+pub fn quote_nested(text: &str, fields: &Fields) -> Option<String> {
+    fn quote(value: &mut Json, of: &DataType) -> bool {
+        let mut changed = false;
+        match (&mut *value, of) {
+            (Json::List(_) | Json::Object(_), _) if of.is_string() => {
+                *value = Json::Text(value.to_string().into());
+                return true;
+            }
+            (Json::List(items), DataType::List(item)) => {
+                items.iter_mut().for_each(|one| changed |= quote(one, item.data_type()));
+            }
+            (Json::Object(members), _) => {
+                for (name, member) in members {
+                    let of = match of {
+                        DataType::Struct(fields) => fields.find(name).map(|(_, field)| field.data_type()),
+                        other => map_values(other),
+                    };
+                    changed |= of.is_some_and(|of| quote(member, of));
+                }
+            }
+            _ => {}
+        }
+        changed
+    }
+    let mut value = Json::parse(text.as_bytes()).ok()?;
+    quote(&mut value, &DataType::Struct(fields.clone())).then(|| value.to_string())
+}
+
 /// Counts the members of a column's values that its type lacks, and warns about them.
 pub(crate) fn unplanned_members(slot: &Slot, values: &[Option<Json>]) -> u64 {
     let count = std::cell::Cell::new(0);

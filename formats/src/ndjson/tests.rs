@@ -2,6 +2,7 @@
 
 mod broken;
 mod large;
+mod loose;
 mod twice;
 
 use std::sync::Arc;

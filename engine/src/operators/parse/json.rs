@@ -1,16 +1,19 @@
 //! Parses JSON objects by field name; missing fields are null.
 //!
 //! Scalars, including numbers in lists and structs, are read as text and typed by the strict cast, because
-//! the JSON reader would silently truncate 1.5 to 1 in an integer column.
+//! the JSON reader would silently truncate 1.5 to 1 in an integer column. A list or object in a text field is
+//! its JSON text.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, RecordBatch, StringViewArray, UInt32Array};
 use arrow::compute::{concat_batches, take};
-use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef};
 use arrow::json::ReaderBuilder;
 use conveyor_formats::convert::numbers_as_text;
+use conveyor_formats::ndjson::quote_nested;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::nested::repeated_key;
@@ -24,6 +27,9 @@ const MAX_DEPTH: usize = 128;
 
 pub(super) struct Json {
     column: String,
+    /// The fields as declared.
+    fields: Fields,
+    /// The fields as the reader returns them.
     schema: SchemaRef,
 }
 
@@ -38,7 +44,7 @@ impl Json {
             Field::new(field.name(), of, true)
         };
         let schema = Arc::new(Schema::new(fields.iter().map(read).collect::<Vec<_>>()));
-        Self { column: column.to_owned(), schema }
+        Self { column: column.to_owned(), fields: fields.into(), schema }
     }
 
     /// Parses these rows at once, or returns the first error.
@@ -104,9 +110,15 @@ struct Found {
 
 impl Format for Json {
     fn parse(&mut self, texts: &StringViewArray) -> Result<Parts> {
+        if let Ok(read) = self.read(texts, 0..texts.len()) {
+            return Ok(Parts { columns: read.columns().to_vec(), failures: Vec::new() });
+        }
+        // The reader takes only scalars as text.
+        let quoted = |text| quote_nested(text, &self.fields).map_or(Cow::Borrowed(text), Cow::Owned);
+        let texts: StringViewArray = texts.iter().map(|text| text.map(quoted)).collect();
         let mut found = Found::default();
         if !texts.is_empty() {
-            self.search(texts, 0..texts.len(), &mut found);
+            self.search(&texts, 0..texts.len(), &mut found);
         }
         let read = concat_batches(&self.schema, &found.batches).map_err(kernel)?;
         if found.failures.is_empty() {

@@ -168,9 +168,9 @@ fn json_is_parsed_strictly_row_by_row() {
             Some("null"),
         ],
     );
-    assert_eq!(given.lines(), [r#"{"n":1,"s":"x"}"#, "{}", r#"{"n":7,"s":"8"}"#, "{}"]);
+    assert_eq!(given.lines(), [r#"{"n":1,"s":"x"}"#, "{}", r#"{"n":7,"s":"8"}"#, "{}", r#"{"s":"{\"deep\":1}"}"#]);
     let json = "parse-json";
-    let bad = [(1, "cast-failed"), (3, json), (5, json), (6, json), (7, json), (9, json), (10, json)];
+    let bad = [(1, "cast-failed"), (3, json), (5, json), (6, json), (7, json), (10, json)];
     assert_eq!(given.codes(), bad);
 }
 
@@ -223,6 +223,29 @@ fn key_values_may_be_quoted() {
     let given = parse(format, rows);
     assert_eq!(given.lines(), [r#"{"n":1,"s":"x \"y"}"#, r#"{"s":"a=b"}"#, "{}"]);
     assert_eq!(given.codes(), [(2, "parse-key-value"), (3, "parse-key-value")]);
+}
+
+#[test]
+fn key_values_have_escapes_flags_and_empty_values() {
+    let input = schema(&[("line", DataType::Utf8View)]);
+    let output = schema(&[("n", DataType::Int64), ("s", DataType::Utf8View), ("hit", DataType::Boolean)]);
+    let format = ParseFormat::KeyValue { pair: " ".into(), separator: "=".into() };
+    let fields = output.fields().iter().cloned().collect();
+    let op = Op::Parse(Parse { column: "line".into(), format, fields, keep: false });
+    let lines = [
+        r#"s="a\r\n\tb \u00fc\ud83d\ude00\U0001F600""#,
+        r#"s="C:\Users\d+ \ud83d \u12 \\""#,
+        r#"INFO "not n=1" hit n= s="#,
+        "hit",
+    ];
+    let given = run_one(&step(op, &input, &output), batch(&input, vec![texts(lines.map(Some))])).unwrap();
+    let wanted = [
+        r#"{"s":"a\r\n\tb ü😀😀"}"#,
+        r#"{"s":"C:\\Users\\d+ \\ud83d \\u12 \\"}"#,
+        r#"{"s":"","hit":true}"#,
+        r#"{"hit":true}"#,
+    ];
+    assert_eq!(given.lines(), wanted);
 }
 
 #[test]

@@ -23,7 +23,8 @@ pub(crate) mod state;
 mod tests;
 mod validate;
 
-use conveyor_expr::ExprError;
+use arrow::datatypes::SchemaRef;
+use conveyor_expr::{ExprError, with_released_zones};
 use conveyor_model::step::{Extension, Flatten, Op, Step};
 use conveyor_model::{Error, Result};
 
@@ -100,6 +101,22 @@ pub fn build_chain(steps: &[Step], context: &BuildContext<'_>) -> Result<Vec<(St
         chain.push((StepInfo { id: step.id.as_str().into(), name: step.name.as_str().into() }, operator));
     }
     Ok(chain)
+}
+
+/// Compiles a step's SQL so that its result has the planned types, if it can: in a plan of 0.2.0, `AT TIME ZONE` always
+/// gives an instant, and keeps doing so until the manifest is applied again.
+fn as_planned<T>(
+    step: &Step,
+    compile: impl Fn(&SchemaRef) -> Result<T, ExprError>,
+    has_planned_types: impl Fn(&T) -> bool,
+) -> Result<T> {
+    let current = compile(&step.input);
+    if !current.as_ref().is_ok_and(&has_planned_types)
+        && let Some(released) = compile(&with_released_zones(&step.input)).ok().filter(&has_planned_types)
+    {
+        return Ok(released);
+    }
+    current.map_err(|e| compile_error(step, e))
 }
 
 /// The error for a step's expression that does not compile.

@@ -22,7 +22,7 @@ use datafusion_sql::sqlparser::ast;
 use crate::error::ExprError;
 use crate::functions::{CONFIG, Functions, check_stable, parser_options};
 use crate::numbers::Numbers;
-use crate::{bounded, codes, fence, lints, pattern, workarounds};
+use crate::{bounded, codes, fence, lints, pattern, workarounds, zones};
 
 pub(crate) struct Compiled {
     /// Typed and simplified, over the whole input.
@@ -254,7 +254,7 @@ fn fold_integers(logical: Logical) -> Result<Logical, DataFusionError> {
 /// Casts the result to the canonical type that plans use.
 ///
 /// Timestamps become `Timestamp(Microsecond, "UTC")`, even if a function returns nanoseconds or drops the
-/// zone. Those that come from a zoneless or nanosecond column keep their type.
+/// zone. Local times, from a zoneless column or `AT TIME ZONE`, and those from a nanosecond column keep their type.
 fn canonical(logical: Logical, schema: &DFSchema, boolean: bool) -> Result<Logical, DataFusionError> {
     let found = logical.get_type(schema)?;
     let wanted = match &found {
@@ -266,7 +266,8 @@ fn canonical(logical: Logical, schema: &DFSchema, boolean: bool) -> Result<Logic
             let mut columns = columns.iter().filter_map(|column| schema.data_type(column).ok());
             let fine = |one: &DataType| matches!(one, DataType::Timestamp(TimeUnit::Nanosecond, _));
             let fine = *unit == TimeUnit::Nanosecond && columns.clone().any(fine);
-            let local = zone.is_none() && columns.any(|one| matches!(one, DataType::Timestamp(_, None)));
+            let converted = zones::makes_local(&logical) && !zones::are_labels(schema);
+            let local = zone.is_none() && (converted || columns.any(|one| matches!(one, DataType::Timestamp(_, None))));
             let unit = if fine { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
             DataType::Timestamp(unit, (!local).then(|| "UTC".into()))
         }

@@ -7,7 +7,7 @@
 //! - Column names are case sensitive, as they are written in the data; function names are not.
 //! - Integer `+`, `-` and `*` that overflow fail instead of wrapping around.
 //! - Output text is `Utf8View`. A timestamp is `Timestamp(Microsecond, "UTC")` unless it comes from a column
-//!   without a zone or in nanoseconds.
+//!   without a zone or in nanoseconds, or from an instant `AT TIME ZONE`.
 //! - A value that a function makes has at most 8 MiB; a larger one fails its row.
 //! - Functions whose result is not determined by the row (`random()`, `uuid()`, `now()`) are refused.
 //!
@@ -47,6 +47,7 @@ mod select;
 mod size;
 mod times;
 mod workarounds;
+mod zones;
 
 pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
@@ -54,4 +55,6 @@ pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
 #[cfg(feature = "query")]
 pub use query::query;
+pub use lints::number_as_time;
 pub use select::{Select, Selected};
+pub use zones::with_released_zones;

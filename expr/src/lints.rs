@@ -3,7 +3,8 @@
 //! [`check`] rejects meaningless comparisons. [`doubt`] finds valid but suspicious ones, such as text with a
 //! number. These still run, because stored plans contain them, but the planner rejects them in manifests.
 
-use arrow_schema::DataType;
+use arrow_schema::{DataType, TimeUnit};
+use conveyor_model::advice::identifier;
 use datafusion_common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion_common::{DFSchema, ScalarValue};
 use datafusion_expr::{Expr as Logical, ExprSchemable, Operator};
@@ -72,15 +73,62 @@ fn bare_date(expr: &Logical) -> Option<String> {
     date.then(|| format!("{year:04}-{month:02}-{day:02}"))
 }
 
-/// The first comparison of text with a number, a time with a number or a non-time, or anything with null.
+/// The first comparison of text with a number, a time with a number or a non-time, or anything with null; or
+/// the first cast of a number to a time.
 pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
     let mut found = None;
     // Nothing in here fails.
     let _ = logical.apply(|node| {
         found = one(node, schema, sql).or_else(|| hours_of_a_date(node, schema, sql));
+        found = found.take().or_else(|| cast_to_time(node, schema, sql));
         Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
     found
+}
+
+/// If a cast would turn a number into a date or time without knowing its unit: the SQL that converts the usual form
+/// of `number` instead, and a description of that form and of the alternatives.
+pub fn number_as_time(number: &str, from: &DataType, to: &DataType) -> Option<(String, String)> {
+    let integer = if *from == DataType::Int64 { number.to_owned() } else { format!("CAST({number} AS BIGINT)") };
+    Some(match to {
+        _ if !from.is_numeric() => return None,
+        DataType::Timestamp(..) => (
+            match from.is_integer() {
+                true => format!("to_timestamp_seconds({integer})"),
+                false => format!("to_timestamp(CAST({number} AS DOUBLE))"),
+            },
+            "for Unix seconds; other units have to_timestamp_millis and to_timestamp_micros".to_owned(),
+        ),
+        DataType::Date32 | DataType::Date64 => (
+            format!("to_date(CAST({integer} AS VARCHAR), '%Y%m%d')"),
+            format!("for a number such as 20240131; for days since 1970, to_date({integer})"),
+        ),
+        DataType::Time32(_) | DataType::Time64(_) => (
+            format!("make_time({integer} / 100, {integer} % 100, 0)"),
+            "for a number such as 930".to_owned(),
+        ),
+        _ => return None,
+    })
+}
+
+/// A cast counts a number as microseconds or days, which it rarely is.
+fn cast_to_time(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
+    let (value, to) = match node {
+        Logical::Cast(cast) => (cast.expr.as_ref(), cast.field.data_type()),
+        Logical::TryCast(cast) => (cast.expr.as_ref(), cast.field.data_type()),
+        _ => return None,
+    };
+    // These units were asked for, as by `to_timestamp`.
+    if matches!(to, DataType::Timestamp(TimeUnit::Second | TimeUnit::Millisecond, _)) {
+        return None;
+    }
+    let number = match value {
+        Logical::Column(column) => identifier(&column.name),
+        other => constant_text(other).unwrap_or_else(|| "…".to_owned()),
+    };
+    let (instead, form) = number_as_time(&number, &value.get_type(schema).ok()?, to)?;
+    let message = format!("{} is cast to a date or time, but a number has no unit", called(value, "a value"));
+    Some(ExprError::new(codes::TYPE_MISMATCH, message).at(place(value, sql)).help(format!("write {instead} {form}")))
 }
 
 /// Adding hours to a date gives a date, which drops the hours.

@@ -1,5 +1,5 @@
-//! Exact casts to floats. Arrow's turn an overflow into infinity and round decimals twice; these reject the
-//! overflow and round to the nearest float.
+//! Exact casts to floats and times of day. Arrow's turn an overflow into infinity, round decimals twice, and read
+//! the text `0930` as 930 microseconds; these round to the nearest float and reject the rest.
 
 use std::sync::Arc;
 
@@ -17,19 +17,20 @@ use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
 use crate::functions::CONFIG;
 
-/// A cast to a float type. What does not fit is null if it is safe, and an error if not.
+/// A cast to a float type or a time of day. What does not fit is null if it is safe, and an error if not.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct ToFloat {
+struct ExactCast {
     to: DataType,
     safe: bool,
     signature: Signature,
 }
 
-/// Whether Arrow's cast could overflow to infinity or miss the nearest float.
+/// Whether Arrow's cast could overflow to infinity, miss the nearest float, or take digits for a time.
 pub(crate) fn is_needed(from: &DataType, to: &DataType) -> bool {
     match to {
         DataType::Float32 => from.is_string() || matches!(from, DataType::Float64 | DataType::Decimal256(..)),
         DataType::Float64 => from.is_string() || has_many_digits(from),
+        DataType::Time32(_) | DataType::Time64(_) => from.is_string(),
         _ => false,
     }
 }
@@ -53,7 +54,7 @@ fn for_rounding(values: &ArrayRef) -> Result<ArrayRef> {
 
 fn function(to: &DataType, safe: bool) -> ScalarUDF {
     let signature = Signature::any(1, Volatility::Immutable);
-    ScalarUDF::new_from_impl(ToFloat { to: to.clone(), safe, signature })
+    ScalarUDF::new_from_impl(ExactCast { to: to.clone(), safe, signature })
 }
 
 /// The cast as an expression; `safe`: as `TRY_CAST`.
@@ -70,12 +71,20 @@ pub(crate) fn kernel(argument: Arc<dyn PhysicalExpr>, to: &DataType, safe: bool)
 
 /// The type to which a function casts strictly, if it is this one.
 pub(crate) fn strict(function: &ScalarUDF) -> Option<&DataType> {
-    function.inner().downcast_ref::<ToFloat>().filter(|cast| !cast.safe).map(|cast| &cast.to)
+    function.inner().downcast_ref::<ExactCast>().filter(|cast| !cast.safe).map(|cast| &cast.to)
 }
 
-impl ToFloat {
+impl ExactCast {
     fn convert(&self, values: &ArrayRef) -> Result<ArrayRef> {
         let options = CastOptions { safe: self.safe, ..CastOptions::default() };
+        if self.to.is_temporal() {
+            let texts = cast(values, &DataType::Utf8View)?;
+            let digits: BooleanArray = texts.as_string_view().iter().map(|text| text.map(|t| !t.contains(':'))).collect();
+            if digits.true_count() > 0 && !self.safe {
+                return Err(ArrowError::CastError("a time has no `:` between hours and minutes".into()).into());
+            }
+            return Ok(cast_with_options(&nullif(&texts, &digits)?, &self.to, &options)?);
+        }
         let made = cast_with_options(&for_rounding(values)?, &self.to, &options)?;
         let wide = cast(&made, &DataType::Float64)?;
         let wide = wide.as_primitive::<Float64Type>();
@@ -99,7 +108,7 @@ impl ToFloat {
     }
 }
 
-impl ScalarUDFImpl for ToFloat {
+impl ScalarUDFImpl for ExactCast {
     fn name(&self) -> &str {
         "cast"
     }

@@ -22,7 +22,7 @@ use datafusion_sql::sqlparser::ast::{Expr as Tree, Value, VisitMut, VisitorMut};
 
 use crate::error::ExprError;
 use crate::exact::{Number, always, never};
-use crate::{codes, times};
+use crate::{codes, times, zones};
 
 /// The type that DataFusion gives a float when unifying it with a decimal.
 const UNITED: DataType = DataType::Decimal128(30, 15);
@@ -114,7 +114,9 @@ impl Settling<'_> {
             // Its type depends on the parent node.
             return Ok(Transformed::no(node));
         }
-        let node = match times::rewrite(node, |expr| self.type_of(expr)) {
+        let type_of = |expr: &Logical| self.type_of(expr);
+        let node = if zones::are_labels(self.schema) { node } else { zones::rewrite(node, &type_of) };
+        let node = match times::rewrite(node, type_of) {
             Logical::BinaryExpr(BinaryExpr { left, op, right }) if compares(op) => {
                 self.compare(*left, op, *right)
             }

@@ -21,6 +21,9 @@ use datafusion_sql::sqlparser::ast::{DataType as SqlType, TimezoneInfo};
 /// The calendar repeats itself after 400 years, weekdays included.
 const CYCLE_DAYS: i64 = 146_097;
 
+/// The field name of a cast to a type that is written out, which distinguishes it from `AT TIME ZONE`.
+pub(crate) const WRITTEN: &str = "time";
+
 /// `TIMESTAMP` without digits is in microseconds, as every time in a pipeline.
 #[derive(Debug)]
 pub(crate) struct Types;
@@ -30,14 +33,14 @@ impl TypePlanner for Types {
         // In nanoseconds, so that a time keeps its own unit: see `zoned`.
         if matches!(sql_type, SqlType::Timestamp(None, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz)) {
             let zoned = DataType::Timestamp(TimeUnit::Nanosecond, Some("UTC".into()));
-            return Ok(Some(Arc::new(Field::new("time", zoned, true))));
+            return Ok(Some(Arc::new(Field::new(WRITTEN, zoned, true))));
         }
         let local = matches!(
             sql_type,
             SqlType::Timestamp(None, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone)
                 | SqlType::Datetime(None)
         );
-        let time = || Arc::new(Field::new("time", DataType::Timestamp(TimeUnit::Microsecond, None), true));
+        let time = || Arc::new(Field::new(WRITTEN, DataType::Timestamp(TimeUnit::Microsecond, None), true));
         Ok(local.then(time))
     }
 }
@@ -97,7 +100,8 @@ fn called(func: Arc<ScalarUDF>, args: Vec<Logical>) -> Logical {
 pub(crate) fn shown(func: &ScalarUDF, mut args: Vec<Logical>, schema: &DFSchema) -> Vec<Logical> {
     if func.name() == "to_char"
         && let Some(Logical::Cast(cast)) = args.first()
-        && matches!(cast.expr.get_type(schema), Ok(DataType::Timestamp(..)))
+        && matches!(cast.expr.get_type(schema), Ok(DataType::Timestamp(unit, _)) if unit != TimeUnit::Nanosecond)
+        && matches!(cast.field.data_type(), DataType::Timestamp(TimeUnit::Nanosecond, _))
     {
         args[0] = cast.expr.as_ref().clone();
     }
@@ -114,7 +118,7 @@ fn read_as(function: &str) -> Option<TimeUnit> {
     })
 }
 
-/// `AT TIME ZONE`, which comes as a cast.
+/// A cast to a time with a zone.
 fn zoned(cast: Cast, type_of: impl Fn(&Logical) -> DataType) -> Logical {
     let (DataType::Timestamp(from, zone), DataType::Timestamp(to, Some(wanted))) =
         (type_of(&cast.expr), cast.field.data_type().clone())
@@ -127,8 +131,24 @@ fn zoned(cast: Cast, type_of: impl Fn(&Logical) -> DataType) -> Logical {
     if zone.is_some() {
         return Logical::Cast(Cast::new(cast.expr, wanted));
     }
-    let local = Local { to: wanted, signature: Signature::any(1, Volatility::Immutable) };
-    ScalarUDF::new_from_impl(local).call(vec![*cast.expr])
+    instant(*cast.expr, wanted, false)
+}
+
+/// The instant at which clocks in the zone of `to` show a local time. It is labelled with that zone, or with UTC.
+pub(crate) fn instant(time: Logical, to: DataType, in_utc: bool) -> Logical {
+    let label = match &to {
+        DataType::Timestamp(unit, _) if in_utc => DataType::Timestamp(*unit, Some("UTC".into())),
+        _ => to.clone(),
+    };
+    let local = Local { to, label, signature: Signature::any(1, Volatility::Immutable) };
+    ScalarUDF::new_from_impl(local).call(vec![time])
+}
+
+/// If a node is an [`instant`], the same one labelled with its zone.
+pub(crate) fn labelled_instant(node: &Logical) -> Option<Logical> {
+    let Logical::ScalarFunction(call) = node else { return None };
+    let local = call.func.inner().downcast_ref::<Local>()?;
+    Some(instant(call.args.first()?.clone(), local.to.clone(), false))
 }
 
 /// Converts a local time in a zone to an instant.
@@ -138,6 +158,8 @@ fn zoned(cast: Cast, type_of: impl Fn(&Logical) -> DataType) -> Logical {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Local {
     to: DataType,
+    /// The type of the result.
+    label: DataType,
     signature: Signature,
 }
 
@@ -183,14 +205,15 @@ impl ScalarUDFImpl for Local {
     }
 
     fn return_type(&self, _arguments: &[DataType]) -> Result<DataType> {
-        Ok(self.to.clone())
+        Ok(self.label.clone())
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let convert = |times: &ArrayRef| -> Result<ArrayRef> { Ok(cast(&self.convert(times)?, &self.label)?) };
         Ok(match &call.args[0] {
-            ColumnarValue::Array(times) => ColumnarValue::Array(self.convert(times)?),
+            ColumnarValue::Array(times) => ColumnarValue::Array(convert(times)?),
             ColumnarValue::Scalar(time) => {
-                ColumnarValue::Scalar(ScalarValue::try_from_array(&self.convert(&time.to_array()?)?, 0)?)
+                ColumnarValue::Scalar(ScalarValue::try_from_array(&convert(&time.to_array()?)?, 0)?)
             }
         })
     }

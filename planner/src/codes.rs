@@ -13,6 +13,7 @@ pub(crate) const DUPLICATE_KEY: &str = "duplicate-key";
 pub(crate) const DUPLICATE_NAME: &str = "duplicate-name";
 pub(crate) const DUPLICATE_OBJECT: &str = "duplicate-object";
 pub(crate) const EMPTY_TRANSFORM: &str = "empty-transform";
+pub(crate) const LOSSY_CAST: &str = "lossy-cast";
 pub(crate) const LOSSY_UNION: &str = "lossy-union";
 pub(crate) const MISSING_CONNECTOR: &str = "missing-connector";
 pub(crate) const MISSING_EVENT_TIME: &str = "missing-event-time";

@@ -7,10 +7,11 @@ mod second;
 
 use std::fmt;
 
+use conveyor_expr::{Expr, Select, with_released_zones};
 use conveyor_model::connector::Registry;
 use conveyor_model::level;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
-use conveyor_model::step::Op;
+use conveyor_model::step::{Op, Step};
 
 /// A setting that an earlier release does not have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +65,9 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
         for step in node.steps.iter().filter(|step| matches!(step.op, Op::Extension(_))) {
             add("step", &step.name, Vec::new(), vec![step.op.keyword().to_owned()]);
         }
+        for step in node.steps.iter().filter(|step| makes_local_time(step)) {
+            add("step", &step.name, Vec::new(), vec!["AT TIME ZONE".to_owned()]);
+        }
         if let NodeOutput::Sink(sink) = &node.output
             && let Some(connector) = registry.sinks.get(sink.connector.as_str())
         {
@@ -81,4 +85,21 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
         add("pipeline", &plan.pipeline.name, vec!["dlq.store".to_owned()], Vec::new());
     }
     found
+}
+
+/// Whether a step's `AT TIME ZONE` gives a local time, where 0.2.0 would compute an instant for the same plan.
+fn makes_local_time(step: &Step) -> bool {
+    let released = with_released_zones(&step.input);
+    let has_zone = |sql: &str| sql.to_ascii_lowercase().contains("zone");
+    match &step.op {
+        Op::Compute { columns } => columns.iter().filter(|column| has_zone(&column.expr)).any(|column| {
+            let of = |input| Expr::compile(&column.expr, input).ok().map(|expr| expr.data_type().clone());
+            of(&step.input) != of(&released)
+        }),
+        Op::Sql { query } if has_zone(query) => {
+            let of = |input| Select::compile(query, input).ok().map(|select| select.schema());
+            of(&step.input) != of(&released)
+        }
+        _ => false,
+    }
 }

@@ -6,7 +6,7 @@ use conveyor_model::credit::{MAX_WINDOW, column_cost};
 use conveyor_model::step::{NamedExpr, Step};
 use conveyor_model::{Batch, Result};
 
-use super::compile_error;
+use super::as_planned;
 use super::failed::Failed;
 use super::layout::Layout;
 use crate::operator::{Emitter, Operator};
@@ -29,7 +29,9 @@ impl Compute {
         let mut exprs = Vec::with_capacity(columns.len());
         let mut made = Vec::with_capacity(columns.len());
         for column in columns {
-            let expr = Expr::compile(&column.expr, &step.input).map_err(|e| compile_error(step, e))?;
+            let planned = step.output.field_with_name(&column.name).ok().map(|field| field.data_type());
+            let compile = |input: &_| Expr::compile(&column.expr, input);
+            let expr = as_planned(step, compile, |expr| Some(expr.data_type()) == planned)?;
             made.push((column.name.clone(), expr.data_type().clone()));
             exprs.push(expr);
         }

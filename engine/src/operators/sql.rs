@@ -7,7 +7,7 @@ use conveyor_model::step::Step;
 use conveyor_model::{Batch, Result};
 
 use super::layout::{kernel, with_schema};
-use super::{compile_error, plan_error};
+use super::{as_planned, plan_error};
 use crate::operator::{Emitter, Operator};
 
 /// Runs a projection, a WHERE and an UNNEST on each batch.
@@ -23,7 +23,10 @@ impl Sql {
     /// # Errors
     /// If the query does not compile, or gives other columns than planned.
     pub(super) fn new(step: &Step, query: &str) -> Result<Self> {
-        let select = Select::compile(query, &step.input).map_err(|e| compile_error(step, e))?;
+        let has_planned_types = |select: &Select| {
+            select.schema().fields().iter().zip(step.output.fields()).all(|(a, b)| a.data_type() == b.data_type())
+        };
+        let select = as_planned(step, |input| Select::compile(query, input), has_planned_types)?;
         let made = select.schema();
         if !made.fields().iter().map(|f| f.name()).eq(step.output.fields().iter().map(|f| f.name())) {
             return Err(plan_error(step, "the query returns different columns than planned"));

@@ -6,3 +6,4 @@ mod hostile;
 mod laws;
 mod surface;
 mod values;
+mod zones;

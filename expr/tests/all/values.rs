@@ -282,7 +282,7 @@ fn a_local_time_that_clocks_show_twice_or_never_is_a_time() {
             "TIMESTAMP '2024-03-31 02:30:00' AT TIME ZONE 'Europe/Berlin' = '2024-03-31T01:30:00Z'",
             "true true true true",
         ),
-        ("ts AT TIME ZONE 'Europe/Berlin' = ts", "true true true null"),
+        ("(ts AT TIME ZONE 'Asia/Tokyo') AT TIME ZONE 'Asia/Tokyo' = ts", "true true true null"),
     ]);
 }
 

@@ -1,5 +1,6 @@
 //! `cast`: changes the types of columns.
 
+use conveyor_model::advice::{compute, identifier};
 use conveyor_model::step::CastColumn;
 
 use super::prelude::*;
@@ -10,7 +11,8 @@ use crate::yaml::Entry;
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "cast",
     TYPES,
-    "Changes types: `{column: type}`; a row whose value does not fit becomes a dead letter.",
+    "Changes types: `{column: type}`; a row whose value does not fit becomes a dead letter. Fractions are cut off \
+     for an integer and rounded for a decimal.",
 ));
 
 #[derive(Debug)]
@@ -33,8 +35,23 @@ impl Definition for Written {
                 cx.after.untyped.remove(&name.value);
                 continue;
             };
+            let quoted = identifier(&name.value);
+            if let Some((instead, form)) = conveyor_expr::number_as_time(&quoted, &from, to) {
+                let message = format!("`{}` is a number, which has no unit, and cannot be cast to {}", name.value, type_name(to));
+                let help = format!("write `{}` {form}", compute(&name.value, &instead));
+                cx.diags.error_help(codes::TYPE_MISMATCH, &name.at, message, help);
+                // Later steps expect the new type.
+                casts.push(CastColumn { name: name.value.clone(), to: to.clone() });
+                continue;
+            }
+            if to.is_integer() && (from.is_floating() || matches!(from, DataType::Decimal128(_, 1..))) {
+                let message = format!("`{}` is {}, and its fractions are cut off: 2.7 becomes 2", name.value, type_name(&from));
+                let rounded = compute(&name.value, &format!("arrow_cast(round({quoted}), '{to}')"));
+                let help = format!("write `{rounded}` to round, or the same with trunc to cut them off");
+                cx.diags.warning(codes::LOSSY_CAST, &name.at, message, help);
+            }
             // Ask the expression engine, so that planning and execution agree.
-            let sql = format!("arrow_cast(\"{}\", '{to}')", name.value.replace('"', "\"\""));
+            let sql = format!("arrow_cast({quoted}, '{to}')");
             if from != *to
                 && (to.is_nested() != from.is_nested()
                     || conveyor_expr::Expr::compile(&sql, &cx.rows.schema).is_err())

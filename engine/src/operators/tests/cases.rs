@@ -95,6 +95,22 @@ fn cast_fails_rows_whose_value_does_not_fit() {
     assert_eq!(given.lines(), [r#"{"a":1,"b":1}"#, r#"{"b":3}"#, r#"{"a":4}"#]);
 }
 
+#[test]
+fn at_time_zone_gives_the_type_that_its_plan_has() {
+    let input = schema(&[("t", time_type())]);
+    let compute = r#"{"compute":{"columns":[{"name":"t","expr":"t AT TIME ZONE 'Asia/Tokyo'"}]}}"#;
+    let sql = r#"{"sql":{"query":"SELECT t AT TIME ZONE 'Asia/Tokyo' AS t FROM input"}}"#;
+    // Plans of 0.2.0 have the first type.
+    let local = DataType::Timestamp(TimeUnit::Microsecond, None);
+    for (planned, wanted) in [(time_type(), "1970-01-01T00:00:00Z"), (local, "1970-01-01T09:00:00")] {
+        for op in [compute, sql] {
+            let step = step(serde_json::from_str(op).unwrap(), &input, &schema(&[("t", planned.clone())]));
+            let given = run_one(&step, batch(&input, vec![times([Some(0)])])).unwrap();
+            assert_eq!(given.lines(), [format!(r#"{{"t":"{wanted}"}}"#)], "{op}");
+        }
+    }
+}
+
 fn mask(method: MaskMethod, column: &str, output: DataType, key: bool) -> Step {
     let input = ab();
     let fields = input

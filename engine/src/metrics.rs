@@ -256,7 +256,17 @@ impl NodeMetrics {
     }
 
     pub(crate) fn add(&self, delta: &RowCounters) {
-        let RowCounters { rows_in, rows_out, dead_letters, filtered, expanded, bytes, unmatched, unchecked, dropped_values } = delta;
+        let RowCounters {
+            rows_in,
+            rows_out,
+            dead_letters,
+            filtered,
+            expanded,
+            bytes,
+            unmatched,
+            unchecked,
+            dropped_values,
+        } = delta;
         self.rows_in.fetch_add(*rows_in, Relaxed);
         self.rows_out.fetch_add(*rows_out, Relaxed);
         self.dead_letters.fetch_add(*dead_letters, Relaxed);

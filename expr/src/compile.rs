@@ -267,7 +267,8 @@ fn canonical(logical: Logical, schema: &DFSchema, boolean: bool) -> Result<Logic
             let fine = |one: &DataType| matches!(one, DataType::Timestamp(TimeUnit::Nanosecond, _));
             let fine = *unit == TimeUnit::Nanosecond && columns.clone().any(fine);
             let converted = zones::makes_local(&logical) && !zones::are_labels(schema);
-            let local = zone.is_none() && (converted || columns.any(|one| matches!(one, DataType::Timestamp(_, None))));
+            let local = zone.is_none()
+                && (converted || columns.any(|one| matches!(one, DataType::Timestamp(_, None))));
             let unit = if fine { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
             DataType::Timestamp(unit, (!local).then(|| "UTC".into()))
         }

@@ -53,8 +53,8 @@ pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
+pub use lints::number_as_time;
 #[cfg(feature = "query")]
 pub use query::query;
-pub use lints::number_as_time;
 pub use select::{Select, Selected};
 pub use zones::with_released_zones;

@@ -89,7 +89,8 @@ pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<E
 /// If a cast would turn a number into a date or time without knowing its unit: the SQL that converts the usual form
 /// of `number` instead, and a description of that form and of the alternatives.
 pub fn number_as_time(number: &str, from: &DataType, to: &DataType) -> Option<(String, String)> {
-    let integer = if *from == DataType::Int64 { number.to_owned() } else { format!("CAST({number} AS BIGINT)") };
+    let integer =
+        if *from == DataType::Int64 { number.to_owned() } else { format!("CAST({number} AS BIGINT)") };
     Some(match to {
         _ if !from.is_numeric() => return None,
         DataType::Timestamp(..) => (
@@ -103,10 +104,9 @@ pub fn number_as_time(number: &str, from: &DataType, to: &DataType) -> Option<(S
             format!("to_date(CAST({integer} AS VARCHAR), '%Y%m%d')"),
             format!("for a number such as 20240131; for days since 1970, to_date({integer})"),
         ),
-        DataType::Time32(_) | DataType::Time64(_) => (
-            format!("make_time({integer} / 100, {integer} % 100, 0)"),
-            "for a number such as 930".to_owned(),
-        ),
+        DataType::Time32(_) | DataType::Time64(_) => {
+            (format!("make_time({integer} / 100, {integer} % 100, 0)"), "for a number such as 930".to_owned())
+        }
         _ => return None,
     })
 }
@@ -128,7 +128,11 @@ fn cast_to_time(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprErro
     };
     let (instead, form) = number_as_time(&number, &value.get_type(schema).ok()?, to)?;
     let message = format!("{} is cast to a date or time, but a number has no unit", called(value, "a value"));
-    Some(ExprError::new(codes::TYPE_MISMATCH, message).at(place(value, sql)).help(format!("write {instead} {form}")))
+    Some(
+        ExprError::new(codes::TYPE_MISMATCH, message)
+            .at(place(value, sql))
+            .help(format!("write {instead} {form}")),
+    )
 }
 
 /// Adding hours to a date gives a date, which drops the hours.

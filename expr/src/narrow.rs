@@ -79,9 +79,12 @@ impl ExactCast {
         let options = CastOptions { safe: self.safe, ..CastOptions::default() };
         if self.to.is_temporal() {
             let texts = cast(values, &DataType::Utf8View)?;
-            let digits: BooleanArray = texts.as_string_view().iter().map(|text| text.map(|t| !t.contains(':'))).collect();
+            let digits: BooleanArray =
+                texts.as_string_view().iter().map(|text| text.map(|t| !t.contains(':'))).collect();
             if digits.true_count() > 0 && !self.safe {
-                return Err(ArrowError::CastError("a time has no `:` between hours and minutes".into()).into());
+                return Err(
+                    ArrowError::CastError("a time has no `:` between hours and minutes".into()).into()
+                );
             }
             return Ok(cast_with_options(&nullif(&texts, &digits)?, &self.to, &options)?);
         }

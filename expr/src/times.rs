@@ -209,7 +209,8 @@ impl ScalarUDFImpl for Local {
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let convert = |times: &ArrayRef| -> Result<ArrayRef> { Ok(cast(&self.convert(times)?, &self.label)?) };
+        let convert =
+            |times: &ArrayRef| -> Result<ArrayRef> { Ok(cast(&self.convert(times)?, &self.label)?) };
         Ok(match &call.args[0] {
             ColumnarValue::Array(times) => ColumnarValue::Array(convert(times)?),
             ColumnarValue::Scalar(time) => {

@@ -36,7 +36,8 @@ pub(crate) fn rewrite(node: Logical, type_of: &dyn Fn(&Logical) -> DataType) -> 
             else {
                 return Logical::Cast(cast);
             };
-            let labelled = |time, zone| Logical::Cast(Cast::new(Box::new(time), DataType::Timestamp(unit, Some(zone))));
+            let labelled =
+                |time, zone| Logical::Cast(Cast::new(Box::new(time), DataType::Timestamp(unit, Some(zone))));
             let time = match from {
                 Some(_) => *cast.expr,
                 None if is_instant(&cast.expr, type_of) => labelled(*cast.expr, "UTC".into()),
@@ -44,7 +45,9 @@ pub(crate) fn rewrite(node: Logical, type_of: &dyn Fn(&Logical) -> DataType) -> 
             };
             to_local_time().call(vec![labelled(time, zone)])
         }
-        Logical::ScalarFunction(mut call) if call.name() == "to_char" && call.args.last().is_some_and(has_offset) => {
+        Logical::ScalarFunction(mut call)
+            if call.name() == "to_char" && call.args.last().is_some_and(has_offset) =>
+        {
             call.args[0] = with_zone(call.args[0].clone());
             Logical::ScalarFunction(call)
         }
@@ -68,7 +71,9 @@ fn local_time_of(node: &Logical) -> Option<&Logical> {
 fn is_instant(time: &Logical, type_of: &dyn Fn(&Logical) -> DataType) -> bool {
     match time {
         Logical::Cast(cast) => type_of(&cast.expr).is_numeric(),
-        Logical::ScalarFunction(call) if call.name().starts_with("to_timestamp") || call.name() == "from_unixtime" => {
+        Logical::ScalarFunction(call)
+            if call.name().starts_with("to_timestamp") || call.name() == "from_unixtime" =>
+        {
             let Some((value, formats)) = call.args.split_first() else { return false };
             let of = type_of(value);
             of.is_numeric() || matches!(of, DataType::Timestamp(_, Some(_))) || formats.iter().any(has_offset)

@@ -4,7 +4,9 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Once, OnceLock};
 
-use arrow::array::{Array, BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{
+    Array, BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions, new_null_array,
+};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
@@ -119,7 +121,8 @@ impl Columns {
             } else if field.data_type().is_nested()
                 && let Some(planned) = self.needed[..self.projected].iter().find(|f| f.name() == field.name())
             {
-                found.add_members(field.name(), convert::unplanned_values(column, planned.data_type()) as u64);
+                found
+                    .add_members(field.name(), convert::unplanned_values(column, planned.data_type()) as u64);
             }
         }
         found.columns = values as u64;
@@ -186,8 +189,9 @@ impl Columns {
             None => (out, ids.clone()),
             Some(keep) => {
                 let filtered = |rows: &RecordBatch| {
-                    filter_record_batch(rows, &BooleanArray::new(keep.clone(), None))
-                        .map_err(|e| Error::runtime(codes::FILTER_FAILED, "rows could not be filtered").because(e))
+                    filter_record_batch(rows, &BooleanArray::new(keep.clone(), None)).map_err(|e| {
+                        Error::runtime(codes::FILTER_FAILED, "rows could not be filtered").because(e)
+                    })
                 };
                 if !unplanned.is_empty() {
                     unplanned = self.unplanned(&filtered(decoded)?);

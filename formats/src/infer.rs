@@ -6,6 +6,7 @@
 //! sampled value. Unreadable records are skipped and noted.
 
 mod csv;
+mod dates;
 mod json;
 #[cfg(test)]
 mod tests;
@@ -14,9 +15,10 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
 use conveyor_model::types::{map_of, type_name};
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Result, advice};
 
 pub(crate) use csv::{Lines, csv, header_names, values};
+pub(crate) use dates::ShortDate;
 pub(crate) use json::ndjson;
 
 use super::lines::COLUMN;
@@ -81,12 +83,12 @@ impl Outliers {
         }
     }
 
-    /// Explains why a column is text, if nearly all of its values have another type.
-    fn warning(&self, name: &str) -> Option<String> {
+    /// Explains why a column is text, if nearly all of its values have another type. Only CSV has `nullValues`.
+    fn warning(&self, name: &str, is_csv: bool) -> Option<String> {
         if !self.endless.is_empty() && matches!(self.others, Some(Common::Date | Common::Time { .. })) {
             let mut dates = Self { endless: Vec::new(), ..self.clone() };
             self.endless.iter().for_each(|(record, value)| dates.add(&Common::Text, *record, value));
-            return dates.warning(name);
+            return dates.warning(name, is_csv);
         }
         let (record, value) = self.first.as_ref()?;
         let word = value.trim_matches('`');
@@ -99,26 +101,51 @@ impl Outliers {
             return None;
         }
         let wanted = type_name(&others);
-        if nothing {
+        let declare = advice::schema(name, &wanted);
+        let as_null = match is_csv {
+            true => Some(format!("Set `nullValues: [\"{word}\"]`")),
+            false => sql_type(&others).map(|to| {
+                let sql =
+                    format!("CAST(nullif({}, {}) AS {to})", advice::identifier(name), advice::literal(word));
+                format!("Add the step `{}`", advice::compute(name, &sql))
+            }),
+        };
+        if let Some(as_null) = as_null.filter(|_| nothing) {
             return Some(format!(
-                "`{name}` is text because record {record} has {value}; all others are {wanted}. Set `nullValues: \
-                 [\"{word}\"]` if that means null, or set `schema: {{{name}: {wanted}}}`, and such records become \
-                 dead letters"
+                "`{name}` is text because record {record} has {value}; all others are {wanted}. {as_null} if that \
+                 means null, or set `{declare}`, and such records become dead letters"
             ));
         }
         if number_end(word.as_bytes(), 0) == Some(word.len()) {
-            let exact = exact_type(word.as_bytes());
             return Some(format!(
-                "`{name}` is text because record {record} has {value}, which {wanted} would round; set `schema: \
-                 {{{name}: {exact}}}` to keep all digits"
+                "`{name}` is text because record {record} has {value}, which {wanted} would round; set `{}` to keep \
+                 all digits",
+                advice::schema(name, &exact_type(word.as_bytes()))
             ));
         }
         Some(format!(
-            "`{name}` is text because record {record} has {value}; the {} others are {wanted}. Set `schema: \
-             {{{name}: {wanted}}}`, and records such as this one become dead letters",
-            self.fits
+            "`{name}` is text because record {record} has {value}; the {} others are {wanted:.200}. {}, and records \
+             such as this one become dead letters",
+            self.fits,
+            if wanted.len() > 200 {
+                "Declare its type under `schema`".to_owned()
+            } else {
+                format!("Set `{declare}`")
+            }
         ))
     }
+}
+
+/// The name in SQL of a type that is inferred from JSON, unless it is nested.
+fn sql_type(kind: &DataType) -> Option<&'static str> {
+    Some(match kind {
+        DataType::Boolean => "BOOLEAN",
+        DataType::Int64 => "BIGINT",
+        DataType::UInt64 => "BIGINT UNSIGNED",
+        DataType::Float64 => "DOUBLE",
+        DataType::Timestamp(..) => "TIMESTAMP",
+        _ => return None,
+    })
 }
 
 /// The type that keeps every digit of a number: a decimal, or text where it has too many.
@@ -383,5 +410,11 @@ pub(crate) fn lines(declared: &[FieldRef]) -> Result<Inferred> {
             format!("the column `{COLUMN}` of plain lines is text, not {}", schema.field(0).data_type());
         return Err(Error::bad_input(codes::LINES_SCHEMA, message).help("cast it in a step"));
     }
-    Ok(Inferred { schema, notes: Vec::new(), warnings: Vec::new(), empty: Vec::new(), json: JsonTypes::default() })
+    Ok(Inferred {
+        schema,
+        notes: Vec::new(),
+        warnings: Vec::new(),
+        empty: Vec::new(),
+        json: JsonTypes::default(),
+    })
 }

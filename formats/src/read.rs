@@ -63,7 +63,8 @@ impl Piece {
         });
         Ok(SourceRows {
             rejected: rejected.collect(),
-            batch: Batch::new(self.rows, Origin::new(source.clone(), known_as.clone(), self.ids)).with_unplanned(self.unplanned),
+            batch: Batch::new(self.rows, Origin::new(source.clone(), known_as.clone(), self.ids))
+                .with_unplanned(self.unplanned),
             split: split.clone(),
             pruned: self.pruned,
             bytes: self.bytes,

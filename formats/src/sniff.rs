@@ -5,7 +5,9 @@
 mod dates;
 mod delimiter;
 mod foreign;
+mod headerless;
 mod numbers;
+mod preamble;
 mod quotes;
 #[cfg(test)]
 mod tests;
@@ -13,7 +15,7 @@ mod title;
 
 use std::collections::BTreeMap;
 
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Result, advice};
 use serde_json::{Value, json};
 
 use self::delimiter::Score;
@@ -248,6 +250,14 @@ pub fn csv(
         match title::above(&rows_now, usual(&rows_now).0, known) {
             Title::None => shape.warnings.extend(remark(&rows_now).map(|why| ("", why))),
             Title::Unsure(header) => return Err(unsure(&rows_now, header, csv.delimiter)),
+            Title::Preamble { header, sure } => {
+                let lines = rows_now[header].line;
+                shape.warnings.extend(preamble::warning(&rows_now[header], sure, known).map(|why| ("", why)));
+                if sure {
+                    rows_now.drain(..header);
+                    shape.settings.insert("skipLines", json!(lines));
+                }
+            }
             title @ (Title::Lines(_, lines) | Title::Likely(lines)) => {
                 shape
                     .warnings
@@ -262,7 +272,7 @@ pub fn csv(
     numbers::detect(body, &csv, &given, &mut shape);
     dates::detect(body, given("dateOrder"), &mut shape);
     if csv.header && !given("header") {
-        shape.warnings.extend(no_names(&rows_now).map(|why| ("", why)));
+        shape.warnings.extend(headerless::warning(&rows_now).map(|why| ("", why)));
     }
     if !given("delimiter") {
         shape.warnings.extend(one_value(&rows_now).map(|why| ("", why)));
@@ -336,36 +346,18 @@ fn empty_end(csv: &CsvOptions, rows: &[Row]) -> Option<String> {
         let name = rows[0]
             .values
             .first()
-            .filter(|_| csv.header)
+            .filter(|(name, _)| csv.header && !name.is_empty())
             .map_or("column1".into(), |(name, _)| String::from_utf8_lossy(name));
         format!(
-            "the last {empty} records hold only delimiters and become rows of nulls: drop them with `filter: \
-             {name} IS NOT NULL` if a spreadsheet wrote them below its table"
+            "the last {empty} records hold only delimiters and become rows of nulls: drop them with `filter: {}` if \
+             a spreadsheet wrote them below its table",
+            advice::yaml(&format!("{} IS NOT NULL", advice::identifier(&name)))
         )
     })
 }
 
 fn delimiter(byte: u8) -> Value {
     if byte == b'\t' { json!("\\t") } else { json!(char::from(byte).to_string()) }
-}
-
-/// Warns that the first record is probably not a header: its numbers and words line up with the other rows'.
-fn no_names(rows: &[Row]) -> Option<String> {
-    let (header, body) = rows.split_first().filter(|(_, body)| !body.is_empty())?;
-    let number = |text: &[u8]| number_end(text, 0) == Some(text.len());
-    // Years are plausible column names.
-    let year = |text: &[u8]| matches!(text, [b'1' | b'2', b'9' | b'0', _, _]);
-    let found = header.values.iter().find(|(text, _)| number(text) && !year(text))?;
-    let like = header.values.iter().enumerate().all(|(at, (text, _))| {
-        let mut below = body.iter().filter_map(|row| row.values.get(at)).filter(|(text, _)| !text.is_empty());
-        text.is_empty() || number(text) == below.all(|(text, _)| number(text))
-    });
-    like.then(|| {
-        format!(
-            "the first line names the columns, and one is called `{}`: set `header: false` if it is a record like the others",
-            String::from_utf8_lossy(&found.0)
-        )
-    })
 }
 
 /// Warns that single-value lines are probably separated by a character that also occurs in text.

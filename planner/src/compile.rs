@@ -1,5 +1,6 @@
 //! Compiles parsed objects and discovery results into a plan.
 
+mod data_warnings;
 pub(crate) mod emit;
 pub(crate) mod flow;
 pub(crate) mod lower;

@@ -95,16 +95,55 @@ impl From<v1::ProgressUpdate> for Progress {
 
 impl From<&RowCounters> for v1::RowCounters {
     fn from(counters: &RowCounters) -> Self {
-        let RowCounters { rows_in, rows_out, dead_letters, filtered, expanded, bytes, unmatched, unchecked, dropped_values } = *counters;
-        Self { rows_in, rows_out, dead_letters, filtered, expanded, bytes, unmatched, unchecked, dropped_values }
+        let RowCounters {
+            rows_in,
+            rows_out,
+            dead_letters,
+            filtered,
+            expanded,
+            bytes,
+            unmatched,
+            unchecked,
+            dropped_values,
+        } = *counters;
+        Self {
+            rows_in,
+            rows_out,
+            dead_letters,
+            filtered,
+            expanded,
+            bytes,
+            unmatched,
+            unchecked,
+            dropped_values,
+        }
     }
 }
 
 impl From<v1::RowCounters> for RowCounters {
     fn from(counters: v1::RowCounters) -> Self {
-        let v1::RowCounters { rows_in, rows_out, dead_letters, filtered, expanded, bytes, unmatched, unchecked, dropped_values } =
-            counters;
-        Self { rows_in, rows_out, dead_letters, filtered, expanded, bytes, unmatched, unchecked, dropped_values }
+        let v1::RowCounters {
+            rows_in,
+            rows_out,
+            dead_letters,
+            filtered,
+            expanded,
+            bytes,
+            unmatched,
+            unchecked,
+            dropped_values,
+        } = counters;
+        Self {
+            rows_in,
+            rows_out,
+            dead_letters,
+            filtered,
+            expanded,
+            bytes,
+            unmatched,
+            unchecked,
+            dropped_values,
+        }
     }
 }
 

@@ -47,3 +47,4 @@ mod third_party;
 mod tidy;
 mod types;
 mod upgrade;
+mod values;

@@ -31,7 +31,8 @@ pub(super) async fn run(args: &OnePipelineArgs) -> Result<(), Failure> {
         [n.name.clone(), read, written, filtered, unmatched, dead, bytes]
     });
     table(&["NODE", "ROWS IN", "ROWS OUT", "FILTERED", "NO SINK", "DEAD", "BYTES"], counters)?;
-    let notices = nodes().flat_map(|n| crate::summary::notices(&n.counters).map(|text| [n.name.clone(), text]));
+    let notices =
+        nodes().flat_map(|n| crate::summary::notices(&n.counters).map(|text| [n.name.clone(), text]));
     table(&["WARNING OF", "WHAT"], notices)?;
     let aside = nodes()
         .flat_map(|n| n.set_aside.newest.iter().map(|f| [&n.name, &f.name, &f.reason].map(String::clone)));

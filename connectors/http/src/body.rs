@@ -307,7 +307,8 @@ impl Rows {
         let ids = RowIds::Listed { at: self.at.iter().map(|at| first + at).collect(), sub: None };
         SourceRows {
             rejected: rejected.collect(),
-            batch: Batch::new(self.rows, Origin::new(source.clone(), named, ids)).with_unplanned(self.unplanned),
+            batch: Batch::new(self.rows, Origin::new(source.clone(), named, ids))
+                .with_unplanned(self.unplanned),
             split: split.into(),
             pruned: 0,
             bytes: self.bytes,

@@ -255,7 +255,8 @@ impl StdinSource {
         let ids = RowIds::Listed { at, sub: None };
         Read::Rows(SourceRows {
             rejected: rejected.collect(),
-            batch: Batch::new(decoded.rows, Origin::new(self.name.clone(), split.clone(), ids)).with_unplanned(decoded.unplanned),
+            batch: Batch::new(decoded.rows, Origin::new(self.name.clone(), split.clone(), ids))
+                .with_unplanned(decoded.unplanned),
             split,
             pruned: decoded.pruned,
             bytes: self.offset - before,

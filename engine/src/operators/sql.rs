@@ -24,7 +24,12 @@ impl Sql {
     /// If the query does not compile, or gives other columns than planned.
     pub(super) fn new(step: &Step, query: &str) -> Result<Self> {
         let has_planned_types = |select: &Select| {
-            select.schema().fields().iter().zip(step.output.fields()).all(|(a, b)| a.data_type() == b.data_type())
+            select
+                .schema()
+                .fields()
+                .iter()
+                .zip(step.output.fields())
+                .all(|(a, b)| a.data_type() == b.data_type())
         };
         let select = as_planned(step, |input| Select::compile(query, input), has_planned_types)?;
         let made = select.schema();

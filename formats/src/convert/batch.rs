@@ -9,8 +9,8 @@ use conveyor_model::credit::column_cost;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
-use super::nested::{any_leaf, first_nanoseconds};
 use super::digits::overflows;
+use super::nested::{any_leaf, first_nanoseconds};
 use super::size;
 use super::types::widens_deeply;
 use crate::codes;
@@ -27,7 +27,10 @@ const MOST_GROWTH: u64 = 8;
 pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
     let given = rows.schema_ref();
     if let Some(at) = rows.columns().iter().position(overflows) {
-        let why = format!("the column `{}` has a decimal with more digits than its type allows", given.field(at).name());
+        let why = format!(
+            "the column `{}` has a decimal with more digits than its type allows",
+            given.field(at).name()
+        );
         return Err(wrong(codes::COLUMN_TYPE, why, declared));
     }
     if given == declared {

@@ -44,7 +44,11 @@ pub(crate) fn unplanned_values(found: &ArrayRef, planned: &DataType) -> usize {
     match (found.as_struct_opt(), planned) {
         _ if found.is_empty() || found.data_type() == planned => 0,
         (Some(whole), DataType::Struct(planned)) => {
-            let count = |(at, (field, member)): (usize, (&FieldRef, &ArrayRef))| match same(planned, field.name(), at) {
+            let count = |(at, (field, member)): (usize, (&FieldRef, &ArrayRef))| match same(
+                planned,
+                field.name(),
+                at,
+            ) {
                 Some(same) => unplanned_values(member, planned[same].data_type()),
                 None => {
                     let nulls = NullBuffer::union(whole.nulls(), member.logical_nulls().as_ref());

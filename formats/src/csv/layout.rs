@@ -87,7 +87,8 @@ fn unknown(name: &str, names: &[String], known: &[&str]) -> Error {
     }
     let message = format!("the file has a column `{name}`, but the schema was made for {known}");
     Error::bad_input(codes::CSV_HEADER, message).help(format!(
-        "declare it (`schema: {{{name}: string}}`), or read files with different columns as a separate source"
+        "declare it (`{}`), or read files with different columns as a separate source",
+        conveyor_model::advice::schema(name, "string")
     ))
 }
 

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use arrow::datatypes::FieldRef;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Result, advice};
 
-use super::{Common, Inferred, JsonTypes, Members, Outliers, declare, notes};
+use super::{Common, Inferred, JsonTypes, Members, Outliers, ShortDate, declare, notes};
 use crate::codes;
 use crate::csv::{
     CsvOptions, Ending, Fields, ending, is_blank, may_be_thousands, skip_lines, strip, unnamed, unquote,
@@ -39,8 +39,11 @@ pub(crate) fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool
 /// # Errors
 /// `BadInput` if the header is not UTF-8, its quotes are wrong, or two columns have the same name.
 pub(crate) fn header_names(csv: &CsvOptions, line: &[u8]) -> Result<Vec<String>> {
-    let broken =
-        |why: String| Error::bad_input(codes::CSV_HEADER, why).help("fix the header, or set `header: false`");
+    let broken = |why: String| {
+        Error::bad_input(codes::CSV_HEADER, why).help(
+            "fix the header, or set `header: false` if there is none, or `skipLines` if lines come before it",
+        )
+    };
     let values = values(csv, line).ok_or_else(|| broken("the quotes of the header are wrong".into()))?;
     let mut seen = HashSet::new();
     let mut names = Vec::with_capacity(values.len());
@@ -65,6 +68,12 @@ struct Column {
     outliers: Outliers,
     /// The prefix and suffix around each value's number, if they are constant.
     unit: Unit,
+    /// The form of its dates without a century, and the first of them.
+    short: Option<(ShortDate, String)>,
+    /// How many more values are such dates than are not.
+    short_lead: isize,
+    /// Some value has spaces around it.
+    padded: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -103,27 +112,79 @@ impl Unit {
 
     fn warning(&self, name: &str, csv: &CsvOptions) -> Option<String> {
         let Unit::Same(before, behind) = self else { return None };
-        let unit = shown(&[before.as_slice(), behind].concat());
-        let mut number = format!("replace({name}, '{}', '')", unit.trim_matches('`'));
+        let unit = [before.as_slice(), behind].concat();
+        let without = |text: &str, part: &str| format!("replace({text}, {}, '')", advice::literal(part));
+        let mut number = without(&advice::identifier(name), &String::from_utf8_lossy(&unit));
+        number = match csv.thousands {
+            // Any kind of space.
+            Some(b' ') => format!(r"regexp_replace({number}, '\s', '', 'g')"),
+            Some(mark) => without(&number, &char::from(mark).to_string()),
+            None => number,
+        };
         if csv.decimal != b'.' {
             number = format!("replace({number}, '{}', '.')", char::from(csv.decimal));
         }
         Some(format!(
-            "`{name}` is text: its values are numbers with {unit}. To calculate with them, remove that, as in \
-             `compute: {{{name}: \"CAST({number} AS DOUBLE)\"}}`"
+            "`{name}` is text: its values are numbers with {}. To calculate with them, add the step `{}`",
+            shown(&unit),
+            advice::compute(name, &format!("CAST({number} AS DOUBLE)"))
         ))
     }
 }
 
 impl Column {
     fn new(name: String) -> Self {
-        Self { name, common: Common::Nothing, outliers: Outliers::default(), unit: Unit::default() }
+        Self {
+            name,
+            common: Common::Nothing,
+            outliers: Outliers::default(),
+            unit: Unit::default(),
+            short: None,
+            short_lead: 0,
+            padded: false,
+        }
+    }
+
+    /// Explains why the column is text, if that is probably not intended.
+    fn warning(&self, csv: &CsvOptions) -> Option<String> {
+        let name = &self.name;
+        match self.common {
+            Common::Text => (self.outliers.warning(name, true))
+                .or_else(|| self.unit.warning(name, csv))
+                .or_else(|| self.century_warning(csv)),
+            Common::Grouped => Some(format!(
+                "`{name}` is text: its digits with separators may be integers or codes. Set `{}` if they are numbers",
+                advice::schema(name, "int64")
+            )),
+            _ => None,
+        }
+    }
+
+    fn century_warning(&self, csv: &CsvOptions) -> Option<String> {
+        let (name, (form, first)) = (&self.name, self.short.as_ref().filter(|_| self.short_lead > 0)?);
+        let (format, other) = form.formats(csv.dates);
+        let column = advice::identifier(name);
+        let column = if self.padded { format!("trim({column})") } else { column };
+        Some(format!(
+            "`{name}` is text: dates such as {first} have no century. To read them as 1970 to 2069, add the step `{}`{}",
+            advice::compute(name, &format!("to_date({column}, '{format}')")),
+            other.map_or(String::new(), |other| format!(", with '{other}' if the month comes first"))
+        ))
     }
 
     fn add(&mut self, record: usize, value: &[u8], csv: &CsvOptions, unclear: bool) {
+        self.padded |= value.trim_ascii().len() < value.len();
         let value = value.trim_ascii();
         let common = if unclear && may_be_thousands(value) { Common::Text } else { common(value, csv) };
         self.outliers.add(&common, record, value);
+        match (common == Common::Text).then(|| ShortDate::of(value)).flatten() {
+            Some(date) => {
+                let (form, _) = self.short.get_or_insert_with(|| (date, shown(value)));
+                *form = form.and(date);
+                self.short_lead += 1;
+            }
+            None => self.short_lead -= isize::from(!value.is_empty()),
+        }
         if common == Common::Text && self.unit != Unit::Others {
             self.unit.add(value, csv);
         } else if common != Common::Nothing {
@@ -186,16 +247,9 @@ pub(crate) fn csv(
     }
     let mut members = Members::default();
     let (mut warnings, mut grouped) = (Vec::new(), Vec::new());
-    for Column { name, common, outliers, unit } in columns {
-        let warning = match common {
-            _ if declared.iter().any(|d| *d.name() == name) => None,
-            Common::Text => outliers.warning(&name).or_else(|| unit.warning(&name, csv)),
-            Common::Grouped => Some(format!(
-                "`{name}` is text: its digits with separators may be integers or codes. Set `schema: {{{name}: \
-                 int64}}` if they are numbers"
-            )),
-            _ => None,
-        };
+    for column in columns {
+        let warning = column.warning(csv).filter(|_| !declared.iter().any(|d| *d.name() == column.name));
+        let Column { name, common, .. } = column;
         warnings.extend(warning.map(|warning| (name.clone(), warning)));
         if common == Common::Grouped {
             grouped.push(name.clone());
@@ -205,7 +259,13 @@ pub(crate) fn csv(
     // Such columns become numbers if other files have numbers in them.
     let empty = members.empty().into_iter().chain(grouped).collect();
     let schema = declare(members.fields(), declared, false)?;
-    Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty, json: JsonTypes::default() })
+    Ok(Inferred {
+        schema,
+        notes: notes(records, skipped, complete),
+        warnings,
+        empty,
+        json: JsonTypes::default(),
+    })
 }
 
 /// The error for when no record has as many values as the header has names.
@@ -218,7 +278,7 @@ fn uneven(names: usize, values: usize) -> Error {
     } else if values == names + 1 {
         "name the first column too (R: `write.csv(…, row.names = FALSE)`), or set `header: false` and `skipLines: 1`"
     } else {
-        "check `delimiter`, `quote` and `skipLines`"
+        "set `skipLines` to the number of lines above the header, if there are any; or check `delimiter` and `quote`"
     };
     Error::bad_input(codes::CSV_COLUMNS, message).help(help)
 }

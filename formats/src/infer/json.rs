@@ -72,7 +72,8 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
     }
     let empty = members.empty();
     let texts = members.types.iter().filter(|(_, common)| *common == Common::Text);
-    let warnings = texts.filter_map(|(name, _)| Some((name.clone(), outliers.get(name)?.warning(name)?)));
+    let warnings =
+        texts.filter_map(|(name, _)| Some((name.clone(), outliers.get(name)?.warning(name, false)?)));
     let warnings = warnings.filter(|(name, _)| !declared.iter().any(|d| d.name() == name));
     let broken = broken.iter().filter_map(|(name, broken)| Some((name.clone(), broken.warning(name)?)));
     let maps = members
@@ -82,7 +83,13 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
         .filter(|(name, _)| !declared.iter().any(|d| d.name() == name));
     let warnings = warnings.chain(broken).chain(maps).chain(columns_as_records(records, &members)).collect();
     let schema = declare(members.clone().fields(), declared, true)?;
-    Ok(Inferred { schema, notes: notes(records, skipped, complete), warnings, empty, json: JsonTypes(members) })
+    Ok(Inferred {
+        schema,
+        notes: notes(records, skipped, complete),
+        warnings,
+        empty,
+        json: JsonTypes(members),
+    })
 }
 
 /// Warns that an object column has so many members that its keys are probably data.
@@ -99,7 +106,8 @@ fn keys_as_data((name, common): &(String, Common)) -> Option<(String, String)> {
     let keys = Some(widest(common)).filter(|keys| *keys > MANY_KEYS)?;
     let message = format!(
         "`{name}` has an object with {keys} different keys, and each row takes time and memory for all of them; if the keys are data, declare \
-         it as a map, as in `schema: {{{name}: 'map<string, string>'}}`"
+         it as a map, as in `schema: {{{}: 'map<string, string>'}}`",
+        conveyor_model::advice::yaml(name)
     );
     Some((name.clone(), message))
 }

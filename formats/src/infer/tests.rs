@@ -72,7 +72,7 @@ fn csv() {
     "#]]
     .assert_eq(&told(&format, sample, true, &[declared("x", DataType::Utf8View)]));
     expect!["there is no column `y` among id, zip, x, when, day, flag, empty, mixed [unknown-column]; declare columns that the file has"].assert_eq(&told(&format, sample, true, &[declared("y", DataType::Utf8View)]));
-    expect!["two columns are named `a` [csv-header]; fix the header, or set `header: false`"]
+    expect!["two columns are named `a` [csv-header]; fix the header, or set `header: false` if there is none, or `skipLines` if lines come before it"]
         .assert_eq(&told(&format, "a,b,a\n", true, &[]));
     let bare = TextFormat::Csv(CsvOptions { header: false, ..CsvOptions::default() });
     expect![[r#"

@@ -104,10 +104,13 @@ fn read_other(kind: Kind, text: &[u8], at: usize) -> Result<(Cell, usize), LineE
             Ok(v) if v >= 0 && v <= i128::from(u64::MAX) => Cell::Wide(v),
             _ => Cell::Bad(span),
         },
-        (Kind::Decimal(precision, scale), _) => decimal(bare, precision, scale).map_or(Cell::Bad(span), Cell::Wide),
+        (Kind::Decimal(precision, scale), _) => {
+            decimal(bare, precision, scale).map_or(Cell::Bad(span), Cell::Wide)
+        }
         (Kind::Float | Kind::Single, _) => {
             let number = float(bare, 0).filter(|(_, end)| *end == bare.len());
-            let number = number.and_then(|(v, _)| if kind == Kind::Single { single(bare, v) } else { Some(v) });
+            let number =
+                number.and_then(|(v, _)| if kind == Kind::Single { single(bare, v) } else { Some(v) });
             let word = || NOT_FINITE.iter().find(|(word, _)| *word == bare).map(|(_, value)| *value);
             number.or_else(word).map_or(Cell::Bad(span), Cell::Float)
         }

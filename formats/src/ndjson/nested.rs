@@ -47,8 +47,7 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
     let name = &slot.name;
     let value = Json::parse(token)
         .map_err(|wrong| RowError::new(wrong.code, format!("column `{name}`: {}", wrong.why)).column(name))?;
-    match fits(&slot.data_type, &slot.members, &value, &|_| slot.has_unplanned.set(true))
-    {
+    match fits(&slot.data_type, &slot.members, &value, &|_| slot.has_unplanned.set(true)) {
         Ok(()) => Ok(value),
         Err((wanted, found)) => {
             let (wanted, found) = (type_name(&wanted), shown(found.as_bytes()));

@@ -29,11 +29,12 @@ impl Score {
         let (columns, _) = usual(&rows);
         let title = if csv.header { title::above(&rows, columns, known) } else { Title::None };
         let first = match title {
-            Title::Lines(rows, _) | Title::Unsure(rows) => rows,
+            Title::Lines(rows, _) | Title::Unsure(rows) | Title::Preamble { header: rows, .. } => rows,
             Title::Likely(_) => 1,
             Title::None => 0,
         };
         let table = &rows[first.min(rows.len())..];
+        let columns = if matches!(title, Title::Preamble { .. }) { usual(table).0 } else { columns };
         let alike = table.iter().filter(|row| row.values.len() == columns).count();
         let headed = !csv.header || table.first().is_some_and(|row| row.values.len() == columns);
         let even = columns > 1 && headed && alike * 1_000 >= 800 * (table.len() + wrong);

@@ -110,7 +110,6 @@ fn what_can_be_read_in_two_ways_is_asked() {
     for (sample, wanted) in [
         ("day,x\n03/02/2024,1\n01/02/2024,2\n", json!({})),
         ("day,x\n13/02/2024,1\n01/22/2024,2\n", json!({})),
-        ("day,x\n31.12.24,1\n", json!({})),
         ("1,Ana,7.5\n2,Bo,8\n", json!({})),
         ("name,\nAl,vip\nBo,\nCy,\n", json!({"skipLines": 1})),
         ("id name\n1 Ana\n", json!({})),
@@ -126,6 +125,50 @@ fn what_can_be_read_in_two_ways_is_asked() {
     assert_eq!(unclear("id;price\n1;1.234\n2;2.345\n"), [1]);
     assert_eq!(unclear("a;b;c\n12,5;1.200;1.5\n"), [1]);
     assert_eq!(unclear("id,price\n1,1.234\n"), [0; 0]);
+}
+
+#[test]
+fn a_first_line_that_is_like_the_records_is_doubted() {
+    let doubted =
+        |sample| look(sample, &[]).unwrap().warnings.iter().any(|(_, why)| why.contains("`header: false`"));
+    for sample in [
+        "28.02.2025;Gas;-61,20\n03.03.2025;Salary;1.900,00\n",
+        "2025-02-28T08:00:00Z,start,kim\n2025-02-28T09:00:00Z,stop,kim\n",
+        "02/28/25,Gas,,\n03/03/25,Salary,,x\n",
+        "08:15,start\n09:00,stop\n",
+        "Gas,$61.20\nRent,($700.00)\n",
+        "2019,a\n2020,b\n",
+        "28.02.2025;Gas;-61,20\n",
+    ] {
+        assert!(doubted(sample), "{sample}");
+    }
+    for sample in ["shop,2025-01-31,2025-02-28\nUlm,5,6\n", "id,1,2\n7,8,9\n", "Q1,Q2\n1,2\n", "id,name\n"] {
+        assert!(!doubted(sample), "{sample}");
+    }
+}
+
+#[test]
+fn lines_above_the_header_are_skipped_if_they_are_no_table_and_always_reported() {
+    let table = "Day,Payee,Sum\n2025-02-28,Gas,61.2\n2025-03-03,Rent,700\n";
+    for (above, skipped, lines) in [
+        ("IBAN:,DE02,\nOwner:,Kim,\n,,\n", true, 3),
+        ("Number,4711\nFrom,2025-02-01\nTo,2025-03-31\nOwner,Kim\n\n", true, 5),
+        ("Statement\nOwner:,Kim\nBalance,7,EUR,booked\n\n", true, 4),
+        ("Owner,Kim\nBank,Ulm\n", false, 2),
+        ("id,name\n1,a\n2,b\n\n", false, 4),
+    ] {
+        for delimiter in [",", ";"] {
+            let shape = look(&format!("{above}{table}").replace(',', delimiter), &[]).unwrap();
+            assert_eq!(shape.settings.get("skipLines"), skipped.then_some(&json!(lines)), "{above}");
+            assert_eq!(shape.settings.contains_key("delimiter"), delimiter == ";", "{above}");
+            let advice = format!("`skipLines: {lines}`");
+            assert!(shape.warnings.iter().any(|(_, why)| why.contains(&advice)), "{above}: {shape:?}");
+        }
+    }
+    // A stored plan that has the first line as its header keeps it.
+    let kept =
+        look(&format!("IBAN:,DE02,\nOwner:,Kim,\n,,\n{table}"), &["IBAN:", "DE02", "column3"]).unwrap();
+    assert_eq!(json!(kept.settings), json!({}));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::Row;
+use super::{Row, preamble};
 use crate::text::date;
 
 /// Maximum number of lines above a header.
@@ -19,10 +19,24 @@ pub(super) enum Title {
     Likely(usize),
     /// This many records, the first of which may instead name the only column.
     Unsure(usize),
+    /// Records with several values, before the one with this index. Unless `sure`, they may be a table of their own.
+    Preamble { header: usize, sure: bool },
+}
+
+/// Looks for lines above the header.
+pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
+    match (title(rows, columns, known), preamble::above(rows, known)) {
+        (Title::None, preamble) => preamble,
+        // What follows the title is not the header yet.
+        (Title::Lines(title, _), preamble @ Title::Preamble { header, sure: true }) if header > title => {
+            preamble
+        }
+        (title, _) => title,
+    }
 }
 
 /// Looks for a title: a line with at most one value, where the header and records have several.
-pub(super) fn above(rows: &[Row], columns: usize, known: &[String]) -> Title {
+fn title(rows: &[Row], columns: usize, known: &[String]) -> Title {
     let names = |row: &Row| row.values.len() == columns && row.is_header();
     // A comment with as many values as the records may be their header, as numpy writes it.
     let remarks = remarks(rows);

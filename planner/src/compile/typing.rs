@@ -13,7 +13,7 @@ use super::lower::{Context, lower};
 use super::output::{normal, output};
 use super::rows::Rows;
 use super::union::{Origin, unite};
-use super::{Catalog, Options};
+use super::{Catalog, Options, data_warnings};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located};
 use crate::graph::{From, Graph, GraphSink, GraphStep, Input};
@@ -62,6 +62,7 @@ pub(crate) fn build(
     for (i, sink) in graph.sinks.iter().enumerate() {
         t.sink(i, sink);
     }
+    data_warnings::report(graph, catalog, &t.flow, t.diags);
     t.flow
 }
 
@@ -144,10 +145,6 @@ impl Typing<'_> {
             self.notes.extend(found.notes.iter().map(|n| format!("{name}: {n}")));
             self.check_duplicates(&found.schema, &name, &def.declared_at);
             self.check_depth(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
-        }
-        for warning in self.catalog.warnings.get(&name).into_iter().flatten() {
-            let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
-            self.diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);
         }
         if let Some(event_time) = &def.event_time {
             let column = Located { value: event_time.value.column.clone(), at: event_time.at.clone() };

@@ -37,7 +37,11 @@ impl Definition for Written {
             };
             let quoted = identifier(&name.value);
             if let Some((instead, form)) = conveyor_expr::number_as_time(&quoted, &from, to) {
-                let message = format!("`{}` is a number, which has no unit, and cannot be cast to {}", name.value, type_name(to));
+                let message = format!(
+                    "`{}` is a number, which has no unit, and cannot be cast to {}",
+                    name.value,
+                    type_name(to)
+                );
                 let help = format!("write `{}` {form}", compute(&name.value, &instead));
                 cx.diags.error_help(codes::TYPE_MISMATCH, &name.at, message, help);
                 // Later steps expect the new type.
@@ -45,7 +49,11 @@ impl Definition for Written {
                 continue;
             }
             if to.is_integer() && (from.is_floating() || matches!(from, DataType::Decimal128(_, 1..))) {
-                let message = format!("`{}` is {}, and its fractions are cut off: 2.7 becomes 2", name.value, type_name(&from));
+                let message = format!(
+                    "`{}` is {}, and its fractions are cut off: 2.7 becomes 2",
+                    name.value,
+                    type_name(&from)
+                );
                 let rounded = compute(&name.value, &format!("arrow_cast(round({quoted}), '{to}')"));
                 let help = format!("write `{rounded}` to round, or the same with trunc to cut them off");
                 cx.diags.warning(codes::LOSSY_CAST, &name.at, message, help);

@@ -100,7 +100,8 @@ impl Written {
                         0 => "`dedupe` needs an event time, and the source has none",
                         _ => "`dedupe` needs an event time, and the sources have different ones",
                     };
-                    let help = "remove `within` to compare by key alone, or add `eventTime: column` to the step";
+                    let help =
+                        "remove `within` to compare by key alone, or add `eventTime: column` to the step";
                     cx.diags.error_help(codes::MISSING_EVENT_TIME, cx.at, message, help.to_owned());
                     return None;
                 };
@@ -114,7 +115,10 @@ impl Written {
                     format!("the event time `{}` is {}, not timestamp", event_time.value, type_name(&other));
                 let name = &event_time.value;
                 let help = match other.is_numeric() {
-                    true => format!("convert it first: `{}`", compute(name, &format!("to_timestamp_seconds({})", identifier(name)))),
+                    true => format!(
+                        "convert it first: `{}`",
+                        compute(name, &format!("to_timestamp_seconds({})", identifier(name)))
+                    ),
                     false => format!("cast it first: `cast: {{{}: timestamp}}`", yaml(name)),
                 };
                 cx.diags.error_help(codes::TYPE_MISMATCH, &event_time.at, message, help);
@@ -151,7 +155,9 @@ impl Operation for DedupeByKey {
 
     fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
         let new = after.and_then(|step| match &step.op {
-            Op::Extension(new) if new.keyword == before.op.keyword() => Some((new.settings::<Self>().ok()?, step)),
+            Op::Extension(new) if new.keyword == before.op.keyword() => {
+                Some((new.settings::<Self>().ok()?, step))
+            }
             _ => None,
         });
         match new {

@@ -26,15 +26,18 @@ pub(crate) fn json_texts<'a>(columns: impl Iterator<Item = &'a Field>, files: &[
     }
     let named: Vec<String> = paths.iter().take(NAMED).map(|path| format!("`{path:.128}`")).collect();
     let more = if paths.len() > NAMED { format!(" and {} more", paths.len() - NAMED) } else { String::new() };
-    (!paths.is_empty())
-        .then(|| format!("read as JSON text, because the type differs between files: {}{more}", named.join(", ")))
+    (!paths.is_empty()).then(|| {
+        format!("read as JSON text, because the type differs between files: {}{more}", named.join(", "))
+    })
 }
 
 fn made_text(own: &DataType, merged: &DataType, path: &str, paths: &mut BTreeSet<String>) {
     match (own, merged) {
         (DataType::Utf8View, _) => {}
         (_, DataType::Utf8View) => drop(paths.insert(path.to_owned())),
-        (DataType::List(own), DataType::List(merged)) => made_text(own.data_type(), merged.data_type(), path, paths),
+        (DataType::List(own), DataType::List(merged)) => {
+            made_text(own.data_type(), merged.data_type(), path, paths)
+        }
         (DataType::Struct(own), DataType::Struct(merged)) => {
             for (own, (_, merged)) in own.iter().filter_map(|own| Some((own, merged.find(own.name())?))) {
                 made_text(own.data_type(), merged.data_type(), &format!("{path}.{}", own.name()), paths);

@@ -243,12 +243,15 @@ impl Found {
         };
         // One warning is enough for a column.
         let mut told = HashSet::new();
-        warnings.retain(|(column, why)| !decided(column, why) && (column.is_empty() || told.insert(column.clone())));
+        warnings.retain(|(column, why)| {
+            !decided(column, why) && (column.is_empty() || told.insert(column.clone()))
+        });
         self.warnings.extend(warnings.into_iter().map(|(_, why)| why));
         self.warnings.extend(conflicts::texts(&self.schema, declared, &seen));
         self.warnings.extend(union.warnings().chain(conflicts::json_texts(union.resolved(), &seen)));
         if adds && self.config.given().contains_key("nullValues") {
-            self.warnings.push("`nullValues` applies only to CSV, and has no effect on JSON: remove it".to_owned());
+            self.warnings
+                .push("`nullValues` applies only to CSV, and has no effect on JSON: remove it".to_owned());
         }
         Ok(())
     }

@@ -332,7 +332,14 @@ impl ParquetReader {
         let empty = self.columns.empty();
         let bytes = (left as f64 * self.bytes_per_row) as u64;
         let ids = RowIds::Range { start: self.end, len: 0 };
-        Ok(Next::Rows(Piece { rows: empty, ids, rejected: Vec::new(), pruned: left, unplanned: Unplanned::default(), bytes }))
+        Ok(Next::Rows(Piece {
+            rows: empty,
+            ids,
+            rejected: Vec::new(),
+            pruned: left,
+            unplanned: Unplanned::default(),
+            bytes,
+        }))
     }
 }
 

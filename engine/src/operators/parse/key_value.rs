@@ -41,7 +41,8 @@ impl KeyValue {
             .at(&step.name)
             .help("give two different separators without quotes, a space and `=` for example"));
         }
-        let fields = fields.iter().enumerate().map(|(i, f)| (f.name().clone(), (i, f.data_type().clone()))).collect();
+        let fields =
+            fields.iter().enumerate().map(|(i, f)| (f.name().clone(), (i, f.data_type().clone()))).collect();
         Ok(Self { column: column.to_owned(), pair: pair.to_owned(), separator: separator.to_owned(), fields })
     }
 
@@ -102,7 +103,8 @@ impl KeyValue {
 /// is an ordinary character, as in a Windows path.
 fn escaped(text: &str) -> Option<(char, usize)> {
     let hex = |from: usize, digits: usize| {
-        let digits = text.get(from..from + digits).filter(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()))?;
+        let digits =
+            text.get(from..from + digits).filter(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()))?;
         u32::from_str_radix(digits, 16).ok()
     };
     Some(match text.chars().next()? {

@@ -184,7 +184,10 @@ fn json_is_parsed_strictly_row_by_row() {
             Some("null"),
         ],
     );
-    assert_eq!(given.lines(), [r#"{"n":1,"s":"x"}"#, "{}", r#"{"n":7,"s":"8"}"#, "{}", r#"{"s":"{\"deep\":1}"}"#]);
+    assert_eq!(
+        given.lines(),
+        [r#"{"n":1,"s":"x"}"#, "{}", r#"{"n":7,"s":"8"}"#, "{}", r#"{"s":"{\"deep\":1}"}"#]
+    );
     let json = "parse-json";
     let bad = [(1, "cast-failed"), (3, json), (5, json), (6, json), (7, json), (10, json)];
     assert_eq!(given.codes(), bad);

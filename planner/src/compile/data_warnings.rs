@@ -1,0 +1,63 @@
+//! Reports the warnings of source connectors, except those about a text column that a step converts.
+
+use std::collections::BTreeSet;
+
+use arrow_schema::SchemaRef;
+use conveyor_expr::{Expr, Select};
+use conveyor_model::step::Op;
+
+use super::Catalog;
+use super::flow::{Kind, Vertex};
+use crate::codes;
+use crate::diagnostic::Diagnostics;
+use crate::graph::Graph;
+
+/// Adds each source's warnings. One that says "`name` is text" is about that column.
+pub(super) fn report(graph: &Graph, catalog: &Catalog, flow: &[Vertex], diags: &mut Diagnostics) {
+    for (source, def) in graph.sources.iter().enumerate() {
+        let name = &def.name.value;
+        let Some(warnings) = catalog.warnings.get(name).filter(|all| !all.is_empty()) else { continue };
+        let settled: Vec<_> =
+            converted(flow, source).iter().map(|column| format!("`{column}` is text")).collect();
+        let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
+        for warning in warnings.iter().filter(|warning| !settled.iter().any(|text| warning.contains(text))) {
+            diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);
+        }
+    }
+}
+
+/// The columns that steps after a source convert.
+fn converted(flow: &[Vertex], source: usize) -> BTreeSet<String> {
+    let (mut follows, mut columns) = (Vec::<bool>::new(), BTreeSet::new());
+    for vertex in flow {
+        let input = vertex.inputs.iter().find(|port| follows[port.from]);
+        if let (Some(port), Kind::Op(op)) = (input, &vertex.kind) {
+            columns.extend(converts(op, &flow[port.from].schema));
+        }
+        follows.push(input.is_some() || vertex.kind == Kind::Source(source));
+    }
+    columns
+}
+
+/// The columns that a step casts, or from which it computes a number, date or time.
+fn converts(op: &Op, input: &SchemaRef) -> Vec<String> {
+    match op {
+        Op::Cast { columns } => columns.iter().map(|column| column.name.clone()).collect(),
+        Op::Compute { columns } => {
+            let all =
+                columns.iter().filter_map(|column| Some((column, Expr::compile(&column.expr, input).ok()?)));
+            let typed = all.filter(|(column, expr)| {
+                expr.data_type().is_primitive() || expr.columns().contains(&column.name)
+            });
+            typed.flat_map(|(_, expr)| expr.columns().clone()).collect()
+        }
+        // Those that it uses, and does not pass on as text.
+        Op::Sql { query } => Select::compile(query, input).map_or(Vec::new(), |select| {
+            let output = select.schema();
+            let is_text =
+                |name: &str| output.field_with_name(name).is_ok_and(|field| field.data_type().is_string());
+            select.columns().iter().filter(|name| !is_text(name)).cloned().collect()
+        }),
+        _ => Vec::new(),
+    }
+}

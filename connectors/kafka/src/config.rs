@@ -83,13 +83,13 @@ pub(super) struct Properties {
     /// How long a broker waits for `fetch.min.bytes`.
     #[setting(name = "fetch.max.wait.ms", kind = MILLISECONDS, default = 500, only = Source)]
     pub(super) fetch_wait_ms: u64,
-    /// Time limit for writing the rows of one checkpoint. If a pipeline is killed and not restarted, consumers are blocked this long.
+    /// Time limit of a transaction. A checkpoint that takes over a quarter of it is written in several. If a pipeline is killed and not restarted, consumers are blocked this long.
     #[setting(name = "transaction.timeout.ms", kind = MILLISECONDS, default = 300_000, only = Sink)]
     pub(super) transaction_ms: i32,
     /// Size of a record batch before compression.
     #[setting(name = "batch.size", kind = Size, default = 1_000_000, only = Sink)]
     pub(super) batch_bytes: usize,
-    /// Maximum size of a record. The topic's own limit also applies.
+    /// Maximum size of a record before compression. The topic's own limit applies after it.
     #[setting(name = "max.request.size", kind = Size, default = "64MiB", only = Sink)]
     pub(super) request_bytes: usize,
     /// The client's name in the brokers' logs and quotas.

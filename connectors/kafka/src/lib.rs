@@ -1,4 +1,4 @@
-//! Apache Kafka: a source that assigns its own partitions, and a sink that writes each epoch and its ledger
+//! Apache Kafka: a source that assigns its own partitions, and a sink that writes rows and their ledger
 //! entry in one transaction.
 //!
 //! Guarantees and required permissions are in `docs/systems/kafka.md`, and the rationale is in ADR 20.

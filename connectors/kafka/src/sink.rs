@@ -20,7 +20,7 @@ use conveyor_model::connector::Probe;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{PipelineId, Result};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::config::SinkConfig;
 use self::ledger::Ledger;
@@ -64,6 +64,13 @@ impl TypedSink for KafkaSink {
         }
     }
 
+    /// Lists of brokers that share an address name one cluster.
+    fn same_identity(&self, one: &Value, other: &Value) -> bool {
+        let brokers = |identity: &Value| identity["brokers"].as_array().cloned().unwrap_or_default();
+        let shared = brokers(one).iter().any(|address| brokers(other).contains(address));
+        one == other || (shared && one["topic"] == other["topic"] && one["ledger"] == other["ledger"])
+    }
+
     fn output_info(&self, config: SinkConfig, _schema: &SchemaRef, mode: Mode) -> OutputInfo {
         // A job stops at the end offsets seen at its start, so it may write to the topic that it reads.
         let topic = config.topic.filter(|_| mode == Mode::Streaming && config.topic_column.is_none());
@@ -77,7 +84,7 @@ impl TypedSink for KafkaSink {
         let target = Target::new(config);
         let Target { config, client } = &target;
         let mut seen = Vec::new();
-        target.ensure(true).await?;
+        retry_until_ready(|| target.ensure(true)).await?;
         if let Some(name) = &config.topic {
             seen.push(match retry_until_ready(|| target.packer(name)).await? {
                 Some(found) if found.rules.compacts && config.key.is_none() => {
@@ -102,6 +109,7 @@ impl TypedSink for KafkaSink {
             Producer::probe_topic(client, &ledger.topic).await?;
             retry_until_ready(|| Producer::probe(client, &ledger.key)).await?;
             seen.push(format!("transactions, with the ledger in `{}`", ledger.topic));
+            seen.extend(ledger.replica_warning().await?.map(|warning| format!("warning: {warning}")));
         } else {
             Producer::start(client.clone(), None).await?;
             seen.push("idempotent producer".to_owned());
@@ -146,5 +154,24 @@ fn ledger(Target { config, client }: &Target, pipeline: &PipelineId, sink: &str)
         client: client.clone(),
         topic: config.ledger_topic.as_str().into(),
         key: config.transactional_id(pipeline, sink),
+        target: config.topic.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_model::sink::SinkConnector;
+    use serde_json::json;
+
+    use super::KafkaSink;
+
+    #[test]
+    fn a_target_stays_the_same_while_one_broker_address_stays() {
+        let target = |brokers: &[&str], topic: &str| KafkaSink.target(&json!({"brokers": brokers, "topic": topic}));
+        let is_same = |brokers: &[&str], topic: &str| {
+            KafkaSink.same_target(&target(&["a:1", "b:1"], "t"), &target(brokers, topic))
+        };
+        assert!(is_same(&["b:1", "a:1", "c:1"], "t") && is_same(&["c:1", "b:1"], "t"));
+        assert!(!is_same(&["c:1"], "t") && !is_same(&["a:1", "b:1"], "u"));
     }
 }

@@ -1,8 +1,10 @@
-//! The committer: an epoch's batches and its record in the ledger, in one transaction.
+//! The committer: an epoch's batches and its record in the ledger, in one transaction, or in several if it takes too long.
 //!
 //! After any failure the session is dropped. Starting the next one ends the old transaction one way or the other, and the ledger then says which.
 
+use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::Entry;
@@ -10,14 +12,19 @@ use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Committer, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Result};
+use conveyor_model::{Epoch, Result, level};
 
-use super::ledger::{Ledger, LedgerRecord};
-use super::session::Session;
+use super::ledger::{Ledger, LedgerRecord, Partial};
+use super::session::{Log, Session};
 use super::stored;
 use super::target::{Packers, Target};
-use crate::retry::{Retry, retry_until_ready};
+use crate::retry::{Retry, retry_over_failover};
 use crate::wire::{PartitionBatch, topic_unavailable};
+
+/// A transaction takes no more rows once this fraction of its timeout has passed.
+const TIMEOUT_SHARE: u32 = 4;
+/// Bytes that are sent between two looks at the time, for each millisecond of the timeout. At 128 kB/s they take a quarter of it.
+const STEP_BYTES_PER_MS: usize = 32;
 
 /// What a transaction is for.
 #[derive(Clone, Copy)]
@@ -33,6 +40,8 @@ pub(super) struct Transactions {
     staging: Arc<dyn Staging>,
     retry: Retry,
     holder: Option<Holder>,
+    /// The newest format that the ledger may use.
+    level: u32,
     /// Whether the topics were created. One that an operator deletes later is not silently recreated.
     ensured: bool,
     /// A producer and the ledger's state, which no other producer can change without fencing this one.
@@ -48,7 +57,7 @@ impl Transactions {
         staging: Arc<dyn Staging>,
     ) -> Self {
         let retry = target.config.connection.retry();
-        Self { target, ledger, context, staging, retry, holder: None, ensured: false, session: None }
+        Self { target, ledger, context, staging, retry, holder: None, level: level::FIRST, ensured: false, session: None }
     }
 
     async fn apply(&mut self, change: Change<'_>) -> Result<()> {
@@ -62,34 +71,64 @@ impl Transactions {
     async fn attempt(&mut self, change: Change<'_>) -> Result<()> {
         let session = self.session.take();
         if !self.ensured {
-            self.target.ensure(false).await?;
-            retry_until_ready(|| self.ledger.ensure(false)).await?;
-            self.ensured = true;
+            self.ensure().await?;
         }
         let topic_id = self.topic_id().await?;
+        let epoch = match change {
+            Change::Claim(_) => None,
+            Change::Commit(epoch, _) => Some(epoch),
+        };
         let (mut session, mut state) = match session {
             Some(session) => session,
             None => {
-                let mut reader = self.ledger.reader();
-                reader.catch_up().await?;
+                let log = Log::open(&self.ledger, epoch, self.context.clock.clone(), &mut self.retry).await?;
                 // A zombie stops here, before it aborts the transaction of its successor.
-                self.decide(&reader.committed()?, &topic_id, change)?;
-                let (topic, clock) = (self.target.config.topic.clone(), self.context.clock.clone());
-                let session = Session::start(reader, topic, clock, &mut self.retry).await?;
+                self.decide(&log.committed()?, &topic_id, change)?;
+                let session = Session::start(log, &mut self.retry).await?;
                 let state = session.committed()?;
                 (session, state)
             }
         };
+        session.set_epoch(epoch);
         if let Some(entry) = self.decide(&state, &topic_id, change)? {
-            if let Change::Commit(_, staged) = change {
-                self.send(&mut session, staged).await?;
-            }
-            // Fetch the id again: it must be that of the topic that received the last rows.
-            state = LedgerRecord { entry, topic_id: self.topic_id().await? };
-            session.commit(&state, &mut self.retry).await?;
+            let partial = match change {
+                Change::Claim(_) => state.partial.filter(|_| !is_gone(&state, &topic_id)),
+                Change::Commit(epoch, staged) => {
+                    let from = state.partial.filter(|partial| partial.epoch == epoch);
+                    let from = from.unwrap_or(Partial { epoch, parts: 0, batches: 0 });
+                    let meanwhile = Entry { epoch: state.entry.epoch, ..entry.clone() };
+                    self.send(&mut session, staged, from, &meanwhile).await?;
+                    None
+                }
+            };
+            state = self.commit_with(&mut session, entry, partial).await?;
         }
         self.session = Some((session, state));
         Ok(())
+    }
+
+    async fn ensure(&mut self) -> Result<()> {
+        retry_over_failover(&self.target.client, || self.target.ensure(false)).await?;
+        retry_over_failover(&self.target.client, || self.ledger.ensure(false)).await?;
+        if let Some(warning) = self.ledger.replica_warning().await? {
+            tracing::warn!("{warning}");
+        }
+        self.ensured = true;
+        Ok(())
+    }
+
+    /// Commits the open transaction with this record.
+    async fn commit_with(
+        &mut self,
+        session: &mut Session,
+        entry: Entry,
+        partial: Option<Partial>,
+    ) -> Result<LedgerRecord> {
+        // Fetch the id again: it must be that of the topic that received the last rows.
+        let state = LedgerRecord { entry, topic_id: self.topic_id().await?, partial };
+        session.commit(&state, &mut self.retry).await?;
+        self.retry.done();
+        Ok(state)
     }
 
     /// The entry to write, unless the change is already applied.
@@ -106,21 +145,72 @@ impl Transactions {
         Ok(Some(entry.map_err(|e| e.in_split(self.ledger.place()))?).filter(|entry| *entry != state.entry))
     }
 
-    /// Sends each staged part while the next is loaded.
-    async fn send(&mut self, session: &mut Session, staged: &[StagedRef]) -> Result<()> {
-        let (mut known, mut loaded) = (Packers::new(), Vec::<PartitionBatch>::new());
-        for part in staged {
-            let (rows, ()) =
-                tokio::try_join!(self.staging.get(part), session.send(&loaded, &mut self.retry))?;
-            loaded = self.target.fit(&stored::batches(&rows)?, &mut known).await?;
+    /// Sends what follows `next`, each staged part while the one after it is loaded. `meanwhile` is the entry until the epoch is complete.
+    async fn send(
+        &mut self,
+        session: &mut Session,
+        staged: &[StagedRef],
+        mut next: Partial,
+        meanwhile: &Entry,
+    ) -> Result<()> {
+        let (staging, mut known) = (self.staging.clone(), Packers::new());
+        let mut loaded = load(&*staging, staged.get(next.parts)).await?;
+        while next.parts < staged.len() {
+            let following = load(&*staging, staged.get(next.parts + 1));
+            let sent = self.send_part(session, &loaded, next, meanwhile, &mut known);
+            let (batches, ()) = tokio::try_join!(following, sent)?;
+            (loaded, next.parts, next.batches) = (batches, next.parts + 1, 0);
         }
-        session.send(&loaded, &mut self.retry).await
+        Ok(())
+    }
+
+    /// Sends the rest of a part, and commits in between whenever the transaction has used its share of the timeout.
+    async fn send_part(
+        &mut self,
+        session: &mut Session,
+        part: &[PartitionBatch],
+        mut next: Partial,
+        meanwhile: &Entry,
+        known: &mut Packers,
+    ) -> Result<()> {
+        let timeout_ms = self.target.config.connection.properties.transaction_ms as usize;
+        let share = Duration::from_millis(timeout_ms as u64) / TIMEOUT_SHARE;
+        while next.batches < part.len() {
+            if self.level >= level::THIRD && session.age_at_next_write() >= share {
+                self.commit_with(session, meanwhile.clone(), Some(next)).await?;
+            }
+            let step = first_step(&part[next.batches..], timeout_ms * STEP_BYTES_PER_MS);
+            session.send(&self.target.fit(step, known).await?, &mut self.retry).await?;
+            next.batches += step.len();
+        }
+        Ok(())
+    }
+
+    async fn read(&self) -> Result<LedgerRecord> {
+        Ok(retry_over_failover(&self.target.client, || self.ledger.read()).await?.unwrap_or_default())
     }
 
     async fn topic_id(&self) -> Result<String> {
         let Some(name) = &self.target.config.topic else { return Ok(String::new()) };
         Ok(self.target.client.topic(name).await?.ok_or_else(|| topic_unavailable(name))?.id_text())
     }
+}
+
+async fn load(staging: &dyn Staging, part: Option<&StagedRef>) -> Result<Vec<PartitionBatch>> {
+    let Some(part) = part else { return Ok(Vec::new()) };
+    stored::batches(&staging.get(part).await?)
+}
+
+/// The first batches that can be sent at once, which is one for each partition, within `max_bytes` but at least one.
+fn first_step(batches: &[PartitionBatch], max_bytes: usize) -> &[PartitionBatch] {
+    let (mut partitions, mut bytes) = (HashSet::new(), 0);
+    for (at, packed) in batches.iter().enumerate() {
+        bytes += packed.batch.bytes().len();
+        if !partitions.insert((&packed.topic, packed.partition)) || (at > 0 && bytes > max_bytes) {
+            return &batches[..at];
+        }
+    }
+    batches
 }
 
 /// Whether an entry's topic was deleted. A recreated topic is a new target that any pipeline may claim.
@@ -131,9 +221,9 @@ fn is_gone(state: &LedgerRecord, topic_id: &str) -> bool {
 #[async_trait]
 impl Committer for Transactions {
     async fn ledger(&mut self) -> Result<Option<Epoch>> {
-        let state = retry_until_ready(|| self.ledger.read()).await?.unwrap_or_default();
+        let state = self.read().await?;
         let Some(name) = &self.target.config.topic else { return Ok(state.entry.epoch) };
-        let topic_id = retry_until_ready(|| self.target.client.topic(name))
+        let topic_id = retry_over_failover(&self.target.client, || self.target.client.topic(name))
             .await?
             .map(|topic| topic.id_text())
             .unwrap_or_default();
@@ -145,17 +235,21 @@ impl Committer for Transactions {
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {
-        let state = retry_until_ready(|| self.ledger.read()).await?.unwrap_or_default();
+        let state = self.read().await?;
         let is_free = state.entry.life.is_empty() || is_gone(&state, &self.topic_id().await?);
         Ok((!is_free).then_some(state.entry.life))
     }
 
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         // Report unreachable brokers at once on start: an edit may have supplied their new address.
-        retry_until_ready(|| self.target.client.topic(&self.ledger.topic)).await?;
+        retry_over_failover(&self.target.client, || self.target.client.topic(&self.ledger.topic)).await?;
         self.apply(Change::Claim(by)).await?;
         self.holder = Some(by.clone());
         Ok(())
+    }
+
+    fn set_level(&mut self, newest: u32) {
+        self.level = newest;
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {

@@ -4,7 +4,7 @@ use conveyor_model::dead_letter::RowError;
 
 use super::config::SinkConfig;
 use crate::codes;
-use crate::wire::batch::{Builder, Content};
+use crate::wire::batch::{Builder, Content, RawBatch};
 use crate::wire::codec::Codec;
 use crate::wire::{PartitionBatch, Topic, TopicConfig, partition_of};
 
@@ -17,6 +17,8 @@ pub(super) struct Packer {
     pub(super) turn: usize,
     codec: Codec,
     batch_bytes: usize,
+    /// Maximum size of a record before compression.
+    record_bytes: usize,
     /// For [`PartitionBatch::among`].
     among: i32,
     open: Vec<Option<Builder>>,
@@ -28,6 +30,7 @@ impl Packer {
         Self {
             codec: config.compression,
             batch_bytes: config.connection.properties.batch_bytes.min(rules.max_bytes),
+            record_bytes: config.connection.properties.request_bytes,
             among: if config.partition_column.is_some() { 0 } else { topic.partitions() },
             open: topic.leaders.iter().map(|_| None).collect(),
             topic,
@@ -51,13 +54,7 @@ impl Packer {
         out: &mut Vec<PartitionBatch>,
     ) -> Result<(), RowError> {
         let (name, count, size) = (&self.topic.name, self.open.len(), record.size_alone());
-        if size > self.rules.max_bytes {
-            let why = format!(
-                "the record takes {size} bytes, and `{name}` allows {} (`max.message.bytes`)",
-                self.rules.max_bytes
-            );
-            return Err(RowError::new(codes::KAFKA_TOO_LARGE, why));
-        }
+        let alone = if size > self.rules.max_bytes { Some(self.compress_alone(record)?) } else { None };
         if self.rules.compacts && record.key.is_none() {
             return Err(RowError::new(
                 codes::KAFKA_KEY_MISSING,
@@ -79,6 +76,10 @@ impl Packer {
             self.close(at, out);
             self.turn += 1;
         }
+        if let Some(batch) = alone {
+            out.push(PartitionBatch { topic: self.topic.name.clone(), partition: at as i32, among: self.among, batch });
+            return Ok(());
+        }
         let before = self.open[at].as_ref().map_or(0, Builder::memory);
         // Keys that have filled one batch are likely to fill the next.
         let capacity = if full && record.key.is_some() { self.batch_bytes } else { size };
@@ -86,6 +87,28 @@ impl Packer {
         open.push(record);
         self.memory += open.memory() - before;
         Ok(())
+    }
+
+    /// A batch for a record that exceeds the topic's limit, if it fits after compression: brokers apply the limit to what they store.
+    #[cold]
+    fn compress_alone(&self, record: Content<'_>) -> Result<RawBatch, RowError> {
+        let (name, size, limit) = (&self.topic.name, record.size_alone(), self.rules.max_bytes);
+        let too_large = |why: String| RowError::new(codes::KAFKA_TOO_LARGE, why);
+        if size > self.record_bytes {
+            let limit = self.record_bytes;
+            return Err(too_large(format!("the record takes {size} bytes, and `max.request.size` is {limit}")));
+        }
+        let mut taken = format!("{size} bytes");
+        if self.codec != Codec::None && self.rules.keeps(self.codec) {
+            let mut builder = Builder::with_capacity(size);
+            builder.push(record);
+            let batch = builder.finish(self.codec);
+            if batch.bytes().len() <= limit {
+                return Ok(batch);
+            }
+            taken = format!("{} bytes after compression", batch.bytes().len());
+        }
+        Err(too_large(format!("the record takes {taken}, and `{name}` allows {limit} (`max.message.bytes`)")))
     }
 
     /// Closes all batches.

@@ -5,11 +5,12 @@
 //! before the next producer epoch erases it at the coordinator, and missing markers are repeated before anything else is written.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use conveyor_model::{Clock, Error, Kind, Result};
+use conveyor_model::{Clock, Epoch, Error, Kind, Result};
 
 use super::history::{Partitions, Phase, Status};
-use super::ledger::{LedgerRecord, Reader};
+use super::ledger::{Ledger, LedgerRecord, Reader};
 use crate::codes;
 use crate::retry::Retry;
 use crate::wire::{OpenPartition, Outcome, PartitionBatch, Producer, ProducerId, is_producer_ended};
@@ -21,37 +22,43 @@ pub(super) struct Session {
 }
 
 /// The ledger, with a producer that writes statuses outside of transactions.
-struct Log {
+pub(super) struct Log {
     reader: Reader,
     writer: Producer,
-    /// The sink's `topic`.
-    topic: Option<String>,
+    /// The epoch that is being published.
+    epoch: Option<Epoch>,
     clock: Arc<dyn Clock>,
 }
 
 impl Session {
     /// Fences all earlier producers of the sink, and ends their last transaction in every partition.
-    pub(super) async fn start(
-        reader: Reader,
-        topic: Option<String>,
-        clock: Arc<dyn Clock>,
-        retry: &mut Retry,
-    ) -> Result<Self> {
-        let (client, id) = (reader.ledger.client.clone(), reader.ledger.key.clone());
-        let mut log = Log { reader, writer: Producer::plain(client.clone()), topic, clock };
+    pub(super) async fn start(mut log: Log, retry: &mut Retry) -> Result<Self> {
+        let (client, id) = (log.reader.ledger.client.clone(), log.reader.ledger.key.clone());
         match log.record_outcome(retry).await {
             // Its epoch is over, so the coordinator has no outcome. The ledger may, after the fence.
             Err(error) if is_producer_ended(&error) => {}
             recorded => recorded?,
         }
         let mut session = Self { producer: Producer::start(client, Some(id)).await?, log };
+        // An earlier producer may have committed until now.
+        session.log.append(None, retry).await?;
         session.settle(retry).await?;
         Ok(session)
     }
 
     /// The ledger's committed record.
     pub(super) fn committed(&self) -> Result<LedgerRecord> {
-        self.log.reader.committed()
+        self.log.committed()
+    }
+
+    /// Names the epoch that the following transactions publish.
+    pub(super) fn set_epoch(&mut self, epoch: Option<Epoch>) {
+        self.log.epoch = epoch;
+    }
+
+    /// How old the open transaction will be when the brokers take more rows.
+    pub(super) fn age_at_next_write(&self) -> Duration {
+        self.producer.age_at_next_write()
     }
 
     /// Adds rows to the transaction.
@@ -66,7 +73,7 @@ impl Session {
     pub(super) async fn commit(&mut self, state: &LedgerRecord, retry: &mut Retry) -> Result<()> {
         self.announce(&[], retry).await?;
         let record = self.log.reader.ledger.record(state, &*self.log.clock);
-        self.producer.send(&[record], retry).await?;
+        self.producer.send_last(record, retry).await?;
         self.producer.end(Outcome::Commit).await?;
         self.log.set_phase(self.producer.id(), Phase::Committed, retry).await?;
         self.producer.renew().await?;
@@ -126,6 +133,24 @@ impl Session {
 }
 
 impl Log {
+    /// Reads the ledger to an end that a write has confirmed: a broker that was replaced as its leader still serves reads.
+    pub(super) async fn open(
+        ledger: &Ledger,
+        epoch: Option<Epoch>,
+        clock: Arc<dyn Clock>,
+        retry: &mut Retry,
+    ) -> Result<Self> {
+        let mut log = Self { reader: ledger.reader(), writer: Producer::plain(ledger.client.clone()), epoch, clock };
+        log.append(None, retry).await?;
+        log.reader.catch_up().await?;
+        Ok(log)
+    }
+
+    /// The ledger's committed record.
+    pub(super) fn committed(&self) -> Result<LedgerRecord> {
+        self.reader.committed()
+    }
+
     /// Ends a transaction whose outcome the ledger does not show, under its own producer epoch, and records how it ended.
     async fn record_outcome(&mut self, retry: &mut Retry) -> Result<()> {
         let (ledger, history) = (&self.reader.ledger, &self.reader.history);
@@ -180,7 +205,7 @@ impl Log {
         if let Some(status) = &self.reader.history.status {
             return Ok(status.partitions.clone());
         }
-        let Some(name) = &self.topic else { return Ok(Partitions::new()) };
+        let Some(name) = &self.reader.ledger.target else { return Ok(Partitions::new()) };
         let topic = self.reader.ledger.client.topic(name).await?;
         Ok(topic.map(|topic| (name.clone(), (0..topic.partitions()).collect())).into_iter().collect())
     }
@@ -201,8 +226,15 @@ impl Log {
     }
 
     async fn write(&mut self, status: Status, retry: &mut Retry) -> Result<()> {
-        self.writer.send(&[self.reader.ledger.status_record(&status, &*self.clock)], retry).await?;
+        self.append(Some(&status), retry).await?;
         self.reader.history.apply_status(status);
+        Ok(())
+    }
+
+    /// Writes a record outside of transactions. Every later read must reach it.
+    async fn append(&mut self, status: Option<&Status>, retry: &mut Retry) -> Result<()> {
+        self.writer.send(&[self.reader.ledger.note(self.epoch, status, &*self.clock)], retry).await?;
+        self.reader.confirmed = self.writer.last_offset();
         Ok(())
     }
 

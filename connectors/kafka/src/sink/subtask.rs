@@ -25,7 +25,7 @@ use super::stored;
 use super::target::{Packers, Target};
 use crate::codes;
 use crate::registry::Registry;
-use crate::retry::{Retry, retry_until_ready};
+use crate::retry::{Retry, retry_over_failover};
 use crate::values::Encoded;
 use crate::varint::put_signed;
 use crate::wire::batch::{Content, put_field};
@@ -79,10 +79,10 @@ impl Subtask {
             producer: None,
             sent: 0,
         };
-        this.target.ensure(false).await?;
+        retry_over_failover(&this.target.client, || this.target.ensure(false)).await?;
         if let Some(name) = this.target.config.topic.clone() {
             let target = &this.target;
-            let packer = retry_until_ready(|| async {
+            let packer = retry_over_failover(&target.client, || async {
                 target.packer(&name).await?.ok_or_else(|| topic_unavailable(&name))
             })
             .await?;

@@ -10,8 +10,7 @@ use super::config::SinkConfig;
 use super::packer::Packer;
 use crate::codes;
 use crate::config::topic_missing;
-use crate::retry::retry_until_ready;
-use crate::wire::{Client, PartitionBatch, topic_unavailable};
+use crate::wire::{Client, PartitionBatch, TopicShape, topic_unavailable};
 
 /// Packers by topic name, based on the last metadata fetched.
 pub(super) type Packers = BTreeMap<Arc<str>, Packer>;
@@ -26,19 +25,16 @@ impl Target {
         Self { client: Client::new(&config.connection), config }
     }
 
-    /// Makes sure that `topic` exists, or with `validate_only` that it could be made.
+    /// Makes sure that `topic` exists, or with `validate_only` that it could be made. "Not there" until brokers know it.
     pub(super) async fn ensure(&self, validate_only: bool) -> Result<()> {
         let Some(name) = &self.config.topic else { return Ok(()) };
-        retry_until_ready(|| async {
-            match self.client.topic(name).await? {
-                Some(_) => return Ok(()),
-                None if !self.config.create_topic => return Err(topic_missing(name)),
-                None => self.client.create(name, self.config.partitions, &[], validate_only).await?,
-            }
-            // The caller retries until the brokers know the topic.
-            if validate_only { Ok(()) } else { Err(topic_unavailable(name)) }
-        })
-        .await
+        let shape = TopicShape { partitions: self.config.partitions, replicas: None };
+        match self.client.topic(name).await? {
+            Some(_) => return Ok(()),
+            None if !self.config.create_topic => return Err(topic_missing(name)),
+            None => self.client.create(name, shape, &[], validate_only).await?,
+        }
+        if validate_only { Ok(()) } else { Err(topic_unavailable(name)) }
     }
 
     /// A packer for the topic's current settings, if it exists.

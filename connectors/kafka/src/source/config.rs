@@ -48,10 +48,10 @@ pub struct SourceConfig {
     timestamp_column: Option<String>,
     /// Adds a column that is true for tombstones (records without a value). Without it they are filtered out, except with `format: raw`.
     tombstone_column: Option<String>,
-    /// The consumer group that offsets are committed to, for monitoring only: they are never read back. `''` for none.
+    /// The consumer group that offsets are committed to, for monitoring only: offsets that it already has are overwritten, and never used. `''` for none.
     #[setting(shown_default = "conveyor.NAMESPACE.PIPELINE.SOURCE", operational)]
     pub(super) group: Option<String>,
-    /// What to do when unread records were deleted, or the topic was deleted and created again.
+    /// What to do when unread records were deleted, a partition was truncated, or the topic was deleted and created again.
     #[setting(default = "fail", operational)]
     on_data_loss: OnDataLoss,
     #[setting(flatten)]

@@ -13,7 +13,7 @@ use super::rows::RAW;
 use crate::codes;
 use crate::config::{Format, invalid, topic_missing};
 use crate::registry::Registry;
-use crate::retry::retry_until_ready;
+use crate::retry::retry_over_failover;
 use crate::values::{WriterSchema, json_line};
 use crate::wire::{Client, OffsetSpec, Topic};
 
@@ -35,8 +35,9 @@ pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) ->
             Vec::new()
         }
         (Format::Json, _) => {
-            let inferred =
-                TextFormat::Ndjson.infer(&retry_until_ready(|| sample(config)).await?, false, &[])?;
+            let client = Client::new(&config.connection);
+            let lines = retry_over_failover(&client, || sample(&client, config)).await?;
+            let inferred = TextFormat::Ndjson.infer(&lines, false, &[])?;
             notes = inferred.notes;
             warnings.extend(inferred.warnings.into_iter().map(|(_, warning)| warning));
             inferred.schema.fields().to_vec()
@@ -145,14 +146,14 @@ fn add_new(fields: &mut Vec<FieldRef>, more: &[FieldRef]) {
 }
 
 /// The oldest values, as lines.
-async fn sample(config: &SourceConfig) -> Result<Vec<u8>> {
-    let (client, mut lines) = (Client::new(&config.connection), Vec::new());
+async fn sample(client: &Client, config: &SourceConfig) -> Result<Vec<u8>> {
+    let mut lines = Vec::new();
     for name in &config.topics {
         let topic = client.topic(name).await?.ok_or_else(|| topic_missing(name))?;
-        let mut ranges = ranges(&client, &topic, config).await?;
+        let mut ranges = ranges(client, &topic, config).await?;
         ranges.retain(|(_, first, end)| first < end);
         for range in ranges.into_iter().take(SAMPLED) {
-            lines.extend(sample_partition(&client, &topic, range, config).await?);
+            lines.extend(sample_partition(client, &topic, range, config).await?);
         }
     }
     Ok(lines)

@@ -47,8 +47,9 @@ pub(super) struct Fetcher {
 
 impl Fetcher {
     pub(super) fn new(partitions: Partitions, retry: Retry) -> Self {
-        let next_refresh =
-            Instant::now() + Duration::from_millis(partitions.config.connection.properties.metadata_ms);
+        let unverified = partitions.all.values().any(|one| one.unverified);
+        let delay_ms = if unverified { 0 } else { partitions.config.connection.properties.metadata_ms };
+        let next_refresh = Instant::now() + Duration::from_millis(delay_ms);
         Self {
             partitions,
             retry,
@@ -87,7 +88,7 @@ impl Fetcher {
         let Partitions { all, client, config, job, .. } = &mut self.partitions;
         let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
         for (split, one) in
-            all.iter_mut().filter(|(_, one)| !one.fetching && !one.out_of_range && !one.place.is_done())
+            all.iter_mut().filter(|(_, one)| !one.fetching && !one.unverified && !one.place.is_done())
         {
             if let Some(leader) = one.leader.filter(|leader| !self.asked.contains(leader)) {
                 by_leader.entry(leader).or_default().push((split, one));
@@ -111,6 +112,7 @@ impl Fetcher {
                     topic: one.topic.clone(),
                     id: one.id,
                     partition: one.number,
+                    leader_epoch: one.leader_epoch,
                     offset: one.place.offset,
                 });
             }
@@ -133,15 +135,16 @@ impl Fetcher {
             let one = self.partitions.all.get_mut(&split).expect("no partition is ever removed");
             (one.fetching, one.failing) = (false, false);
             match fetched.next() {
-                _ if (one.id, one.place.offset) != (wanted.id, wanted.offset) => {}
+                _ if (one.id, one.leader_epoch, one.place.offset) != (wanted.id, wanted.leader_epoch, wanted.offset) => {}
                 Some(Ok(Fetched::Batches(_, next))) if next == wanted.offset => {}
                 Some(Ok(Fetched::Batches(batches, next))) => {
                     one.place.offset = next.min(one.place.end.unwrap_or(next));
+                    one.mark_verified();
                     (one.served, one.from_oldest) = (self.answers, false);
                     chunks.push(Chunk { split, batches: batches.into_iter(), then: one.place.clone() });
                 }
                 Some(Ok(Fetched::OutOfRange)) => {
-                    (one.out_of_range, self.next_refresh) = (true, Instant::now())
+                    (one.unverified, self.next_refresh) = (true, Instant::now())
                 }
                 failed => {
                     (one.leader, one.failing) = (None, true);
@@ -155,6 +158,8 @@ impl Fetcher {
 
     /// Refreshes leaders and discovers new partitions.
     async fn refresh_metadata(&mut self) -> Result<Vec<Chunk>> {
+        // A stale leader reports no error: it only returns no new records.
+        self.partitions.client.ask_another();
         let mut errors = Vec::new();
         for name in self.partitions.config.topics.clone() {
             errors.extend(self.refresh_topic(&name).await.err());
@@ -175,8 +180,8 @@ impl Fetcher {
         if !self.partitions.job {
             self.partitions.add_new(&topic);
         }
-        self.partitions.follow(&topic)?;
-        self.partitions.reset_offsets(&topic).await
+        self.partitions.follow(&topic).await?;
+        self.partitions.verify(&topic).await
     }
 
     fn schedule_refresh(&mut self, error: Error) -> Result<()> {

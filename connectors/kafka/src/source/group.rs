@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_model::source::SourceContext;
 use tokio::sync::watch;
 
+use super::config::SourceConfig;
+use super::place::parts;
 use crate::retry::retry_until_ready;
 use crate::wire::Client;
 
@@ -18,6 +21,34 @@ const RETRY: Duration = Duration::from_secs(5);
 const REFRESH: Duration = Duration::from_secs(3600);
 /// How long a finishing source waits for its last offsets to be sent.
 const LAST: Duration = Duration::from_secs(10);
+/// How long a first start waits for the offsets that a group already has.
+const LOOKUP: Duration = Duration::from_secs(5);
+
+/// Warns if the group has another consumer's offsets for a topic that is read for the first time: the first commit replaces them.
+pub(super) async fn warn_of_takeover(client: &Client, config: &SourceConfig, context: &SourceContext) {
+    let is_new = |topic: &String| !context.restore.keys().any(|split| parts(split).0 == topic);
+    let Some(group) = config.group.as_deref().filter(|name| !name.is_empty()) else { return };
+    if context.subtask != 0 || !config.topics.iter().any(is_new) {
+        return;
+    }
+    // A group that cannot be read cannot be written either, and that is reported.
+    let lookup = retry_until_ready(|| client.foreign_offsets(group));
+    let Ok(Ok(mut found)) = tokio::time::timeout(LOOKUP, lookup).await else { return };
+    found.retain(|(topic, ..)| config.topics.contains(topic) && is_new(topic));
+    let is_start = |(topic, partition, offset): &(String, i32, i64)| {
+        config.start_offsets(topic).is_ok_and(|given| given.get(partition) == Some(offset))
+    };
+    if found.iter().all(is_start) {
+        return;
+    }
+    let offsets: Vec<_> =
+        found.iter().map(|(topic, partition, offset)| format!("{topic}/{partition}: {offset}")).collect();
+    tracing::warn!(
+        "the group `{group}` has offsets of another consumer, which this source ignores and will overwrite; to continue where \
+         that consumer stopped, set `start: {{{}}}` and reset the pipeline",
+        offsets.join(", ")
+    );
+}
 
 pub(super) struct Group {
     wanted: watch::Sender<Offsets>,

@@ -1,11 +1,11 @@
-//! One subtask's partitions: discovery, start offsets, and handling of deleted records.
+//! One subtask's partitions: discovery, start offsets, and handling of deleted and truncated records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conveyor_model::plan::Mode;
 use conveyor_model::source::SourceContext;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Kind, Result};
 
 use super::config::SourceConfig;
 use super::place::{Place, parts, reader};
@@ -22,14 +22,51 @@ pub(super) struct Partition {
     pub(super) place: Place,
     /// `None` while it cannot be fetched.
     pub(super) leader: Option<i32>,
+    /// The current leader's epoch; -1 if the brokers report none.
+    pub(super) leader_epoch: i32,
     /// It starts at the oldest record, whichever that is, so retention cannot cause data loss yet.
     pub(super) from_oldest: bool,
-    /// Its leader reported the offset as out of range.
-    pub(super) out_of_range: bool,
+    /// It is not fetched until its position is compared with the leader's log: the leader has changed, or has refused the offset.
+    pub(super) unverified: bool,
     pub(super) fetching: bool,
     pub(super) failing: bool,
     /// Number of the last fetch that returned data for it.
     pub(super) served: u64,
+}
+
+impl Partition {
+    /// Records that the current leader has the log up to the position.
+    pub(super) fn mark_verified(&mut self) {
+        (self.place.leader_epoch, self.unverified) = (Some(self.leader_epoch).filter(|epoch| *epoch >= 0), false);
+    }
+
+    /// Where to continue in the leader's log, and what was lost, if anything.
+    fn compare(&self, split: &str, log: &LeaderLog) -> (i64, Option<String>) {
+        let Place { offset, end: job_end, leader_epoch: saved, .. } = self.place;
+        let (now, kept) = (self.leader_epoch, log.epoch_end.unwrap_or(log.end).min(log.end));
+        let loss = if offset > kept {
+            Some(format!("`{split}` was read up to offset {offset}, and has lost its records from offset {kept} on"))
+        } else if let Some(saved) = saved.filter(|saved| (0..*saved).contains(&now)) {
+            Some(format!(
+                "`{split}` was read under leader epoch {saved} and is now at {now}: it is an older copy, or was created again"
+            ))
+        } else if offset < log.first && !self.from_oldest {
+            Some(format!("the offsets {offset} to {} of `{split}` were removed before they were read", log.first - 1))
+        } else {
+            job_end.filter(|job_end| *job_end > log.end).map(|job_end| {
+                format!("`{split}` was to be read up to offset {job_end}, and now ends at {}", log.end)
+            })
+        };
+        (offset.min(kept).max(log.first), loss)
+    }
+}
+
+/// What a partition's leader has.
+struct LeaderLog {
+    first: i64,
+    end: i64,
+    /// Where the leader epoch of the position ended, if that is over. Later records were written under other leaders.
+    epoch_end: Option<i64>,
 }
 
 pub(super) struct Partitions {
@@ -64,9 +101,11 @@ impl Partitions {
             if config.topics.contains(topic) {
                 let mut place = Place::of(split, state)?;
                 place.end = place.end.filter(|_| unfinished);
+                // A job does not fetch a partition that ends before its offset, so no fetch would show the loss.
+                let unverified = job && !place.is_done();
                 this.all.insert(
                     split.as_str().into(),
-                    Partition { topic: topic.into(), number, place, ..Partition::default() },
+                    Partition { topic: topic.into(), number, place, unverified, ..Partition::default() },
                 );
             }
         }
@@ -76,8 +115,9 @@ impl Partitions {
                 this.begin(&topic).await?;
             }
             this.add_new(&topic);
-            this.follow(&topic)?;
+            this.follow(&topic).await?;
             if job {
+                this.verify(&topic).await?;
                 this.set_ends(&topic).await?;
             }
         }
@@ -104,10 +144,16 @@ impl Partitions {
     }
 
     /// Updates a topic's leaders, and checks that it is still the same topic.
-    pub(super) fn follow(&mut self, topic: &Topic) -> Result<()> {
+    pub(super) async fn follow(&mut self, topic: &Topic) -> Result<()> {
         let id = topic.id_text();
+        let is_replaced = |one: &Partition| {
+            one.topic == topic.name && !id.is_empty() && !one.place.topic_id.is_empty() && id != one.place.topic_id
+        };
+        if self.all.values().any(is_replaced) {
+            self.client.confirm_current(topic).await?;
+        }
         for (split, one) in self.all.iter_mut().filter(|(_, one)| one.topic == topic.name) {
-            if !id.is_empty() && !one.place.topic_id.is_empty() && id != one.place.topic_id {
+            if is_replaced(one) {
                 lost(
                     &self.config,
                     split,
@@ -117,47 +163,67 @@ impl Partitions {
                     ),
                 )?;
                 one.place.repeat();
-                (one.place.offset, one.from_oldest, one.out_of_range) = (0, true, false);
-                one.place.end = one.place.end.map(|_| 0);
+                (one.place.offset, one.from_oldest, one.unverified) = (0, true, false);
+                (one.place.end, one.place.leader_epoch) = (one.place.end.map(|_| 0), None);
                 self.moved.push(split.clone());
             }
             if !id.is_empty() {
                 one.place.topic_id.clone_from(&id);
             }
             (one.id, one.leader) = (topic.id, topic.leaders.get(one.number as usize).copied());
+            one.leader_epoch = topic.epochs.get(one.number as usize).copied().unwrap_or(-1);
+            let elected = one.place.leader_epoch.is_some_and(|saved| saved != one.leader_epoch);
+            one.unverified |= elected && one.leader_epoch >= 0 && !one.place.is_done();
             one.failing &= one.leader.is_some();
         }
         Ok(())
     }
 
-    /// Diagnoses out-of-range offsets, and resumes from the nearest valid one if that is allowed.
-    pub(super) async fn reset_offsets(&mut self, topic: &Topic) -> Result<()> {
-        let (client, config) = (self.client.clone(), self.config.clone());
-        let (numbers, picked) = pick(&mut self.all, topic, |one| one.out_of_range);
+    /// Compares the unverified positions with their leaders' logs. A leader that fails does not keep the others' partitions waiting.
+    pub(super) async fn verify(&mut self, topic: &Topic) -> Result<()> {
+        let (numbers, _) = pick(&mut self.all, topic, |one| one.unverified);
+        let leaders: BTreeSet<i32> = numbers.iter().map(|number| topic.leaders[*number as usize]).collect();
+        let mut outcome = Ok(());
+        for leader in leaders {
+            match self.verify_at(topic, leader).await {
+                Err(error) if error.kind() == Kind::Unavailable => outcome = Err(error),
+                verified => verified?,
+            }
+        }
+        outcome
+    }
+
+    /// After a loss, resumes from the nearest valid offset if that is allowed.
+    async fn verify_at(&mut self, topic: &Topic, leader: i32) -> Result<()> {
+        let Self { client, config, all, moved, .. } = self;
+        let (numbers, picked) =
+            pick(all, topic, |one| one.unverified && topic.leaders[one.number as usize] == leader);
+        let mut earlier = Vec::new();
+        for (_, one) in &picked {
+            let saved = one.place.leader_epoch.filter(|saved| *saved < one.leader_epoch);
+            earlier.extend(saved.map(|saved| (one.number, saved)));
+        }
+        let epoch_ends = client.epoch_ends(topic, &earlier).await?;
         let firsts = client.offsets(topic, &numbers, OffsetSpec::Earliest).await?;
         let ends = client.offsets(topic, &numbers, OffsetSpec::HighWatermark).await?;
+        let mut confirmed = false;
         for (((split, one), first), end) in picked.into_iter().zip(firsts).zip(ends) {
-            let offset = one.place.offset;
-            if offset < first && !one.from_oldest {
-                lost(
-                    &config,
-                    split,
-                    format!(
-                        "the offsets {offset} to {} of `{split}` were removed before they were read",
-                        first - 1
-                    ),
-                )?;
-            } else if offset > end {
-                lost(
-                    &config,
-                    split,
-                    format!("`{split}` was read up to offset {offset}, and now ends at {end}"),
-                )?;
-                one.place.repeat();
-                one.place.end = one.place.end.map(|_| end);
+            let log = LeaderLog { first, end, epoch_end: epoch_ends.get(&one.number).copied() };
+            let (offset, loss) = one.compare(split, &log);
+            if let Some(what) = loss {
+                // A former leader that has not heard of its successor also has a short log.
+                if !confirmed {
+                    client.confirm_current(topic).await?;
+                    confirmed = true;
+                }
+                lost(config, split, what)?;
             }
-            (one.place.offset, one.out_of_range) = (offset.max(first).min(end), false);
-            self.moved.push(split.clone());
+            if offset < one.place.offset {
+                one.place.repeat();
+            }
+            (one.place.offset, one.place.end) = (offset, one.place.end.map(|job_end| job_end.min(end)));
+            one.mark_verified();
+            moved.push(split.clone());
         }
         Ok(())
     }
@@ -190,6 +256,8 @@ impl Partitions {
                 None if marked < 0 => end,
                 None => marked,
             };
+            one.leader_epoch = topic.epochs[one.number as usize];
+            one.mark_verified();
         }
         Ok(())
     }
@@ -217,7 +285,7 @@ type Picked<'a> = (Vec<i32>, Vec<(&'a Arc<str>, &'a mut Partition)>);
 fn pick<'a>(
     all: &'a mut BTreeMap<Arc<str>, Partition>,
     topic: &Topic,
-    wanted: fn(&Partition) -> bool,
+    wanted: impl Fn(&Partition) -> bool,
 ) -> Picked<'a> {
     let picked = all
         .iter_mut()
@@ -233,4 +301,37 @@ fn lost(config: &SourceConfig, split: &str, what: String) -> Result<()> {
     Err(Error::bad_input(codes::KAFKA_DATA_LOSS, format!("records may be lost: {what}"))
         .in_split(split)
         .help("set `onDataLoss: continue` to continue with the remaining records"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Compares offset 20, read under leader epoch 3.
+    fn compare(leader_epoch: i32, first: i64, end: i64, epoch_end: Option<i64>) -> (i64, String) {
+        let place = Place { offset: 20, leader_epoch: Some(3), ..Place::default() };
+        let one = Partition { place, leader_epoch, ..Partition::default() };
+        let (offset, loss) = one.compare("t/0", &LeaderLog { first, end, epoch_end });
+        (offset, loss.unwrap_or_default())
+    }
+
+    #[test]
+    fn a_position_survives_clean_elections_and_retention_behind_it() {
+        assert_eq!(compare(3, 20, 20, None), (20, String::new()));
+        assert_eq!(compare(5, 0, 30, Some(20)), (20, String::new()));
+        assert_eq!(compare(-1, 0, 30, None), (20, String::new()));
+    }
+
+    #[test]
+    fn each_loss_is_named_with_the_offset_to_continue_at() {
+        for ((offset, loss), expected, words) in [
+            (compare(4, 0, 30, Some(10)), 10, "from offset 10 on"),
+            (compare(4, 12, 30, Some(10)), 12, "from offset 10 on"),
+            (compare(3, 0, 15, None), 15, "from offset 15 on"),
+            (compare(2, 0, 30, None), 20, "an older copy"),
+            (compare(3, 25, 30, None), 25, "20 to 24"),
+        ] {
+            assert!(offset == expected && loss.contains(words), "{offset}: {loss}");
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Splits and their positions, as epochs store them.
 
-use conveyor_model::{Error, Kind, Position, Result, SplitState};
+use conveyor_model::{Error, Kind, Position, Result, SplitState, level};
 use serde::{Deserialize, Serialize};
 
 use crate::codes;
@@ -18,6 +18,9 @@ pub(super) struct Place {
     /// A job's end offset, exclusive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) end: Option<i64>,
+    /// The leader epoch under which the partition was last known to reach `offset`. Release 0.2 refuses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) leader_epoch: Option<i32>,
 }
 
 impl Place {
@@ -34,8 +37,10 @@ impl Place {
         })
     }
 
-    pub(super) fn state(&self) -> SplitState {
-        let position = Position(serde_json::to_value(self).expect("numbers and text are JSON"));
+    /// In the form of this [`level`].
+    pub(super) fn state(&self, newest: u32) -> SplitState {
+        let stored = Self { leader_epoch: self.leader_epoch.filter(|_| newest >= level::THIRD), ..self.clone() };
+        let position = Position(serde_json::to_value(stored).expect("numbers and text are JSON"));
         SplitState { position, done: self.is_done(), event_time_max_us: None }
     }
 
@@ -68,12 +73,18 @@ mod tests {
 
     #[test]
     fn the_stored_form_stays() {
-        let place = Place { offset: 7, topic_id: "id".into(), generation: Some(2), end: Some(9) };
+        let old = Place { offset: 7, topic_id: "id".into(), generation: Some(2), end: Some(9), leader_epoch: None };
+        let new = Place { leader_epoch: Some(4), ..old.clone() };
         assert_eq!(
-            place.state().position.0.to_string(),
+            new.state(level::SECOND).position.0.to_string(),
             r#"{"offset":7,"topicId":"id","generation":2,"end":9}"#
         );
-        assert_eq!(Place::of("orders/3", &place.state()).unwrap(), place);
+        assert_eq!(
+            new.state(level::THIRD).position.0.to_string(),
+            r#"{"offset":7,"topicId":"id","generation":2,"end":9,"leaderEpoch":4}"#
+        );
+        assert_eq!(Place::of("orders/3", &new.state(level::SECOND)).unwrap(), old);
+        assert_eq!(Place::of("orders/3", &new.state(level::THIRD)).unwrap(), new);
         assert_eq!(parts("orders/3#2"), ("orders", 3));
     }
 }

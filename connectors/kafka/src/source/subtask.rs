@@ -8,19 +8,19 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::source::{Read, Source, SourceContext};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Positions, Result, SplitState};
+use conveyor_model::{Epoch, Error, Positions, Result, SplitState, level};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::config::SourceConfig;
 use super::fetcher::{Chunk, Fetcher};
-use super::group::{Group, Offsets};
+use super::group::{Group, Offsets, warn_of_takeover};
 use super::partitions::Partitions;
 use super::place::{Place, parts, reader};
 use super::rows::Rows;
 use crate::codes;
-use crate::retry::{Retry, retry_until_ready};
+use crate::retry::{Retry, retry_over_failover};
 use crate::wire::Client;
 use crate::wire::batch::{Record, Records};
 
@@ -34,6 +34,8 @@ type Fetch = Result<Vec<Chunk>>;
 pub(super) struct Subtask {
     name: Arc<str>,
     job: bool,
+    /// The newest format that positions may use.
+    level: u32,
     batch_rows: usize,
     rows: Rows,
     places: BTreeMap<Arc<str>, Place>,
@@ -58,7 +60,8 @@ pub(super) struct Subtask {
 impl Subtask {
     pub(super) async fn open(config: &SourceConfig, context: &SourceContext) -> Result<Self> {
         let (rows, client) = (Rows::new(config, context)?, Client::new(&config.connection));
-        let partitions = retry_until_ready(|| Partitions::open(&client, config, context)).await?;
+        let partitions = retry_over_failover(&client, || Partitions::open(&client, config, context)).await?;
+        warn_of_takeover(&client, config, context).await;
         let others = context.restore.iter().filter(|(split, _)| {
             reader(split, context.parallelism) == context.subtask
                 && !partitions.all.contains_key(split.as_str())
@@ -75,6 +78,7 @@ impl Subtask {
         Ok(Self {
             name: context.name.clone(),
             job: partitions.job,
+            level: level::FIRST,
             batch_rows: context.batch_rows.max(1),
             rows,
             places: partitions.all.iter().map(|(split, one)| (split.clone(), one.place.clone())).collect(),
@@ -198,7 +202,7 @@ impl Source for Subtask {
     fn positions(&self) -> Positions {
         self.places
             .iter()
-            .map(|(split, place)| (split.to_string(), place.state()))
+            .map(|(split, place)| (split.to_string(), place.state(self.level)))
             .chain(self.others.clone())
             .collect()
     }
@@ -216,6 +220,10 @@ impl Source for Subtask {
         }
         group.show(offsets, self.ended).await;
         Ok(())
+    }
+
+    fn set_level(&mut self, newest: u32) {
+        self.level = newest;
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {

@@ -86,8 +86,7 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
         | E::UnknownProducerId
         | E::OutOfOrderSequenceNumber => {
             Error::new(Kind::Unavailable, codes::KAFKA_PRODUCER_ENDED, format!("Kafka has ended the producer that was to {action}"))
-                .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties`: one \
-                 transaction must cover a whole epoch")
+                .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties`")
         }
         E::MessageTooLarge | E::RecordListTooLarge | E::InvalidRecord | E::InvalidTimestamp => {
             Error::new(Kind::Unavailable, codes::KAFKA_RECORDS_REFUSED, format!("the topic's settings do not allow the sink to {action}"))

@@ -19,6 +19,8 @@ pub(crate) struct FetchPosition {
     pub(crate) topic: Arc<str>,
     pub(crate) id: TopicId,
     pub(crate) partition: i32,
+    /// The partition's current leader epoch, or -1. A broker that has another refuses the fetch.
+    pub(crate) leader_epoch: i32,
     pub(crate) offset: i64,
 }
 
@@ -64,6 +66,7 @@ impl Client {
             for one in run {
                 let mut partition = FetchPartitionRequest::default();
                 (partition.partition, partition.fetch_offset) = (one.partition, one.offset);
+                partition.current_leader_epoch = one.leader_epoch;
                 partition.partition_max_bytes = each as i32;
                 topic.partitions.push(partition);
             }
@@ -72,8 +75,8 @@ impl Client {
         // Version 13 uses topic ids, so that an offset is never applied to a recreated topic.
         let newest = if wanted.iter().all(|one| one.id.is_some()) { 13 } else { 12 };
         let answer: FetchResponse =
-            self.request(&self.leader(leader, &first.topic)?, (ApiKey::Fetch, 10, newest), &request).await?;
-        check(answer.error_code, format_args!("read the topic `{}`", first.topic))?;
+            self.request(&self.leader(leader, &first.topic)?, (ApiKey::Fetch, 4, newest), &request).await?;
+        self.check_routed(answer.error_code, format_args!("read the topic `{}`", first.topic))?;
         // A throttled client gets an empty response.
         let throttled = answer.throttle_time_ms > 0;
         let mut found = HashMap::new();
@@ -85,9 +88,9 @@ impl Client {
             found.extend(topic.partitions.into_iter().map(|one| ((&named.topic, one.partition), one)));
         }
         let each = wanted.iter().map(|one| match found.remove(&(&one.topic, one.partition)) {
-            Some(answer) => {
-                batches(one, answer).map_err(|e| e.in_split(format_args!("{}/{}", one.topic, one.partition)))
-            }
+            Some(answer) => batches(one, answer)
+                .inspect_err(|_| self.ask_another())
+                .map_err(|e| e.in_split(format_args!("{}/{}", one.topic, one.partition))),
             None if throttled => Ok(Fetched::Batches(Vec::new(), one.offset)),
             None => Err(not_ready(format_args!("read the topic `{}`", one.topic))),
         });
@@ -102,7 +105,8 @@ impl Client {
         offset: i64,
         committed: bool,
     ) -> Result<(Vec<RawBatch>, i64)> {
-        let wanted = [FetchPosition { topic: topic.name.clone(), id: topic.id, partition, offset }];
+        let leader_epoch = topic.epochs[partition as usize];
+        let wanted = [FetchPosition { topic: topic.name.clone(), id: topic.id, partition, leader_epoch, offset }];
         let limits = Limits { bytes: 1 << 20, wait_ms: 0, committed };
         match self.fetch(topic.leaders[partition as usize], &wanted, limits).await?.pop().transpose()? {
             Some(Fetched::Batches(batches, next)) => Ok((batches, next)),

@@ -5,7 +5,7 @@ use krafka::__private::protocol::{
     ApiKey, DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopicRequest,
 };
 
-use super::errors::{check, not_ready};
+use super::errors::not_ready;
 use super::producer::Partition;
 use super::{Client, OffsetSpec, Topic};
 
@@ -59,7 +59,7 @@ impl Client {
         let action = format!("describe the producers of `{}/{partition}`", topic.name);
         let found = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
         let found = found.ok_or_else(|| not_ready(&action))?;
-        check(found.error_code, &action)?;
+        self.check_routed(found.error_code, &action)?;
         let mut open = found.active_producers.iter().filter(|one| one.current_txn_start_offset >= 0);
         Ok(open.find(|one| one.producer_id == producer_id).map(|one| one.producer_epoch as i16))
     }

@@ -1,16 +1,17 @@
-//! Offsets: where partitions begin and end, and those of a consumer group.
+//! Offsets: where partitions and their leader epochs begin and end.
 
 use std::collections::BTreeMap;
 
 use conveyor_model::Result;
 use krafka::__private::protocol::{
     ApiKey, ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic, ListOffsetsResponse,
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
+    OffsetForLeaderEpochPartition, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    OffsetForLeaderEpochTopic,
 };
 
-use super::client::Coordinator;
-use super::errors::{check, not_ready};
+use super::errors::not_ready;
 use super::{Client, Topic};
+use crate::codes;
 
 /// A symbolic offset in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +41,8 @@ impl Client {
         };
         let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
         for &partition_index in partitions {
-            let asked = ListOffsetsRequestPartition { partition_index, current_leader_epoch: -1, timestamp };
+            let current_leader_epoch = topic.epochs[partition_index as usize];
+            let asked = ListOffsetsRequestPartition { partition_index, current_leader_epoch, timestamp };
             by_leader.entry(topic.leaders[partition_index as usize]).or_default().push(asked);
         }
         let action = format!("list the offsets of `{}`", topic.name);
@@ -49,12 +51,11 @@ impl Client {
             let topics = vec![ListOffsetsRequestTopic { name: topic.name.to_string(), partitions }];
             let isolation_level = i8::from(spec == OffsetSpec::LastStable);
             let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics, timeout_ms: None };
-            // From version 5, a new leader asks for a retry rather than report an end before the old one's.
             let answer: ListOffsetsResponse = self
-                .request(&self.leader(leader, &topic.name)?, (ApiKey::ListOffsets, 5, 7), &request)
+                .request(&self.leader(leader, &topic.name)?, (ApiKey::ListOffsets, 2, 7), &request)
                 .await?;
             for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
-                check(partition.error_code, &action)?;
+                self.check_routed(partition.error_code, &action)?;
                 found.insert(partition.partition_index, partition.offset);
             }
         }
@@ -64,36 +65,27 @@ impl Client {
             .collect()
     }
 
-    /// Commits offsets, by topic and partition, for a group without members.
-    pub(crate) async fn commit_offsets(
-        &self,
-        group: &str,
-        offsets: &BTreeMap<String, Vec<(i32, i64)>>,
-    ) -> Result<()> {
-        let partition = |&(partition_index, committed_offset): &(i32, i64)| OffsetCommitRequestPartition {
-            partition_index,
-            committed_offset,
-            committed_leader_epoch: -1,
-            commit_timestamp: -1,
-            committed_metadata: None,
-        };
-        let topics = offsets.iter().map(|(name, all)| OffsetCommitRequestTopic {
-            name: name.clone(),
-            topic_id: None,
-            partitions: all.iter().map(partition).collect(),
-        });
-        let request = OffsetCommitRequest {
-            group_id: group.to_owned(),
-            generation_id: -1,
-            member_id: String::new(),
-            group_instance_id: None,
-            retention_time_ms: -1,
-            topics: topics.collect(),
-        };
-        let coordinator = self.coordinator(Coordinator::Group, group).await?;
-        let answer: OffsetCommitResponse =
-            self.request(&coordinator, (ApiKey::OffsetCommit, 5, 8), &request).await?;
-        let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        all.try_for_each(|one| check(one.error_code, format_args!("set the offsets of the group `{group}`")))
+    /// For partitions of one leader, each with an earlier leader epoch: the offset at which the next epoch began, if the leader knows.
+    pub(crate) async fn epoch_ends(&self, topic: &Topic, asked: &[(i32, i32)]) -> Result<BTreeMap<i32, i64>> {
+        let Some(&(first, _)) = asked.first() else { return Ok(BTreeMap::new()) };
+        let mut partitions = Vec::new();
+        for &(partition, leader_epoch) in asked {
+            let current_leader_epoch = topic.epochs[partition as usize];
+            partitions.push(OffsetForLeaderEpochPartition { partition, current_leader_epoch, leader_epoch });
+        }
+        let topics = vec![OffsetForLeaderEpochTopic { topic: topic.name.to_string(), partitions }];
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+        let leader = self.leader(topic.leaders[first as usize], &topic.name)?;
+        let answer: OffsetForLeaderEpochResponse =
+            match self.request(&leader, (ApiKey::OffsetForLeaderEpoch, 2, 4), &request).await {
+                Err(error) if error.code() == codes::KAFKA_VERSION => return Ok(BTreeMap::new()),
+                answer => answer?,
+            };
+        let mut ends = BTreeMap::new();
+        for one in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+            self.check_routed(one.error_code, format_args!("check the leader epochs of `{}`", topic.name))?;
+            ends.extend((one.end_offset >= 0).then_some((one.partition, one.end_offset)));
+        }
+        Ok(ends)
     }
 }

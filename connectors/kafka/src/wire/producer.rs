@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use conveyor_model::{Error, Result};
@@ -11,9 +12,10 @@ use krafka::__private::protocol::{
     EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, ProduceResponse, VersionedEncode,
 };
 use krafka::error::ErrorCode;
+use tokio::time::Instant;
 
 use super::batch::{Outcome, ProducerId, RawBatch, set_producer};
-use super::client::Coordinator;
+use super::client::{Api, Channel, Coordinator};
 use super::errors::{check, is_producer_ended, is_unreachable, not_ready, topic_unavailable};
 use super::{Client, Topic};
 use crate::codes;
@@ -21,6 +23,7 @@ use crate::retry::{Retry, retry_until_ready};
 
 /// A request takes no more batches once it reaches this size.
 const REQUEST_BYTES: usize = 4 << 20;
+const PRODUCE: Api = (ApiKey::Produce, 3, 8);
 /// The acknowledgements that a request waits for.
 const ALL_REPLICAS: i16 = -1;
 
@@ -46,6 +49,9 @@ pub(crate) struct Producer {
     /// The next sequence number of each partition that this identity writes.
     sequences: HashMap<Partition, i32>,
     topics: HashMap<Arc<str>, Topic>,
+    /// When the open transaction began.
+    began: Option<Instant>,
+    last_offset: Option<i64>,
 }
 
 impl Producer {
@@ -59,8 +65,9 @@ impl Producer {
 
     /// A producer that is not idempotent, and so needs no permission on the cluster. A retry may store a batch twice.
     pub(crate) fn plain(client: Arc<Client>) -> Self {
-        let (transactional_id, coordinator, sequences, topics) = Default::default();
-        Self { client, transactional_id, coordinator, identity: ProducerId::NONE, sequences, topics }
+        let (transactional_id, coordinator, sequences, topics, began, last_offset) = Default::default();
+        let identity = ProducerId::NONE;
+        Self { client, transactional_id, coordinator, identity, sequences, topics, began, last_offset }
     }
 
     /// Acts as an earlier producer, to end its transaction. Fences none.
@@ -73,6 +80,16 @@ impl Producer {
         self.identity
     }
 
+    /// The first offset of the batch that was acknowledged last.
+    pub(crate) fn last_offset(&self) -> Option<i64> {
+        self.last_offset
+    }
+
+    /// How old the open transaction will be when the brokers take more rows.
+    pub(crate) fn age_at_next_write(&self) -> Duration {
+        self.began.map_or(Duration::ZERO, |began| began.elapsed() + self.client.throttled())
+    }
+
     /// Checks that this user may describe a transactional id, without fencing any producer.
     pub(crate) async fn probe(client: &Client, transactional_id: &str) -> Result<()> {
         client.coordinator(Coordinator::Transaction, transactional_id).await.map(drop)
@@ -81,7 +98,7 @@ impl Producer {
     /// Checks write permission with an empty request to a nonexistent partition: brokers authorize first.
     pub(crate) async fn probe_topic(client: &Client, topic: &str) -> Result<()> {
         let answer: ProduceResponse =
-            client.request_any((ApiKey::Produce, 7, 8), &EmptyProduce(topic)).await?;
+            client.request_any(PRODUCE, &EmptyProduce(topic)).await?;
         let all =
             answer.responses.iter().flat_map(|topic| &topic.partition_responses).map(|one| one.error_code);
         all.filter(|answer| *answer == ErrorCode::TopicAuthorizationFailed)
@@ -90,13 +107,32 @@ impl Producer {
 
     /// Writes batches, in order per partition, and returns once all in-sync replicas have them.
     pub(crate) async fn send(&mut self, batches: &[PartitionBatch], retry: &mut Retry) -> Result<()> {
+        // Before a transaction begins, so that the pause does not count against its timeout.
+        self.await_quota(Channel::Produce).await;
+        self.send_on(Channel::Produce, batches, retry).await
+    }
+
+    /// Writes the last record of a transaction, without waiting for a quota.
+    pub(crate) async fn send_last(&mut self, record: PartitionBatch, retry: &mut Retry) -> Result<()> {
+        self.send_on(Channel::LastRecord, &[record], retry).await
+    }
+
+    async fn await_quota(&self, channel: Channel) {
+        let pause = self.client.throttled();
+        if channel == Channel::Produce && !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn send_on(&mut self, channel: Channel, batches: &[PartitionBatch], retry: &mut Retry) -> Result<()> {
         let mut queues = Queues::new();
         for packed in batches {
             queues.entry((packed.topic.clone(), packed.partition)).or_default().push_back(packed);
         }
         self.add_partitions(queues.keys().cloned().collect()).await?;
         while !queues.is_empty() {
-            match self.round(&mut queues).await {
+            self.await_quota(channel).await;
+            match self.round(channel, &mut queues).await {
                 Ok(()) => retry.on_progress(),
                 // A batch resent with the same sequence number is stored only once.
                 Err(error) if is_unreachable(&error) || error.code() == codes::KAFKA_NOT_READY => {
@@ -116,8 +152,9 @@ impl Producer {
         let committed = outcome == Outcome::Commit;
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         let answer: EndTxnResponse =
-            self.client.request(&self.coordinator, (ApiKey::EndTxn, 1, 3), &request).await?;
-        check(answer.error_code, if committed { "commit a transaction" } else { "abort a transaction" })
+            self.client.request(&self.coordinator, (ApiKey::EndTxn, 0, 3), &request).await?;
+        let action = if committed { "commit a transaction" } else { "abort a transaction" };
+        self.client.check_routed(answer.error_code, action)
     }
 
     /// Aborts the transaction unless it is committed, and says which it is.
@@ -139,6 +176,7 @@ impl Producer {
     pub(crate) async fn renew(&mut self) -> Result<()> {
         (self.coordinator, self.identity) = retry_until_ready(|| self.next_identity()).await?;
         self.sequences.clear();
+        self.began = None;
         Ok(())
     }
 
@@ -151,17 +189,29 @@ impl Producer {
             enable_2pc: false,
             keep_prepared_txn: false,
         };
-        // From version 3, a fenced producer cannot bump its old epoch.
-        let api = (ApiKey::InitProducerId, 3, 4);
+        let api = (ApiKey::InitProducerId, 0, 4);
         let Some(id) = &self.transactional_id else {
             let answer: InitProducerIdResponse = self.client.request_any(api, &request).await?;
             check(answer.error_code, "start an idempotent producer")?;
             return Ok((String::new(), ProducerId { id: answer.producer_id, epoch: answer.producer_epoch }));
         };
         let coordinator = self.client.coordinator(Coordinator::Transaction, id).await?;
-        let answer: InitProducerIdResponse = self.client.request(&coordinator, api, &request).await?;
-        check(answer.error_code, format_args!("use the transactional id `{id}`"))?;
-        Ok((coordinator, ProducerId { id: answer.producer_id, epoch: answer.producer_epoch }))
+        let mut version = 0;
+        let write = |agreed, out: &mut BytesMut| {
+            version = agreed;
+            request.encode_versioned(agreed, out)
+        };
+        let answer: InitProducerIdResponse =
+            self.client.request_with((coordinator.as_str(), Channel::Other), api, write).await?;
+        let (old, new) = (self.identity, ProducerId { id: answer.producer_id, epoch: answer.producer_epoch });
+        // Before version 3 a fenced producer gets a new epoch too. Only the gap shows that another one came in between.
+        let gap = old != ProducerId::NONE && new != ProducerId { epoch: old.epoch.saturating_add(1), ..old };
+        let code = match answer.error_code {
+            ErrorCode::None if version < 3 && gap => ErrorCode::ProducerFenced,
+            code => code,
+        };
+        self.client.check_routed(code, format_args!("use the transactional id `{id}`"))?;
+        Ok((coordinator, new))
     }
 
     /// Adds partitions to the transaction before they are first written.
@@ -171,6 +221,7 @@ impl Producer {
         let Some(transactional_id) = self.transactional_id.clone().filter(|_| !new.is_empty()) else {
             return Ok(());
         };
+        self.began.get_or_insert_with(Instant::now);
         let topics = new
             .chunk_by(|a, b| a.0 == b.0)
             .map(|run| AddPartitionsToTxnTopic {
@@ -181,7 +232,7 @@ impl Producer {
         let ProducerId { id: producer_id, epoch: producer_epoch } = self.identity;
         let request = AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics };
         let answer: AddPartitionsToTxnResponse =
-            self.client.request(&self.coordinator, (ApiKey::AddPartitionsToTxn, 1, 3), &request).await?;
+            self.client.request(&self.coordinator, (ApiKey::AddPartitionsToTxn, 0, 3), &request).await?;
         let mut all: Vec<_> = answer
             .results
             .iter()
@@ -189,12 +240,12 @@ impl Producer {
             .collect();
         all.sort_by_key(|(.., answer)| *answer == ErrorCode::OperationNotAttempted);
         all.into_iter().try_for_each(|(topic, partition, answer)| {
-            check(answer, format_args!("write to `{topic}/{partition}`"))
+            self.client.check_routed(answer, format_args!("write to `{topic}/{partition}`"))
         })
     }
 
     /// Sends each leader one request with the first batch of its partitions, and dequeues those stored.
-    async fn round(&mut self, queues: &mut Queues<'_>) -> Result<()> {
+    async fn round(&mut self, channel: Channel, queues: &mut Queues<'_>) -> Result<()> {
         let mut requests = BTreeMap::<i32, (usize, Vec<&PartitionBatch>)>::new();
         for queue in queues.values() {
             let (bytes, batches) = requests.entry(self.leader(queue[0]).await?).or_default();
@@ -204,17 +255,18 @@ impl Producer {
             }
         }
         let sent: Vec<_> =
-            requests.iter().map(|(leader, (_, batches))| self.produce(*leader, batches)).collect();
+            requests.iter().map(|(leader, (_, batches))| self.produce(*leader, channel, batches)).collect();
         let mut outcome = Ok(());
         for stored in
             join_all(sent).await.into_iter().flat_map(|answer| answer.unwrap_or_else(|e| vec![Err(e)]))
         {
-            let Ok(key) = stored else {
+            let Ok((key, offset)) = stored else {
                 outcome = outcome.and(stored.map(drop));
                 continue;
             };
             let packed =
                 queues.get_mut(&key).and_then(VecDeque::pop_front).expect("it was sent from its queue");
+            self.last_offset = Some(offset);
             let sequence = self.sequences.entry(key).or_default();
             *sequence = sequence.wrapping_add(packed.batch.count()) & i32::MAX;
         }
@@ -237,28 +289,28 @@ impl Producer {
         })
     }
 
-    /// For each batch, its partition if it was stored.
-    async fn produce(&self, leader: i32, batches: &[&PartitionBatch]) -> Result<Vec<Result<Partition>>> {
+    /// For each batch, its partition and first offset if it was stored.
+    async fn produce(&self, leader: i32, channel: Channel, batches: &[&PartitionBatch]) -> Result<Vec<Result<(Partition, i64)>>> {
         let address = self.client.leader(leader, &batches[0].topic)?;
         let write = |_, out: &mut BytesMut| {
             self.write_request(batches, out);
             Ok(())
         };
         let answer: ProduceResponse =
-            self.client.request_with(&address, (ApiKey::Produce, 7, 8), write).await?;
+            self.client.request_with((address.as_str(), channel), PRODUCE, write).await?;
+        self.client.throttle(answer.throttle_time_ms);
         let all = answer
             .responses
             .iter()
-            .flat_map(|t| t.partition_responses.iter().map(|p| ((&*t.name, p.index), p.error_code)));
+            .flat_map(|t| t.partition_responses.iter().map(|p| ((&*t.name, p.index), p)));
         let all: HashMap<_, _> = all.collect();
         let stored = |PartitionBatch { topic, partition, .. }: &&PartitionBatch| {
             let action = format_args!("write to `{topic}/{partition}`");
-            match all.get(&(&**topic, *partition)) {
-                Some(ErrorCode::DuplicateSequenceNumber) => {}
-                Some(answer) => check(*answer, action)?,
-                None => return Err(not_ready(action)),
+            let answer = all.get(&(&**topic, *partition)).ok_or_else(|| not_ready(action))?;
+            if answer.error_code != ErrorCode::DuplicateSequenceNumber {
+                self.client.check_routed(answer.error_code, action)?;
             }
-            Ok((topic.clone(), *partition))
+            Ok(((topic.clone(), *partition), answer.base_offset))
         };
         Ok(batches.iter().map(stored).collect())
     }
@@ -301,7 +353,8 @@ impl VersionedEncode for EmptyProduce<'_> {
     }
 }
 
-fn text(out: &mut impl BufMut, text: Option<&str>) {
+/// Appends a nullable string in the encoding of the older request versions.
+pub(super) fn text(out: &mut impl BufMut, text: Option<&str>) {
     out.put_i16(text.map_or(-1, |text| text.len() as i16));
     out.put_slice(text.unwrap_or_default().as_bytes());
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use conveyor_model::Result;
+use futures::future::join_all;
 use krafka::__private::protocol::{
     ApiKey, ConfigResourceType, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
     CreateTopicsResponse, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
@@ -11,7 +12,13 @@ use krafka::__private::protocol::{
 use krafka::error::ErrorCode;
 
 use super::Client;
+use super::client::{Api, SLOW_ANSWER};
+use super::codec::Codec;
 use super::errors::{check, not_ready};
+
+const METADATA: Api = (ApiKey::Metadata, 4, 12);
+/// How many brokers are asked when a client first meets a topic.
+const FIRST_OPINIONS: usize = 3;
 
 /// Distinguishes a topic from an earlier one of the same name. Brokers before 2.8 have no ids.
 pub(crate) type TopicId = Option<[u8; 16]>;
@@ -23,6 +30,10 @@ pub(crate) struct Topic {
     pub(crate) id: TopicId,
     /// The leading broker of each partition, -1 for none. Never empty.
     pub(crate) leaders: Vec<i32>,
+    /// The leader epoch of each partition, which every election raises; -1 if the brokers report none.
+    pub(crate) epochs: Vec<i32>,
+    /// The fewest replicas that a partition has.
+    pub(crate) replicas: usize,
 }
 
 impl Topic {
@@ -36,10 +47,43 @@ impl Topic {
     pub(crate) fn partitions(&self) -> i32 {
         self.leaders.len() as i32
     }
+
+    /// Takes the leaders that are newer in another broker's metadata. Returns whether there were any.
+    pub(super) fn take_newer(&mut self, other: &Self) -> bool {
+        let mut any = false;
+        for at in 0..self.epochs.len().min(other.epochs.len()) {
+            if self.id == other.id && other.epochs[at] > self.epochs[at] {
+                (self.leaders[at], self.epochs[at], any) = (other.leaders[at], other.epochs[at], true);
+            }
+        }
+        any
+    }
+
+    /// The topic in a response, if it exists.
+    fn read(name: &str, answer: &MetadataResponse) -> Result<Option<Self>> {
+        let action = format!("describe the topic `{name}`");
+        // A broker that is starting knows neither brokers nor topics.
+        let found =
+            answer.topics.first().filter(|_| !answer.brokers.is_empty()).ok_or_else(|| not_ready(&action))?;
+        if found.error_code == ErrorCode::UnknownTopicOrPartition {
+            return Ok(None);
+        }
+        check(found.error_code, &action)?;
+        let mut leaders = vec![-1; found.partitions.len().max(1)];
+        let mut epochs = leaders.clone();
+        for partition in &found.partitions {
+            let at = partition.partition_index as usize;
+            *leaders.get_mut(at).ok_or_else(|| not_ready(&action))? = partition.leader_id;
+            epochs[at] = partition.leader_epoch;
+        }
+        let replicas = found.partitions.iter().map(|one| one.replica_nodes.len()).min().unwrap_or(0);
+        let id = found.topic_id.filter(|id| *id != [0; 16]);
+        Ok(Some(Self { name: name.into(), id, leaders, epochs, replicas }))
+    }
 }
 
-/// A topic's size limit and cleanup policy.
-#[derive(Debug, Clone, Copy)]
+/// The settings of a topic that matter to a sink.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct TopicConfig {
     /// Maximum record batch size.
     pub(crate) max_bytes: usize,
@@ -47,6 +91,30 @@ pub(crate) struct TopicConfig {
     pub(crate) compacts: bool,
     /// Old records are removed.
     pub(crate) expires: bool,
+    /// `min.insync.replicas`, if known.
+    pub(crate) min_in_sync: Option<String>,
+    /// `compression.type`, if known.
+    pub(crate) compression: Option<String>,
+}
+
+impl TopicConfig {
+    /// Whether brokers store a batch with this codec as it is. Otherwise their limit applies to another size than ours.
+    pub(crate) fn keeps(&self, codec: Codec) -> bool {
+        let own = format!("{codec:?}");
+        self.compression.as_ref().is_some_and(|name| name == "producer" || name.eq_ignore_ascii_case(&own))
+    }
+}
+
+/// The size of a new topic. The brokers decide what is `None`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TopicShape {
+    pub(crate) partitions: Option<i32>,
+    pub(crate) replicas: Option<usize>,
+}
+
+fn metadata_request(name: &str) -> MetadataRequest {
+    let topics = Some(vec![MetadataRequestTopic { topic_id: None, name: Some(name.to_owned()) }]);
+    MetadataRequest { topics, allow_auto_topic_creation: false }
 }
 
 /// Whether this is a valid topic name.
@@ -60,26 +128,49 @@ pub(crate) fn partition_of(key: &[u8], partitions: i32) -> i32 {
 }
 
 impl Client {
-    /// A topic, if it exists.
+    /// A topic, if it exists, with the newest leaders that any broker has named.
     pub(crate) async fn topic(&self, name: &str) -> Result<Option<Topic>> {
-        let topics = Some(vec![MetadataRequestTopic { topic_id: None, name: Some(name.to_owned()) }]);
-        let request = MetadataRequest { topics, allow_auto_topic_creation: false };
-        let answer: MetadataResponse = self.request_any((ApiKey::Metadata, 4, 12), &request).await?;
-        let action = format!("describe the topic `{name}`");
-        // A broker that is starting knows neither brokers nor topics.
-        let found =
-            answer.topics.first().filter(|_| !answer.brokers.is_empty()).ok_or_else(|| not_ready(&action))?;
-        self.update_brokers(&answer.brokers);
-        if found.error_code == ErrorCode::UnknownTopicOrPartition {
-            return Ok(None);
+        let answer: MetadataResponse = self.request_any(METADATA, &metadata_request(name)).await?;
+        if !answer.brokers.is_empty() {
+            self.update_brokers(&answer.brokers);
         }
-        check(found.error_code, &action)?;
-        let mut leaders = vec![-1; found.partitions.len().max(1)];
-        for partition in &found.partitions {
-            *leaders.get_mut(partition.partition_index as usize).ok_or_else(|| not_ready(&action))? =
-                partition.leader_id;
+        let found = Topic::read(name, &answer).inspect_err(|_| self.ask_another())?;
+        let Some(mut topic) = found else { return Ok(None) };
+        // The first answer has nothing to be compared with, and may be stale.
+        if !self.remember(&mut topic) && self.brokers() > 1 {
+            let mut asked = Vec::new();
+            for address in self.addresses().into_iter().take(FIRST_OPINIONS) {
+                asked.push(tokio::time::timeout(SLOW_ANSWER, self.topic_at(address, name)));
+            }
+            for other in join_all(asked).await {
+                if let Ok(Ok(Some(other))) = other {
+                    topic.take_newer(&other);
+                }
+            }
+            self.remember(&mut topic);
         }
-        Ok(Some(Topic { name: name.into(), id: found.topic_id.filter(|id| *id != [0; 16]), leaders }))
+        Ok(Some(topic))
+    }
+
+    /// Fails with a retryable error unless every broker answers, and none knows of another topic or a later election.
+    pub(crate) async fn confirm_current(&self, topic: &Topic) -> Result<()> {
+        let mut asked = Vec::new();
+        for address in self.addresses() {
+            asked.push(self.topic_at(address, &topic.name));
+        }
+        for other in join_all(asked).await {
+            if other?.is_none_or(|other| other.id != topic.id || topic.clone().take_newer(&other)) {
+                self.ask_another();
+                let error = not_ready(format_args!("describe the topic `{}`", topic.name));
+                return Err(error.because("its brokers have different metadata"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn topic_at(&self, address: String, name: &str) -> Result<Option<Topic>> {
+        let answer: MetadataResponse = self.request(&address, METADATA, &metadata_request(name)).await?;
+        Topic::read(name, &answer)
     }
 
     /// A topic's settings, or Kafka's defaults if this user may not read them.
@@ -96,7 +187,7 @@ impl Client {
         let action = format!("read the settings of the topic `{topic}`");
         let found = answer.results.first().ok_or_else(|| not_ready(&action))?;
         if found.error_code != ErrorCode::TopicAuthorizationFailed {
-            check(found.error_code, &action)?;
+            self.check_routed(found.error_code, &action)?;
         }
         let value = |name| found.configs.iter().find(|c| c.name == name).and_then(|c| c.value.as_deref());
         let policy = value("cleanup.policy").unwrap_or_default();
@@ -106,14 +197,16 @@ impl Client {
             max_bytes: self.settings.properties.request_bytes.min(of_topic),
             compacts: policy.contains("compact"),
             expires: policy.contains("delete") && limited,
+            min_in_sync: value("min.insync.replicas").map(str::to_owned),
+            compression: value("compression.type").map(str::to_owned),
         })
     }
 
-    /// Makes a topic unless it exists, with the brokers' default of replicas. With `validate_only` it only asks whether that would work.
+    /// Makes a topic unless it exists. With `validate_only` it only asks whether that would work.
     pub(crate) async fn create(
         &self,
         name: &str,
-        partitions: Option<i32>,
+        shape: TopicShape,
         settings: &[(&str, &str)],
         validate_only: bool,
     ) -> Result<()> {
@@ -122,8 +215,8 @@ impl Client {
             .map(|&(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
         let topics = vec![CreatableTopic {
             name: name.to_owned(),
-            num_partitions: partitions.unwrap_or(-1),
-            replication_factor: -1,
+            num_partitions: shape.partitions.unwrap_or(-1),
+            replication_factor: shape.replicas.map_or(-1, |replicas| replicas as i16),
             assignments: Vec::new(),
             configs: configs.collect(),
         }];
@@ -134,7 +227,7 @@ impl Client {
         };
         let action = format!("create the topic `{name}`");
         let none = MetadataRequest { topics: Some(Vec::new()), allow_auto_topic_creation: false };
-        let cluster: MetadataResponse = self.request_any((ApiKey::Metadata, 4, 12), &none).await?;
+        let cluster: MetadataResponse = self.request_any(METADATA, &none).await?;
         self.update_brokers(&cluster.brokers);
         let controller = self.leader(cluster.controller_id, name)?;
         let answer: CreateTopicsResponse =
@@ -145,5 +238,24 @@ impl Client {
             (answer, Some(said)) => check(answer, action).map_err(|error| error.because(said.clone())),
             (answer, None) => check(answer, action),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(id: u8, leaders: [i32; 2], epochs: [i32; 2]) -> Topic {
+        let (leaders, epochs) = (leaders.into(), epochs.into());
+        Topic { name: "t".into(), id: Some([id; 16]), leaders, epochs, replicas: 3 }
+    }
+
+    #[test]
+    fn only_a_later_election_in_the_same_topic_replaces_a_leader() {
+        let mut known = topic(1, [1, 1], [4, 4]);
+        assert!(!known.take_newer(&topic(1, [2, 2], [4, 3])));
+        assert!(!known.take_newer(&topic(2, [2, 2], [9, 9])));
+        assert!(known.take_newer(&topic(1, [2, 3], [3, 5])));
+        assert_eq!((known.leaders, known.epochs), (vec![1, 3], vec![4, 5]));
     }
 }

@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn a_target_stays_the_same_while_one_broker_address_stays() {
-        let target = |brokers: &[&str], topic: &str| KafkaSink.target(&json!({"brokers": brokers, "topic": topic}));
+        let target =
+            |brokers: &[&str], topic: &str| KafkaSink.target(&json!({"brokers": brokers, "topic": topic}));
         let is_same = |brokers: &[&str], topic: &str| {
             KafkaSink.same_target(&target(&["a:1", "b:1"], "t"), &target(brokers, topic))
         };

@@ -9,9 +9,11 @@ mod formats;
 mod kills;
 mod markers;
 pub(crate) mod peer;
+mod proxy;
 mod security;
 mod sink;
 mod source;
+mod steps;
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -57,7 +57,17 @@ impl Transactions {
         staging: Arc<dyn Staging>,
     ) -> Self {
         let retry = target.config.connection.retry();
-        Self { target, ledger, context, staging, retry, holder: None, level: level::FIRST, ensured: false, session: None }
+        Self {
+            target,
+            ledger,
+            context,
+            staging,
+            retry,
+            holder: None,
+            level: level::FIRST,
+            ensured: false,
+            session: None,
+        }
     }
 
     async fn apply(&mut self, change: Change<'_>) -> Result<()> {

@@ -115,8 +115,8 @@ impl Ledger {
             match self.client.create(&self.topic, shape, &settings, validate_only).await {
                 // Hosted clusters restrict settings, and only the first is essential.
                 Err(error) if settings.len() > 1 && error.code() != codes::KAFKA_UNREACHABLE => {
-settings.pop();
-}
+                    settings.pop();
+                }
                 created => return created,
             }
         }
@@ -147,7 +147,13 @@ settings.pop();
 
     /// A reader that has read nothing yet.
     pub(super) fn reader(&self) -> Reader {
-        Reader { ledger: self.clone(), history: History::default(), topic_id: None, offset: 0, confirmed: None }
+        Reader {
+            ledger: self.clone(),
+            history: History::default(),
+            topic_id: None,
+            offset: 0,
+            confirmed: None,
+        }
     }
 
     pub(super) fn record(&self, state: &LedgerRecord, clock: &dyn Clock) -> PartitionBatch {
@@ -155,7 +161,12 @@ settings.pop();
     }
 
     /// A record with a status, or else one that only confirms the end.
-    pub(super) fn note(&self, epoch: Option<Epoch>, status: Option<&Status>, clock: &dyn Clock) -> PartitionBatch {
+    pub(super) fn note(
+        &self,
+        epoch: Option<Epoch>,
+        status: Option<&Status>,
+        clock: &dyn Clock,
+    ) -> PartitionBatch {
         let suffix = if status.is_some() { STATUS_SUFFIX } else { END_SUFFIX };
         self.encode(&format!("{}{suffix}", self.key), &Note { epoch, status }, clock)
     }
@@ -217,7 +228,8 @@ impl Reader {
             return Err(self.incomplete());
         }
         if self.topic_id != topic.id || !(first..=end).contains(&self.offset) {
-            *self = Self { topic_id: topic.id, offset: first, confirmed: self.confirmed, ..self.ledger.reader() };
+            *self =
+                Self { topic_id: topic.id, offset: first, confirmed: self.confirmed, ..self.ledger.reader() };
         }
         while self.offset < end {
             let (batches, next) = client.fetch_at(&topic, 0, self.offset, false).await?;
@@ -272,7 +284,8 @@ mod tests {
     fn only_a_partial_record_has_the_format_that_release_0_2_refuses() {
         let whole = r#"{"format":1,"life":"a","incarnation":3,"start":"x","epoch":41,"topicId":"id"}"#;
         let partial = r#"{"format":2,"life":"a","incarnation":3,"start":"x","epoch":41,"topicId":"id","partial":{"epoch":42,"parts":1,"batches":5}}"#;
-        let is_pending = |entry: &Entry| entry.committed(Epoch(42), Incarnation(3), None).map(|new| new.is_some());
+        let is_pending =
+            |entry: &Entry| entry.committed(Epoch(42), Incarnation(3), None).map(|new| new.is_some());
         for stored in [whole, partial] {
             let record = LedgerRecord::parse(stored.as_bytes()).unwrap();
             assert!(is_pending(&record.entry).unwrap());

@@ -77,7 +77,12 @@ impl Packer {
             self.turn += 1;
         }
         if let Some(batch) = alone {
-            out.push(PartitionBatch { topic: self.topic.name.clone(), partition: at as i32, among: self.among, batch });
+            out.push(PartitionBatch {
+                topic: self.topic.name.clone(),
+                partition: at as i32,
+                among: self.among,
+                batch,
+            });
             return Ok(());
         }
         let before = self.open[at].as_ref().map_or(0, Builder::memory);
@@ -96,7 +101,9 @@ impl Packer {
         let too_large = |why: String| RowError::new(codes::KAFKA_TOO_LARGE, why);
         if size > self.record_bytes {
             let limit = self.record_bytes;
-            return Err(too_large(format!("the record takes {size} bytes, and `max.request.size` is {limit}")));
+            return Err(too_large(format!(
+                "the record takes {size} bytes, and `max.request.size` is {limit}"
+            )));
         }
         let mut taken = format!("{size} bytes");
         if self.codec != Codec::None && self.rules.keeps(self.codec) {

@@ -140,7 +140,8 @@ impl Log {
         clock: Arc<dyn Clock>,
         retry: &mut Retry,
     ) -> Result<Self> {
-        let mut log = Self { reader: ledger.reader(), writer: Producer::plain(ledger.client.clone()), epoch, clock };
+        let mut log =
+            Self { reader: ledger.reader(), writer: Producer::plain(ledger.client.clone()), epoch, clock };
         log.append(None, retry).await?;
         log.reader.catch_up().await?;
         Ok(log)

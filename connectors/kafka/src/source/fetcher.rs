@@ -135,7 +135,8 @@ impl Fetcher {
             let one = self.partitions.all.get_mut(&split).expect("no partition is ever removed");
             (one.fetching, one.failing) = (false, false);
             match fetched.next() {
-                _ if (one.id, one.leader_epoch, one.place.offset) != (wanted.id, wanted.leader_epoch, wanted.offset) => {}
+                _ if (one.id, one.leader_epoch, one.place.offset)
+                    != (wanted.id, wanted.leader_epoch, wanted.offset) => {}
                 Some(Ok(Fetched::Batches(_, next))) if next == wanted.offset => {}
                 Some(Ok(Fetched::Batches(batches, next))) => {
                     one.place.offset = next.min(one.place.end.unwrap_or(next));
@@ -143,9 +144,7 @@ impl Fetcher {
                     (one.served, one.from_oldest) = (self.answers, false);
                     chunks.push(Chunk { split, batches: batches.into_iter(), then: one.place.clone() });
                 }
-                Some(Ok(Fetched::OutOfRange)) => {
-                    (one.unverified, self.next_refresh) = (true, Instant::now())
-                }
+                Some(Ok(Fetched::OutOfRange)) => (one.unverified, self.next_refresh) = (true, Instant::now()),
                 failed => {
                     (one.leader, one.failing) = (None, true);
                     errors.extend(failed.and_then(Result::err));

@@ -37,7 +37,8 @@ pub(super) struct Partition {
 impl Partition {
     /// Records that the current leader has the log up to the position.
     pub(super) fn mark_verified(&mut self) {
-        (self.place.leader_epoch, self.unverified) = (Some(self.leader_epoch).filter(|epoch| *epoch >= 0), false);
+        (self.place.leader_epoch, self.unverified) =
+            (Some(self.leader_epoch).filter(|epoch| *epoch >= 0), false);
     }
 
     /// Where to continue in the leader's log, and what was lost, if anything.
@@ -45,13 +46,18 @@ impl Partition {
         let Place { offset, end: job_end, leader_epoch: saved, .. } = self.place;
         let (now, kept) = (self.leader_epoch, log.epoch_end.unwrap_or(log.end).min(log.end));
         let loss = if offset > kept {
-            Some(format!("`{split}` was read up to offset {offset}, and has lost its records from offset {kept} on"))
+            Some(format!(
+                "`{split}` was read up to offset {offset}, and has lost its records from offset {kept} on"
+            ))
         } else if let Some(saved) = saved.filter(|saved| (0..*saved).contains(&now)) {
             Some(format!(
                 "`{split}` was read under leader epoch {saved} and is now at {now}: it is an older copy, or was created again"
             ))
         } else if offset < log.first && !self.from_oldest {
-            Some(format!("the offsets {offset} to {} of `{split}` were removed before they were read", log.first - 1))
+            Some(format!(
+                "the offsets {offset} to {} of `{split}` were removed before they were read",
+                log.first - 1
+            ))
         } else {
             job_end.filter(|job_end| *job_end > log.end).map(|job_end| {
                 format!("`{split}` was to be read up to offset {job_end}, and now ends at {}", log.end)
@@ -147,7 +153,10 @@ impl Partitions {
     pub(super) async fn follow(&mut self, topic: &Topic) -> Result<()> {
         let id = topic.id_text();
         let is_replaced = |one: &Partition| {
-            one.topic == topic.name && !id.is_empty() && !one.place.topic_id.is_empty() && id != one.place.topic_id
+            one.topic == topic.name
+                && !id.is_empty()
+                && !one.place.topic_id.is_empty()
+                && id != one.place.topic_id
         };
         if self.all.values().any(is_replaced) {
             self.client.confirm_current(topic).await?;

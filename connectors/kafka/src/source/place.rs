@@ -39,7 +39,8 @@ impl Place {
 
     /// In the form of this [`level`].
     pub(super) fn state(&self, newest: u32) -> SplitState {
-        let stored = Self { leader_epoch: self.leader_epoch.filter(|_| newest >= level::THIRD), ..self.clone() };
+        let stored =
+            Self { leader_epoch: self.leader_epoch.filter(|_| newest >= level::THIRD), ..self.clone() };
         let position = Position(serde_json::to_value(stored).expect("numbers and text are JSON"));
         SplitState { position, done: self.is_done(), event_time_max_us: None }
     }
@@ -73,7 +74,8 @@ mod tests {
 
     #[test]
     fn the_stored_form_stays() {
-        let old = Place { offset: 7, topic_id: "id".into(), generation: Some(2), end: Some(9), leader_epoch: None };
+        let old =
+            Place { offset: 7, topic_id: "id".into(), generation: Some(2), end: Some(9), leader_epoch: None };
         let new = Place { leader_epoch: Some(4), ..old.clone() };
         assert_eq!(
             new.state(level::SECOND).position.0.to_string(),

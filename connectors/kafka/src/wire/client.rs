@@ -213,7 +213,8 @@ impl Client {
         let mut all = Vec::<String>::new();
         {
             let known = self.known.lock();
-            for address in known.preferred.iter().chain(&self.settings.brokers).chain(known.brokers.values()) {
+            for address in known.preferred.iter().chain(&self.settings.brokers).chain(known.brokers.values())
+            {
                 if !all.contains(address) {
                     all.push(address.clone());
                 }
@@ -249,7 +250,8 @@ impl Client {
         request: &(impl VersionedEncode + Sync),
     ) -> Result<A> {
         let channel = if api.0 == ApiKey::Fetch { Channel::Fetch } else { Channel::Other };
-        self.request_with((address, channel), api, |version, out| request.encode_versioned(version, out)).await
+        self.request_with((address, channel), api, |version, out| request.encode_versioned(version, out))
+            .await
     }
 
     /// Sends the request that `write` encodes for the given version, without retrying.

@@ -106,7 +106,8 @@ impl Client {
         committed: bool,
     ) -> Result<(Vec<RawBatch>, i64)> {
         let leader_epoch = topic.epochs[partition as usize];
-        let wanted = [FetchPosition { topic: topic.name.clone(), id: topic.id, partition, leader_epoch, offset }];
+        let wanted =
+            [FetchPosition { topic: topic.name.clone(), id: topic.id, partition, leader_epoch, offset }];
         let limits = Limits { bytes: 1 << 20, wait_ms: 0, committed };
         match self.fetch(topic.leaders[partition as usize], &wanted, limits).await?.pop().transpose()? {
             Some(Fetched::Batches(batches, next)) => Ok((batches, next)),

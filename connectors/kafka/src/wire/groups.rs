@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::{BufMut as _, BytesMut};
 use conveyor_model::Result;
 use krafka::__private::protocol::{
-    ApiKey, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
-    OffsetFetchResponse,
+    ApiKey, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetCommitResponse, OffsetFetchResponse,
 };
 
 use super::Client;
@@ -27,8 +27,9 @@ impl Client {
             out.put_i32(all_topics);
             Ok(())
         };
-        let answer: OffsetFetchResponse =
-            self.request_with((coordinator.as_str(), Channel::Other), (ApiKey::OffsetFetch, 2, 5), write).await?;
+        let answer: OffsetFetchResponse = self
+            .request_with((coordinator.as_str(), Channel::Other), (ApiKey::OffsetFetch, 2, 5), write)
+            .await?;
         self.check_routed(answer.error_code, format_args!("read the offsets of the group `{group}`"))?;
         let mut found = Vec::new();
         for topic in answer.topics {
@@ -72,6 +73,8 @@ impl Client {
         let answer: OffsetCommitResponse =
             self.request(&coordinator, (ApiKey::OffsetCommit, 2, 8), &request).await?;
         let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        all.try_for_each(|one| self.check_routed(one.error_code, format_args!("set the offsets of the group `{group}`")))
+        all.try_for_each(|one| {
+            self.check_routed(one.error_code, format_args!("set the offsets of the group `{group}`"))
+        })
     }
 }

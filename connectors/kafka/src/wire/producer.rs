@@ -97,8 +97,7 @@ impl Producer {
 
     /// Checks write permission with an empty request to a nonexistent partition: brokers authorize first.
     pub(crate) async fn probe_topic(client: &Client, topic: &str) -> Result<()> {
-        let answer: ProduceResponse =
-            client.request_any(PRODUCE, &EmptyProduce(topic)).await?;
+        let answer: ProduceResponse = client.request_any(PRODUCE, &EmptyProduce(topic)).await?;
         let all =
             answer.responses.iter().flat_map(|topic| &topic.partition_responses).map(|one| one.error_code);
         all.filter(|answer| *answer == ErrorCode::TopicAuthorizationFailed)
@@ -124,7 +123,12 @@ impl Producer {
         }
     }
 
-    async fn send_on(&mut self, channel: Channel, batches: &[PartitionBatch], retry: &mut Retry) -> Result<()> {
+    async fn send_on(
+        &mut self,
+        channel: Channel,
+        batches: &[PartitionBatch],
+        retry: &mut Retry,
+    ) -> Result<()> {
         let mut queues = Queues::new();
         for packed in batches {
             queues.entry((packed.topic.clone(), packed.partition)).or_default().push_back(packed);
@@ -290,7 +294,12 @@ impl Producer {
     }
 
     /// For each batch, its partition and first offset if it was stored.
-    async fn produce(&self, leader: i32, channel: Channel, batches: &[&PartitionBatch]) -> Result<Vec<Result<(Partition, i64)>>> {
+    async fn produce(
+        &self,
+        leader: i32,
+        channel: Channel,
+        batches: &[&PartitionBatch],
+    ) -> Result<Vec<Result<(Partition, i64)>>> {
         let address = self.client.leader(leader, &batches[0].topic)?;
         let write = |_, out: &mut BytesMut| {
             self.write_request(batches, out);

@@ -2,31 +2,27 @@
 //!
 //! A proxy hides partitions from the coordinator, which therefore writes no markers to them, and crashes the committer at each request in turn.
 
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::cell::RefCell;
+use std::net::TcpListener;
+use std::sync::Arc;
 
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::sink::Committer;
 use conveyor_model::{Epoch, Result};
 use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::json;
-use tokio::sync::Notify;
 
+use super::proxy::{ADD_PARTITIONS, Crash, END_TXN, INIT_PRODUCER_ID, PRODUCE, Proxy, Swap};
 use super::sink::Driven;
-use super::{Peer, SETTINGS, cases, run_cases, runtime};
+use super::{Peer, SETTINGS, cases, run_cases, runtime, steps};
 use crate::systems::rig::assert_each_once;
-
-const PRODUCE: u8 = 0;
-const INIT_PRODUCER_ID: u8 = 22;
-const ADD_PARTITIONS: u8 = 24;
-const END_TXN: u8 = 26;
 
 #[test]
 fn lost_markers_neither_duplicate_nor_lose_rows() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let proxy = Arc::new(Proxy::default());
-    let _broker = Service::with(Kind::Kafka, |broker, _| {
+    let broker = Service::with(Kind::Kafka, |broker, _| {
         let proxy = proxy.clone();
         std::thread::spawn(move || {
             listener.incoming().flatten().for_each(|client| proxy.serve(client, broker))
@@ -41,8 +37,9 @@ fn lost_markers_neither_duplicate_nor_lose_rows() {
         SETTINGS.into_iter().chain(own).map(String::from).collect()
     })
     .unwrap();
+    let servers = (Peer::new(&address.to_string()), proxy);
     run_cases(
-        &(Peer::new(&address.to_string()), proxy),
+        &servers,
         cases![
             a_crash_at_any_request_is_recovered,
             a_user_that_cannot_describe_producers_shares_a_topic,
@@ -50,74 +47,25 @@ fn lost_markers_neither_duplicate_nor_lose_rows() {
             an_unknown_outcome_is_refused_until_an_operator_decides,
         ],
     );
+    steps::run(&(servers, RefCell::new(broker)));
 }
 
-type Servers = (Peer, Arc<Proxy>);
-
-/// Bytes of an `AddPartitionsToTxn` request, and what replaces them.
-type Swap = (Vec<u8>, Vec<u8>);
-
-/// Where the committer crashes: before the request with this number, among those of these kinds.
-type Crash = (&'static [u8], usize);
-
-#[derive(Default)]
-struct Proxy {
-    /// Apply until a transaction ends.
-    swaps: Mutex<Vec<Swap>>,
-    crash: Mutex<Option<Crash>>,
-    crashed: Notify,
-}
-
-impl Proxy {
-    fn serve(self: &Arc<Self>, mut client: TcpStream, broker: SocketAddr) {
-        let Ok(mut broker) = TcpStream::connect(broker) else { return };
-        [&client, &broker].iter().for_each(|stream| stream.set_nodelay(true).unwrap());
-        let (mut from, mut to, proxy) =
-            (broker.try_clone().unwrap(), client.try_clone().unwrap(), self.clone());
-        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        std::thread::spawn(move || {
-            while proxy.forward(&mut client, &mut broker).is_ok() {}
-            broker.shutdown(Shutdown::Both)
-        });
-    }
-
-    fn forward(&self, client: &mut TcpStream, broker: &mut TcpStream) -> std::io::Result<()> {
-        let mut size = [0; 4];
-        client.read_exact(&mut size)?;
-        let mut request = vec![0; u32::from_be_bytes(size) as usize];
-        client.read_exact(&mut request)?;
-        let (kind, mut crash) = (request[1], self.crash.lock().unwrap());
-        if let Some((_, left)) = crash.as_mut().filter(|(kinds, _)| kinds.contains(&kind)) {
-            if *left == 0 {
-                *crash = None;
-                self.crashed.notify_one();
-                return Ok(());
-            }
-            *left -= 1;
-        }
-        let mut swaps = self.swaps.lock().unwrap();
-        for (old, new) in swaps.iter().filter(|_| kind == ADD_PARTITIONS) {
-            if let Some(at) = request.windows(old.len()).rposition(|bytes| bytes == old) {
-                request[at..at + old.len()].copy_from_slice(new);
-            }
-        }
-        swaps.retain(|_| kind != END_TXN);
-        broker.write_all(&[&size[..], &request].concat())
-    }
-}
+pub(super) type Servers = (Peer, Arc<Proxy>);
 
 /// A sink with four partitions, which writes one part of a hundred rows in each epoch.
-struct Faulty<'a> {
+pub(super) struct Faulty<'a> {
     proxy: &'a Proxy,
-    sink: Arc<Driven>,
+    pub(super) sink: Arc<Driven>,
     staged: Vec<StagedRef>,
-    epoch: u64,
+    pub(super) epoch: u64,
+    /// How many parts an epoch has instead.
+    pub(super) parts: usize,
     incarnation: u64,
 }
 
 impl<'a> Faulty<'a> {
     /// The topic's name has four letters, like that of the decoy.
-    async fn new((peer, proxy): &'a Servers, topic: &str, transaction_ms: u64) -> Self {
+    pub(super) async fn new((peer, proxy): &'a Servers, topic: &str, transaction_ms: u64) -> Self {
         for name in [topic, "void"] {
             if peer.call(json!(["partitions", name])) == json!({}) {
                 peer.create(name, 4);
@@ -125,13 +73,18 @@ impl<'a> Faulty<'a> {
             }
         }
         let sink = Driven::with(peer, topic, json!({"transaction.timeout.ms": transaction_ms}));
-        Self { proxy, staged: sink.stage(80).await, sink, epoch: 0, incarnation: 0 }
+        Self { proxy, staged: sink.stage(80).await, sink, epoch: 0, parts: 1, incarnation: 0 }
+    }
+
+    /// Begins the next epoch with a new committer.
+    pub(super) async fn next(&mut self) -> Box<dyn Committer> {
+        (self.epoch, self.incarnation) = (self.epoch + 1, self.incarnation + 1);
+        self.sink.committer(self.incarnation).await
     }
 
     /// Commits the next epoch while markers are lost, and says whether it came to the crash.
-    async fn commit(&mut self, swaps: &[Swap], crash: Crash) -> bool {
-        (self.epoch, self.incarnation) = (self.epoch + 1, self.incarnation + 1);
-        let mut committer = self.sink.committer(self.incarnation).await;
+    pub(super) async fn commit(&mut self, swaps: &[Swap], crash: Crash) -> bool {
+        let mut committer = self.next().await;
         *self.proxy.swaps.lock().unwrap() = swaps.to_vec();
         *self.proxy.crash.lock().unwrap() = Some(crash);
         let crashed = tokio::select! {
@@ -144,7 +97,7 @@ impl<'a> Faulty<'a> {
     }
 
     /// Commits the last epoch again, as a new start does.
-    async fn restart(&mut self) -> Result<()> {
+    pub(super) async fn restart(&mut self) -> Result<()> {
         self.incarnation += 1;
         let mut committer = self.sink.try_committer(self.incarnation).await?;
         committer.commit(Epoch(self.epoch), self.part(), false).await
@@ -163,18 +116,18 @@ impl<'a> Faulty<'a> {
         self.restart().await.unwrap();
     }
 
-    fn part(&self) -> &[StagedRef] {
-        &self.staged[self.epoch as usize - 1..][..1]
+    pub(super) fn part(&self) -> &[StagedRef] {
+        &self.staged[(self.epoch as usize - 1) * self.parts..][..self.parts]
     }
 }
 
 /// Hides a whole topic. Its name follows its length plus one.
-fn hide(topic: &str) -> Swap {
+pub(super) fn hide(topic: &str) -> Swap {
     let encode = |name: &str| [&[name.len() as u8 + 1], name.as_bytes()].concat();
     (encode(topic), encode(&format!("void{}", &topic[4..])))
 }
 
-fn hide_partition_3() -> Swap {
+pub(super) fn hide_partition_3() -> Swap {
     (vec![0, 0, 0, 2, 0, 0, 0, 3], vec![0, 0, 0, 2, 0, 0, 0, 2])
 }
 

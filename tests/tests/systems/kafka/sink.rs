@@ -12,7 +12,7 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext, Staging};
 use conveyor_model::waits::Waits;
-use conveyor_model::{Batch, Epoch, Incarnation, Kind, Origin, PipelineId, Result};
+use conveyor_model::{Batch, Epoch, Incarnation, Kind, Origin, PipelineId, Result, level};
 use conveyor_tests::servers::service::Service;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
@@ -30,6 +30,7 @@ fn topics_are_written() {
             keys_and_compressions_are_those_of_other_clients,
             columns_say_where_a_record_goes,
             what_a_topic_would_refuse_is_a_letter,
+            the_size_limit_counts_the_bytes_that_are_stored,
             a_topic_belongs_to_one_data_directory,
             a_zombie_in_the_middle_of_a_transaction_adds_nothing,
             staged_rows_follow_a_topic_that_was_made_again,
@@ -136,6 +137,20 @@ fn what_a_topic_would_refuse_is_a_letter(peer: &Peer) {
     let mut all = peer.records("strict-out");
     all.sort_by_key(|record| record["key"].to_string());
     assert_eq!(all, sent[..5]);
+}
+
+fn the_size_limit_counts_the_bytes_that_are_stored(peer: &Peer) {
+    peer.create("large", 1);
+    let values = ["first".to_owned(), "long".repeat(2000), "last".to_owned()];
+    peer.produce("large", values.map(|value| json!({"value": value})).into());
+    let spec = copy(peer, "job", "large", ["format: raw", "format: raw, compression: lz4", ""]);
+    peer.call(json!(["create", "large-out", 1, {"max.message.bytes": "1000"}]));
+    job(&spec);
+    assert_eq!(peer.records("large-out"), peer.records("large"));
+    peer.call(
+        json!(["create", "plain", 1, {"max.message.bytes": "1000", "compression.type": "uncompressed"}]),
+    );
+    assert_eq!(codes(&job(&spec.replace("large-out", "plain"))), ["kafka-too-large"]);
 }
 
 fn a_topic_belongs_to_one_data_directory(peer: &Peer) {
@@ -253,6 +268,7 @@ impl Driven {
 
     pub(super) async fn try_committer(self: &Arc<Self>, incarnation: u64) -> Result<Box<dyn Committer>> {
         let mut committer = connector().committer_staged(self.context(incarnation), self.clone()).await?;
+        committer.set_level(level::NEWEST);
         let holder = Holder {
             life: "life".into(),
             incarnation: Incarnation(incarnation),

@@ -18,6 +18,7 @@ fn topics_are_read() {
             the_contract_is_kept,
             it_begins_where_start_says,
             latest_counts_only_at_the_first_start,
+            the_offsets_of_another_consumer_are_shown_before_they_are_overwritten,
             only_committed_transactions_are_read,
             lost_records_stop_it_unless_that_is_accepted,
             all_parts_of_a_record_are_columns_also_in_a_replay,
@@ -85,6 +86,19 @@ fn latest_counts_only_at_the_first_start(peer: &Peer) {
     await_numbers(&rig, peer, "latest-out", 10..60);
     rig.wait("the group's offsets", || shown(60));
     rig.drain();
+}
+
+fn the_offsets_of_another_consumer_are_shown_before_they_are_overwritten(peer: &Peer) {
+    peer.create("moved", 1);
+    peer.feed("moved", 0..5);
+    peer.call(json!(["set_group_offset", "before", "moved", 3]));
+    let spec = |start: &str| copy(peer, "job", "moved", [&format!("group: before, {start}"), "", NUMBERS]);
+    let (rig, advice) = (rig(&spec("")), "start: {moved/0: 3}");
+    assert_says(&rig.ok(&["run", MANIFEST]).stderr, advice);
+    rig.manifest(&spec(advice));
+    let said = rig.ok(&["run", MANIFEST, "--reset"]).stderr;
+    assert!(!said.contains("another consumer"), "{said}");
+    assert_eq!(peer.numbers("moved-out"), [0, 1, 2, 3, 3, 4, 4]);
 }
 
 fn only_committed_transactions_are_read(peer: &Peer) {

@@ -66,7 +66,9 @@ pub(crate) fn check_placeholders(
     diags: &mut Diagnostics,
 ) {
     for (setting, value) in sink.config.as_object().into_iter().flatten() {
-        let Some(name) = placeholder(value, rows) else { continue };
+        // A setting that fills in columns says so in its description, and its connector checks them.
+        let is_filled = spec.fields.iter().any(|field| field.name == setting && field.doc.contains("`{column}`"));
+        let Some(name) = placeholder(value, rows).filter(|_| !is_filled) else { continue };
         let message = format!(
             "`{{{}}}` in `{setting}` is taken literally: the sink does not fill in values",
             shown(name)

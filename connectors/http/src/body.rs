@@ -63,7 +63,7 @@ impl Format {
 pub(super) struct Bodies {
     /// Format of the bodies. By default it follows from each `Content-Type`.
     format: Option<Format>,
-    /// Where the records are in a JSON body: a field name, or a path such as `/data/items`. By default the body is a record or an array
+    /// Where the records are in a JSON body: a field name, or a path such as `/data/items` or `/1`. By default the body is a record or an array
     /// of records.
     records: Option<String>,
     /// Maximum size of a body as it is transferred.
@@ -81,6 +81,11 @@ impl Bodies {
             let media = headers.get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?;
             Format::named(&media.trim().to_ascii_lowercase())
         })
+    }
+
+    /// The setting `records`.
+    pub(super) fn records_place(&self) -> Option<&str> {
+        self.records.as_deref()
     }
 
     /// Decodes a body's `Content-Encoding`.
@@ -164,6 +169,10 @@ impl Columns {
         });
         Ok(Self { full: full.clone(), wanted: Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?)) })
     }
+
+    pub(super) fn all(&self) -> &[FieldRef] {
+        self.full.fields()
+    }
 }
 
 /// The records of one body. A JSON document has been converted to lines.
@@ -173,10 +182,14 @@ pub(super) struct Records {
     /// Memory limit for the decoded rows.
     limit: usize,
     /// The only record is a whole JSON document, which may be just an envelope around the real records.
-    may_be_envelope: bool,
+    pub(super) may_be_envelope: bool,
 }
 
 impl Records {
+    pub(super) fn none() -> Self {
+        Self { format: Format::Ndjson, bytes: Bytes::new(), limit: 0, may_be_envelope: false }
+    }
+
     /// The records' schema: the declared columns, plus those inferred from text.
     ///
     /// # Errors
@@ -226,7 +239,9 @@ impl Records {
         Ok(rows)
     }
 
-    fn refuse_envelope(&self, columns: &[FieldRef]) -> Result<()> {
+    /// # Errors
+    /// As for [`json::refuse_envelope`].
+    pub(super) fn refuse_envelope(&self, columns: &[FieldRef]) -> Result<()> {
         if self.may_be_envelope { json::refuse_envelope(&self.bytes, columns) } else { Ok(()) }
     }
 

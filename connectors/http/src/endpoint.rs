@@ -5,23 +5,59 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use conveyor_connector_sdk::settings::Settings;
-use conveyor_model::Result;
-use conveyor_model::secret::{SecretRef, Secrets as _};
+use conveyor_connector_sdk::settings::{Setting, Settings};
+use conveyor_model::connector::FieldKind;
+use conveyor_model::{Error, Result};
+use conveyor_model::secret::{SecretPlace, SecretRef, Secrets as _};
 use conveyor_objects::EnvSecrets;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
+use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use serde_json::Value;
 
-use super::{STATUSES, invalid};
+use super::hidden::{Hidden, LONG, encoded};
+use super::paging::with_param;
+use super::{STATUSES, invalid, json};
+use crate::codes;
 use conveyor_connector_sdk::tls::{Tls, is_loopback};
+
+/// Endings of the names of query parameters that hold credentials.
+const CREDENTIALS: [&str; 10] = [
+    "apikey", "accesskey", "authkey", "subscriptionkey", "accesstoken", "apitoken", "authtoken", "privatetoken", "secret", "password",
+];
+/// Whole names of such parameters.
+const SHORT_CREDENTIALS: [&str; 8] = ["key", "token", "auth", "appid", "appkey", "pwd", "sig", "signature"];
+/// Beginnings of URLs whose path is a credential.
+const WEBHOOKS: [&str; 3] =
+    ["https://hooks.slack.com/", "https://discord.com/api/webhooks/", "https://api.telegram.org/bot"];
+const AS_SECRET: &str = "put the whole URL into a variable and write `url: {secret: {env: API_URL}}`";
+
+/// The text form of the required setting `url`; empty if the setting is a secret.
+#[derive(Debug, Clone)]
+struct PlainUrl(Option<String>);
+
+impl Setting for PlainUrl {
+    const KIND: FieldKind = FieldKind::Text;
+
+    fn parse(value: &Value) -> Result<Self, String> {
+        Option::parse(value).map(Self)
+    }
+}
 
 /// A server, and how requests are made to it.
 #[derive(Debug, Clone, Settings)]
 #[setting(operational)]
 pub(super) struct Endpoint {
-    /// The URL to request, with `http://` or `https://`.
-    pub(super) url: String,
+    /// The URL to request, with `http://` or `https://`. A lookup, or a sink that sends one row per request, fills in each
+    /// `{column}`.
+    url: PlainUrl,
+    /// The URL as a secret, if any part of it is one. No part of it is shown or stored.
+    #[setting(name = "url")]
+    secret_url: Option<SecretRef>,
+    /// Query parameters whose values are secrets, such as an API key. They are added to each request.
+    #[setting(default)]
+    secret_query: BTreeMap<String, SecretRef>,
     /// Bearer token. Secrets are read again for each request.
     token: Option<SecretRef>,
     /// User name for basic authentication at `url`.
@@ -43,7 +79,7 @@ pub(super) struct Endpoint {
     /// Timeout of one request to `url`, including its response.
     #[setting(default = "30s")]
     pub(super) timeout: Duration,
-    /// Statuses from `url` that are retried. `Retry-After` is respected.
+    /// Statuses from `url` that are retried. 500 includes unregistered 5xx statuses. `Retry-After` is respected.
     #[setting(kind = STATUSES, default = "[408, 425, 429, 500, 502, 503, 504]")]
     pub(super) retry_on: Vec<u16>,
     /// How long a request to `url` is retried before it fails.
@@ -52,30 +88,27 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Validates the settings without reading secrets, and returns the URL.
+    /// The setting `url`, unless it is a secret.
+    pub(super) fn plain_url(&self) -> Option<&str> {
+        self.url.0.as_deref()
+    }
+
+    /// The setting `url` as a plan has it.
+    pub(super) fn identity(&self) -> Value {
+        self.plain_url().map_or_else(|| serde_json::json!(self.secret_url), Value::from)
+    }
+
+    /// Validates the settings without reading secrets, and returns the URL unless it is one.
     ///
     /// # Errors
     /// `BadInput`, naming the invalid setting.
-    pub(super) fn check(&self) -> Result<Url> {
-        let url = Url::parse(&self.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-        let url =
-            url.ok_or_else(|| invalid("`url` is not an HTTP URL").help("write it like `https://host/path`"))?;
-        if !url.username().is_empty() || url.password().is_some() {
-            return Err(invalid("`url` contains credentials").help("give them as `username` and `password`"));
-        }
+    pub(super) fn check(&self) -> Result<Option<Url>> {
+        let url = self.plain_url().map(|url| self.parse_url(url)).transpose()?;
         if self.token.is_some() && self.username.is_some()
             || self.password.is_some() && self.username.is_none()
         {
             return Err(invalid("these credentials cannot be combined")
                 .help("give `token`, or `username` and `password`"));
-        }
-        let has_secrets = self.token.is_some() || self.password.is_some() || !self.secret_headers.is_empty();
-        if url.scheme() == "http" && has_secrets && !self.insecure && !is_loopback(&url) {
-            return Err(invalid("credentials would cross the network without TLS")
-                .help("use `https://`, or set `insecure: true`"));
-        }
-        if url.scheme() == "http" && self.tls != Tls::default() {
-            return Err(invalid("`tls` is set, but `url` begins with `http://`").help("use `https://`"));
         }
         for (name, value) in &self.headers {
             if header_name(name)? == AUTHORIZATION {
@@ -88,40 +121,211 @@ impl Endpoint {
         Ok(url)
     }
 
-    /// A copy with a short retry timeout, for interactive use.
-    pub(super) fn impatient(&self) -> Self {
-        Self { retry_timeout: self.retry_timeout.min(Duration::from_secs(5)), ..self.clone() }
+    fn parse_url(&self, text: &str) -> Result<Url> {
+        let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url =
+            url.ok_or_else(|| invalid("`url` is not an HTTP URL").help("write it like `https://host/path`"))?;
+        if self.secret_url.is_none() && has_user(&url) {
+            return Err(invalid("`url` contains credentials, which would be visible in plans").help(format!(
+                "give them as `username` and `password: {{secret: {{env: API_PASSWORD}}}}`, or {AS_SECRET}"
+            )));
+        }
+        let has_secrets = [&self.token, &self.password, &self.secret_url].iter().any(|one| one.is_some())
+            || !self.secret_headers.is_empty()
+            || !self.secret_query.is_empty();
+        if url.scheme() == "http" && has_secrets && !self.insecure && !is_loopback(&url) {
+            return Err(invalid("credentials would cross the network without TLS")
+                .help("use `https://`, or set `insecure: true`"));
+        }
+        if url.scheme() == "http" && self.tls != Tls::default() {
+            return Err(invalid("`tls` is set, but `url` begins with `http://`").help("use `https://`"));
+        }
+        Ok(url)
     }
 
-    /// A request's headers with current secret values, and those values, for redaction in messages.
+    /// A warning if a plain `url` seems to hold a credential.
+    pub(super) fn warning(&self) -> Option<String> {
+        let url = Url::parse(self.plain_url()?).ok()?;
+        if WEBHOOKS.iter().any(|start| url.as_str().starts_with(start)) {
+            return Some(format!("the path of `url` is a credential, and shows in plans and logs; {AS_SECRET}"));
+        }
+        // A placeholder holds a column's value.
+        let (name, _) = url
+            .query_pairs()
+            .find(|(name, value)| is_credential(name) && !value.is_empty() && !value.starts_with('{'))?;
+        Some(format!(
+            "`{name}` in `url` seems to be a credential, and shows in plans; take it out and set \
+             `secretQuery: {{'{name}': {{secret: {{env: API_KEY}}}}}}`"
+        ))
+    }
+
+    /// Whether a status is retried. RFC 9110, section 15, treats an unknown 5xx as 500.
+    pub(super) fn retries(&self, status: u16) -> bool {
+        let is_unknown = (509..600).contains(&status) && !matches!(status, 510 | 511);
+        self.retry_on.contains(&status) || is_unknown && self.retry_on.contains(&500)
+    }
+
+    /// The setting `url`, with its placeholders. It may be a secret.
     ///
     /// # Errors
-    /// `BadInput` if a secret is missing or is not a valid header value.
-    pub(super) fn headers(&self) -> Result<(HeaderMap, Vec<String>)> {
-        let mut secrets = Vec::new();
-        let mut resolve = |reference: &SecretRef| -> Result<String> {
-            let secret = String::from_utf8_lossy(&EnvSecrets.resolve(reference)?).into_owned();
-            secrets.push(secret.clone());
-            Ok(secret)
-        };
+    /// `BadInput` if the secret is missing.
+    pub(super) fn template(&self) -> Result<String> {
+        match &self.secret_url {
+            Some(reference) => Ok(resolve(reference)?.trim().to_owned()),
+            None => Ok(self.plain_url().unwrap_or_default().to_owned()),
+        }
+    }
+
+    /// Reads the secrets. With `conceals_headers`, stored URLs hide the secrets of headers, too.
+    ///
+    /// # Errors
+    /// `BadInput` if a secret is missing or cannot be used in its place.
+    pub(super) fn access(&self, conceals_headers: bool) -> Result<Access> {
+        let (template, mut hidden) = (self.template()?, Hidden::default());
+        let url = self.parse_url(&template)?;
+        let mut query = Vec::new();
+        for (name, reference) in &self.secret_query {
+            let (role, value) = (format!("secretQuery {name}"), resolve(reference)?);
+            hidden.add(&role, &format!("{name}="), &encoded(value.as_bytes()), true);
+            hidden.add_secret(&role, &value, true);
+            query.push((name.clone(), value));
+        }
+        hide_url(&url, self.secret_url.is_some(), &mut hidden);
+        let headers = self.all_headers(&url, |role, secret| hidden.add_secret(role, secret, conceals_headers))?;
+        let secret_name = self.secret_url.as_ref().map(|reference| match &reference.secret {
+            SecretPlace::Env(name) | SecretPlace::File(name) => format!("the secret URL `{name}`"),
+        });
+        Ok(Access { template, url: without_user(url), headers, hidden, query, secret_name })
+    }
+
+    fn all_headers(&self, url: &Url, mut hide: impl FnMut(&str, &str)) -> Result<HeaderMap> {
         let mut all: Vec<_> =
             self.headers.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
         for (name, reference) in &self.secret_headers {
-            all.push((name, resolve(reference)?));
+            let value = resolve(reference)?;
+            hide(name, &value);
+            all.push((name, value));
         }
+        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let mut login = None;
         if let Some(token) = &self.token {
-            all.push(("authorization", format!("Bearer {}", resolve(token)?)));
+            let token = resolve(token)?;
+            hide("token", &token);
+            all.push(("authorization", format!("Bearer {token}")));
+        } else if let Some(user) = &self.username {
+            login = Some((user.clone(), self.password.as_ref().map(resolve).transpose()?.unwrap_or_default()));
+        } else if has_user(url) {
+            hide("username", &decoded(url.username()));
+            login = Some((decoded(url.username()), decoded(url.password().unwrap_or_default())));
         }
-        if let Some(user) = &self.username {
-            let password = self.password.as_ref().map(resolve).transpose()?.unwrap_or_default();
+        if let Some((user, password)) = login {
             let both = BASE64_STANDARD.encode(format!("{user}:{password}"));
+            hide("password", &password);
+            hide("basic", &both);
             all.push(("authorization", format!("Basic {both}")));
-            secrets.insert(0, both);
         }
-        let headers =
-            all.iter().map(|(name, value)| Ok((header_name(name)?, header_value(name, value.as_bytes())?)));
-        Ok((headers.collect::<Result<_>>()?, secrets))
+        all.iter().map(|(name, value)| Ok((header_name(name)?, header_value(name, value.as_bytes())?))).collect()
     }
+}
+
+/// An endpoint with the current values of its secrets.
+pub(super) struct Access {
+    pub(super) template: String,
+    pub(super) url: Url,
+    pub(super) headers: HeaderMap,
+    pub(super) hidden: Hidden,
+    query: Vec<(String, String)>,
+    /// What messages call a secret `url`.
+    secret_name: Option<String>,
+}
+
+impl Access {
+    pub(super) fn is_secret(&self) -> bool {
+        self.secret_name.is_some()
+    }
+
+    /// One of the server's URLs, for messages.
+    pub(super) fn shown(&self, url: &Url) -> String {
+        self.secret_name.clone().unwrap_or_else(|| self.hidden.redact(shown(url).as_bytes(), usize::MAX))
+    }
+
+    /// The URL to send: with `secretQuery`, and without a user, who is in the headers.
+    pub(super) fn completed(&self, url: Url) -> Url {
+        self.query.iter().fold(without_user(url), |url, (name, value)| with_param(url, name, value))
+    }
+
+    /// The form in which a page's URL is stored.
+    ///
+    /// # Errors
+    /// `BadInput` unless it is on the server that the credentials are for.
+    pub(super) fn store(&self, url: Url) -> Result<String> {
+        Ok(self.hidden.conceal(without_user(self.on_server(Some(url))?).as_str()))
+    }
+
+    /// The URL of a stored page.
+    ///
+    /// # Errors
+    /// As for [`Self::store`], and if it needs a secret that is no longer configured.
+    pub(super) fn restore(&self, stored: &str) -> Result<Url> {
+        let url = self.hidden.reveal(stored).ok_or_else(|| {
+            Error::bad_input(codes::HTTP_PAGING, "the saved page needs a secret that the settings no longer have")
+                .help("let this poll finish with the earlier settings, or restart it with `paging.resume: false`")
+        })?;
+        self.on_server(Url::parse(&url).ok())
+    }
+
+    /// # Errors
+    /// `BadInput` unless there is a URL, and it is on the server that the credentials are for.
+    pub(super) fn on_server(&self, url: Option<Url>) -> Result<Url> {
+        url.filter(|url| url.origin() == self.url.origin()).ok_or_else(|| {
+            let what = format!("the next page of {} is not on the same server", self.shown(&self.url));
+            Error::bad_input(codes::HTTP_PAGING, what)
+                .help("write `url` with the scheme, host and port that the server uses in its links")
+        })
+    }
+}
+
+/// Hides all parts of a secret URL. Of a plain one, only messages hide the query, which servers quote.
+fn hide_url(url: &Url, is_secret: bool, hidden: &mut Hidden) {
+    if is_secret {
+        hidden.add("origin", "", &url.origin().ascii_serialization(), true);
+        hidden.add("host", "", url.host_str().unwrap_or_default(), true);
+        for (index, segment) in url.path().split('/').enumerate() {
+            let role = format!("path {index}");
+            hidden.add(&role, if segment.len() < LONG { "/" } else { "" }, segment, true);
+            if segment.len() >= LONG {
+                hidden.add_secret(&role, &percent_decode_str(segment).decode_utf8_lossy(), false);
+            }
+        }
+    }
+    for pair in url.query().unwrap_or_default().split('&') {
+        let (name, value) = pair.split_once('=').unwrap_or(("", pair));
+        let role = format!("query {name}");
+        hidden.add(&role, &if name.is_empty() { "?".to_owned() } else { format!("{name}=") }, value, is_secret);
+        if is_credential(name) || is_secret && value.len() >= LONG {
+            hidden.add(&role, "", value, is_secret);
+        }
+    }
+}
+
+fn is_credential(name: &str) -> bool {
+    let name = json::plain_name(name);
+    SHORT_CREDENTIALS.contains(&name.as_str()) || CREDENTIALS.iter().any(|end| name.ends_with(end))
+}
+
+fn resolve(reference: &SecretRef) -> Result<String> {
+    Ok(String::from_utf8_lossy(&EnvSecrets.resolve(reference)?).into_owned())
+}
+
+fn has_user(url: &Url) -> bool {
+    !url.username().is_empty() || url.password().is_some()
+}
+
+fn without_user(mut url: Url) -> Url {
+    if has_user(&url) {
+        url.set_password(None).and_then(|()| url.set_username("")).expect("a URL with a user has a host");
+    }
+    url
 }
 
 /// # Errors
@@ -148,7 +352,6 @@ pub(super) fn shown(url: &Url) -> String {
 
 #[cfg(test)]
 mod tests {
-    use conveyor_connector_sdk::settings::Setting as _;
     use serde_json::json;
 
     use super::*;
@@ -161,11 +364,33 @@ mod tests {
             json!({"url": "https://me:hidden@api.invalid/"}),
             json!({"url": "https://api.invalid/", "headers": {"Authorization": "hidden"}}),
             json!({"url": "http://api.invalid/", "token": token}),
+            json!({"url": "http://api.invalid/", "secretQuery": {"key": token}}),
             json!({"url": "api.invalid:80?key=hidden"}),
         ] {
             assert!(!check(config).unwrap_err().to_string().contains("hidden"));
         }
         check(json!({"url": "http://api.invalid/", "token": token, "insecure": true})).unwrap();
         check(json!({"url": "http://[::1]/", "token": token})).unwrap();
+    }
+
+    #[test]
+    fn a_credential_in_a_plain_url_is_pointed_out_and_not_quoted() {
+        let endpoint = |url: &str| Endpoint::parse(&json!({"url": url})).unwrap();
+        let keyed = endpoint("https://api.invalid/?sort=updated_at&X-Api-Key=k%2F1");
+        assert!(keyed.warning().unwrap().contains("`secretQuery: {'X-Api-Key': {secret: {env: API_KEY}}}`"));
+        assert_eq!(
+            keyed.access(false).unwrap().hidden.redact(b"k/1 cannot use updated_at in ?sort=updated_at", 99),
+            "*** cannot use updated_at in ?sort=***"
+        );
+        assert!(endpoint("https://hooks.slack.com/services/x").warning().unwrap().contains(AS_SECRET));
+        assert_eq!(endpoint("https://api.invalid/?pageToken=1&sort_key=a&key={id}").warning(), None);
+    }
+
+    #[test]
+    fn unregistered_server_errors_count_as_500() {
+        let retried = |config| [501, 511, 522, 529].map(|status| Endpoint::parse(config).unwrap().retries(status));
+        let (usual, own) = (json!({"url": "x"}), json!({"url": "x", "retryOn": [429, 529]}));
+        assert_eq!(retried(&usual), [false, false, true, true]);
+        assert_eq!(retried(&own), [false, false, false, true]);
     }
 }

@@ -21,9 +21,9 @@ const ENVELOPE_DEPTH: usize = 2;
 const USUAL_NAMES: [&str; 7] = ["data", "items", "records", "results", "rows", "value", "values"];
 
 /// The members of an object, not parsed.
-type Members<'a> = BTreeMap<String, &'a RawValue>;
+pub(super) type Members<'a> = BTreeMap<String, &'a RawValue>;
 
-/// The value at `place`: a member name, or an RFC 6901 path of names.
+/// The value at `place`: a member name, or an RFC 6901 path of names and list indices.
 pub(super) fn find<'a>(document: &'a [u8], place: &str) -> Option<&'a [u8]> {
     let document = document.strip_prefix(MARK).unwrap_or(document);
     let Some(path) = place.strip_prefix('/') else { return member(document, place) };
@@ -33,12 +33,37 @@ pub(super) fn find<'a>(document: &'a [u8], place: &str) -> Option<&'a [u8]> {
 
 /// The string or number at `place`, as text. An empty string gives `None`.
 pub(super) fn scalar(document: &[u8], place: &str) -> Option<String> {
-    let value = find(document, place)?;
+    text(find(document, place)?)
+}
+
+/// A string or number as text. An empty string gives `None`.
+pub(super) fn text(value: &[u8]) -> Option<String> {
     match value.first()? {
         b'"' => serde_json::from_slice(value).ok().filter(|text: &String| !text.is_empty()),
         b'-' | b'0'..=b'9' => String::from_utf8(value.to_vec()).ok(),
         _ => None,
     }
+}
+
+/// The members of a value, if it is an object.
+pub(super) fn members(value: &[u8]) -> Option<Members<'_>> {
+    serde_json::from_slice(value.strip_prefix(MARK).unwrap_or(value)).ok()
+}
+
+/// The items of a value; none unless it is a list.
+pub(super) fn items(value: &[u8]) -> Vec<&[u8]> {
+    let items: Vec<&RawValue> = serde_json::from_slice(value).unwrap_or_default();
+    items.into_iter().map(|item| item.get().as_bytes()).collect()
+}
+
+/// The path of a member of the value at `path`.
+pub(super) fn below(path: &str, name: &str) -> String {
+    format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"))
+}
+
+/// Only the letters and digits, in lower case: `has_more`, `has-more` and `hasMore` become equal.
+pub(super) fn plain_name(name: &str) -> String {
+    name.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).collect()
 }
 
 /// A document's records, one per line.
@@ -103,13 +128,13 @@ fn place_of_records(members: &Members, columns: &[FieldRef], depth: usize) -> Op
         columns.iter().filter(|column| record.contains_key(column.name())).count() >= columns.len().min(2)
     };
     members.iter().find_map(|(name, value)| {
-        let here = || format!("/{}", name.replace('~', "~0").replace('/', "~1"));
+        let here = || below("", name);
         let Some(items) = value.get().strip_prefix('[') else {
             let inner: Members = serde_json::from_str(value.get()).ok()?;
             if is_record(&inner) {
                 return Some(here());
             }
-            return place_of_records(&inner, columns, depth.checked_sub(1)?).map(|below| here() + &below);
+            return place_of_records(&inner, columns, depth.checked_sub(1)?).map(|rest| here() + &rest);
         };
         if items.trim_start() == "]" {
             return USUAL_NAMES.contains(&name.as_str()).then(here);
@@ -120,6 +145,10 @@ fn place_of_records(members: &Members, columns: &[FieldRef], depth: usize) -> Op
 }
 
 fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    if object.trim_ascii_start().starts_with(b"[") {
+        let index: usize = name.parse().ok()?;
+        return items(object).get(index).copied();
+    }
     serde_json::Deserializer::from_slice(object).deserialize_map(FieldPicker(name)).ok()?
 }
 
@@ -163,6 +192,15 @@ mod tests {
             [scalar(document, "n"), scalar(document, "/n/x"), scalar(document, "z")],
             [None, None, None]
         );
+    }
+
+    #[test]
+    fn a_path_may_have_list_indices() {
+        let document = br#" [{"0": "head"}, [{"id": 1}, {"id": 2}]]"#;
+        assert_eq!(scalar(document, "/1/1/id").unwrap(), "2");
+        assert_eq!(scalar(document, "/0/0").unwrap(), "head");
+        assert_eq!([find(document, "/2"), find(document, "/id")], [None, None]);
+        assert_eq!(records(&lines(document, Some("/1")).unwrap()).count(), 2);
     }
 
     #[test]

@@ -3,9 +3,12 @@
 //! They share the code that makes and retries requests, and the code that decodes bodies into rows.
 
 mod body;
+mod charset;
 mod client;
 mod codes;
 mod endpoint;
+mod error_body;
+mod hidden;
 mod ipc;
 mod json;
 mod lookup;
@@ -14,6 +17,7 @@ mod poll;
 mod server;
 mod sink;
 mod source;
+mod template;
 
 use conveyor_model::Error;
 use conveyor_model::connector::{FieldKind, Registry};

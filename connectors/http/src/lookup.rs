@@ -1,14 +1,13 @@
 //! The `http` lookup: a request for each key, or all pages of a table.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use arrow::array::{BooleanArray, RecordBatch, Scalar, UInt32Array};
 use arrow::compute::kernels::cmp::not_distinct;
 use arrow::compute::{and, filter_record_batch, is_null, or, take};
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
-use arrow::util::display::array_value_to_string;
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::TypedLookup;
@@ -16,22 +15,16 @@ use conveyor_model::connector::Probe;
 use conveyor_model::lookup::{KeyedTable, LookupRequest};
 use conveyor_model::{Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::Url;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::body::{Bodies, Columns, Records, declared_schema, decode_blocking};
-use super::client::{Client, Request, for_good};
-use super::endpoint::{Endpoint, shown};
-use super::paging::{Page, Paging};
-use super::{STATUSES, invalid};
+use super::body::{Bodies, Columns, Records, declared_schema};
+use super::client::{Client, Response, Target, for_good};
+use super::endpoint::Endpoint;
+use super::error_body::{self, Expected};
+use super::paging::{Outcome, Page, Paging};
+use super::{STATUSES, invalid, json, template};
 use crate::codes;
-
-/// Everything except the characters that are unreserved in every part of a URL.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-/// Maximum URL length in bytes, which is all that RFC 9110 asks servers to support.
-const LONGEST_URL: usize = 8000;
 
 /// Looks up rows from an HTTP API.
 #[derive(Debug, Default)]
@@ -39,7 +32,7 @@ pub struct HttpLookup;
 
 /// A table behind a URL. If `url` has a placeholder `{column}` for each key column, it is requested for each key and requires `schema`.
 /// Otherwise the whole table is loaded.
-#[derive(Debug, Settings)]
+#[derive(Debug, Clone, Settings)]
 #[setting(connector = "http", validate = Self::validate)]
 pub struct Config {
     #[setting(flatten)]
@@ -63,19 +56,37 @@ impl Config {
             self.endpoint.retry_on.retain(|status| !self.miss_on.contains(status));
         }
         self.paging.iter().try_for_each(Paging::check)?;
-        if self.endpoint.check()?.host_str().is_some_and(|host| host.contains('{')) {
-            return Err(invalid("a key would determine which server is contacted")
-                .help("write `{column}` in the path or the query of `url`"));
-        }
-        if self.paging.is_some() && !self.keys().is_empty() {
-            return Err(invalid("`paging` has no meaning for a `url` with keys").help("leave it out"));
+        // A secret is not read before it is needed.
+        if self.endpoint.check()?.is_some() {
+            self.keys()?;
         }
         Ok(())
     }
 
-    /// The columns used in the URL template.
-    fn keys(&self) -> BTreeSet<&str> {
-        self.endpoint.url.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).collect()
+    /// The columns used in the URL template, sorted.
+    fn keys(&self) -> Result<Vec<String>> {
+        let url = self.endpoint.template()?;
+        template::check_host(&url)?;
+        let keys: Vec<_> = template::names(&url).into_iter().map(str::to_owned).collect();
+        if self.paging.is_some() && !keys.is_empty() {
+            return Err(invalid("`paging` has no meaning for a `url` with keys").help("leave it out"));
+        }
+        Ok(keys)
+    }
+
+    fn first_page(&self, client: &Client) -> Result<Page> {
+        let access = client.access()?;
+        Page::first(&access, access.url.clone(), self.paging.as_ref())
+    }
+
+    /// The records of a page of the whole table. `known` are the columns, unless they are still to be inferred.
+    fn records(&self, answer: &Response, request: &LookupRequest, known: Option<&Columns>) -> Result<Records> {
+        let columns = known.map_or(&request.declared[..], Columns::all);
+        error_body::records(answer, &self.bodies, Expected { columns, is_complete: known.is_some(), is_list: true })
+    }
+
+    fn outcome(&self, page: &Page, answer: &Response, records: &Records, count: usize) -> Result<Outcome> {
+        page.outcome(self.paging.as_ref(), (answer, &self.bodies), records, count)
     }
 }
 
@@ -84,54 +95,68 @@ impl TypedLookup for HttpLookup {
     type Settings = Config;
 
     async fn discover(&self, config: &Config, request: &LookupRequest) -> Result<SchemaRef> {
-        if config.keys().is_empty() {
-            let client = Client::new(config.endpoint.impatient(), config.bodies.clone())?;
-            let url = Page::first(client.url.clone(), config.paging.as_ref()).url(&client.url)?;
-            return client
-                .send(&Request::get(url), &[])
-                .await?
-                .records(&client.bodies)?
-                .schema(&request.declared);
+        Ok(self.examine(config, request).await?.0)
+    }
+
+    async fn examine(&self, config: &Config, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
+        let (keys, warning) = (config.keys()?, config.endpoint.warning());
+        if !keys.is_empty() {
+            let schema = declared_schema(&request.declared)?;
+            return match keys.iter().find(|key| schema.index_of(key).is_err()) {
+                Some(key) => Err(invalid(format!("`url` names `{key}`, which is not a column of the table"))
+                    .help("declare it under `schema`")),
+                None => Ok((schema, Vec::from_iter(warning))),
+            };
         }
-        let schema = declared_schema(&request.declared)?;
-        match config.keys().into_iter().find(|key| schema.index_of(key).is_err()) {
-            Some(key) => Err(invalid(format!("`url` names `{key}`, which is not a column of the table"))
-                .help("declare it under `schema`")),
-            None => Ok(schema),
-        }
+        let client = Client::for_planning(config.endpoint.clone(), config.bodies.clone())?;
+        let page = config.first_page(&client)?;
+        let (target, config, request) = (page.target(), config.clone(), request.clone());
+        let read = move |answer: &Response| {
+            let records = config.records(answer, &request, None)?;
+            let outcome = config.outcome(&page, answer, &records, json::records(&records.bytes).count())?;
+            let unread = outcome.doubt.map(|doubt| doubt.warning());
+            let warnings = [warning.clone(), unread, error_body::warning(answer, &config.bodies)];
+            Ok((records.schema(&request.declared)?, warnings.into_iter().flatten().collect()))
+        };
+        client.fetch(target, &[], read).await
     }
 
     async fn test_connection(&self, config: &Config, request: &LookupRequest) -> Result<Probe> {
         let mut probe =
             Probe::of([format!("{} columns", self.discover(config, request).await?.fields().len())]);
-        let any_key: Vec<_> = config.keys().into_iter().map(|name| (name, "0".to_owned())).collect();
-        if let Some(url) = filled(&config.endpoint.url, &any_key).filter(|_| !any_key.is_empty()) {
-            probe
-                .seen
-                .extend(Client::new(config.endpoint.clone(), config.bodies.clone())?.probe(url).await?.seen);
+        let keys = config.keys()?;
+        if !keys.is_empty() {
+            probe.seen.extend(Client::new(config.endpoint.clone(), config.bodies.clone())?.probe(keys).await?.seen);
         }
         Ok(probe)
     }
 
     async fn load(&self, config: Config, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
-        let Config { endpoint, bodies, paging, .. } = config;
-        let client = Client::new(endpoint, bodies)?;
-        let mut next = Some(Page::first(client.url.clone(), paging.as_ref()));
-        let (mut table, mut known) = (Vec::new(), None);
+        let client = Client::new(config.endpoint.clone(), config.bodies.clone())?;
+        let mut next = Some(config.first_page(&client)?);
+        let (mut table, mut known, config) = (Vec::new(), None::<Columns>, Arc::new(config));
         while let Some(page) = next {
-            let answer = client.send(&Request::get(page.url(&client.url)?), &[]).await.map_err(for_good)?;
-            let (bodies, request, paging) = (client.bodies.clone(), request.clone(), paging.clone());
-            let rows;
-            (rows, known, next) = decode_blocking(move || {
-                let records = answer.records(&bodies)?;
-                let columns =
-                    known.map_or_else(|| columns(&records.schema(&request.declared)?, &request), Ok)?;
-                let rows = all_rows(&records, &columns, &answer.url)?;
-                let next = paging.map(|paging| paging.after(&page, &answer, &records, rows.num_rows()));
-                Ok((rows, Some(columns), next.transpose()?.flatten()))
-            })
-            .await?;
-            table.push(rows);
+            let (target, ends_on) = (page.target(), page.ends_on(config.paging.as_ref()));
+            let (config, wanted, before) = (config.clone(), request.clone(), known.clone());
+            let read = move |answer: &Response| {
+                if !answer.status.is_success() {
+                    return Ok((None, page.beyond_last(answer)));
+                }
+                let records = config.records(answer, &wanted, before.as_ref())?;
+                let columns = before.clone().map_or_else(|| columns(&records.schema(&wanted.declared)?, &wanted), Ok)?;
+                let rows = all_rows(&records, &columns, answer)?;
+                let outcome = config.outcome(&page, answer, &records, rows.num_rows())?;
+                Ok(((!outcome.is_repeat).then_some((rows, columns)), outcome))
+            };
+            let (found, outcome) = client.fetch(target, ends_on, read).await.map_err(for_good)?;
+            if let Some(doubt) = outcome.doubt {
+                tracing::warn!(lookup = %request.name, "{}", doubt.warning());
+            }
+            if let Some((rows, columns)) = found {
+                table.push(rows);
+                known = Some(columns);
+            }
+            next = outcome.next;
         }
         Ok(table)
     }
@@ -142,17 +167,25 @@ impl TypedLookup for HttpLookup {
         request: &LookupRequest,
         keys: &[String],
     ) -> Result<Option<Arc<dyn KeyedTable>>> {
-        if config.keys().is_empty() {
+        let named = config.keys()?;
+        if named.is_empty() {
             return Ok(None);
         }
-        if config.keys() != keys.iter().map(String::as_str).collect() {
+        if named.iter().any(|name| !keys.contains(name)) || keys.iter().any(|key| !named.contains(key)) {
             let wanted: Vec<_> = keys.iter().map(|key| format!("`{{{key}}}`")).collect();
             return Err(invalid("`url` names different columns than the step's `on`")
                 .help(format!("write {} in it", wanted.join(" and "))));
         }
         let concurrency = config.concurrency.max(1);
         Ok(Some(Arc::new(Table {
-            columns: columns(&declared_schema(&request.declared)?, request)?,
+            reader: Arc::new(Reader {
+                name: request.name.clone(),
+                columns: columns(&declared_schema(&request.declared)?, request)?,
+                has_values: request.declared.len() > named.len(),
+                bodies: config.bodies.clone(),
+                has_warned: AtomicBool::new(false),
+            }),
+            template: config.endpoint.template()?,
             client: Client::new(config.endpoint, config.bodies)?,
             miss_on: config.miss_on,
             concurrency,
@@ -163,7 +196,8 @@ impl TypedLookup for HttpLookup {
 
 struct Table {
     client: Client,
-    columns: Columns,
+    template: String,
+    reader: Arc<Reader>,
     miss_on: Vec<u16>,
     concurrency: usize,
     /// Enforces `concurrency` across subtasks.
@@ -186,33 +220,43 @@ impl KeyedTable for Table {
 impl Table {
     async fn ask(&self, key: RecordBatch) -> Result<Option<RecordBatch>> {
         let unusable = |e| invalid("a key column has a type that cannot be used in a URL").because(e);
-        let names = key.schema_ref().fields().iter().map(|field| field.name().as_str());
-        let values =
-            names.zip(key.columns()).map(|(name, column)| Ok((name, array_value_to_string(column, 0)?)));
-        let values = values.collect::<Result<Vec<_>, ArrowError>>().map_err(unusable)?;
-        let Some(url) = filled(&self.client.endpoint.url, &values) else { return Ok(None) };
-        let _turn = self.turns.acquire().await;
-        let answer = self.client.send(&Request::get(url), &self.miss_on).await?;
-        if !answer.status.is_success() {
+        let values = template::values(&key, 0).map_err(unusable)?;
+        if template::filled(&self.template, &values).is_none() {
             return Ok(None);
         }
-        let (bodies, columns) = (self.client.bodies.clone(), self.columns.clone());
-        let rows =
-            decode_blocking(move || all_rows(&answer.records(&bodies)?, &columns, &answer.url)).await?;
-        of_key(&rows, &key).map(Some).map_err(unusable)
+        let (_turn, reader) = (self.turns.acquire().await, self.reader.clone());
+        let rows = self.client.fetch(Target::Url(values), &self.miss_on, move |answer| reader.rows(answer)).await?;
+        rows.map(|rows| of_key(&rows, &key)).transpose().map_err(unusable)
     }
 }
 
-/// The URL for a key; `None` if the key would address another resource, or cannot be sent.
-fn filled(template: &str, values: &[(&str, String)]) -> Option<Url> {
-    let mut url = template.to_owned();
-    for (name, value) in values {
-        if matches!(value.as_str(), "" | "." | "..") {
-            return None;
+/// Decodes the responses for keys.
+struct Reader {
+    name: Arc<str>,
+    bodies: Bodies,
+    columns: Columns,
+    /// There are columns other than the keys, which a response need not repeat.
+    has_values: bool,
+    has_warned: AtomicBool,
+}
+
+impl Reader {
+    /// `None` for a miss.
+    fn rows(&self, answer: &Response) -> Result<Option<RecordBatch>> {
+        if !answer.status.is_success() {
+            return Ok(None);
         }
-        url = url.replace(&format!("{{{name}}}"), &utf8_percent_encode(value, ESCAPED).to_string());
+        let expected = Expected { columns: self.columns.all(), is_complete: self.has_values, is_list: false };
+        match error_body::records(answer, &self.bodies, expected) {
+            Err(error) if error_body::is_miss(&error, answer, &self.bodies) => {
+                if !self.has_warned.swap(true, Relaxed) {
+                    tracing::warn!(lookup = %self.name, "{}; this and similar responses count as misses", error.message());
+                }
+                Ok(None)
+            }
+            records => all_rows(&records?, &self.columns, answer).map(Some),
+        }
     }
-    Url::parse(&url).ok().filter(|_| url.len() <= LONGEST_URL)
 }
 
 /// A response's rows for a key. The response need not repeat the key, and a search may return other rows.
@@ -232,13 +276,13 @@ fn columns(schema: &SchemaRef, request: &LookupRequest) -> Result<Columns> {
 }
 
 /// An incomplete table would enrich wrongly, so any bad record is an error.
-fn all_rows(records: &Records, columns: &Columns, url: &Url) -> Result<RecordBatch> {
-    let rows = records.decode(columns).map_err(|e| e.in_split(shown(url)))?;
+fn all_rows(records: &Records, columns: &Columns, answer: &Response) -> Result<RecordBatch> {
+    let rows = records.decode(columns)?;
     let Some(bad) = rows.rejected.first() else { return Ok(rows.rows) };
     Err(Error::bad_input(
         codes::HTTP_LOOKUP_RECORD,
-        format!("a record of {} does not fit the table's columns", shown(url)),
+        format!("a record of {} does not fit the table's columns", answer.shown()),
     )
-    .because(bad.error.message.clone())
+    .because(answer.quote(bad.error.message.as_bytes()))
     .help("declare a type that fits it under `schema`; `string` accepts every value"))
 }

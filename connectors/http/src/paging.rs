@@ -1,17 +1,25 @@
-//! Pagination: finds an API's next page.
+//! Pagination: finds an API's next page, and notices pages that repeat or stay unread.
+
+mod signs;
+#[cfg(test)]
+mod tests;
+mod trail;
 
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Result};
-use hyper::header::LINK;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-use super::body::Records;
-use super::client::Response;
-use super::endpoint::shown;
+use self::signs::Signs;
+use self::trail::Trail;
+use super::body::{Bodies, Format, Records};
+use super::client::{Response, Target};
+use super::endpoint::Access;
 use super::{invalid, json};
 use crate::codes;
+
+const SET_MORE: &str = "if the body has a flag for further pages, name it in `paging.more`";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum By {
@@ -25,15 +33,20 @@ enum By {
 #[derive(Debug, Clone, Settings)]
 pub(super) struct Paging {
     /// `link` follows the URL in `next` or in the `Link` header. `token` sends the value in `next`. `page` and `offset` count pages or
-    /// records until a page is empty.
+    /// records until a page is empty or not found.
     by: By,
     /// Where a JSON body has the next URL or token, written like `records`.
     next: Option<String>,
+    /// Where a JSON body has a flag that is `false` on the last page, written like `records`.
+    more: Option<String>,
     /// The query parameter for the token, page or offset. By default the value of `by`.
     param: Option<String>,
     /// Number of the first page (1 by default) or offset of the first record (0 by default).
     #[setting(max = 1_000_000_000)]
     first: Option<u64>,
+    /// How many empty pages in a row may name a next page before that is an error.
+    #[setting(default = 1000, min = 1)]
+    max_empty_pages: u64,
     /// Whether a restart resumes at the saved page. Otherwise the interrupted poll starts over and delivers its rows twice.
     #[setting(default = true, only = Source)]
     pub(super) resume: bool,
@@ -42,29 +55,131 @@ pub(super) struct Paging {
 /// A page to read. Stored as part of the position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Page {
+    /// As from [`Access::store`].
     url: String,
     /// Its number or offset, if pages are counted.
     number: u64,
     /// Hash of the records of the page before it.
     before: Option<u64>,
+    #[serde(default, skip_serializing_if = "Trail::is_empty")]
+    trail: Trail,
+}
+
+/// What follows from a page.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// `None` after the last page.
+    pub(super) next: Option<Page>,
+    /// The page came before, so its records must not be used again.
+    pub(super) is_repeat: bool,
+    /// Why this may not be the last page, although no other will be read.
+    pub(super) doubt: Option<Doubt>,
+}
+
+#[derive(Debug)]
+pub(super) struct Doubt {
+    pub(super) evidence: Evidence,
+    pub(super) what: String,
+    pub(super) help: String,
+}
+
+/// How clearly a server says that there are more records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    Weak,
+    Link,
+    Flag,
+}
+
+impl Doubt {
+    fn weak(what: impl Into<String>, help: &str) -> Self {
+        Self { evidence: Evidence::Weak, what: what.into(), help: help.to_owned() }
+    }
+
+    pub(super) fn warning(&self) -> String {
+        format!("{}; {}", self.what, self.help)
+    }
 }
 
 impl Page {
     /// The first page of a URL.
-    pub(super) fn first(url: Url, paging: Option<&Paging>) -> Self {
-        let Some(paging) = paging.filter(|paging| matches!(paging.by, By::Page | By::Offset)) else {
-            return Self { url: url.into(), number: 0, before: None };
-        };
-        let number = paging.first.unwrap_or((paging.by == By::Page).into());
-        Self { url: with_param(url, paging.param(), &number.to_string()).into(), number, before: None }
-    }
-
-    /// Its URL.
     ///
     /// # Errors
-    /// `BadInput` unless it is on the same server as `home`, which the credentials are for.
-    pub(super) fn url(&self, home: &Url) -> Result<Url> {
-        Url::parse(&self.url).ok().filter(|url| url.origin() == home.origin()).ok_or_else(|| elsewhere(home))
+    /// As for [`Access::store`].
+    pub(super) fn first(access: &Access, mut url: Url, paging: Option<&Paging>) -> Result<Self> {
+        let mut number = 0;
+        if let Some(paging) = paging.filter(|paging| paging.counts()) {
+            number = paging.first.unwrap_or((paging.by == By::Page).into());
+            url = with_param(url, paging.param(), &number.to_string());
+        }
+        Ok(Self { url: access.store(url)?, number, before: None, trail: Trail::default() })
+    }
+
+    pub(super) fn target(&self) -> Target {
+        Target::Stored(self.url.clone())
+    }
+
+    pub(super) fn is_first(&self) -> bool {
+        self.before.is_none()
+    }
+
+    /// Hides what has become a secret since the page was stored.
+    pub(super) fn conceal(&mut self, access: &Access) {
+        self.url = access.hidden.conceal(&self.url);
+    }
+
+    /// The statuses that mean that this page lies beyond the last.
+    pub(super) fn ends_on(&self, paging: Option<&Paging>) -> &'static [u16] {
+        match self.trail.more {
+            _ if self.is_first() || !paging.is_some_and(Paging::counts) => &[],
+            Some(true) => &[],
+            Some(false) => &[400, 404, 416, 422],
+            None => &[404],
+        }
+    }
+
+    /// The outcome of a status in [`Self::ends_on`].
+    pub(super) fn beyond_last(&self, answer: &Response) -> Outcome {
+        let what = format!("page {} is taken for the last, because the next answers {}", self.trail.pages, answer.reason());
+        let is_expected = answer.status == 404 && self.trail.more == Some(false);
+        Outcome { doubt: (!is_expected).then(|| Doubt::weak(what, SET_MORE)), ..Outcome::default() }
+    }
+
+    /// What follows from this page, which has `count` records.
+    ///
+    /// # Errors
+    /// `BadInput` if paging makes no progress although there are more records, or leads to another server.
+    pub(super) fn outcome(
+        &self,
+        paging: Option<&Paging>,
+        (answer, bodies): (&Response, &Bodies),
+        records: &Records,
+        count: usize,
+    ) -> Result<Outcome> {
+        let signs = Signs::of(answer, bodies.records_place());
+        match paging {
+            Some(paging) => paging.outcome(self, answer, &signs, records, count),
+            None => Ok(Outcome { doubt: self.unread(&signs, count), ..Outcome::default() }),
+        }
+    }
+
+    /// The signs that this page is not the last.
+    fn unread(&self, signs: &Signs, count: usize) -> Option<Doubt> {
+        let (evidence, what) = match (&signs.flag, &signs.next) {
+            (Some((_, false)), _) => return None,
+            (Some((flag, true)), _) => {
+                (Evidence::Flag, format!("`{flag}` says that there is a next page, which is not read"))
+            }
+            (None, Some(_)) if count > 0 => {
+                (Evidence::Link, "the answer links to a next page, which is not read".to_owned())
+            }
+            (None, _) => {
+                let total = signs.total.filter(|total| self.is_first() && count > 0 && *total > count as u64)?;
+                (Evidence::Weak, format!("the answer has {count} of {total} records, and no next page is read"))
+            }
+        };
+        let help = signs.next.clone().unwrap_or_else(|| "set `paging` to the way in which the API names its pages".to_owned());
+        Some(Doubt { evidence, what, help })
     }
 }
 
@@ -79,40 +194,109 @@ impl Paging {
         Ok(())
     }
 
-    /// The page after one that had `count` records; `None` after the last.
-    ///
-    /// # Errors
-    /// `BadInput` if the server returns the same page again, or points to another server.
-    pub(super) fn after(
-        &self,
-        page: &Page,
-        answer: &Response,
-        records: &Records,
-        count: usize,
-    ) -> Result<Option<Page>> {
-        let (url, content) = (page.url(&answer.url)?, Some(fnv1a(&records.bytes)));
-        if count > 0 && content == page.before {
-            return Err(Error::bad_input(
-                codes::HTTP_PAGING,
-                format!("{} returns the same records for the next page", shown(&url)),
-            )
-            .help("check `paging.param` and `paging.first`"));
-        }
-        let named = || json::scalar(&answer.body, self.next.as_deref()?);
+    fn outcome(&self, page: &Page, answer: &Response, signs: &Signs, records: &Records, count: usize) -> Result<Outcome> {
+        let flag = self.more.as_deref().and_then(|more| signs::truth(json::find(&answer.body, more)?));
         let number = page.number + if self.by == By::Offset { count as u64 } else { 1 };
+        let next = if flag == Some(false) { None } else { self.next_url(page, answer, number, count)? };
+        let is_known = next.as_ref().is_some_and(|next| *next == page.url || page.trail.has(fnv1a(next)));
+        let (url, content) = (fnv1a(&page.url), fnv1a(&records.bytes));
+        let head = json::records(&records.bytes).next().filter(|_| records.format == Format::Ndjson).map_or(content, fnv1a);
+        // A page that names itself is requested again: some servers use one token for a whole result.
+        let is_same_url = page.trail.head.is_none() && page.trail.has(url);
+        let is_same = page.before == Some(content) || page.trail.has(content) || page.trail.head == Some(head);
+        if is_same_url || count > 0 && is_same {
+            return self.repeated(page, answer, is_same_url || is_known);
+        }
+        let Some(next) = next else {
+            return Ok(Outcome { doubt: self.doubt(page, answer, signs, flag, count)?, ..Outcome::default() });
+        };
+        let mut more = flag.or(signs.more());
+        // Some servers mark the end by naming an empty page as its own successor.
+        if count == 0 && next == page.url || more == Some(false) && (count == 0 || is_known) {
+            return Ok(Outcome::default());
+        }
+        if self.counts() && more.is_none() {
+            let has_ended = page.trail.more == Some(true) || count < page.trail.largest;
+            more = if signs.next.is_some() { Some(true) } else { has_ended.then_some(false) };
+        }
+        let mut trail = page.trail.clone();
+        trail.add([url, content], count);
+        (trail.more, trail.head) = (more, (next == page.url).then_some(head));
+        if trail.empty > self.max_empty_pages {
+            let what = format!("{} returns {} empty pages in a row", answer.shown(), trail.empty);
+            return Err(Error::bad_input(codes::HTTP_PAGING, what)
+                .help(format!("{SET_MORE}; if records follow, raise `paging.maxEmptyPages`")));
+        }
+        Ok(Outcome { next: Some(Page { url: next, number, before: Some(content), trail }), ..Outcome::default() })
+    }
+
+    /// The stored form of the URL that follows a page.
+    fn next_url(&self, page: &Page, answer: &Response, number: u64, count: usize) -> Result<Option<String>> {
+        let (access, named) = (&answer.access, self.named(answer));
+        let with = |value: String| access.restore(&page.url).map(|url| with_param(url, self.param(), &value));
         let next = match self.by {
             By::Link => {
-                let link = named().or_else(|| linked(answer));
-                let join =
-                    |link: String| answer.url.join(&link).ok().filter(|to| to.origin() == url.origin());
-                link.map(|link| join(link).ok_or_else(|| elsewhere(&url))).transpose()?
+                let link = named.and_then(signs::href).or_else(|| signs::linked(answer));
+                link.map(|link| access.on_server(answer.url.join(&link).ok()))
             }
-            By::Token => named().map(|token| with_param(url, self.param(), &token)),
-            By::Page | By::Offset => (count > 0).then(|| with_param(url, self.param(), &number.to_string())),
+            By::Token => named.and_then(json::text).map(with),
+            By::Page | By::Offset => (count > 0).then(|| with(number.to_string())),
         };
-        // Some servers mark the end by naming an empty page as its own successor.
-        let next = next.filter(|next| count > 0 || next.as_str() != page.url);
-        Ok(next.map(|url| Page { url: url.into(), number, before: content }))
+        next.map(|url| access.store(url?)).transpose()
+    }
+
+    fn named<'a>(&self, answer: &'a Response) -> Option<&'a [u8]> {
+        json::find(&answer.body, self.next.as_deref()?)
+    }
+
+    /// Ends at a page that came before. With `is_cycle`, only pages that came before can follow.
+    fn repeated(&self, page: &Page, answer: &Response, is_cycle: bool) -> Result<Outcome> {
+        let Trail { pages, more, head, .. } = page.trail;
+        // A second page that equals the first usually means that the server ignores the parameter.
+        let is_end = head.is_some() || pages > 1 && (is_cycle || self.counts());
+        let doubt = match more {
+            Some(false) => None,
+            None if is_end => {
+                Some(Doubt::weak(format!("page {pages} is taken for the last, because the next repeats a page"), SET_MORE))
+            }
+            _ => {
+                let what = format!("{} returns the same records for the next page", answer.shown());
+                return Err(Error::bad_input(codes::HTTP_PAGING, what)
+                    .help(format!("check `paging.param` and `paging.first`; {SET_MORE}")));
+            }
+        };
+        Ok(Outcome { next: None, is_repeat: true, doubt })
+    }
+
+    /// The signs that a page without a successor is not the last. `flag` is the value of `paging.more`.
+    fn doubt(&self, page: &Page, answer: &Response, signs: &Signs, flag: Option<bool>, count: usize) -> Result<Option<Doubt>> {
+        if flag == Some(true) {
+            let what = format!("`paging.more` says that {} has more records, but there is no next page", answer.shown());
+            return Err(Error::bad_input(codes::HTTP_PAGING, what).help("check `paging.by` and `paging.next`"));
+        }
+        if flag.or(signs.more()) == Some(false) {
+            return Ok(None);
+        }
+        let unread = page.unread(signs, count);
+        let Some(next) = self.next.as_ref().filter(|_| !self.counts()) else { return Ok(unread) };
+        let what = match self.named(answer) {
+            None if page.is_first() => format!("the first page has no `{next}` and counts as the last"),
+            Some(b"true") => {
+                let help = signs.next.clone().unwrap_or_else(|| "name the link or token in `paging.next`".to_owned());
+                let what = format!("`{next}` is a flag for `paging.more`, so the next page is not read");
+                return Ok(Some(Doubt { evidence: Evidence::Flag, what, help }));
+            }
+            Some(value) if has_value(value) => format!("`{next}` is no link or token, so the page counts as the last"),
+            _ => return Ok(unread),
+        };
+        Ok(Some(match unread {
+            Some(unread) => Doubt { what: format!("{what}, but {}", unread.what), ..unread },
+            None => Doubt::weak(what, "if there are more, check `paging.next`"),
+        }))
+    }
+
+    fn counts(&self) -> bool {
+        matches!(self.by, By::Page | By::Offset)
     }
 
     fn param(&self) -> &str {
@@ -124,6 +308,13 @@ impl Paging {
     }
 }
 
+/// Whether an object or a list holds any text or number. Links to other pages do not count.
+fn has_value(value: &[u8]) -> bool {
+    let is_link = |item: &[u8]| ["rel", "relation"].iter().any(|name| json::find(item, name).is_some());
+    json::items(value).into_iter().any(|item| !is_link(item))
+        || json::members(value).is_some_and(|all| all.values().any(|one| json::text(one.get().as_bytes()).is_some()))
+}
+
 /// Sets one query parameter of a URL, leaving the others as written.
 pub(super) fn with_param(mut url: Url, name: &str, value: &str) -> Url {
     let written = url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
@@ -132,62 +323,4 @@ pub(super) fn with_param(mut url: Url, name: &str, value: &str) -> Url {
     url.set_query(Some(&others));
     url.query_pairs_mut().append_pair(name, value);
     url
-}
-
-/// A warning if the first page suggests that the others would be missed.
-pub(super) fn paging_warning(paging: Option<&Paging>, first: &Response) -> Option<String> {
-    let Some(paging) = paging else {
-        return linked(first).map(|_| {
-            "the answer links to a next page, which is not read; set `paging: {by: link}`".to_owned()
-        });
-    };
-    let next = paging.next.as_ref().filter(|next| json::find(&first.body, next).is_none())?;
-    Some(format!(
-        "the first page has no `{next}` and counts as the last; if there are more, check `paging.next`"
-    ))
-}
-
-fn linked(answer: &Response) -> Option<String> {
-    answer.headers.get_all(LINK).iter().find_map(|links| next_link(links.to_str().ok()?))
-}
-
-/// The target with the relation `next` in a `Link` header.
-fn next_link(links: &str) -> Option<String> {
-    let is_next = |parameter: &str| {
-        parameter.split_once('=').is_some_and(|(name, value)| {
-            name.trim().eq_ignore_ascii_case("rel")
-                && value.split(['"', ' ', ',']).any(|word| word.eq_ignore_ascii_case("next"))
-        })
-    };
-    let mut all = links.split('<').filter_map(|link| link.split_once('>'));
-    all.find(|(_, parameters)| parameters.split(';').any(is_next)).map(|(target, _)| target.to_owned())
-}
-
-fn elsewhere(home: &Url) -> Error {
-    Error::bad_input(
-        codes::HTTP_PAGING,
-        format!("the next page of {} is not on the same server", shown(home)),
-    )
-    .help("write `url` with the scheme, host and port that the server uses in its links")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_next_link_is_found_among_others() {
-        assert_eq!(next_link(r#"</a?x=1,2>; rel="prev", </b;c>; title=x; rel="last next""#).unwrap(), "/b;c");
-        assert_eq!(next_link("</a>;rel=next, </b>;rel=last").unwrap(), "/a");
-        assert_eq!(next_link(r#"</next>; title="next"; rel="next-archive""#), None);
-    }
-
-    #[test]
-    fn a_parameter_is_replaced_and_others_are_untouched() {
-        let url = Url::parse("http://localhost/?q=a%20b,c&since=1&flag").unwrap();
-        assert_eq!(
-            with_param(url, "since", "10:00+01").query().unwrap(),
-            "q=a%20b,c&flag&since=10%3A00%2B01"
-        );
-    }
 }

@@ -1,5 +1,6 @@
 //! The polling source. A poll reads all pages; each page is delivered whole, and the position names the next.
 
+mod api;
 mod cursor;
 
 use std::sync::Arc;
@@ -12,27 +13,29 @@ use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{Read, Source, SourceContext, Survival};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Error, Positions, Result};
-use cursor::{Cursor, Incremental};
+use conveyor_model::{Epoch, Error, Positions, Result};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::body::{Bodies, Columns, Format, Records, Rows, decode_blocking};
-use super::client::{Client, Request, Response, for_good};
-use super::endpoint::{Endpoint, shown};
-use super::paging::{Page, Paging, paging_warning, with_param};
+use self::api::{Api, Fetched};
+use self::cursor::{Cursor, Incremental, Recent};
+use super::body::{Bodies, Columns, Format, Records};
+use super::client::{Client, Response, for_good};
+use super::endpoint::{Access, Endpoint, shown};
+use super::error_body::{self, Expected};
+use super::paging::{Page, Paging, with_param};
 use super::source::{IDLE, restored, stored};
-use super::{invalid, json};
+use super::{digest, invalid, json};
 use crate::codes;
 
 /// The only split.
 const SPLIT: &str = "pages";
 
 /// Settings of a source with `url`.
-#[derive(Debug, Settings)]
+#[derive(Debug, Clone, Settings)]
 pub(super) struct Config {
     #[setting(flatten)]
     bodies: Bodies,
@@ -63,6 +66,38 @@ struct State {
     settings: u64,
     /// When the last poll ended, without `incremental`: a restart must not deliver all rows again.
     ended_us: Option<i64>,
+    #[serde(default, skip_serializing_if = "Recent::is_empty")]
+    recent: Recent,
+    /// A hash of the value of a secret `url`, too short to help in guessing it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    secret: Option<u16>,
+}
+
+impl State {
+    /// Adapts a restored state to the current settings. Returns what the user should know.
+    fn adapt(&mut self, config: &Value, access: &Access, resumes: bool) -> Vec<&'static str> {
+        let (settings, mut warnings) = (fnv1a(route(config)), Vec::new());
+        let mut plain = config.clone();
+        plain["url"] = access.template.as_str().into();
+        let was_plain = access.is_secret() && self.settings == fnv1a(route(&plain));
+        let secret = access.is_secret().then(|| u16::from_le_bytes(digest(access.template.as_bytes())));
+        if secret.is_some() && secret != self.secret && !was_plain && self.offset > 0 {
+            warnings.push(
+                "the secret `url` has a new value, and the position is kept; if it names other records, reset the pipeline",
+            );
+        }
+        match &mut self.next {
+            Some((page, _)) if resumes && was_plain => page.conceal(access),
+            Some(_) if !resumes || self.settings != settings => {
+                warnings.push("the interrupted poll starts over, so the rows of its earlier pages are delivered again");
+                self.next = None;
+                self.recent.clear();
+            }
+            _ => {}
+        }
+        (self.settings, self.secret) = (settings, secret);
+        warnings
+    }
 }
 
 impl Config {
@@ -76,20 +111,32 @@ impl Config {
         warnings: &mut Vec<String>,
     ) -> Result<(SchemaRef, String)> {
         self.paging.iter().try_for_each(Paging::check)?;
-        let client = Client::new(self.endpoint.impatient(), self.bodies.clone())?;
-        let page = self.first_page(&client.url, &self.first_cursor());
-        let answer = client.send(&Request::get(page.url(&client.url)?), &[]).await?;
-        warnings.extend(paging_warning(self.paging.as_ref(), &answer).filter(|_| !self.pages_by_cursor()));
-        let records = answer.records(&self.bodies)?;
-        let mut reads = "all records".to_owned();
+        let client = Client::for_planning(self.endpoint.clone(), self.bodies.clone())?;
+        let page = self.first_page(&client.access()?, &self.first_cursor())?;
+        let (target, config, declared) = (page.target(), self.clone(), declared.to_vec());
+        let (schema, found) = client.fetch(target, &[], move |answer| config.examine(&page, answer, &declared)).await?;
+        warnings.extend(self.endpoint.warning().into_iter().chain(found));
+        let reads = match &self.incremental {
+            Some(by) => format!("new records by `{}`", by.column),
+            None => "all records".to_owned(),
+        };
+        Ok((schema, format!("columns inferred from the first page; each poll delivers {reads}")))
+    }
+
+    /// The columns of the first page, and warnings.
+    fn examine(&self, page: &Page, answer: &Response, declared: &[FieldRef]) -> Result<(SchemaRef, Vec<String>)> {
+        let expected = Expected { columns: declared, is_complete: false, is_list: self.reads_list() };
+        let records = error_body::records(answer, &self.bodies, expected)?;
+        let count = json::records(&records.bytes).count();
+        // An error is left to the poll, which knows the cursor.
+        let outcome = page.outcome(self.paging.as_ref(), (answer, &self.bodies), &records, count).unwrap_or_default();
+        let mut warning = outcome.doubt.map(|doubt| doubt.warning());
         if let Some(by) = &self.incremental {
             by.check(json_lines(&records)?)?;
-            reads = format!("new records by `{}`", by.column);
+            let order = by.order_warning(&records.bytes).filter(|_| self.paging.is_none());
+            warning = warning.filter(|_| order.is_some() || !self.pages_by_cursor()).or(order);
         }
-        Ok((
-            records.schema(declared)?,
-            format!("columns inferred from the first page; each poll delivers {reads}"),
-        ))
+        Ok((records.schema(declared)?, warning.into_iter().chain(error_body::warning(answer, &self.bodies)).collect()))
     }
 
     /// # Errors
@@ -97,9 +144,10 @@ impl Config {
     pub(super) fn open(self, context: SourceContext, columns: Columns) -> Result<Box<dyn Source>> {
         let fresh = || State { cursor: self.first_cursor(), ..State::default() };
         let mut state = restored(&context.restore, SPLIT)?.unwrap_or_else(fresh);
-        let settings = fnv1a(route(&context.config));
-        if state.settings != settings || self.paging.as_ref().is_some_and(|paging| !paging.resume) {
-            (state.next, state.settings) = (None, settings);
+        let client = Client::new(self.endpoint.clone(), self.bodies.clone())?;
+        let resumes = self.paging.as_ref().is_none_or(|paging| paging.resume);
+        for warning in state.adapt(&context.config, &client.access()?, resumes) {
+            tracing::warn!(source = %context.name, "{warning}");
         }
         let rested = state
             .ended_us
@@ -110,11 +158,10 @@ impl Config {
             done: context.mode == Mode::Job && rested.is_some(),
             draining: false,
             fetch: JoinSet::new(),
-            api: Arc::new(Api {
-                client: Client::new(self.endpoint.clone(), self.bodies.clone())?,
-                config: self,
-                columns,
-            }),
+            api: Arc::new(Api { client, config: self, columns }),
+            committed: state.offset,
+            failure: None,
+            warned: None,
             state,
             context,
         }))
@@ -125,16 +172,20 @@ impl Config {
         self.paging.is_none() && self.incremental.as_ref().is_some_and(|by| by.param.is_some())
     }
 
+    fn reads_list(&self) -> bool {
+        self.paging.is_some() || self.incremental.is_some()
+    }
+
     fn first_cursor(&self) -> Cursor {
         self.incremental.as_ref().map(Cursor::start).unwrap_or_default()
     }
 
-    fn first_page(&self, url: &Url, cursor: &Cursor) -> Page {
+    fn first_page(&self, access: &Access, cursor: &Cursor) -> Result<Page> {
         let url = match (self.incremental.as_ref().and_then(|by| by.param.as_ref()), &cursor.value) {
-            (Some(param), Some(value)) => with_param(url.clone(), param, value),
-            _ => url.clone(),
+            (Some(param), Some(value)) => with_param(access.url.clone(), param, value),
+            _ => access.url.clone(),
         };
-        Page::first(url, self.paging.as_ref())
+        Page::first(access, url, self.paging.as_ref())
     }
 }
 
@@ -142,13 +193,19 @@ impl Config {
 pub(super) fn survival(before: &Value, after: &Value) -> Survival {
     let resource = |config: &Value| Url::parse(config["url"].as_str()?).ok().map(|url| shown(&url));
     let differs = |name: &&str| before["incremental"][name] != after["incremental"][name];
-    if resource(before) != resource(after) || before["records"] != after["records"] {
+    let has_secret = before["url"].is_object() || after["url"].is_object();
+    if !has_secret && resource(before) != resource(after) || before["records"] != after["records"] {
         Survival::Lost("different records are polled; they are read from the start".to_owned())
     } else if ["column", "text"].iter().any(differs) {
         Survival::Lost("the saved cursor is for another column; all records are read again".to_owned())
     } else if differs(&"id") {
         Survival::Partly(
             "the cursor is kept; records with its value, or with none, are read again".to_owned(),
+        )
+    } else if has_secret && before["url"] != after["url"] {
+        Survival::Partly(
+            "the position is kept, because a secret `url` is assumed to name the same records; if it does not, reset the pipeline"
+                .to_owned(),
         )
     } else if route(before) != route(after) {
         Survival::Partly(
@@ -174,74 +231,29 @@ fn json_lines(records: &Records) -> Result<&[u8]> {
         .help("ask the server for JSON, or use a `dedupe` step"))
 }
 
-/// Everything needed to fetch a page.
-struct Api {
-    config: Config,
-    client: Client,
-    columns: Columns,
-}
-
-impl Api {
-    /// The new rows of the next page, and the state after it.
-    async fn fetch(self: Arc<Self>, mut state: State) -> Result<(Rows, State)> {
-        let is_first = state.next.is_none();
-        let first = || (self.config.first_page(&self.client.url, &state.cursor), state.cursor.clone());
-        let (page, mut reached) = state.next.take().unwrap_or_else(first);
-        let request = Request::get(page.url(&self.client.url)?);
-        let answer = self.client.send(&request, &[]).await.map_err(|error| match error.code() {
-            codes::HTTP_STATUS if !is_first => error.help(
-                "check `paging`; if the saved page has expired, `paging.resume: false` restarts this poll",
-            ),
-            _ => error,
-        })?;
-        decode_blocking(move || {
-            let (rows, next) = self
-                .decode(&page, &answer, &state.cursor, &mut reached)
-                .map_err(|e| e.in_split(shown(&answer.url)))?;
-            match next {
-                Some(next) => state.next = Some((next, reached)),
-                None => state.cursor = reached,
-            }
-            Ok((rows, state))
-        })
-        .await
-    }
-
-    fn decode(
-        &self,
-        page: &Page,
-        answer: &Response,
-        cursor: &Cursor,
-        reached: &mut Cursor,
-    ) -> Result<(Rows, Option<Page>)> {
-        let all = answer.records(&self.config.bodies)?;
-        let (rows, count) = match &self.config.incremental {
-            Some(by) => {
-                let new = cursor.new_lines(by, json_lines(&all)?, reached)?;
-                let new = self.config.bodies.records(Format::Ndjson, new.into())?;
-                (new.decode(&self.columns)?, Some(json::records(&all.bytes).count()))
-            }
-            None => (all.decode(&self.columns)?, None),
-        };
-        let count = count.unwrap_or(rows.records());
-        let next = self.config.paging.as_ref().map(|paging| paging.after(page, answer, &all, count));
-        Ok((rows, next.transpose()?.flatten()))
-    }
-}
-
 struct Poller {
     context: SourceContext,
     api: Arc<Api>,
     state: State,
     /// The request in flight, if any. It has no effect until its rows are delivered.
-    fetch: JoinSet<Result<(Rows, State)>>,
+    fetch: JoinSet<Result<Fetched>>,
     due: Instant,
     done: bool,
     draining: bool,
+    /// The offset of the last commit.
+    committed: u64,
+    /// An error that is returned once the rows before it are committed.
+    failure: Option<Error>,
+    /// The last warning, which each poll would repeat.
+    warned: Option<String>,
 }
 
 impl Poller {
-    fn deliver(&mut self, rows: Rows, mut state: State) -> Read {
+    fn deliver(&mut self, Fetched { rows, mut state, warning }: Fetched) -> Read {
+        if let Some(warning) = warning.filter(|warning| self.warned.as_ref() != Some(warning)) {
+            tracing::warn!(source = %self.context.name, "{warning}");
+            self.warned = Some(warning);
+        }
         let config = &self.api.config;
         let goes_on =
             state.next.is_some() || config.pages_by_cursor() && state.cursor.value != self.state.cursor.value;
@@ -251,9 +263,9 @@ impl Poller {
             self.done = self.context.mode == Mode::Job;
         }
         self.state = state;
-        match rows.records() {
-            0 => Read::Idle,
-            _ => Read::Rows(rows.deliver(&self.context.name, SPLIT, &mut self.state.offset)),
+        match rows.filter(|rows| rows.records() > 0) {
+            None => Read::Idle,
+            Some(rows) => Read::Rows(rows.deliver(&self.context.name, SPLIT, &mut self.state.offset)),
         }
     }
 }
@@ -265,8 +277,15 @@ impl Source for Poller {
     }
 
     async fn read(&mut self) -> Result<Read> {
+        if let Some(error) = self.failure.take_if(|_| self.committed == self.state.offset) {
+            return Err(error);
+        }
         if self.done || self.draining {
             return Ok(Read::End);
+        }
+        if self.failure.is_some() {
+            sleep(IDLE).await;
+            return Ok(Read::Idle);
         }
         if self.fetch.is_empty() {
             let (api, state, due) = (self.api.clone(), self.state.clone(), self.due);
@@ -279,8 +298,29 @@ impl Source for Poller {
         let fetched = fetched.map_err(|e| {
             Error::runtime(codes::HTTP_STOPPED, "the request for a page was cancelled").because(e)
         })?;
-        let (rows, state) = fetched.map_err(for_good)?;
-        Ok(self.deliver(rows, state))
+        match fetched.map_err(for_good) {
+            Ok(fetched) => Ok(self.deliver(fetched)),
+            Err(error) if self.committed == self.state.offset => Err(error),
+            Err(error) => {
+                tracing::warn!(source = %self.context.name, %error, "stopping once the earlier pages are committed");
+                self.failure = Some(error);
+                Ok(Read::Idle)
+            }
+        }
+    }
+
+    fn wants_epoch(&self) -> bool {
+        self.failure.is_some() && self.committed != self.state.offset
+    }
+
+    async fn committed(&mut self, _epoch: Epoch, positions: &Positions) -> Result<()> {
+        let offset = positions.get(SPLIT).and_then(|split| split.position.0["offset"].as_u64());
+        self.committed = offset.unwrap_or(self.committed);
+        Ok(())
+    }
+
+    fn set_level(&mut self, newest: u32) {
+        self.api.client.set_level(newest);
     }
 
     fn positions(&self) -> Positions {
@@ -303,9 +343,33 @@ impl Source for Poller {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_connector_sdk::settings::Setting as _;
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_a_cursor_that_would_skip_unread_records_stops_the_poll() {
+        let settings = json!({"url": "http://localhost/", "records": "r", "incremental": {"column": "v", "param": "from"}});
+        let config = Config::parse(&settings).unwrap();
+        for (start, values, more, expected) in [
+            (None, [9, 8], true, Err("http-paging")),
+            (Some("7"), [9, 8], true, Err("http-paging")),
+            (Some("8"), [9, 8], true, Ok(false)),
+            (None, [9, 8], false, Ok(false)),
+            (None, [8, 9], true, Ok(false)),
+            (Some("9"), [9, 9], true, Ok(true)),
+        ] {
+            let answer = Response::of(json!({"r": values.map(|v: u32| json!({"v": v})), "has_more": more}));
+            let cursor: Cursor = serde_json::from_value(json!({"value": start, "at": [], "without": []})).unwrap();
+            let (records, mut reached) = (answer.records(&config.bodies).unwrap(), cursor.clone());
+            cursor.new_lines(config.incremental.as_ref().unwrap(), &records.bytes, &mut reached).unwrap();
+            let page = config.first_page(&answer.access, &cursor).unwrap();
+            let doubt = page.outcome(None, (&answer, &config.bodies), &records, 2).unwrap().doubt;
+            let settled = config.settle(doubt, &records, &cursor, &reached);
+            assert_eq!(settled.map(|doubt| doubt.is_some()).map_err(|e| e.code()), expected, "{start:?} {values:?}");
+        }
+    }
 
     #[test]
     fn the_stored_form_stays() {

@@ -1,6 +1,5 @@
 //! The server source. A request gets a 200 response once the epoch that holds all its rows is committed.
 
-mod charset;
 mod inbox;
 mod listener;
 mod refusals;

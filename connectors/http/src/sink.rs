@@ -25,7 +25,9 @@ use serde_json::Value;
 use super::body::Bodies;
 use super::client::{Client, for_good};
 use super::endpoint::{Endpoint, header_name};
-use super::{STATUSES, invalid};
+use super::{STATUSES, invalid, template};
+
+const LITERAL_BRACES: &str = "to send braces, write `%7B` and `%7D`";
 
 /// Sends rows to a URL.
 #[derive(Debug, Default)]
@@ -116,6 +118,28 @@ impl Config {
         Ok(())
     }
 
+    /// The columns that fill the placeholders of `url`. Other braces are sent as they are.
+    ///
+    /// # Errors
+    /// `BadInput` if a placeholder cannot be filled.
+    fn url_columns(&self, url: &str, schema: &SchemaRef) -> Result<Vec<String>> {
+        template::check_host(url)?;
+        let path = url.split('?').next().unwrap_or_default();
+        if let Some(name) = unknown_placeholder(path, schema) {
+            let all: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
+            return Err(invalid(format!("`url` names `{name}`, which is not a column"))
+                .help(format!("the columns are {}; {LITERAL_BRACES}", all.join(", "))));
+        }
+        let columns: Vec<_> = placeholders(url).filter(|name| schema.index_of(name).is_ok()).map(str::to_owned).collect();
+        match columns.first() {
+            Some(name) if self.most_rows() > 1 => {
+                Err(invalid(format!("`url` has `{{{name}}}`, but a request has several rows"))
+                    .help(format!("send one row per request with `format: object`, and without `batchRows`; {LITERAL_BRACES}")))
+            }
+            _ => Ok(columns),
+        }
+    }
+
     /// Maximum rows per request.
     fn most_rows(&self) -> usize {
         if self.format == Format::Object || self.idempotency == Idempotency::Row {
@@ -126,12 +150,24 @@ impl Config {
     }
 }
 
+/// The names between braces, except those of `${…}`, which look like variables and get a warning from the planner.
+fn placeholders(url: &str) -> impl Iterator<Item = &str> {
+    template::names(url).into_iter().filter(move |name| !url.contains(&format!("${{{name}}}")))
+}
+
+/// The first placeholder that could be the name of a column, but is not.
+fn unknown_placeholder<'a>(url: &'a str, schema: &SchemaRef) -> Option<&'a str> {
+    let is_name = |name: &str| name.starts_with(char::is_alphabetic) && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    placeholders(url).find(|name| is_name(name) && schema.index_of(name).is_err())
+}
+
 #[async_trait]
 impl TypedSink for HttpSink {
     type Settings = Config;
 
     fn check_schema(&self, config: Config, schema: &SchemaRef, _mode: Mode) -> Result<()> {
         config.endpoint.check()?;
+        config.url_columns(config.endpoint.plain_url().unwrap_or_default(), schema)?;
         header_name(&config.idempotency_header)?;
         if let Some(name) = config.key.iter().find(|name| schema.index_of(name).is_err()) {
             let all: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
@@ -145,10 +181,16 @@ impl TypedSink for HttpSink {
         TextFormat::Ndjson.encoder(schema).map(drop)
     }
 
+    fn plan_warnings(&self, config: Config, schema: &SchemaRef) -> Vec<String> {
+        let unknown = config.endpoint.plain_url().and_then(|url| unknown_placeholder(url, schema));
+        let literal = unknown.map(|name| format!("`{{{name}}}` in `url` is not a column, and is taken literally; {LITERAL_BRACES}"));
+        config.endpoint.warning().into_iter().chain(literal).collect()
+    }
+
     fn target_info(&self, config: Config) -> TargetInfo {
         let bytes = config.batch_bytes.saturating_mul(2 * config.concurrency) as u64;
         TargetInfo {
-            identity: Some(config.endpoint.url.into()),
+            identity: Some(config.endpoint.identity()),
             key_columns: config.key,
             memory_estimate: Held { bytes, setting: Some("batchBytes") },
             replay_overrides: match config.idempotency {
@@ -160,17 +202,19 @@ impl TypedSink for HttpSink {
         }
     }
 
-    async fn test_connection(&self, config: Config, _: &SinkRequest) -> Result<Probe> {
-        let client = Client::new(config.endpoint, Bodies::default())?;
-        client.probe(client.url.clone()).await
+    async fn test_connection(&self, config: Config, request: &SinkRequest) -> Result<Probe> {
+        let columns = config.url_columns(&config.endpoint.template()?, &request.schema)?;
+        Client::new(config.endpoint, Bodies::default())?.probe(columns).await
     }
 
     async fn open(&self, config: Config, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let client = Client::new(config.endpoint.clone(), Bodies::default())?;
+        let url = config.endpoint.template()?;
+        let url_columns = config.url_columns(&url, &context.schema)?;
         Ok(Box::new(Writer {
             name: format!("{}/{}", context.pipeline, context.name),
             encoder: TextFormat::Ndjson.encoder(&context.schema)?,
-            sender: Sender { config, client, bytes: AtomicU64::new(0) },
+            sender: Sender { config, client, url, url_columns, bytes: AtomicU64::new(0) },
         }))
     }
 
@@ -192,7 +236,7 @@ impl Sink for Writer {
         let (sender, mut lines) = (&self.sender, Vec::new());
         let mut refused = self.encoder.encode(batch.rows(), &mut lines)?;
         let lanes = rows::lanes(&sender.config, &self.name, &batch, &lines, &refused)?;
-        let sent = try_join_all(lanes.iter().map(|lane| sender.send(lane))).await.map_err(for_good)?;
+        let sent = try_join_all(lanes.iter().map(|lane| sender.send(batch.rows(), lane))).await.map_err(for_good)?;
         refused.extend(sent.into_iter().flatten());
         refused.sort_unstable_by_key(|(index, _)| *index);
         Ok(refused)
@@ -212,5 +256,31 @@ impl Sink for Writer {
 
     fn set_waiting(&mut self, waiting: Waiting) {
         self.sender.client.set_waiting(waiting);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::datatypes::{DataType, Field, Schema};
+    use conveyor_connector_sdk::settings::ConnectorSettings as _;
+
+    use super::*;
+
+    #[test]
+    fn a_column_in_the_url_needs_one_row_per_request() {
+        let schema = Arc::new(Schema::new(vec![Field::new("sku", DataType::Utf8, true)]));
+        for (url, format, expected) in [
+            ("http://localhost/{sku}?q={sku}", "object", Ok(1)),
+            ("http://localhost/?q={sku}", "json", Err("a request has several rows")),
+            ("http://localhost/{skew}", "object", Err("`skew`, which is not a column")),
+            ("http://{sku}.localhost/", "object", Err("which server is contacted")),
+            (r#"http://localhost/${sku}?q={"a":1}&r={other}"#, "json", Ok(0)),
+        ] {
+            let config = Config::from_config(&serde_json::json!({"url": url, "format": format})).unwrap();
+            match (config.url_columns(url, &schema), expected) {
+                (Err(error), Err(words)) => assert!(error.message().contains(words), "{error}"),
+                (found, expected) => assert_eq!(found.ok().map(|columns| columns.len()), expected.ok(), "{url}"),
+            }
+        }
     }
 }

@@ -62,9 +62,9 @@ impl TypedSource for HttpSource {
     type Settings = Config;
 
     fn input(&self, config: &Config) -> InputInfo {
-        let url = config.poll.as_ref().map(|poll| poll.endpoint.url.as_str());
-        let address = url.or(config.server.as_ref().map(|server| server.listen.as_str()));
-        InputInfo { identity: Some(address.into()), ..InputInfo::default() }
+        let url = config.poll.as_ref().map(|poll| poll.endpoint.identity());
+        let address = url.or(config.server.as_ref().map(|server| server.listen.as_str().into()));
+        InputInfo { identity: Some(address.unwrap_or_default()), ..InputInfo::default() }
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

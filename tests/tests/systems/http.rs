@@ -3,6 +3,7 @@
 mod lookup;
 pub(crate) mod peer;
 mod poll;
+mod secrets;
 mod server;
 mod sink;
 

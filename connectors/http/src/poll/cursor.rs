@@ -4,12 +4,13 @@
 //! records may arrive with it, so records with that value, or with no usable value, are remembered by hash.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::mem::discriminant;
 
 use arrow::compute::kernels::cast_utils::{parse_decimal, string_to_timestamp_nanos};
 use arrow::datatypes::Decimal128Type;
 use conveyor_connector_sdk::settings::Settings;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,8 @@ use crate::{codes, digest, invalid, json};
 
 /// Maximum hashes per set. All of them are stored in each checkpoint.
 const MOST_HASHES: usize = 20_000;
+/// How many of a poll's latest records are remembered, unless its last page had more.
+const RECENT: usize = 2_000;
 
 /// The setting `incremental`.
 #[derive(Debug, Clone, Settings)]
@@ -60,6 +63,23 @@ impl Incremental {
             _ => Err(invalid("`incremental.start` cannot be compared with the records")
                 .help("write it as the server does")),
         }
+    }
+
+    /// A warning if a response that is read without `paging` has its newest records first.
+    pub(super) fn order_warning(&self, lines: &[u8]) -> Option<String> {
+        let mut ranks = self.ranks(lines);
+        let (first, last) = (ranks.next()?, ranks.last()?);
+        (last < first).then(|| {
+            format!(
+                "the records are not in ascending order of `{}`; if the server limits its responses, older ones are skipped for \
+                 good: set `paging`, or make it sort in ascending order",
+                self.column
+            )
+        })
+    }
+
+    fn ranks(&self, lines: &[u8]) -> impl Iterator<Item = Rank> {
+        json::records(lines).filter_map(|record| Some(self.value_of(record)?.1))
     }
 
     /// `None` for a value that has no order.
@@ -109,6 +129,20 @@ impl Cursor {
         Self { value: settings.start.clone(), ..Self::default() }
     }
 
+    /// Whether its value is greater than that of the last record, so that the records do not ascend.
+    pub(super) fn is_beyond_last(&self, settings: &Incremental, lines: &[u8]) -> bool {
+        settings.ranks(lines).last().is_some_and(|last| Some(last) < self.rank(settings))
+    }
+
+    /// Whether its value is less than those of all records.
+    pub(super) fn is_before_all(&self, settings: &Incremental, lines: &[u8]) -> bool {
+        self.rank(settings) < settings.ranks(lines).min()
+    }
+
+    fn rank(&self, settings: &Incremental) -> Option<Rank> {
+        settings.rank(self.value.as_deref()?)
+    }
+
     /// The lines that are new to this cursor, in any order. Records them in `reached`, initially its copy.
     ///
     /// # Errors
@@ -119,8 +153,7 @@ impl Cursor {
         lines: &[u8],
         reached: &mut Self,
     ) -> Result<Vec<u8>> {
-        let rank = |cursor: &Self| cursor.value.as_deref().and_then(|value| settings.rank(value));
-        let (since, mut greatest) = (rank(self), rank(reached));
+        let (since, mut greatest) = (self.rank(settings), reached.rank(settings));
         let (mut new, mut at_greatest) = (Vec::new(), Vec::new());
         for record in json::records(lines) {
             // A time among numbers, or the reverse, must not move the cursor past all future records.
@@ -163,6 +196,39 @@ impl Cursor {
     }
 }
 
+/// Hashes of the latest records of an unfinished poll, because pages may overlap. Stored as part of the position.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recent(VecDeque<u64>);
+
+impl Recent {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// The lines that no earlier page had with the same cursor value. Remembers them.
+    pub(super) fn unseen(&mut self, settings: &Incremental, lines: &[u8]) -> Vec<u8> {
+        let earlier: HashSet<u64> = self.0.iter().copied().collect();
+        let (mut unseen, mut count) = (Vec::with_capacity(lines.len()), 0_usize);
+        for record in json::records(lines) {
+            let hash = settings.hash(record) ^ json::find(record, &settings.column).map_or(0, fnv1a);
+            self.0.push_back(hash);
+            count += 1;
+            if !earlier.contains(&hash) {
+                unseen.extend_from_slice(record);
+                unseen.push(b'\n');
+            }
+        }
+        if count > 0 {
+            self.0.drain(..self.0.len().saturating_sub(count.clamp(RECENT, MOST_HASHES)));
+        }
+        unseen
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use conveyor_connector_sdk::settings::Setting as _;
@@ -186,6 +252,19 @@ mod tests {
             assert!(settings().rank(less).unwrap() < settings().rank(more).unwrap(), "{less} {more}");
         }
         assert_eq!(["01/02/2026", "NaN", "1e99"].map(|value| settings().rank(value)), [None, None, None]);
+    }
+
+    #[test]
+    fn a_record_on_two_pages_is_delivered_once_unless_it_has_changed() {
+        let by = Incremental { id: Some("id".into()), ..settings() };
+        let lines = |records: &[(usize, u32)]| -> Vec<u8> {
+            records.iter().flat_map(|(id, v)| format!("{{\"id\":{id},\"v\":{v}}}\n").into_bytes()).collect()
+        };
+        let mut recent = Recent::default();
+        recent.unseen(&by, &lines(&[(1, 1), (2, 1)]));
+        assert_eq!(recent.unseen(&by, &lines(&[(2, 1), (3, 1), (1, 2)])), lines(&[(3, 1), (1, 2)]));
+        recent.unseen(&by, &lines(&(0..RECENT).map(|id| (id, 3)).collect::<Vec<_>>()));
+        assert_eq!(recent.0.len(), RECENT);
     }
 
     proptest::proptest! {

@@ -19,7 +19,8 @@ use tokio::time::{Instant, timeout};
 
 use super::inbox::{Inbox, Key, full};
 use super::refusals::Refusals;
-use super::{BadRecords, Config, charset};
+use super::{BadRecords, Config};
+use crate::charset;
 use crate::body::{Columns, Format, Rows, decode_blocking};
 use crate::{codes, digest};
 

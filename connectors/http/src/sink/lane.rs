@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use arrow::array::RecordBatch;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
@@ -12,14 +13,18 @@ use uuid::Uuid;
 
 use super::rows::{self, Row};
 use super::{Compression, Config, Format, Idempotency, Results};
-use crate::client::{Client, Request, Response, Tries};
-use crate::endpoint::{header_name, shown};
+use crate::client::{Client, Request, Response, Target, Tries};
+use crate::endpoint::header_name;
+use crate::template::{self, Values};
 use crate::{codes, invalid, json};
 
 /// What the lanes of a subtask share.
 pub(super) struct Sender {
     pub(super) config: Config,
     pub(super) client: Client,
+    /// The setting `url`, and the columns that fill its placeholders.
+    pub(super) url: String,
+    pub(super) url_columns: Vec<String>,
     /// Bytes of the bodies that the server has accepted.
     pub(super) bytes: AtomicU64,
 }
@@ -29,24 +34,40 @@ impl Sender {
     ///
     /// # Errors
     /// As for [`Client::send`], and if per-row results cannot be parsed.
-    pub(super) async fn send(&self, mut lane: &[Row<'_>]) -> Result<Refused> {
+    pub(super) async fn send(&self, batch: &RecordBatch, mut lane: &[Row<'_>]) -> Result<Refused> {
+        let indices: Result<Vec<_>, _> = self.url_columns.iter().map(|name| batch.schema_ref().index_of(name)).collect();
+        let in_url = indices.and_then(|indices| batch.project(&indices)).map_err(invalid)?;
         let mut refused = Refused::new();
         while !lane.is_empty() {
             let (rows, rest) = lane.split_at(rows::next_request(&self.config, lane));
-            self.settle(rows, &mut refused).await?;
+            match self.url_values(&in_url, rows[0].index) {
+                Some(values) => self.settle(rows, &values, &mut refused).await?,
+                None => refused.push((rows[0].index, self.without_url())),
+            }
             lane = rest;
         }
         Ok(refused)
     }
 
-    async fn settle(&self, rows: &[Row<'_>], refused: &mut Refused) -> Result<()> {
+    /// A row's values for the placeholders; `None` if they make no URL.
+    fn url_values(&self, columns: &RecordBatch, row: usize) -> Option<Values> {
+        let values = template::values(columns, row).ok()?;
+        (values.is_empty() || template::filled(&self.url, &values).is_some()).then_some(values)
+    }
+
+    fn without_url(&self) -> RowError {
+        let columns = self.url_columns.join("` or `");
+        RowError::new(codes::HTTP_URL_VALUE, format!("`{columns}` cannot be part of a URL: it is null, empty, `.`, `..` or too long"))
+    }
+
+    async fn settle(&self, rows: &[Row<'_>], values: &Values, refused: &mut Refused) -> Result<()> {
         // The last one is sent next.
         let mut parts = vec![rows.to_vec()];
         let mut tries = None;
         while let Some(mut part) = parts.pop() {
-            let request = self.request(&part)?;
-            let answer = self.client.send(&request, &self.config.reject_on).await?;
-            if !answer.status.is_success() {
+            let request = self.request(&part, values.clone())?;
+            let mut answer = self.client.send(&request, &self.config.reject_on).await?;
+            if self.config.reject_on.contains(&answer.status.as_u16()) {
                 match part[..] {
                     [row] => refused.push((row.index, rejection(&answer.reason()))),
                     _ => parts.extend([part.split_off(part.len() / 2), part]),
@@ -55,6 +76,10 @@ impl Sender {
             }
             self.bytes.fetch_add(request.body.len() as u64, Relaxed);
             let Some(results) = &self.config.results else { continue };
+            // After a 303, the results are at another URL.
+            if let Some(to) = answer.location().and_then(|to| answer.access.store(to).ok()) {
+                answer = self.client.send(&Request::get(Target::Stored(to)), &[]).await?;
+            }
             let (later, reason) = self.read_row_results(results, &answer, &part, refused)?;
             if later.len() < part.len() {
                 tries = None;
@@ -79,7 +104,7 @@ impl Sender {
         let unreadable = || {
             let what = format!(
                 "the response of {} does not have a status for each of {} rows",
-                shown(&answer.url),
+                answer.shown(),
                 rows.len()
             );
             Error::bad_input(codes::HTTP_RESULTS, what)
@@ -102,7 +127,7 @@ impl Sender {
             };
             match status {
                 Some(200..300) => {}
-                Some(status) if self.client.endpoint.retry_on.contains(&status) => {
+                Some(status) if self.client.endpoint.retries(status) => {
                     later.push(*row);
                     reason = answer.quote(result);
                 }
@@ -112,7 +137,7 @@ impl Sender {
         Ok((later, reason))
     }
 
-    fn request(&self, rows: &[Row<'_>]) -> Result<Request> {
+    fn request(&self, rows: &[Row<'_>], values: Values) -> Result<Request> {
         let config = &self.config;
         let media = if config.format == Format::Ndjson { "application/x-ndjson" } else { "application/json" };
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(media))]);
@@ -138,7 +163,7 @@ impl Sender {
         }
         Ok(Request {
             method: config.method.parse().map_err(invalid)?,
-            url: self.client.url.clone(),
+            target: Target::Url(values),
             headers,
             body: body.into(),
         })

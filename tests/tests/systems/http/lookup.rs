@@ -74,4 +74,24 @@ fn a_url_without_keys_is_loaded_with_all_its_pages() {
         format!("http: {{url: 'http://{}/', records: /data/items, paging: {{by: offset}}}}", api.address);
     let rig = job(&[json!(0), json!(19), json!(20)], &table, "on: {user: id}, select: {at: found}");
     assert_eq!(found(&rig), json!([0, 6, null]));
+    let rig = job(&[json!(0)], &table.replace(", paging: {by: offset}", ""), "on: {user: id}");
+    let said = rig.ok(&["plan", MANIFEST]).stderr;
+    assert!(said.contains("users: the answer links to a next page"), "{said}");
+}
+
+#[test]
+fn an_error_with_status_200_is_retried_or_a_miss() {
+    let api = Api::start(true, |is_busy, request| {
+        Some(Message::answer(
+            200,
+            match request.target() {
+                "/ada" if std::mem::take(is_busy) => json!({"ok": false, "error": "rate_limited"}),
+                "/ada" => json!({"age": 36}),
+                _ => json!({"ok": false, "error": "user_not_found"}),
+            },
+        ))
+    });
+    let table = format!("http: {{url: 'http://{}/{{name}}'}}, schema: {{name: string, age: int64}}", api.address);
+    let rig = job(&[json!("ada"), json!("bob")], &table, "on: {user: name}, select: {age: found}, onMiss: drop");
+    assert_eq!(found(&rig), json!([36]));
 }

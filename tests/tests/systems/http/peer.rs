@@ -39,6 +39,10 @@ impl Message {
         Self { first_line: format!("HTTP/1.1 {status} -"), body: body.to_string().into(), ..Self::default() }
     }
 
+    pub(super) fn with_body(self, body: &[u8]) -> Self {
+        Self { body: body.to_vec(), ..self }
+    }
+
     pub(super) fn with(mut self, name: &str, value: impl ToString) -> Self {
         self.headers.insert(name.to_owned(), value.to_string());
         self

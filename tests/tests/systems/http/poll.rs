@@ -129,6 +129,34 @@ fn settings_that_do_not_fit_the_server_are_named() {
     }
 }
 
+#[test]
+fn pages_before_a_failure_are_written_and_passing_failures_are_waited_for() {
+    let troubles = vec![
+        Message::answer(200, json!({"message": "the account is closed"})),
+        Message::answer(200, json!({"errors": ["Throttled"], "data": null})),
+        Message::answer(529, ""),
+        Message::answer(403, "").with("x-ratelimit-remaining", 0).with("x-ratelimit-reset", 0),
+    ];
+    let api = Api::start(troubles, |troubles, request| {
+        let page = request.param("page")?;
+        let trouble = if page == 2 { troubles.pop() } else { None };
+        // Each page begins with the last record of the one before, and the names are in Latin-1.
+        let items: Value = (2 * page - 2..=2 * page).map(|id| json!({"id": id, "name": "Å"})).collect();
+        let body: Vec<u8> = json!({"data": {"items": items}}).to_string().chars().map(|c| c as u8).collect();
+        let answer = Message::answer(200, "").with("content-type", "application/json; charset=latin1").with_body(&body);
+        trouble.or(Some(if page < 4 { answer } else { Message::answer(200, json!({"data": {}})) }))
+    });
+    let rig = Rig::new(Form::Run, &[]);
+    let source = source(&api, "paging: {by: page}, incremental: {column: id}").replace("200ms", "1h");
+    rig.manifest(&format!("mode: job\n{source}\n{TO_FILES}"));
+    let said = rig.refused(&["run", MANIFEST]);
+    assert!(said.contains("http-error-body") && said.contains("the account is closed"), "{said}");
+    assert_each_once(written(&rig).iter().map(id), 3);
+    rig.ok(&["run", MANIFEST]);
+    assert_each_once(written(&rig).iter().map(id), 7);
+    assert!(written(&rig).iter().all(|row| row["name"] == "Å"));
+}
+
 /// Polled rows go to files, exactly once, and to a server that can detect duplicates.
 fn under_kills(form: Form) {
     let (sizes, mut rig) = (Sizes::from_env(), Rig::new(form, &[]));

@@ -1,4 +1,4 @@
-//! Converts a request's text to UTF-8 from the `charset` of its `Content-Type`.
+//! Converts a body's text to UTF-8 from the `charset` of its `Content-Type`.
 
 use bytes::Bytes;
 use conveyor_model::{Error, Result};

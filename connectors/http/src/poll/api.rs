@@ -1,0 +1,128 @@
+//! Fetches one page, and decides what it means for the poll.
+
+use std::sync::Arc;
+
+use conveyor_model::{Error, Result};
+
+use super::cursor::Cursor;
+use super::{Config, State, json_lines};
+use crate::body::{Columns, Format, Records, Rows};
+use crate::client::{Client, Response};
+use crate::error_body::{self, Expected};
+use crate::paging::{Doubt, Evidence, Outcome, Page};
+use crate::{codes, json};
+
+/// Everything needed to fetch a page.
+pub(super) struct Api {
+    pub(super) config: Config,
+    pub(super) client: Client,
+    pub(super) columns: Columns,
+}
+
+/// A page's new rows, and the state after it.
+pub(super) struct Fetched {
+    pub(super) rows: Option<Rows>,
+    pub(super) state: State,
+    pub(super) warning: Option<String>,
+}
+
+impl Api {
+    /// Fetches the page that is due in this state.
+    ///
+    /// # Errors
+    /// If the page cannot be fetched or used, or the cursor would pass records that were not read.
+    pub(super) async fn fetch(self: Arc<Self>, mut state: State) -> Result<Fetched> {
+        let (page, reached) = match state.next.take() {
+            Some(next) => next,
+            None => (self.config.first_page(&self.client.access()?, &state.cursor)?, state.cursor.clone()),
+        };
+        let (target, ends_on, is_first) = (page.target(), page.ends_on(self.config.paging.as_ref()), page.is_first());
+        let api = self.clone();
+        let read = move |answer: &Response| api.read(&page, answer, state.clone(), reached.clone());
+        self.client.fetch(target, ends_on, read).await.map_err(|error| match error.code() {
+            codes::HTTP_STATUS if !is_first => error.help(
+                "check `paging`; if the last page was read, name the flag that says so in `paging.more`; if the saved page has \
+                 expired, `paging.resume: false` restarts this poll",
+            ),
+            _ => error,
+        })
+    }
+
+    fn read(&self, page: &Page, answer: &Response, mut state: State, mut reached: Cursor) -> Result<Fetched> {
+        let (rows, outcome) = if answer.status.is_success() {
+            self.decode(page, answer, &mut state, &mut reached)?
+        } else {
+            (None, page.beyond_last(answer))
+        };
+        match outcome.next {
+            Some(next) => state.next = Some((next, reached)),
+            None => {
+                state.cursor = reached;
+                state.recent.clear();
+            }
+        }
+        Ok(Fetched { rows, state, warning: outcome.doubt.as_ref().map(Doubt::warning) })
+    }
+
+    fn decode(
+        &self,
+        page: &Page,
+        answer: &Response,
+        state: &mut State,
+        reached: &mut Cursor,
+    ) -> Result<(Option<Rows>, Outcome)> {
+        let (config, bodies) = (&self.config, &self.config.bodies);
+        let expected = Expected { columns: self.columns.all(), is_complete: true, is_list: config.reads_list() };
+        let all = error_body::records(answer, bodies, expected)?;
+        let outcome = |count| page.outcome(config.paging.as_ref(), (answer, bodies), &all, count);
+        let Some(by) = &config.incremental else {
+            let rows = all.decode(&self.columns)?;
+            let outcome = outcome(rows.records())?;
+            return Ok(((!outcome.is_repeat).then_some(rows), outcome));
+        };
+        let lines = json_lines(&all)?;
+        let mut outcome = outcome(json::records(lines).count())?;
+        if outcome.is_repeat {
+            return Ok((None, outcome));
+        }
+        let mut new = state.cursor.new_lines(by, lines, reached)?;
+        if config.paging.is_some() {
+            new = state.recent.unseen(by, &new);
+        }
+        outcome.doubt = config.settle(outcome.doubt, &all, &state.cursor, reached)?;
+        Ok((Some(bodies.records(Format::Ndjson, new.into())?.decode(&self.columns)?), outcome))
+    }
+}
+
+impl Config {
+    /// What remains of a doubt about the last page, given that the cursor moves from `cursor` to `reached`.
+    ///
+    /// # Errors
+    /// `BadInput` if no later poll could read the records that are left.
+    pub(super) fn settle(
+        &self,
+        doubt: Option<Doubt>,
+        page: &Records,
+        cursor: &Cursor,
+        reached: &Cursor,
+    ) -> Result<Option<Doubt>> {
+        let Some(by) = &self.incremental else { return Ok(doubt) };
+        let Some(doubt) = doubt else { return Ok(None) };
+        let (descends, is_all_new) = (reached.is_beyond_last(by, &page.bytes), cursor.is_before_all(by, &page.bytes));
+        if descends && is_all_new && doubt.evidence >= Evidence::Link {
+            let what = format!(
+                "the records are not in ascending order of `{}`, so the cursor would skip the rest for good: {}",
+                by.column, doubt.what
+            );
+            let help = format!("{}, or make the server sort in ascending order", doubt.help);
+            return Err(Error::bad_input(codes::HTTP_PAGING, what).help(help));
+        }
+        let is_harmless = if descends {
+            !is_all_new
+        } else {
+            // The next request, from the new cursor, gets the rest.
+            self.pages_by_cursor() && (cursor.value != reached.value || doubt.evidence < Evidence::Flag)
+        };
+        Ok((!is_harmless).then_some(doubt))
+    }
+}

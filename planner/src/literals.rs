@@ -67,7 +67,8 @@ pub(crate) fn check_placeholders(
 ) {
     for (setting, value) in sink.config.as_object().into_iter().flatten() {
         // A setting that fills in columns says so in its description, and its connector checks them.
-        let is_filled = spec.fields.iter().any(|field| field.name == setting && field.doc.contains("`{column}`"));
+        let is_filled =
+            spec.fields.iter().any(|field| field.name == setting && field.doc.contains("`{column}`"));
         let Some(name) = placeholder(value, rows).filter(|_| !is_filled) else { continue };
         let message = format!(
             "`{{{}}}` in `{setting}` is taken literally: the sink does not fill in values",

@@ -125,7 +125,9 @@ impl Client {
             let (answer, read) = (self.send(&request, expected).await?, read.clone());
             let reading = move || Ok((read(&answer).map_err(|e| e.in_split(answer.shown())), answer.headers));
             match decode_blocking(reading).await? {
-                (Err(error), headers) if error.kind() == Kind::Unavailable => tries.pause(error, &headers).await?,
+                (Err(error), headers) if error.kind() == Kind::Unavailable => {
+                    tries.pause(error, &headers).await?
+                }
                 (result, _) => return result,
             }
         }
@@ -188,7 +190,8 @@ impl Client {
     /// If the server is unreachable, untrusted, or returns 401. Other statuses may be due to the method.
     pub(super) async fn probe(&self, placeholders: Vec<String>) -> Result<Probe> {
         let values = placeholders.into_iter().map(|name| (name, "0".to_owned())).collect();
-        let answer = self.follow(&Request { method: Method::HEAD, ..Request::get(Target::Url(values)) }).await?;
+        let answer =
+            self.follow(&Request { method: Method::HEAD, ..Request::get(Target::Url(values)) }).await?;
         if answer.status == StatusCode::UNAUTHORIZED {
             return Err(answer.unexpected());
         }
@@ -236,7 +239,8 @@ impl Client {
     async fn exchange(&self, request: &Request, url: Url, access: Access) -> Result<Response> {
         let builder = self.http.lock().request(request.method.clone(), access.completed(url.clone()));
         let builder = builder.headers(request.headers.clone()).headers(access.headers.clone());
-        let mut response = builder.body(request.body.clone()).send().await.map_err(|e| self.failed(e, &access))?;
+        let mut response =
+            builder.body(request.body.clone()).send().await.map_err(|e| self.failed(e, &access))?;
         self.waits.lock().0.answered();
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|e| self.failed(e, &access))? {
@@ -248,7 +252,8 @@ impl Client {
         let (status, headers, bodies) =
             (response.status(), std::mem::take(response.headers_mut()), self.bodies.clone());
         decode_blocking(move || {
-            let mut body = bodies.decompress(&headers, body.into()).map_err(|e| e.in_split(access.shown(&url)))?;
+            let mut body =
+                bodies.decompress(&headers, body.into()).map_err(|e| e.in_split(access.shown(&url)))?;
             if bodies.format(&headers) != Some(Format::Arrow) {
                 // Text that does not fit its charset stays as it is, so that only its bad records are rejected.
                 body = charset::to_utf8(&headers, body.clone()).unwrap_or(body);

@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use conveyor_connector_sdk::settings::{Setting, Settings};
 use conveyor_model::connector::FieldKind;
-use conveyor_model::{Error, Result};
 use conveyor_model::secret::{SecretPlace, SecretRef, Secrets as _};
+use conveyor_model::{Error, Result};
 use conveyor_objects::EnvSecrets;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
@@ -24,7 +24,16 @@ use conveyor_connector_sdk::tls::{Tls, is_loopback};
 
 /// Endings of the names of query parameters that hold credentials.
 const CREDENTIALS: [&str; 10] = [
-    "apikey", "accesskey", "authkey", "subscriptionkey", "accesstoken", "apitoken", "authtoken", "privatetoken", "secret", "password",
+    "apikey",
+    "accesskey",
+    "authkey",
+    "subscriptionkey",
+    "accesstoken",
+    "apitoken",
+    "authtoken",
+    "privatetoken",
+    "secret",
+    "password",
 ];
 /// Whole names of such parameters.
 const SHORT_CREDENTIALS: [&str; 8] = ["key", "token", "auth", "appid", "appkey", "pwd", "sig", "signature"];
@@ -147,7 +156,9 @@ impl Endpoint {
     pub(super) fn warning(&self) -> Option<String> {
         let url = Url::parse(self.plain_url()?).ok()?;
         if WEBHOOKS.iter().any(|start| url.as_str().starts_with(start)) {
-            return Some(format!("the path of `url` is a credential, and shows in plans and logs; {AS_SECRET}"));
+            return Some(format!(
+                "the path of `url` is a credential, and shows in plans and logs; {AS_SECRET}"
+            ));
         }
         // A placeholder holds a column's value.
         let (name, _) = url
@@ -191,7 +202,8 @@ impl Endpoint {
             query.push((name.clone(), value));
         }
         hide_url(&url, self.secret_url.is_some(), &mut hidden);
-        let headers = self.all_headers(&url, |role, secret| hidden.add_secret(role, secret, conceals_headers))?;
+        let headers =
+            self.all_headers(&url, |role, secret| hidden.add_secret(role, secret, conceals_headers))?;
         let secret_name = self.secret_url.as_ref().map(|reference| match &reference.secret {
             SecretPlace::Env(name) | SecretPlace::File(name) => format!("the secret URL `{name}`"),
         });
@@ -213,7 +225,8 @@ impl Endpoint {
             hide("token", &token);
             all.push(("authorization", format!("Bearer {token}")));
         } else if let Some(user) = &self.username {
-            login = Some((user.clone(), self.password.as_ref().map(resolve).transpose()?.unwrap_or_default()));
+            login =
+                Some((user.clone(), self.password.as_ref().map(resolve).transpose()?.unwrap_or_default()));
         } else if has_user(url) {
             hide("username", &decoded(url.username()));
             login = Some((decoded(url.username()), decoded(url.password().unwrap_or_default())));
@@ -224,7 +237,9 @@ impl Endpoint {
             hide("basic", &both);
             all.push(("authorization", format!("Basic {both}")));
         }
-        all.iter().map(|(name, value)| Ok((header_name(name)?, header_value(name, value.as_bytes())?))).collect()
+        all.iter()
+            .map(|(name, value)| Ok((header_name(name)?, header_value(name, value.as_bytes())?)))
+            .collect()
     }
 }
 
@@ -268,8 +283,11 @@ impl Access {
     /// As for [`Self::store`], and if it needs a secret that is no longer configured.
     pub(super) fn restore(&self, stored: &str) -> Result<Url> {
         let url = self.hidden.reveal(stored).ok_or_else(|| {
-            Error::bad_input(codes::HTTP_PAGING, "the saved page needs a secret that the settings no longer have")
-                .help("let this poll finish with the earlier settings, or restart it with `paging.resume: false`")
+            Error::bad_input(
+                codes::HTTP_PAGING,
+                "the saved page needs a secret that the settings no longer have",
+            )
+            .help("let this poll finish with the earlier settings, or restart it with `paging.resume: false`")
         })?;
         self.on_server(Url::parse(&url).ok())
     }
@@ -301,7 +319,12 @@ fn hide_url(url: &Url, is_secret: bool, hidden: &mut Hidden) {
     for pair in url.query().unwrap_or_default().split('&') {
         let (name, value) = pair.split_once('=').unwrap_or(("", pair));
         let role = format!("query {name}");
-        hidden.add(&role, &if name.is_empty() { "?".to_owned() } else { format!("{name}=") }, value, is_secret);
+        hidden.add(
+            &role,
+            &if name.is_empty() { "?".to_owned() } else { format!("{name}=") },
+            value,
+            is_secret,
+        );
         if is_credential(name) || is_secret && value.len() >= LONG {
             hidden.add(&role, "", value, is_secret);
         }
@@ -388,7 +411,8 @@ mod tests {
 
     #[test]
     fn unregistered_server_errors_count_as_500() {
-        let retried = |config| [501, 511, 522, 529].map(|status| Endpoint::parse(config).unwrap().retries(status));
+        let retried =
+            |config| [501, 511, 522, 529].map(|status| Endpoint::parse(config).unwrap().retries(status));
         let (usual, own) = (json!({"url": "x"}), json!({"url": "x", "retryOn": [429, 529]}));
         assert_eq!(retried(&usual), [false, false, true, true]);
         assert_eq!(retried(&own), [false, false, false, true]);

@@ -10,21 +10,57 @@ use super::json::{self, Members};
 use crate::codes;
 
 /// Members that are set only after a failure. All names and words here are compared as [`json::plain_name`].
-const ERRORS: [&str; 11] =
-    ["error", "errors", "err", "errno", "errorcode", "errcode", "errormessage", "errormsg", "errmsg", "fault", "exception"];
+const ERRORS: [&str; 11] = [
+    "error",
+    "errors",
+    "err",
+    "errno",
+    "errorcode",
+    "errcode",
+    "errormessage",
+    "errormsg",
+    "errmsg",
+    "fault",
+    "exception",
+];
 /// Members that say how a request went.
-const OUTCOMES: [&str; 9] = ["status", "statuscode", "stat", "result", "code", "message", "msg", "detail", "reason"];
+const OUTCOMES: [&str; 9] =
+    ["status", "statuscode", "stat", "result", "code", "message", "msg", "detail", "reason"];
 /// Their values after a success.
 const GOOD: [&str; 9] = ["", "ok", "success", "successful", "succeeded", "none", "noerror", "200", "204"];
 /// Words of a failure that passes.
 const TEMPORARY: [&str; 17] = [
-    "ratelimit", "limitexceeded", "limitreached", "quota", "throttl", "toomany", "slowdown", "busy", "overload", "timeout",
-    "timedout", "unavailable", "temporar", "tryagain", "retryafter", "internalerror", "internalserver",
+    "ratelimit",
+    "limitexceeded",
+    "limitreached",
+    "quota",
+    "throttl",
+    "toomany",
+    "slowdown",
+    "busy",
+    "overload",
+    "timeout",
+    "timedout",
+    "unavailable",
+    "temporar",
+    "tryagain",
+    "retryafter",
+    "internalerror",
+    "internalserver",
 ];
 /// Words of a failure that only means an empty list.
 const EMPTY: [&str; 6] = ["noresult", "zeroresults", "norecord", "nodata", "noitem", "nomore"];
-const DENIED: [&str; 9] =
-    ["unauth", "notauth", "invalidauth", "denied", "permission", "forbidden", "apikey", "invalidtoken", "tokenexpired"];
+const DENIED: [&str; 9] = [
+    "unauth",
+    "notauth",
+    "invalidauth",
+    "denied",
+    "permission",
+    "forbidden",
+    "apikey",
+    "invalidtoken",
+    "tokenexpired",
+];
 /// Members that Google's lists share with their records.
 const SHARED: [&str; 3] = ["kind", "etag", "selfLink"];
 /// Bytes of a body that are searched for words.
@@ -75,10 +111,15 @@ pub(super) fn warning(answer: &Response, bodies: &Bodies) -> Option<String> {
     let body = json::members(&answer.body)?;
     match bodies.records_place() {
         Some(place) => lacks_records(answer, bodies).then(|| {
-            format!("the first page has nothing at `{place}` and counts as empty; if it is not, check `records`")
+            format!(
+                "the first page has nothing at `{place}` and counts as empty; if it is not, check `records`"
+            )
         }),
         None => reports_failure(&body).then(|| {
-            format!("the response seems to be an error, and is read as a record: {}", answer.quote(&answer.body))
+            format!(
+                "the response seems to be an error, and is read as a record: {}",
+                answer.quote(&answer.body)
+            )
         }),
     }
 }
@@ -147,11 +188,18 @@ fn says(answer: &Response, words: &[&str]) -> bool {
 fn reports_failure(members: &Members<'_>) -> bool {
     members.iter().any(|(name, value)| match json::plain_name(name).as_str() {
         "ok" | "success" => value.get() == "false",
-        "status" | "statuscode" | "stat" | "result" => json::text(value.get().as_bytes()).is_some_and(|text| {
-            let text = json::plain_name(&text);
-            text.starts_with("error") || text.starts_with("fail") || matches!(text.parse::<u16>(), Ok(400..600))
-        }),
-        name => ERRORS.contains(&name) && serde_json::from_str(value.get()).is_ok_and(|value: Value| is_set(&value)),
+        "status" | "statuscode" | "stat" | "result" => {
+            json::text(value.get().as_bytes()).is_some_and(|text| {
+                let text = json::plain_name(&text);
+                text.starts_with("error")
+                    || text.starts_with("fail")
+                    || matches!(text.parse::<u16>(), Ok(400..600))
+            })
+        }
+        name => {
+            ERRORS.contains(&name)
+                && serde_json::from_str(value.get()).is_ok_and(|value: Value| is_set(&value))
+        }
     })
 }
 
@@ -198,7 +246,12 @@ fn place_of_columns(members: &Members<'_>, path: &str, columns: &[FieldRef], dep
         if count_columns(&inner, columns) > 0 || columns.is_empty() && first.is_some() {
             return Some(path);
         }
-        place_of_columns(&inner, &if first.is_some() { json::below(&path, "0") } else { path }, columns, depth.checked_sub(1)?)
+        place_of_columns(
+            &inner,
+            &if first.is_some() { json::below(&path, "0") } else { path },
+            columns,
+            depth.checked_sub(1)?,
+        )
     })
 }
 
@@ -212,9 +265,11 @@ mod tests {
 
     /// The number of records or the error's code, and whether a lookup by key takes that error for a miss.
     fn read(place: Option<&str>, body: &str) -> (Result<usize, &'static str>, bool) {
-        let columns = ["id", "name", "status"].map(|name| FieldRef::new(Field::new(name, DataType::Utf8, true)));
+        let columns =
+            ["id", "name", "status"].map(|name| FieldRef::new(Field::new(name, DataType::Utf8, true)));
         let (answer, bodies) = (Response::of(body), Bodies::parse(&json!({"records": place})).unwrap());
-        let found = records(&answer, &bodies, Expected { columns: &columns, is_complete: true, is_list: true });
+        let found =
+            records(&answer, &bodies, Expected { columns: &columns, is_complete: true, is_list: true });
         let is_miss = found.as_ref().err().is_some_and(|error| is_miss(error, &answer, &bodies));
         (found.map(|records| json::records(&records.bytes).count()).map_err(|e| e.code()), is_miss)
     }

@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_stored_url_gets_the_renewed_secret_in_the_same_encoding() {
-        let stored = hiding("old/secret").conceal("http://h/?a=old%2Fsecret&b=old/secret&c=old%252Fsecret&p=2");
+        let stored =
+            hiding("old/secret").conceal("http://h/?a=old%2Fsecret&b=old/secret&c=old%252Fsecret&p=2");
         assert!(!stored.contains("old"), "{stored}");
         assert_eq!(
             hiding("new/one").reveal(&stored).unwrap(),

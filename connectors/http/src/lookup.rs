@@ -80,9 +80,18 @@ impl Config {
     }
 
     /// The records of a page of the whole table. `known` are the columns, unless they are still to be inferred.
-    fn records(&self, answer: &Response, request: &LookupRequest, known: Option<&Columns>) -> Result<Records> {
+    fn records(
+        &self,
+        answer: &Response,
+        request: &LookupRequest,
+        known: Option<&Columns>,
+    ) -> Result<Records> {
         let columns = known.map_or(&request.declared[..], Columns::all);
-        error_body::records(answer, &self.bodies, Expected { columns, is_complete: known.is_some(), is_list: true })
+        error_body::records(
+            answer,
+            &self.bodies,
+            Expected { columns, is_complete: known.is_some(), is_list: true },
+        )
     }
 
     fn outcome(&self, page: &Page, answer: &Response, records: &Records, count: usize) -> Result<Outcome> {
@@ -126,7 +135,9 @@ impl TypedLookup for HttpLookup {
             Probe::of([format!("{} columns", self.discover(config, request).await?.fields().len())]);
         let keys = config.keys()?;
         if !keys.is_empty() {
-            probe.seen.extend(Client::new(config.endpoint.clone(), config.bodies.clone())?.probe(keys).await?.seen);
+            probe
+                .seen
+                .extend(Client::new(config.endpoint.clone(), config.bodies.clone())?.probe(keys).await?.seen);
         }
         Ok(probe)
     }
@@ -143,7 +154,9 @@ impl TypedLookup for HttpLookup {
                     return Ok((None, page.beyond_last(answer)));
                 }
                 let records = config.records(answer, &wanted, before.as_ref())?;
-                let columns = before.clone().map_or_else(|| columns(&records.schema(&wanted.declared)?, &wanted), Ok)?;
+                let columns = before
+                    .clone()
+                    .map_or_else(|| columns(&records.schema(&wanted.declared)?, &wanted), Ok)?;
                 let rows = all_rows(&records, &columns, answer)?;
                 let outcome = config.outcome(&page, answer, &records, rows.num_rows())?;
                 Ok(((!outcome.is_repeat).then_some((rows, columns)), outcome))
@@ -225,7 +238,8 @@ impl Table {
             return Ok(None);
         }
         let (_turn, reader) = (self.turns.acquire().await, self.reader.clone());
-        let rows = self.client.fetch(Target::Url(values), &self.miss_on, move |answer| reader.rows(answer)).await?;
+        let rows =
+            self.client.fetch(Target::Url(values), &self.miss_on, move |answer| reader.rows(answer)).await?;
         rows.map(|rows| of_key(&rows, &key)).transpose().map_err(unusable)
     }
 }

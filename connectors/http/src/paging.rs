@@ -140,7 +140,11 @@ impl Page {
 
     /// The outcome of a status in [`Self::ends_on`].
     pub(super) fn beyond_last(&self, answer: &Response) -> Outcome {
-        let what = format!("page {} is taken for the last, because the next answers {}", self.trail.pages, answer.reason());
+        let what = format!(
+            "page {} is taken for the last, because the next answers {}",
+            self.trail.pages,
+            answer.reason()
+        );
         let is_expected = answer.status == 404 && self.trail.more == Some(false);
         Outcome { doubt: (!is_expected).then(|| Doubt::weak(what, SET_MORE)), ..Outcome::default() }
     }
@@ -174,11 +178,18 @@ impl Page {
                 (Evidence::Link, "the answer links to a next page, which is not read".to_owned())
             }
             (None, _) => {
-                let total = signs.total.filter(|total| self.is_first() && count > 0 && *total > count as u64)?;
-                (Evidence::Weak, format!("the answer has {count} of {total} records, and no next page is read"))
+                let total =
+                    signs.total.filter(|total| self.is_first() && count > 0 && *total > count as u64)?;
+                (
+                    Evidence::Weak,
+                    format!("the answer has {count} of {total} records, and no next page is read"),
+                )
             }
         };
-        let help = signs.next.clone().unwrap_or_else(|| "set `paging` to the way in which the API names its pages".to_owned());
+        let help = signs
+            .next
+            .clone()
+            .unwrap_or_else(|| "set `paging` to the way in which the API names its pages".to_owned());
         Some(Doubt { evidence, what, help })
     }
 }
@@ -194,21 +205,35 @@ impl Paging {
         Ok(())
     }
 
-    fn outcome(&self, page: &Page, answer: &Response, signs: &Signs, records: &Records, count: usize) -> Result<Outcome> {
+    fn outcome(
+        &self,
+        page: &Page,
+        answer: &Response,
+        signs: &Signs,
+        records: &Records,
+        count: usize,
+    ) -> Result<Outcome> {
         let flag = self.more.as_deref().and_then(|more| signs::truth(json::find(&answer.body, more)?));
         let number = page.number + if self.by == By::Offset { count as u64 } else { 1 };
         let next = if flag == Some(false) { None } else { self.next_url(page, answer, number, count)? };
         let is_known = next.as_ref().is_some_and(|next| *next == page.url || page.trail.has(fnv1a(next)));
         let (url, content) = (fnv1a(&page.url), fnv1a(&records.bytes));
-        let head = json::records(&records.bytes).next().filter(|_| records.format == Format::Ndjson).map_or(content, fnv1a);
+        let head = json::records(&records.bytes)
+            .next()
+            .filter(|_| records.format == Format::Ndjson)
+            .map_or(content, fnv1a);
         // A page that names itself is requested again: some servers use one token for a whole result.
         let is_same_url = page.trail.head.is_none() && page.trail.has(url);
-        let is_same = page.before == Some(content) || page.trail.has(content) || page.trail.head == Some(head);
+        let is_same =
+            page.before == Some(content) || page.trail.has(content) || page.trail.head == Some(head);
         if is_same_url || count > 0 && is_same {
             return self.repeated(page, answer, is_same_url || is_known);
         }
         let Some(next) = next else {
-            return Ok(Outcome { doubt: self.doubt(page, answer, signs, flag, count)?, ..Outcome::default() });
+            return Ok(Outcome {
+                doubt: self.doubt(page, answer, signs, flag, count)?,
+                ..Outcome::default()
+            });
         };
         let mut more = flag.or(signs.more());
         // Some servers mark the end by naming an empty page as its own successor.
@@ -227,7 +252,10 @@ impl Paging {
             return Err(Error::bad_input(codes::HTTP_PAGING, what)
                 .help(format!("{SET_MORE}; if records follow, raise `paging.maxEmptyPages`")));
         }
-        Ok(Outcome { next: Some(Page { url: next, number, before: Some(content), trail }), ..Outcome::default() })
+        Ok(Outcome {
+            next: Some(Page { url: next, number, before: Some(content), trail }),
+            ..Outcome::default()
+        })
     }
 
     /// The stored form of the URL that follows a page.
@@ -256,9 +284,10 @@ impl Paging {
         let is_end = head.is_some() || pages > 1 && (is_cycle || self.counts());
         let doubt = match more {
             Some(false) => None,
-            None if is_end => {
-                Some(Doubt::weak(format!("page {pages} is taken for the last, because the next repeats a page"), SET_MORE))
-            }
+            None if is_end => Some(Doubt::weak(
+                format!("page {pages} is taken for the last, because the next repeats a page"),
+                SET_MORE,
+            )),
             _ => {
                 let what = format!("{} returns the same records for the next page", answer.shown());
                 return Err(Error::bad_input(codes::HTTP_PAGING, what)
@@ -269,10 +298,22 @@ impl Paging {
     }
 
     /// The signs that a page without a successor is not the last. `flag` is the value of `paging.more`.
-    fn doubt(&self, page: &Page, answer: &Response, signs: &Signs, flag: Option<bool>, count: usize) -> Result<Option<Doubt>> {
+    fn doubt(
+        &self,
+        page: &Page,
+        answer: &Response,
+        signs: &Signs,
+        flag: Option<bool>,
+        count: usize,
+    ) -> Result<Option<Doubt>> {
         if flag == Some(true) {
-            let what = format!("`paging.more` says that {} has more records, but there is no next page", answer.shown());
-            return Err(Error::bad_input(codes::HTTP_PAGING, what).help("check `paging.by` and `paging.next`"));
+            let what = format!(
+                "`paging.more` says that {} has more records, but there is no next page",
+                answer.shown()
+            );
+            return Err(
+                Error::bad_input(codes::HTTP_PAGING, what).help("check `paging.by` and `paging.next`")
+            );
         }
         if flag.or(signs.more()) == Some(false) {
             return Ok(None);
@@ -282,11 +323,16 @@ impl Paging {
         let what = match self.named(answer) {
             None if page.is_first() => format!("the first page has no `{next}` and counts as the last"),
             Some(b"true") => {
-                let help = signs.next.clone().unwrap_or_else(|| "name the link or token in `paging.next`".to_owned());
+                let help = signs
+                    .next
+                    .clone()
+                    .unwrap_or_else(|| "name the link or token in `paging.next`".to_owned());
                 let what = format!("`{next}` is a flag for `paging.more`, so the next page is not read");
                 return Ok(Some(Doubt { evidence: Evidence::Flag, what, help }));
             }
-            Some(value) if has_value(value) => format!("`{next}` is no link or token, so the page counts as the last"),
+            Some(value) if has_value(value) => {
+                format!("`{next}` is no link or token, so the page counts as the last")
+            }
             _ => return Ok(unread),
         };
         Ok(Some(match unread {
@@ -312,7 +358,8 @@ impl Paging {
 fn has_value(value: &[u8]) -> bool {
     let is_link = |item: &[u8]| ["rel", "relation"].iter().any(|name| json::find(item, name).is_some());
     json::items(value).into_iter().any(|item| !is_link(item))
-        || json::members(value).is_some_and(|all| all.values().any(|one| json::text(one.get().as_bytes()).is_some()))
+        || json::members(value)
+            .is_some_and(|all| all.values().any(|one| json::text(one.get().as_bytes()).is_some()))
 }
 
 /// Sets one query parameter of a URL, leaving the others as written.

@@ -89,7 +89,9 @@ impl State {
         match &mut self.next {
             Some((page, _)) if resumes && was_plain => page.conceal(access),
             Some(_) if !resumes || self.settings != settings => {
-                warnings.push("the interrupted poll starts over, so the rows of its earlier pages are delivered again");
+                warnings.push(
+                    "the interrupted poll starts over, so the rows of its earlier pages are delivered again",
+                );
                 self.next = None;
                 self.recent.clear();
             }
@@ -114,7 +116,8 @@ impl Config {
         let client = Client::for_planning(self.endpoint.clone(), self.bodies.clone())?;
         let page = self.first_page(&client.access()?, &self.first_cursor())?;
         let (target, config, declared) = (page.target(), self.clone(), declared.to_vec());
-        let (schema, found) = client.fetch(target, &[], move |answer| config.examine(&page, answer, &declared)).await?;
+        let (schema, found) =
+            client.fetch(target, &[], move |answer| config.examine(&page, answer, &declared)).await?;
         warnings.extend(self.endpoint.warning().into_iter().chain(found));
         let reads = match &self.incremental {
             Some(by) => format!("new records by `{}`", by.column),
@@ -124,19 +127,28 @@ impl Config {
     }
 
     /// The columns of the first page, and warnings.
-    fn examine(&self, page: &Page, answer: &Response, declared: &[FieldRef]) -> Result<(SchemaRef, Vec<String>)> {
+    fn examine(
+        &self,
+        page: &Page,
+        answer: &Response,
+        declared: &[FieldRef],
+    ) -> Result<(SchemaRef, Vec<String>)> {
         let expected = Expected { columns: declared, is_complete: false, is_list: self.reads_list() };
         let records = error_body::records(answer, &self.bodies, expected)?;
         let count = json::records(&records.bytes).count();
         // An error is left to the poll, which knows the cursor.
-        let outcome = page.outcome(self.paging.as_ref(), (answer, &self.bodies), &records, count).unwrap_or_default();
+        let outcome =
+            page.outcome(self.paging.as_ref(), (answer, &self.bodies), &records, count).unwrap_or_default();
         let mut warning = outcome.doubt.map(|doubt| doubt.warning());
         if let Some(by) = &self.incremental {
             by.check(json_lines(&records)?)?;
             let order = by.order_warning(&records.bytes).filter(|_| self.paging.is_none());
             warning = warning.filter(|_| order.is_some() || !self.pages_by_cursor()).or(order);
         }
-        Ok((records.schema(declared)?, warning.into_iter().chain(error_body::warning(answer, &self.bodies)).collect()))
+        Ok((
+            records.schema(declared)?,
+            warning.into_iter().chain(error_body::warning(answer, &self.bodies)).collect(),
+        ))
     }
 
     /// # Errors
@@ -361,13 +373,18 @@ mod tests {
             (Some("9"), [9, 9], true, Ok(true)),
         ] {
             let answer = Response::of(json!({"r": values.map(|v: u32| json!({"v": v})), "has_more": more}));
-            let cursor: Cursor = serde_json::from_value(json!({"value": start, "at": [], "without": []})).unwrap();
+            let cursor: Cursor =
+                serde_json::from_value(json!({"value": start, "at": [], "without": []})).unwrap();
             let (records, mut reached) = (answer.records(&config.bodies).unwrap(), cursor.clone());
             cursor.new_lines(config.incremental.as_ref().unwrap(), &records.bytes, &mut reached).unwrap();
             let page = config.first_page(&answer.access, &cursor).unwrap();
             let doubt = page.outcome(None, (&answer, &config.bodies), &records, 2).unwrap().doubt;
             let settled = config.settle(doubt, &records, &cursor, &reached);
-            assert_eq!(settled.map(|doubt| doubt.is_some()).map_err(|e| e.code()), expected, "{start:?} {values:?}");
+            assert_eq!(
+                settled.map(|doubt| doubt.is_some()).map_err(|e| e.code()),
+                expected,
+                "{start:?} {values:?}"
+            );
         }
     }
 

@@ -130,12 +130,15 @@ impl Config {
             return Err(invalid(format!("`url` names `{name}`, which is not a column"))
                 .help(format!("the columns are {}; {LITERAL_BRACES}", all.join(", "))));
         }
-        let columns: Vec<_> = placeholders(url).filter(|name| schema.index_of(name).is_ok()).map(str::to_owned).collect();
+        let columns: Vec<_> =
+            placeholders(url).filter(|name| schema.index_of(name).is_ok()).map(str::to_owned).collect();
         match columns.first() {
-            Some(name) if self.most_rows() > 1 => {
-                Err(invalid(format!("`url` has `{{{name}}}`, but a request has several rows"))
-                    .help(format!("send one row per request with `format: object`, and without `batchRows`; {LITERAL_BRACES}")))
-            }
+            Some(name) if self.most_rows() > 1 => Err(invalid(format!(
+                "`url` has `{{{name}}}`, but a request has several rows"
+            ))
+            .help(format!(
+                "send one row per request with `format: object`, and without `batchRows`; {LITERAL_BRACES}"
+            ))),
             _ => Ok(columns),
         }
     }
@@ -157,7 +160,9 @@ fn placeholders(url: &str) -> impl Iterator<Item = &str> {
 
 /// The first placeholder that could be the name of a column, but is not.
 fn unknown_placeholder<'a>(url: &'a str, schema: &SchemaRef) -> Option<&'a str> {
-    let is_name = |name: &str| name.starts_with(char::is_alphabetic) && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    let is_name = |name: &str| {
+        name.starts_with(char::is_alphabetic) && name.chars().all(|c| c.is_alphanumeric() || c == '_')
+    };
     placeholders(url).find(|name| is_name(name) && schema.index_of(name).is_err())
 }
 
@@ -183,7 +188,9 @@ impl TypedSink for HttpSink {
 
     fn plan_warnings(&self, config: Config, schema: &SchemaRef) -> Vec<String> {
         let unknown = config.endpoint.plain_url().and_then(|url| unknown_placeholder(url, schema));
-        let literal = unknown.map(|name| format!("`{{{name}}}` in `url` is not a column, and is taken literally; {LITERAL_BRACES}"));
+        let literal = unknown.map(|name| {
+            format!("`{{{name}}}` in `url` is not a column, and is taken literally; {LITERAL_BRACES}")
+        });
         config.endpoint.warning().into_iter().chain(literal).collect()
     }
 
@@ -236,7 +243,8 @@ impl Sink for Writer {
         let (sender, mut lines) = (&self.sender, Vec::new());
         let mut refused = self.encoder.encode(batch.rows(), &mut lines)?;
         let lanes = rows::lanes(&sender.config, &self.name, &batch, &lines, &refused)?;
-        let sent = try_join_all(lanes.iter().map(|lane| sender.send(batch.rows(), lane))).await.map_err(for_good)?;
+        let sent =
+            try_join_all(lanes.iter().map(|lane| sender.send(batch.rows(), lane))).await.map_err(for_good)?;
         refused.extend(sent.into_iter().flatten());
         refused.sort_unstable_by_key(|(index, _)| *index);
         Ok(refused)
@@ -279,7 +287,9 @@ mod tests {
             let config = Config::from_config(&serde_json::json!({"url": url, "format": format})).unwrap();
             match (config.url_columns(url, &schema), expected) {
                 (Err(error), Err(words)) => assert!(error.message().contains(words), "{error}"),
-                (found, expected) => assert_eq!(found.ok().map(|columns| columns.len()), expected.ok(), "{url}"),
+                (found, expected) => {
+                    assert_eq!(found.ok().map(|columns| columns.len()), expected.ok(), "{url}")
+                }
             }
         }
     }

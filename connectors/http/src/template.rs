@@ -40,7 +40,10 @@ pub(super) fn check_host(template: &str) -> Result<()> {
 /// If a type cannot be displayed.
 pub(super) fn values(columns: &RecordBatch, row: usize) -> Result<Values, ArrowError> {
     let names = columns.schema_ref().fields().iter().map(|field| field.name().clone());
-    names.zip(columns.columns()).map(|(name, column)| Ok((name, array_value_to_string(column, row)?))).collect()
+    names
+        .zip(columns.columns())
+        .map(|(name, column)| Ok((name, array_value_to_string(column, row)?)))
+        .collect()
 }
 
 /// The URL for these values; `None` if one would address another resource, or cannot be sent.

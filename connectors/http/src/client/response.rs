@@ -39,7 +39,9 @@ impl Response {
     /// As for [`Bodies::records`].
     pub(crate) fn records(&self, bodies: &Bodies) -> Result<Records> {
         let format = bodies.format(&self.headers).or_else(|| Format::named(self.url.path()));
-        bodies.records(format.unwrap_or(Format::Json), self.body.clone()).map_err(|e| e.in_split(self.shown()))
+        bodies
+            .records(format.unwrap_or(Format::Json), self.body.clone())
+            .map_err(|e| e.in_split(self.shown()))
     }
 
     /// The status and the server's message.
@@ -63,7 +65,8 @@ impl Response {
     /// Whether it is a 303 that points to the result of a request, and not to a sign-in page or to the same path elsewhere.
     pub(crate) fn is_receipt(&self) -> bool {
         let is_result = |to: Url| {
-            let words = to.path().split(['/', '.']).chain(to.host_str().unwrap_or_default().split('.').take(1));
+            let words =
+                to.path().split(['/', '.']).chain(to.host_str().unwrap_or_default().split('.').take(1));
             let signs_in = words.map(json::plain_name).any(|word| SIGN_IN.contains(&word.as_str()));
             !signs_in && (to.origin() == self.url.origin() || to.path() != self.url.path())
         };
@@ -82,15 +85,19 @@ impl Response {
     pub(super) fn unexpected(&self) -> Error {
         let (url, reason) = (self.shown(), self.reason());
         if let Some(to) = self.location() {
-            let to = if self.access.is_secret() { "another address".to_owned() } else { self.access.shown(&to) };
+            let to =
+                if self.access.is_secret() { "another address".to_owned() } else { self.access.shown(&to) };
             let what = format!("{url} redirects to {to} with {}", self.status);
             return Error::bad_input(codes::HTTP_REDIRECT, what).help(
                 "if the API has moved there, write that address as `url`; if it is a sign-in page, check the credentials",
             );
         }
         if self.is_denial() {
-            return Error::bad_input(codes::HTTP_DENIED, format!("{url} refuses the credentials with {reason}"))
-                .help("check `token`, `password`, `secretHeaders` or `secretQuery`, and their permissions");
+            return Error::bad_input(
+                codes::HTTP_DENIED,
+                format!("{url} refuses the credentials with {reason}"),
+            )
+            .help("check `token`, `password`, `secretHeaders` or `secretQuery`, and their permissions");
         }
         Error::bad_input(codes::HTTP_STATUS, format!("{url} answers {reason}"))
             .help("check `url`; name an expected status in `retryOn`, `rejectOn` or `missOn`")

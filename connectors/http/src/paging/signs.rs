@@ -7,19 +7,51 @@ use crate::json::{self, Members};
 
 /// Flags that are true before the last page. All names here are compared as [`json::plain_name`].
 const MORE: [&str; 9] = [
-    "hasmore", "hasmoreresults", "hasmorepages", "hasnext", "hasnextpage", "more", "moreresults", "moreitemsincollection", "istruncated",
+    "hasmore",
+    "hasmoreresults",
+    "hasmorepages",
+    "hasnext",
+    "hasnextpage",
+    "more",
+    "moreresults",
+    "moreitemsincollection",
+    "istruncated",
 ];
 /// Flags that are true on the last page.
 const LAST: [&str; 4] = ["islast", "islastpage", "lastpage", "endofstream"];
 /// What may follow `next` in the name of a link or token.
 const AFTER_NEXT: [&str; 17] = [
-    "", "link", "url", "uri", "href", "token", "cursor", "offset", "marker", "page", "pagelink", "pageurl", "pageuri", "pagetoken",
-    "pagecursor", "recordsurl", "continuationtoken",
+    "",
+    "link",
+    "url",
+    "uri",
+    "href",
+    "token",
+    "cursor",
+    "offset",
+    "marker",
+    "page",
+    "pagelink",
+    "pageurl",
+    "pageuri",
+    "pagetoken",
+    "pagecursor",
+    "recordsurl",
+    "continuationtoken",
 ];
 /// Other names of links and tokens.
 const TOKENS: [&str; 3] = ["links", "continuation", "continuationtoken"];
-const TOTALS: [&str; 9] =
-    ["total", "count", "odatacount", "totalcount", "totalitems", "totalresults", "totalrecords", "totalelements", "totalsize"];
+const TOTALS: [&str; 9] = [
+    "total",
+    "count",
+    "odatacount",
+    "totalcount",
+    "totalitems",
+    "totalresults",
+    "totalrecords",
+    "totalelements",
+    "totalsize",
+];
 /// Levels of objects that are searched below the body.
 const DEPTH: usize = 2;
 
@@ -39,7 +71,8 @@ impl Signs {
     pub(super) fn of(answer: &Response, place: Option<&str>) -> Self {
         let next = linked(answer).map(|_| "set `paging: {by: link}`".to_owned());
         let mut signs = Self { next, ..Self::default() };
-        let place = place.map(|place| if place.starts_with('/') { place.to_owned() } else { json::below("", place) });
+        let place =
+            place.map(|place| if place.starts_with('/') { place.to_owned() } else { json::below("", place) });
         let place = place.unwrap_or_default();
         // A body that is a list may have a head before its records.
         let head = if place == "/1" { "/0" } else { "" };
@@ -58,12 +91,15 @@ impl Signs {
 
     fn search(&mut self, members: &Members<'_>, path: &str, records: &str, depth: usize) {
         for (name, value) in members {
-            let (path, name, value) = (json::below(path, name), json::plain_name(name), value.get().as_bytes());
+            let (path, name, value) =
+                (json::below(path, name), json::plain_name(name), value.get().as_bytes());
             if path == records {
                 continue;
             }
             let is_more = MORE.contains(&name.as_str());
-            if let Some(truth) = truth(value).filter(|_| is_more || LAST.contains(&name.as_str()) && !value[0].is_ascii_digit()) {
+            if let Some(truth) = truth(value)
+                .filter(|_| is_more || LAST.contains(&name.as_str()) && !value[0].is_ascii_digit())
+            {
                 self.flag.get_or_insert((path.clone(), truth == is_more));
             } else if TOTALS.contains(&name.as_str()) {
                 self.total = self.total.or_else(|| json::text(value)?.parse().ok());
@@ -89,7 +125,9 @@ pub(super) fn truth(value: &[u8]) -> Option<bool> {
 /// The URL of a link: text, an object with `href`, or the one with the relation `next` in a list.
 pub(super) fn href(value: &[u8]) -> Option<String> {
     let of_object = |link: &[u8]| ["href", "url", "uri"].iter().find_map(|name| json::scalar(link, name));
-    let is_next = |link: &&[u8]| ["rel", "relation"].iter().any(|name| json::scalar(link, name).is_some_and(|rel| rel == "next"));
+    let is_next = |link: &&[u8]| {
+        ["rel", "relation"].iter().any(|name| json::scalar(link, name).is_some_and(|rel| rel == "next"))
+    };
     let of_list = || json::items(value).into_iter().find(is_next).and_then(of_object);
     json::text(value).or_else(|| of_object(value)).or_else(of_list)
 }
@@ -107,10 +145,14 @@ fn names_next(name: &str) -> bool {
 /// The settings that follow the link or token in a value, if it has one.
 fn advice(path: &str, value: &[u8]) -> Option<String> {
     let by_token = |path: &str| {
-        format!("set `paging: {{by: token, next: '{path}', param: NAME}}`, where NAME is the query parameter for that value")
+        format!(
+            "set `paging: {{by: token, next: '{path}', param: NAME}}`, where NAME is the query parameter for that value"
+        )
     };
     let Some(text) = href(value) else {
-        let name = ["after", "cursor", "token", "offset"].into_iter().find(|name| json::scalar(value, name).is_some())?;
+        let name = ["after", "cursor", "token", "offset"]
+            .into_iter()
+            .find(|name| json::scalar(value, name).is_some())?;
         return Some(by_token(&json::below(path, name)));
     };
     if text.starts_with(['/', '?']) || text.contains("://") {
@@ -141,7 +183,10 @@ mod tests {
         assert_eq!(next_link(r#"</a?x=1,2>; rel="prev", </b;c>; title=x; rel="last next""#).unwrap(), "/b;c");
         assert_eq!(next_link("</a>;rel=next, </b>;rel=last").unwrap(), "/a");
         assert_eq!(next_link(r#"</next>; title="next"; rel="next-archive""#), None);
-        assert_eq!(next_link(r#"</a>; rel="previous"; results="false", </b>; rel="next"; results="true""#).unwrap(), "/b");
+        assert_eq!(
+            next_link(r#"</a>; rel="previous"; results="false", </b>; rel="next"; results="true""#).unwrap(),
+            "/b"
+        );
         assert_eq!(next_link(r#"</b>; rel="next"; results="false""#), None);
     }
 

@@ -125,10 +125,14 @@ fn empty_pages_are_bounded_and_a_flag_ends_them() {
 
 #[test]
 fn a_404_ends_counted_pages_unless_a_page_was_announced() {
-    for (pages, more, count, words) in
-        [(3, None, 5, ""), (2, None, 4, "page 2 is taken for the last"), (2, Some(true), 4, "http-status"), (0, None, 0, "http-status")]
-    {
-        let server = |page: u64| if page < pages { json!({"r": records(page), "more": more}) } else { Value::Null };
+    for (pages, more, count, words) in [
+        (3, None, 5, ""),
+        (2, None, 4, "page 2 is taken for the last"),
+        (2, Some(true), 4, "http-status"),
+        (0, None, 0, "http-status"),
+    ] {
+        let server =
+            |page: u64| if page < pages { json!({"r": records(page), "more": more}) } else { Value::Null };
         assert_walk(walk(json!({"by": "page", "param": "p", "first": 0}), server), count, words);
     }
 }

@@ -59,7 +59,8 @@ mod tests {
     fn a_cycle_of_any_length_is_found_in_bounded_memory() {
         for (start, length, found_at) in [(0, 2000, 2000), (900, 200, 1100), (600, 700, 1723)] {
             let mut trail = Trail::default();
-            let pages = (0..).map(|step: u64| if step < start { step } else { start + (step - start) % length });
+            let pages =
+                (0..).map(|step: u64| if step < start { step } else { start + (step - start) % length });
             let new = pages.take_while(|page| {
                 let is_new = !trail.has(*page);
                 trail.add([*page; 2], 1);

@@ -36,7 +36,8 @@ impl Api {
             Some(next) => next,
             None => (self.config.first_page(&self.client.access()?, &state.cursor)?, state.cursor.clone()),
         };
-        let (target, ends_on, is_first) = (page.target(), page.ends_on(self.config.paging.as_ref()), page.is_first());
+        let (target, ends_on, is_first) =
+            (page.target(), page.ends_on(self.config.paging.as_ref()), page.is_first());
         let api = self.clone();
         let read = move |answer: &Response| api.read(&page, answer, state.clone(), reached.clone());
         self.client.fetch(target, ends_on, read).await.map_err(|error| match error.code() {
@@ -72,7 +73,8 @@ impl Api {
         reached: &mut Cursor,
     ) -> Result<(Option<Rows>, Outcome)> {
         let (config, bodies) = (&self.config, &self.config.bodies);
-        let expected = Expected { columns: self.columns.all(), is_complete: true, is_list: config.reads_list() };
+        let expected =
+            Expected { columns: self.columns.all(), is_complete: true, is_list: config.reads_list() };
         let all = error_body::records(answer, bodies, expected)?;
         let outcome = |count| page.outcome(config.paging.as_ref(), (answer, bodies), &all, count);
         let Some(by) = &config.incremental else {
@@ -108,7 +110,8 @@ impl Config {
     ) -> Result<Option<Doubt>> {
         let Some(by) = &self.incremental else { return Ok(doubt) };
         let Some(doubt) = doubt else { return Ok(None) };
-        let (descends, is_all_new) = (reached.is_beyond_last(by, &page.bytes), cursor.is_before_all(by, &page.bytes));
+        let (descends, is_all_new) =
+            (reached.is_beyond_last(by, &page.bytes), cursor.is_before_all(by, &page.bytes));
         if descends && is_all_new && doubt.evidence >= Evidence::Link {
             let what = format!(
                 "the records are not in ascending order of `{}`, so the cursor would skip the rest for good: {}",

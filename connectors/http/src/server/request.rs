@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout};
 use super::inbox::{Inbox, Key, full};
 use super::refusals::Refusals;
 use super::{BadRecords, Config};
-use crate::charset;
 use crate::body::{Columns, Format, Rows, decode_blocking};
+use crate::charset;
 use crate::{codes, digest};
 
 /// Time for a client to send its body.

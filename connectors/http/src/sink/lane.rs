@@ -35,7 +35,8 @@ impl Sender {
     /// # Errors
     /// As for [`Client::send`], and if per-row results cannot be parsed.
     pub(super) async fn send(&self, batch: &RecordBatch, mut lane: &[Row<'_>]) -> Result<Refused> {
-        let indices: Result<Vec<_>, _> = self.url_columns.iter().map(|name| batch.schema_ref().index_of(name)).collect();
+        let indices: Result<Vec<_>, _> =
+            self.url_columns.iter().map(|name| batch.schema_ref().index_of(name)).collect();
         let in_url = indices.and_then(|indices| batch.project(&indices)).map_err(invalid)?;
         let mut refused = Refused::new();
         while !lane.is_empty() {
@@ -57,7 +58,10 @@ impl Sender {
 
     fn without_url(&self) -> RowError {
         let columns = self.url_columns.join("` or `");
-        RowError::new(codes::HTTP_URL_VALUE, format!("`{columns}` cannot be part of a URL: it is null, empty, `.`, `..` or too long"))
+        RowError::new(
+            codes::HTTP_URL_VALUE,
+            format!("`{columns}` cannot be part of a URL: it is null, empty, `.`, `..` or too long"),
+        )
     }
 
     async fn settle(&self, rows: &[Row<'_>], values: &Values, refused: &mut Refused) -> Result<()> {

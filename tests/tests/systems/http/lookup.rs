@@ -91,7 +91,9 @@ fn an_error_with_status_200_is_retried_or_a_miss() {
             },
         ))
     });
-    let table = format!("http: {{url: 'http://{}/{{name}}'}}, schema: {{name: string, age: int64}}", api.address);
-    let rig = job(&[json!("ada"), json!("bob")], &table, "on: {user: name}, select: {age: found}, onMiss: drop");
+    let table =
+        format!("http: {{url: 'http://{}/{{name}}'}}, schema: {{name: string, age: int64}}", api.address);
+    let rig =
+        job(&[json!("ada"), json!("bob")], &table, "on: {user: name}, select: {age: found}, onMiss: drop");
     assert_eq!(found(&rig), json!([36]));
 }

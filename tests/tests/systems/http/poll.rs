@@ -143,7 +143,9 @@ fn pages_before_a_failure_are_written_and_passing_failures_are_waited_for() {
         // Each page begins with the last record of the one before, and the names are in Latin-1.
         let items: Value = (2 * page - 2..=2 * page).map(|id| json!({"id": id, "name": "Å"})).collect();
         let body: Vec<u8> = json!({"data": {"items": items}}).to_string().chars().map(|c| c as u8).collect();
-        let answer = Message::answer(200, "").with("content-type", "application/json; charset=latin1").with_body(&body);
+        let answer = Message::answer(200, "")
+            .with("content-type", "application/json; charset=latin1")
+            .with_body(&body);
         trouble.or(Some(if page < 4 { answer } else { Message::answer(200, json!({"data": {}})) }))
     });
     let rig = Rig::new(Form::Run, &[]);

@@ -30,7 +30,11 @@ fn a_poll_resumes_when_its_url_becomes_a_secret_and_when_that_is_renewed() {
             return Some(Message::answer(400, format!("cannot serve {} with {key}+", request.target())));
         }
         let answer = Message::answer(200, json!([{"id": page}]));
-        Some(if page < 3 { answer.with("link", format!("<{own}&page={}>; rel=next", page + 1)) } else { answer })
+        Some(if page < 3 {
+            answer.with("link", format!("<{own}&page={}>; rel=next", page + 1))
+        } else {
+            answer
+        })
     });
     let rig = Rig::new(Form::Run, &[]);
     let url = |key: &str| format!("http://{}/{key}/rows?sign={key}%2B", api.address);
@@ -45,7 +49,10 @@ fn a_poll_resumes_when_its_url_becomes_a_secret_and_when_that_is_renewed() {
         *api.state() = (key, failing);
         put(&rig, "url.secret", &url(key));
         let said = rig.refused(&["run", MANIFEST]);
-        assert!(said.contains("the secret URL `url.secret` answers 400") && !said.contains("sesame"), "{said}");
+        assert!(
+            said.contains("the secret URL `url.secret` answers 400") && !said.contains("sesame"),
+            "{said}"
+        );
         assert_eq!(said.contains("has a new value"), key != "plain", "{said}");
         assert_each_once(written(&rig).iter().map(id), failing as u64);
     }
@@ -77,13 +84,17 @@ fn a_sink_fills_in_its_url_and_hides_the_secret_query() {
     };
     manifest("?api_key=plain", "");
     let said = rig.ok(&["plan", MANIFEST]).stderr;
-    let advice = said.split('`').find(|part| part.starts_with("secretQuery: ")).unwrap_or_else(|| panic!("{said}"));
+    let advice =
+        said.split('`').find(|part| part.starts_with("secretQuery: ")).unwrap_or_else(|| panic!("{said}"));
     manifest("", advice);
     let said = rig.ok(&["run", MANIFEST]).stderr;
     assert!(!said.contains("sesame") && !said.contains("literally"), "{said}");
     api.state().sort();
     assert_eq!(*api.state(), ["/rows/0", "/rows/2"]);
     let letters = json!(rig.letters()).to_string();
-    assert!(letters.contains("*** may not write /rows/1?api_key=***") && letters.contains("http-url-value"), "{letters}");
+    assert!(
+        letters.contains("*** may not write /rows/1?api_key=***") && letters.contains("http-url-value"),
+        "{letters}"
+    );
     assert_nothing_stored(&rig.path(""));
 }

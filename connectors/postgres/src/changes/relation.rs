@@ -69,14 +69,7 @@ impl<'a> Relation<'a> {
         }
         let number = |name: &String| columns.iter().position(|column| column.name == *name);
         let key: Vec<usize> = key.or_else(|| table.key().iter().map(number).collect()).unwrap_or_default();
-        let PartitionKeys { common, bounds, .. } = &table.partition_keys;
-        let lookup: Option<Vec<usize>> = match (table.key(), common.as_slice()) {
-            ([], []) => None,
-            ([], _) => common.iter().chain(bounds).map(number).collect(),
-            _ => Some(key.clone()),
-        };
-        let lookup = lookup.filter(|all| all.iter().all(|at| table.column(&columns[*at].name).is_some()));
-        let lookup = lookup.unwrap_or_default();
+        let lookup = lookup(table, &columns, &key).unwrap_or_default();
         if !successors.is_empty() {
             let names = list(successors.iter().map(|column| format!("`{}`", column.name)));
             let result = match lookup.is_empty() {
@@ -123,6 +116,18 @@ fn rename(columns: &mut [Attribute], session: &Session<'_>, table: &Table, follo
             _ => {}
         }
     }
+}
+
+/// The columns by which the row of a change can be found in the table as it is now.
+fn lookup(table: &Table, columns: &[Attribute], key: &[usize]) -> Option<Vec<usize>> {
+    let number = |name: &String| columns.iter().position(|column| column.name == *name);
+    let PartitionKeys { common, bounds, .. } = &table.partition_keys;
+    let found: Vec<usize> = match (table.key(), common.as_slice()) {
+        ([], []) => return None,
+        ([], _) => common.iter().chain(bounds).map(number).collect::<Option<_>>()?,
+        _ => key.to_vec(),
+    };
+    found.iter().all(|at| table.column(&columns[*at].name).is_some()).then_some(found)
 }
 
 /// Returns the error of all changes, if they are dead letters.

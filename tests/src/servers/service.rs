@@ -29,6 +29,8 @@ pub enum Kind {
     Registry,
     /// PostgreSQL with logical replication.
     Postgres,
+    /// The same in version 18, whichever version the machine has.
+    Postgres18,
 }
 
 impl Kind {
@@ -44,6 +46,7 @@ impl Kind {
             Self::Kafka => "kafka",
             Self::Registry => "registry",
             Self::Postgres => "postgres",
+            Self::Postgres18 => "postgres18",
         }
     }
 }
@@ -86,6 +89,15 @@ impl Service {
         Ok(service)
     }
 
+    /// Starts a streaming standby of this PostgreSQL, with further settings. `SELECT pg_promote()` promotes it.
+    ///
+    /// # Errors
+    /// As for [`Service::start`].
+    pub fn standby(&self, settings: &[&str]) -> Result<Self> {
+        let primary = format!("primary_conninfo={}?password={PASSWORD}", self.url());
+        Self::with(self.kind, |_, _| settings.iter().map(|&line| line.to_owned()).chain([primary]).collect())
+    }
+
     /// Starts it again after [`Service::stop`] or [`Service::kill`], with what it stored, and waits until it answers.
     ///
     /// # Errors
@@ -122,7 +134,7 @@ impl Service {
     pub fn stop(&mut self) -> Result<()> {
         let Some(mut process) = self.process.take() else { return Ok(()) };
         // PostgreSQL waits for its clients on SIGTERM, but disconnects them on SIGINT.
-        let signal = if self.kind == Kind::Postgres { "-INT" } else { "-TERM" };
+        let signal = if matches!(self.kind, Kind::Postgres | Kind::Postgres18) { "-INT" } else { "-TERM" };
         succeed(Command::new("kill").args([signal, &process.id().to_string()]))?;
         if wait_until(&mut process, now() + PATIENCE, || false)?.is_none() {
             drop(process.kill());
@@ -152,7 +164,7 @@ impl Service {
         match self.kind {
             Kind::Kafka => self.address.to_string(),
             Kind::Registry => format!("http://{}/apis/ccompat/v6", self.address),
-            Kind::Postgres => format!("postgres://postgres@{}/postgres", self.address),
+            Kind::Postgres | Kind::Postgres18 => format!("postgres://postgres@{}/postgres", self.address),
         }
     }
 

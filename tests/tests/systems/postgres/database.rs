@@ -33,9 +33,9 @@ impl Session {
         self.try_rows(sql).unwrap_or_else(|error| panic!("{sql}: {error:?}"))
     }
 
-    fn open(service: &Service) -> Self {
+    fn open(url: &str) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let mut config: Config = service.url().parse().expect("a URL");
+        let mut config: Config = url.parse().expect("a URL");
         let (client, connection) =
             runtime.block_on(config.password(PASSWORD).connect(NoTls)).expect("a connection");
         runtime.spawn(connection);
@@ -52,14 +52,27 @@ pub(crate) struct Database {
 impl Database {
     /// Starts a server and runs these statements.
     pub(crate) fn with(sql: &str) -> Self {
-        let service = Service::start(Kind::Postgres).expect("PostgreSQL starts");
+        Self::of_kind(Kind::Postgres, sql)
+    }
+
+    /// The same for a given version.
+    pub(crate) fn of_kind(kind: Kind, sql: &str) -> Self {
+        let service = Service::start(kind).expect("PostgreSQL starts");
         std::fs::write(service.path("secret"), PASSWORD).expect("the password is written");
-        let database = Self { session: Session::open(&service), service };
+        let database = Self { session: Session::open(&service.url()), service };
         // SCRAM is slow in a debug build, so it is left to the tests that make users of their own.
-        let rules = "host all postgres 127.0.0.1/32 password\nhost all all 127.0.0.1/32 scram-sha-256\n";
+        let rules =
+            "host all,replication postgres 127.0.0.1/32 password\nhost all all 127.0.0.1/32 scram-sha-256\n";
         std::fs::write(database.service.path("data/pg_hba.conf"), rules).expect("the rules are written");
         database.sql(&format!("SELECT pg_reload_conf(); {sql}"));
         database
+    }
+
+    /// Starts a standby of it, with these settings.
+    pub(crate) fn standby(&self, settings: &[&str]) -> Self {
+        let service = self.service.standby(settings).expect("the standby starts");
+        std::fs::write(service.path("secret"), PASSWORD).expect("the password is written");
+        Self { session: Session::open(&service.url()), service }
     }
 
     /// As [`Session::sql`].
@@ -69,7 +82,12 @@ impl Database {
 
     /// One more session.
     pub(crate) fn session(&self) -> Session {
-        Session::open(&self.service)
+        self.session_at(&self.service.url())
+    }
+
+    /// A session in another of its databases.
+    pub(crate) fn session_at(&self, url: &str) -> Session {
+        Session::open(url)
     }
 
     /// Starts the server again after it was stopped or killed.

@@ -50,6 +50,8 @@ impl Staging for Kept {
 struct Writing {
     sink: Box<dyn Sink>,
     committer: Box<dyn Committer>,
+    /// The split that the rows come from.
+    split: &'static str,
     epoch: Epoch,
     staged: Vec<StagedRef>,
     runtime: tokio::runtime::Runtime,
@@ -75,14 +77,15 @@ impl Writing {
             runtime.block_on(PostgresSink.open_staged(context.clone(), staging.clone())).expect("a sink");
         let committer =
             runtime.block_on(PostgresSink.committer_staged(context, staging)).expect("a committer");
-        Self { sink, committer, epoch: Epoch(0), staged: Vec::new(), runtime }
+        Self { sink, committer, split: "all", epoch: Epoch(0), staged: Vec::new(), runtime }
     }
 
     /// Writes rows, and expects exactly these to be rejected, with reasons that contain these words.
     #[track_caller]
     fn write(&mut self, text: &str, expected: &[(usize, &str)]) {
         let rows = rows(text);
-        let origin = Origin::new("in".into(), "all".into(), RowIds::Range { start: 0, len: rows.num_rows() });
+        let origin =
+            Origin::new("in".into(), self.split.into(), RowIds::Range { start: 0, len: rows.num_rows() });
         let refused = self.runtime.block_on(self.sink.write(Batch::new(rows, origin))).expect("a write");
         let agree = refused
             .iter()
@@ -119,6 +122,31 @@ fn the_sink_keeps_the_contract() {
             SinkCase::new(Arc::new(PostgresSink), settings, Mode::Streaming, batches, Arc::new(read_back));
         runtime().block_on(check_sink(&case));
     }
+}
+
+#[test]
+fn a_truncation_is_refused_once_changes_have_come_from_several_partitions() {
+    let db = Database::with("CREATE TABLE t (id int PRIMARY KEY, v text CHECK (v <> 'bad'))");
+    let open =
+        |split| Writing { split, ..Writing::new(db.settings(json!({"table": "t", "mode": "changes"}))) };
+    let mut sink = open("orders/0");
+    sink.commit().unwrap();
+    sink.write("insert 1 a, truncate, insert 2 b", &[]);
+    sink.split = "orders/1";
+    sink.write("insert 3 c", &[]);
+    sink.commit().unwrap();
+    assert_eq!(db.sql("SELECT id FROM t ORDER BY 1"), ["2", "3"]);
+
+    // After a restart or in a replay, the truncation may be the first row.
+    let mut sink = Writing { epoch: sink.epoch, ..open("orders/0") };
+    sink.write("truncate", &[(0, "several partitions of `orders`")]);
+    sink.write("truncate, insert 4 bad, insert 5 e", &[(0, "several partitions"), (1, "t_v_check")]);
+    sink.commit().unwrap();
+    assert_eq!(db.sql("SELECT id FROM t ORDER BY 1"), ["2", "3", "5"]);
+    sink.split = "ordered/0";
+    sink.write("truncate, insert 6 f", &[]);
+    sink.commit().unwrap();
+    assert_eq!(db.sql("SELECT id FROM t"), ["6"]);
 }
 
 #[test]

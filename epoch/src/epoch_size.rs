@@ -7,7 +7,7 @@ use conveyor_model::progress::FIRST_EPOCH_ROWS;
 /// Epochs are never made smaller to publish faster than this.
 const LEAST_AIM: Duration = Duration::from_millis(500);
 /// An epoch has at most this many times the rows of one before it: a quota lets a first burst pass at once.
-const GROWTH: u64 = 4;
+const GROWTH: u64 = 2;
 /// Epochs that sources may have read before a new limit reaches them.
 const READ_AHEAD: u32 = 2;
 
@@ -52,10 +52,10 @@ impl EpochSize {
 mod tests {
     use super::*;
 
-    /// The limit after 40 full epochs, each read while the one before it was published.
+    /// The limit after 80 full epochs, each read while the one before it was published.
     fn settled(size: &mut EpochSize, us_per_epoch: u64, us_per_row: u64) -> u64 {
         let mut read = [size.rows; 2];
-        for _ in 0..40 {
+        for _ in 0..80 {
             read = [read[1], size.published(read[0], us_per_epoch + read[0] * us_per_row)];
         }
         size.rows

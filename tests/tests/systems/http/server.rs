@@ -77,6 +77,16 @@ fn rows_of_every_format_are_published_when_they_are_answered_and_bad_ones_are_re
 }
 
 #[test]
+fn in_a_cluster_a_request_does_not_wait_for_the_interval() {
+    let (mut rig, address) = (Rig::new(Form::Cluster, &[]), free_address().expect("a port"));
+    serve(&mut rig, address, &spec(address, "commitTimeout: 1m").replace("200ms", "1h"));
+    for n in 0..5 {
+        ask(&Message::rows([n]), address, 200);
+        assert_each_once(written(&rig).iter().map(id), n + 1);
+    }
+}
+
+#[test]
 fn what_is_refused_has_its_status_and_leaves_no_row() {
     let (mut rig, address) = rig();
     put(&rig, "token", "first-secret\n");

@@ -1,23 +1,27 @@
 //! A SQL connection. Values are sent as text, and every call has a timeout.
+//!
+//! Behind a pooler, settings last for one transaction and are sent with every request.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conveyor_model::{Error, Result};
+use conveyor_model::Result;
 use futures::{FutureExt, SinkExt, StreamExt};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinHandle;
 use tokio_postgres::config::SslMode;
-use tokio_postgres::{Client, CopyInSink, NoTls, SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream};
+use tokio_postgres::{
+    Client, Config, CopyInSink, NoTls, SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream,
+};
 
 use super::fault::{Fault, malformed};
-use super::server::{SESSION, Server};
-use super::types::Type;
-use crate::codes;
-
-/// Oldest supported major version: the first to publish partition changes under the parent table's name.
-const OLDEST: u32 = 13;
+use super::server::{LoggedIn, Login, Server};
+use super::session::{FIXED_STYLE, Setting, known, with_common};
+use super::sql::{joined, literal};
 
 /// A task that is aborted on drop.
 pub(super) struct AbortOnDrop(pub(super) JoinHandle<()>);
@@ -33,38 +37,70 @@ pub(super) struct Connection {
     pub(super) server: Arc<Server>,
     /// Such as `16.2`.
     pub(super) version: String,
+    /// Whether a pooler is in between. Nothing in the session may then outlast a transaction.
+    pub(super) pooled: bool,
+    /// Whether the time zone of the role, the database or `url` is UTC.
+    pub(super) is_utc: bool,
+    /// Behind a pooler: the settings of each transaction.
+    local: Mutex<BTreeMap<String, String>>,
     client: Client,
     _driver: AbortOnDrop,
 }
 
 impl Connection {
-    /// Connects and logs in.
+    /// Opens a session in which values have the same text on every server. It is not for the user's SQL.
     pub(super) async fn open(server: &Arc<Server>) -> Result<Self> {
-        let mut config = server.config.clone();
-        // The stream is already encrypted if required.
-        config.ssl_mode(SslMode::Disable).password(server.password()?);
-        let stream = server.stream().boxed().await?;
-        let login = server.connecting(config.connect_raw(stream, NoTls).boxed()).await?;
-        let (client, driver) = login.map_err(|e| server.login_failed(Fault::of(e, &server.place)))?;
-        server.logged_in();
-        let version = driver.parameter("server_version").and_then(|v| v.split(' ').next());
-        let version = version.unwrap_or_default().to_owned();
-        if version.split('.').next().and_then(|major| major.parse::<u32>().ok()).is_some_and(|v| v < OLDEST) {
-            return Err(Error::bad_input(
-                codes::POSTGRES_VERSION,
-                format!("the server is PostgreSQL {version}"),
-            )
-            .in_split(&server.place)
-            .help("use version 13 or newer"));
-        }
+        Self::open_with(server, &FIXED_STYLE).await
+    }
+
+    /// Opens a session with these settings.
+    pub(super) async fn open_with(server: &Arc<Server>, settings: &[Setting<'_>]) -> Result<Self> {
+        let Login { stream, version, zone, pooled, .. } = Login::open(server, false).boxed().await?;
+        let mut config = Config::new();
+        config.user("conveyor").ssl_mode(SslMode::Disable);
+        let started = config.connect_raw(LoggedIn::new(stream), NoTls).boxed().await;
+        let (client, driver) = started.map_err(|error| Fault::of(error, &server.place))?;
         let driver = AbortOnDrop(tokio::spawn(async move {
             if let Err(error) = driver.await {
                 tracing::debug!(%error, "a connection to PostgreSQL has ended");
             }
         }));
-        let connection = Self { server: server.clone(), version, client, _driver: driver };
-        connection.run(SESSION).await?;
+        let is_utc = matches!(zone.trim_start_matches("Etc/"), "UTC" | "GMT");
+        let connection = Self {
+            server: server.clone(),
+            version,
+            pooled,
+            is_utc,
+            local: Mutex::default(),
+            client,
+            _driver: driver,
+        };
+        connection.set(&with_common(settings)).await?;
         Ok(connection)
+    }
+
+    /// Changes settings for all later requests. Call outside a transaction.
+    pub(super) async fn set(&self, settings: &[Setting<'_>]) -> Result<(), Fault> {
+        let rows = self.rows(&known(settings, !self.pooled)).await?;
+        if self.pooled {
+            // A transaction has read its defaults before its first statement.
+            let name = |name: &str| name.replace("default_transaction_read_only", "transaction_read_only");
+            self.local
+                .lock()
+                .extend(rows.iter().filter_map(|row| Some((name(row.get(0)?), literal(row.get(1)?)))));
+        }
+        Ok(())
+    }
+
+    /// Puts the local settings before statements. The statements of one request share a transaction.
+    fn request<'a>(&self, sql: &'a str) -> Cow<'a, str> {
+        // A failed transaction accepts nothing before its rollback.
+        if !self.pooled || sql.starts_with("ROLLBACK") {
+            return sql.into();
+        }
+        let local = self.local.lock();
+        let settings = joined(local.iter().map(|(name, value)| format!("SET LOCAL {name} = {value}; ")), "");
+        (settings + sql).into()
     }
 
     /// Whether the server has ended the session.
@@ -74,12 +110,12 @@ impl Connection {
 
     /// Runs statements.
     pub(super) async fn run(&self, sql: &str) -> Result<(), Fault> {
-        self.call(self.client.batch_execute(sql).boxed()).await
+        self.call(self.client.batch_execute(&self.request(sql)).boxed()).await
     }
 
     /// All rows of statements.
     pub(super) async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, Fault> {
-        let messages = self.call(self.client.simple_query(sql).boxed()).await?;
+        let messages = self.call(self.client.simple_query(&self.request(sql)).boxed()).await?;
         let row = |message| if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None };
         Ok(messages.into_iter().filter_map(row).collect())
     }
@@ -102,20 +138,13 @@ impl Connection {
             .collect()
     }
 
-    /// Names and types of a query's columns, without running it.
-    pub(super) async fn describe(&self, query: &str) -> Result<Vec<(String, Type)>> {
-        let statement = self.call(self.client.prepare(query).boxed()).await?;
-        let columns = statement.columns().iter();
-        Ok(columns.map(|c| (c.name().to_owned(), Type::of(c.type_(), c.type_modifier()))).collect())
-    }
-
     /// Streams the rows of a query.
     pub(super) async fn stream(&self, query: &str) -> Result<RowStream<'_>> {
-        let rows = Box::pin(self.call(self.client.simple_query_raw(query).boxed()).await?);
+        let rows = Box::pin(self.call(self.client.simple_query_raw(&self.request(query)).boxed()).await?);
         Ok(RowStream { connection: self, rows })
     }
 
-    /// Begins a `COPY … FROM STDIN`.
+    /// Begins a `COPY … FROM STDIN`. Behind a pooler, call it within a transaction.
     pub(super) async fn copy(&self, statement: &str) -> Result<CopyIn<'_>, Fault> {
         Ok(CopyIn {
             connection: self,

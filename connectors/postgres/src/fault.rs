@@ -4,6 +4,7 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Kind};
 
 use crate::codes;
+use crate::sql::joined;
 
 /// Why a statement failed.
 #[derive(Debug)]
@@ -40,6 +41,15 @@ impl Fault {
             context: said.where_().unwrap_or_default().to_owned(),
             place: place.to_owned(),
         }))
+    }
+
+    /// Converts the body of an `ErrorResponse`.
+    pub(super) fn of_message(body: &[u8], place: &str) -> Self {
+        let text = String::from_utf8_lossy(body);
+        let fields =
+            |letters: &[char]| joined(text.split('\0').filter_map(|f| f.strip_prefix(letters)), ": ");
+        let (state, reason) = (fields(&['C']), fields(&['M', 'D']));
+        Self::Server(Box::new(Refusal { state, reason, place: place.to_owned(), ..Refusal::default() }))
     }
 
     /// The SQLSTATE, or an empty string.
@@ -114,6 +124,8 @@ impl From<Fault> for Error {
                 Error::bad_input(codes::POSTGRES_RIGHTS, "the user lacks a privilege in PostgreSQL")
                     .help("grant it: docs/systems/postgres.md lists what is required")
             }
+            (_, "53300") => Error::new(Kind::Unavailable, codes::POSTGRES_BUSY, "PostgreSQL has no free session")
+                .help("each sink needs two: raise `max_connections`, or connect through a pooler in transaction mode"),
             // Connections, deadlocks, resources such as the disk, shutdowns, locks, and a standby after a failover.
             ("08" | "40" | "53" | "57" | "58", _) | (_, "55006" | "55P03" | "25006" | "25P03") => {
                 Error::new(Kind::Unavailable, codes::POSTGRES_BUSY, "PostgreSQL is temporarily unavailable")
@@ -137,7 +149,7 @@ pub(super) fn unreachable(place: &str, cause: impl Into<Box<dyn std::error::Erro
 /// The error for a protocol violation by the server.
 pub(super) fn malformed(what: impl std::fmt::Display) -> Error {
     Error::runtime(codes::POSTGRES_PROTOCOL, format!("a response from PostgreSQL cannot be read: {what}"))
-        .help("check that `url` points to PostgreSQL 13 or newer, and not to a connection pooler")
+        .help("check that `url` points to PostgreSQL 13 or newer")
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod lookup;
 mod query;
 mod rows;
 mod server;
+mod session;
 mod sink;
 mod source;
 mod sql;

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use super::connection::Connection;
 use super::rows::{Texts, project};
 use super::server::{self, Outage, READER, Server};
+use super::session::{selected, style_for};
 use super::sql::{TableName, list, literal, names, subquery};
 use super::types::{self, Type};
 use super::{query, values};
@@ -60,11 +61,7 @@ struct Relation {
 }
 
 impl Relation {
-    async fn open(
-        config: &Config,
-        request: &LookupRequest,
-        projection: &[String],
-    ) -> Result<(Self, Connection)> {
+    async fn open(config: &Config, request: &LookupRequest, projection: &[String]) -> Result<Self> {
         let from = match (&config.table, &config.query) {
             (Some(table), None) => TableName::parse(table)?.sql(),
             (None, Some(query)) => subquery(query),
@@ -77,19 +74,22 @@ impl Relation {
             }
         };
         let server = Server::new(&config.server, READER)?;
-        let connection = Connection::open(&server).await?;
-        let columns = query::columns(&connection, &from).await?;
+        let columns = query::columns(&server, &from).await?;
         let schema = Schema::new(types::fields(&columns, &request.declared)?);
         let schema = if projection.is_empty() { Arc::new(schema) } else { project(&schema, projection)? };
-        Ok((Self { server, from, columns, schema, idle: Mutex::default() }, connection))
+        Ok(Self { server, from, columns, schema, idle: Mutex::default() })
+    }
+
+    async fn connect(&self) -> Result<Connection> {
+        Connection::open_with(&self.server, &style_for(&self.columns)).await
     }
 
     fn names(&self) -> Vec<String> {
         self.schema.fields().iter().map(|field| field.name().clone()).collect()
     }
 
-    fn select(&self) -> String {
-        format!("SELECT {} FROM {}", names(self.names()), self.from)
+    fn select(&self, connection: &Connection) -> String {
+        format!("SELECT {} FROM {}", selected(&self.names(), &self.columns, connection.is_utc), self.from)
     }
 
     fn batch(&self, texts: &mut Texts) -> Result<RecordBatch> {
@@ -123,12 +123,12 @@ impl Relation {
         let idle = self.idle.lock().pop().filter(|connection| !connection.is_closed());
         let connection = match idle {
             Some(connection) => connection,
-            None => Connection::open(&self.server).await?,
+            None => self.connect().await?,
         };
         let mut texts = Texts::new(self.schema.fields().len());
         let mut parts: Vec<&[String]> = tuples.chunks(KEYS).collect();
         while let Some(part) = parts.pop() {
-            let query = format!("{} WHERE ({key}) IN ({})", self.select(), list(part));
+            let query = format!("{} WHERE ({key}) IN ({})", self.select(&connection), list(part));
             match connection.rows(&query).await {
                 Ok(rows) => rows.iter().for_each(|row| texts.push(|at| row.get(at))),
                 Err(fault) if !fault.state().starts_with("22") => return Err(fault.into()),
@@ -169,12 +169,13 @@ impl TypedLookup for PostgresLookup {
     type Settings = Config;
 
     async fn discover(&self, config: &Config, request: &LookupRequest) -> Result<SchemaRef> {
-        Ok(Relation::open(config, request, &[]).await?.0.schema)
+        Ok(Relation::open(config, request, &[]).await?.schema)
     }
 
     async fn load(&self, config: Config, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
-        let (relation, connection) = Relation::open(&config, request, &request.projection).await?;
-        let mut rows = connection.stream(&relation.select()).await?;
+        let relation = Relation::open(&config, request, &request.projection).await?;
+        let connection = relation.connect().await?;
+        let mut rows = connection.stream(&relation.select(&connection)).await?;
         let (mut texts, mut batches) = (Texts::new(relation.schema.fields().len()), Vec::new());
         while let Some(row) = rows.next().await? {
             if texts.is_full(BATCH_ROWS) {
@@ -195,14 +196,14 @@ impl TypedLookup for PostgresLookup {
         if config.mode != LookupMode::Key {
             return Ok(None);
         }
-        Ok(Some(Arc::new(Relation::open(&config, request, &request.projection).await?.0)))
+        Ok(Some(Arc::new(Relation::open(&config, request, &request.projection).await?)))
     }
 
     async fn test_connection(&self, config: &Config, request: &LookupRequest) -> Result<Probe> {
-        let (relation, connection) = Relation::open(config, request, &[]).await?;
-        query::probe(&connection, &relation.from).await?;
+        let relation = Relation::open(config, request, &[]).await?;
+        let version = query::probe(&relation.server, &relation.from).await?;
         Ok(Probe::of([
-            format!("server {}", connection.version),
+            format!("server {version}"),
             format!("{} columns", relation.columns.len()),
             "may read".to_owned(),
         ]))

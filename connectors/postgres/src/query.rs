@@ -4,6 +4,7 @@
 //! that value. Rows with equal values are distinguished by a digest.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_connector_sdk::settings::Settings;
@@ -17,9 +18,10 @@ use tokio::time::{Instant, sleep};
 use super::connection::Connection;
 use super::fault::malformed;
 use super::rows::Texts;
-use super::server::READER;
+use super::server::{Login, READER, Server};
+use super::session::{FIXED_STYLE, Setting, selected, style_for};
 use super::source::Feed;
-use super::sql::{digest, list, literal, names, quoted, subquery};
+use super::sql::{digest, list, literal, quoted, subquery};
 use super::types::{Type, no_column};
 use crate::codes;
 
@@ -48,8 +50,8 @@ pub(super) struct Settings {
 
 impl Settings {
     /// The query's columns.
-    pub(super) async fn columns(&self, connection: &Connection) -> Result<Vec<(String, Type)>> {
-        let columns = columns(connection, &subquery(&self.query)).await?;
+    pub(super) async fn columns(&self, server: &Arc<Server>) -> Result<Vec<(String, Type)>> {
+        let columns = columns(server, &subquery(&self.query)).await?;
         let known = || columns.iter().map(|(name, _)| name);
         match self.incremental.iter().chain(&self.key).find(|name| !known().any(|known| known == *name)) {
             Some(name) => Err(no_column(name, known())),
@@ -71,8 +73,8 @@ impl Settings {
 }
 
 /// The columns of a table or a subquery.
-pub(super) async fn columns(connection: &Connection, from: &str) -> Result<Vec<(String, Type)>> {
-    let columns = connection.describe(&format!("SELECT * FROM {from}")).await?;
+pub(super) async fn columns(server: &Arc<Server>, from: &str) -> Result<Vec<(String, Type)>> {
+    let columns = Login::open(server, false).await?.describe(&format!("SELECT * FROM {from}")).await?;
     let mut seen = BTreeSet::new();
     if let Some((name, _)) = columns.iter().find(|(name, _)| !seen.insert(name)) {
         return Err(Error::bad_input(
@@ -84,9 +86,11 @@ pub(super) async fn columns(connection: &Connection, from: &str) -> Result<Vec<(
     Ok(columns)
 }
 
-/// Checks permission to read a table or a subquery.
-pub(super) async fn probe(connection: &Connection, from: &str) -> Result<()> {
-    Ok(connection.run(&format!("SELECT * FROM {from} LIMIT 0")).await?)
+/// Checks permission to read a table or a subquery, and returns the server's version.
+pub(super) async fn probe(server: &Arc<Server>, from: &str) -> Result<String> {
+    let connection = Connection::open_with(server, &[]).await?;
+    connection.run(&format!("SELECT * FROM {from} LIMIT 0")).await?;
+    Ok(connection.version)
 }
 
 /// How far a query is read.
@@ -105,9 +109,42 @@ pub(super) struct Progress {
     digest_of: u64,
     /// Without an incremental column: the sum of the hashes of the rows read.
     sum: u64,
+    /// The values that the settings in [`FIXED_STYLE`] had when the digests were made. `None` stands for the fixed ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    style: Option<Vec<String>>,
+    /// If `url` is a secret: hashes of the database's name and of its whole address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    origin: Option<[u64; 2]>,
+}
+
+/// The settings that a stored style stands for.
+fn style_settings(style: Option<&[String]>) -> Vec<Setting<'_>> {
+    let Some(values) = style else { return FIXED_STYLE.to_vec() };
+    FIXED_STYLE.iter().zip(values).map(|((name, _), value)| (*name, value.as_str())).collect()
 }
 
 impl Progress {
+    /// Treats a changed secret as a plan treats an edited `url`.
+    fn check_origin(&mut self, server: &Server) -> Result<()> {
+        let origin = server.is_secret().then(|| [fnv1a(&server.database), fnv1a(&server.identity)]);
+        let Some((before, now)) = std::mem::replace(&mut self.origin, origin).zip(origin) else {
+            return Ok(());
+        };
+        if before[0] != now[0] {
+            let message = "`url` names another database than the one that the query was read from";
+            return Err(Error::bad_input(codes::POSTGRES_OTHER_DATABASE, message)
+                .in_split(&server.place)
+                .help("restore the secret, or read the new database from the beginning with `--reset`"));
+        }
+        if before != now {
+            tracing::warn!(
+                "{} has a new host or port: unless it leads to the same database, rows are missed without `--reset`",
+                server.place
+            );
+        }
+        Ok(())
+    }
+
     /// Records a row; true if new. Rows come by value and digest; `copy` counts earlier ones equal in both.
     fn admits(&mut self, digest: u64, copy: usize) -> bool {
         let mut at = self.seen.partition_point(|seen| *seen < digest);
@@ -130,11 +167,20 @@ impl Progress {
 }
 
 /// Reads from a position on.
-pub(super) async fn read(settings: &Settings, feed: &mut Feed, at: Progress) -> Result<()> {
-    let connection = Connection::open(&feed.server).await?;
-    connection.run("SET default_transaction_read_only = on").await?;
-    let columns = feed.context.full_schema.fields().iter().map(|field| field.name().clone()).collect();
-    let mut query = Query { settings, connection, feed, from: subquery(&settings.query), columns, at };
+pub(super) async fn read(settings: &Settings, feed: &mut Feed, mut at: Progress) -> Result<()> {
+    let from = subquery(&settings.query);
+    let types = columns(&feed.server, &from).await?;
+    at.check_origin(&feed.server)?;
+    let session = [style_for(&types), vec![("default_transaction_read_only", "on")]].concat();
+    let connection = Connection::open_with(&feed.server, &session).await?;
+    let current = list(FIXED_STYLE.map(|(name, _)| format!("({})", literal(name))));
+    let current =
+        connection.rows(&format!("SELECT current_setting(column1) FROM (VALUES {current}) names")).await?;
+    let style = Some(current.iter().filter_map(|row| row.get(0)).map(str::to_owned).collect());
+    let columns: Vec<_> =
+        feed.context.full_schema.fields().iter().map(|field| field.name().clone()).collect();
+    let selected = selected(&columns, &types, connection.is_utc);
+    let mut query = Query { settings, connection, feed, from, columns, selected, style, at };
     match &settings.incremental {
         Some(column) => query.follow(&quoted(column)).await,
         None => query.once().await,
@@ -147,6 +193,10 @@ struct Query<'a> {
     feed: &'a mut Feed,
     from: String,
     columns: Vec<String>,
+    /// The select list for `columns`.
+    selected: String,
+    /// The style of this session, as a position stores it.
+    style: Option<Vec<String>>,
     at: Progress,
 }
 
@@ -157,10 +207,10 @@ impl Query<'_> {
             return Ok(());
         }
         self.connection
-            .run("SET synchronize_seqscans = off; SET max_parallel_workers_per_gather = 0")
+            .set(&[("synchronize_seqscans", "off"), ("max_parallel_workers_per_gather", "0")])
             .await?;
         let mut rows =
-            self.connection.stream(&format!("SELECT {} FROM {}", names(&self.columns), self.from)).await?;
+            self.connection.stream(&format!("SELECT {} FROM {}", self.selected, self.from)).await?;
         let hash_of = |row: &tokio_postgres::SimpleQueryRow| {
             (0..row.len()).fold(0, |all: u64, at| fnv1a((all ^ row.get(at).map_or(0, fnv1a)).to_le_bytes()))
         };
@@ -202,11 +252,14 @@ impl Query<'_> {
             (self.at.seen, self.at.floor) = (Vec::new(), None);
         }
         self.warn_if_behind(column).await?;
+        if self.at.seen.is_empty() && self.at.floor.is_none() {
+            self.at.style.clone_from(&self.style);
+        }
         loop {
             if self.at.value.is_none() && !self.at.closed {
-                self.read_where(&format!("{column} IS NULL"), column, &digest).await?;
+                self.read_ties(&format!("{column} IS NULL"), column, &digest).await?;
             }
-            let rest = match &self.at.value {
+            let mut rest = match &self.at.value {
                 Some(value) => {
                     format!("{column} {} {}", if self.at.closed { ">" } else { ">=" }, literal(value))
                 }
@@ -216,6 +269,13 @@ impl Query<'_> {
             if let Some(greatest) = self.connection.value(&greatest).await? {
                 if self.at.value.as_ref() != Some(&greatest) {
                     self.await_open_transactions().await?;
+                }
+                if let Some(value) = self.at.value.as_deref().map(literal)
+                    && !self.at.closed
+                    && self.at.style != self.style
+                {
+                    self.read_ties(&format!("{column} = {value}"), column, &digest).await?;
+                    rest = format!("{column} > {value}");
                 }
                 self.read_where(&format!("{rest} AND {column} <= {}", literal(&greatest)), column, &digest)
                     .await?;
@@ -241,6 +301,16 @@ impl Query<'_> {
         Ok(())
     }
 
+    /// Reads the rows with the position's value. Digests depend on the time zone, so it is the one in which they were made.
+    async fn read_ties(&mut self, condition: &str, column: &str, digest: &str) -> Result<()> {
+        if self.at.style == self.style {
+            return self.read_where(condition, column, digest).await;
+        }
+        self.connection.set(&style_settings(self.at.style.as_deref())).await?;
+        self.read_where(condition, column, digest).await?;
+        Ok(self.connection.set(&style_settings(self.style.as_deref())).await?)
+    }
+
     async fn read_where(&mut self, condition: &str, column: &str, digest: &str) -> Result<()> {
         let width = self.columns.len();
         // Let the server decide which values are equal: `1.0` and `1.00` are.
@@ -249,7 +319,7 @@ impl Query<'_> {
         let extra = format!("{column}, {digest}, {tied}, dense_rank() OVER (ORDER BY {column})");
         let query = format!(
             "SELECT {}, {extra} FROM {} WHERE {condition} ORDER BY {}, {}",
-            names(&self.columns),
+            self.selected,
             self.from,
             width + 1,
             width + 2
@@ -262,6 +332,7 @@ impl Query<'_> {
             let (rank, digest) = rank.zip(digest).ok_or_else(|| malformed("a row has no digest"))?;
             if rank != last.0 && row.get(width + 2) == Some("f") {
                 self.at.move_to(row.get(width).unwrap_or_default());
+                self.at.style.clone_from(&self.style);
             }
             copy = if std::mem::replace(&mut last, (rank, digest)) == last { copy + 1 } else { 0 };
             if self.at.admits(digest, copy) {

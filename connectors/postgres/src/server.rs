@@ -1,56 +1,71 @@
 //! Settings shared by all roles: the server's address, how to connect, and timeouts.
 
-use std::io;
+mod certificates;
+mod logged_in;
+mod login;
+mod tls;
+mod url;
+
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::settings::{Setting, Settings};
 use conveyor_connector_sdk::tls::Tls;
+use conveyor_model::connector::FieldKind;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::retry::{RetryPolicy, jitter_seed};
-use conveyor_model::secret::{SecretRef, Secrets as _};
+use conveyor_model::secret::{SecretPlace, SecretRef, Secrets as _};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_objects::EnvSecrets;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout};
-use tokio_postgres::Config;
-use tokio_postgres::config::{ChannelBinding, Host, SslMode};
 
-use super::fault::{Fault, unreachable};
+pub(super) use self::logged_in::LoggedIn;
+pub(super) use self::login::Login;
+use self::tls::Policy;
+use self::url::Url;
 use crate::codes;
-
-/// Makes values' text form the same on every server, and keeps a role's timeouts from ending a long read.
-pub(super) const SESSION: &str = "
-    SELECT set_config(name, value, false) FROM (VALUES
-        ('DateStyle', 'ISO, YMD'), ('TimeZone', 'UTC'), ('IntervalStyle', 'iso_8601'), ('extra_float_digits', '3'),
-        ('bytea_output', 'hex'), ('client_min_messages', 'error'), ('jit', 'off'), ('default_transaction_isolation', 'read committed'),
-        ('statement_timeout', '0'), ('transaction_timeout', '0'), ('idle_session_timeout', '0'),
-        ('idle_in_transaction_session_timeout', '0'), ('tcp_keepalives_idle', '30')
-    ) wanted (name, value) WHERE current_setting(name, true) IS NOT NULL";
 
 /// The `application_name` of sessions that never write rows.
 pub(super) const READER: &str = "conveyor-reader";
 /// The `application_name` of the sink's sessions.
 pub(super) const WRITER: &str = "conveyor-writer";
 
-const CONNECT: Duration = Duration::from_secs(20);
 /// How long a response may take before the status reports it.
 const SLOW: Duration = Duration::from_secs(3);
+
+/// A required setting that is empty if it is written as a secret.
+#[derive(Clone)]
+struct PlainUrl(Option<String>);
+
+impl Setting for PlainUrl {
+    const KIND: FieldKind = FieldKind::Text;
+
+    fn parse(value: &Value) -> Result<Self, String> {
+        Option::parse(value).map(Self)
+    }
+}
 
 /// How the server is reached.
 #[derive(Clone, Settings)]
 #[setting(operational)]
 pub(super) struct Settings {
-    /// `postgres://USER@HOST:PORT/DATABASE`. Connections to other machines use TLS and verify the certificate, unless the URL ends with
-    /// `?sslmode=disable`.
-    url: String,
+    /// `postgres://USER@HOST:PORT/DATABASE`, or another connection string of libpq, without a password.
+    url: PlainUrl,
+    /// The connection string as a secret. It may contain the password, and is read again for each connection.
+    #[setting(name = "url")]
+    secret_url: Option<SecretRef>,
     /// The user's password. It is read again for each connection.
     password: Option<SecretRef>,
     /// Certificates. If given, connections to this machine use TLS too.
     tls: Option<Tls>,
+    /// Requires TLS and verifies the certificate and host name if the server is on another machine or `tls` is given, even with
+    /// `sslmode` `prefer` or `require`. With `false`, these modes verify as little as in libpq.
+    #[setting(default = true)]
+    always_verify: bool,
     /// How long to wait for one response from the server.
     #[setting(default = "10m")]
     timeout: Duration,
@@ -65,87 +80,104 @@ impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
 
 /// A database on a server.
 pub(super) struct Server {
-    pub(super) config: Config,
-    /// `host:port/database`.
+    /// For messages: `host:port/database`, or the name of the secret that holds `url`.
     pub(super) place: String,
+    /// For comparisons: `host:port/database`. If the secret cannot be read in this process, its name.
+    pub(super) identity: String,
+    /// The name of the database, with the same exception.
+    pub(super) database: String,
     pub(super) timeout: Duration,
-    /// A name, an address, or the folder of a Unix socket.
-    host: String,
-    port: u16,
+    connect_timeout: Duration,
+    application: &'static str,
     settings: Settings,
     has_logged_in: AtomicBool,
     waiting: OnceLock<Waiting>,
 }
 
+impl Settings {
+    fn text(&self) -> Result<String> {
+        let Some(secret) = &self.secret_url else { return Ok(self.url.0.clone().unwrap_or_default()) };
+        String::from_utf8(EnvSecrets.resolve(secret)?).map_err(|_| url::bad("is not valid UTF-8 text"))
+    }
+}
+
 impl Server {
-    /// From a connector's settings, for sessions named [`READER`] or [`WRITER`].
-    pub(super) fn new(settings: &Settings, application: &str) -> Result<Arc<Self>> {
-        let mut settings = settings.clone();
-        let url = settings
-            .url
-            .replace("sslmode=verify-full", "sslmode=require")
-            .replace("sslmode=verify-ca", "sslmode=require");
-        // The parser's error may quote part of a password.
-        let mut config: Config =
-            url.parse().map_err(|_| bad_url("is not a URL, or has an unknown parameter"))?;
-        if config.get_password().is_some() {
-            return Err(bad_url("contains a password, which would be stored with the plan"));
-        }
-        if config.get_channel_binding() == ChannelBinding::Require {
-            return Err(bad_url(
-                "requires channel binding, which is not supported; the server's certificate is verified instead",
-            ));
-        }
-        let host = match config.get_hosts() {
-            [Host::Tcp(host)] if config.get_hostaddrs().is_empty() => host.clone(),
-            [Host::Unix(folder)] => folder.display().to_string(),
-            _ => return Err(bad_url("must name one host")),
-        };
-        let user = config.get_user().ok_or_else(|| bad_url("names no user"))?;
-        let database = config.get_dbname().unwrap_or(user).to_owned();
-        let port = config.get_ports().first().copied().unwrap_or(5432);
-        let local = host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
-        match config.get_ssl_mode() {
-            SslMode::Disable if settings.tls.is_some() => {
-                return Err(bad_url("turns TLS off, but `tls` is given"));
+    /// From a connector's settings, for sessions named [`READER`] or [`WRITER`]. A missing secret fails only the login.
+    pub(super) fn new(settings: &Settings, application: &'static str) -> Result<Arc<Self>> {
+        let secret = settings.secret_url.as_ref().map(|reference| match &reference.secret {
+            SecretPlace::Env(name) => format!("the URL in ${name}"),
+            SecretPlace::File(path) => format!("the URL in {path}"),
+        });
+        let url = settings.text().ok().map(|text| Url::parse(&text)).transpose()?;
+        if let Some(url) = &url {
+            Policy::new(settings, url, &url.hosts[0])?;
+            if url.password.is_some() && secret.is_none() {
+                return Err(url::bad("contains a password, which would be stored with the plan").help(
+                    "write `url: {secret: {env: DATABASE_URL}}`, or move the password to `password: {secret: {env: PGPASSWORD}}`",
+                ));
             }
-            SslMode::Disable => {}
-            SslMode::Prefer if local => {}
-            _ => settings.tls = Some(settings.tls.unwrap_or_default()),
         }
-        let place = format!("{}:{port}/{database}", if host == "localhost" { "127.0.0.1" } else { &host });
-        config.dbname(database).application_name(application);
-        let timeout = settings.timeout;
+        let identity = url.as_ref().map(Url::place).or(secret.clone()).unwrap_or_default();
         Ok(Arc::new(Self {
-            config,
-            place,
-            timeout,
-            host,
-            port,
-            settings,
+            place: secret.unwrap_or_else(|| identity.clone()),
+            database: url.as_ref().map_or(&identity, |url| &url.database).clone(),
+            identity,
+            timeout: settings.timeout,
+            connect_timeout: url.map_or(settings.timeout, |url| url.connect_timeout),
+            application,
+            settings: settings.clone(),
             has_logged_in: false.into(),
             waiting: OnceLock::new(),
         }))
     }
 
-    /// The database that the settings name, regardless of the user.
-    pub(super) fn place_of(settings: &Settings) -> Option<String> {
-        Self::new(settings, READER).ok().map(|server| server.place.clone())
+    /// Whether `url` is a secret, whose value may change without an edit of the manifest.
+    pub(super) fn is_secret(&self) -> bool {
+        self.settings.secret_url.is_some()
     }
 
-    /// The current password.
-    pub(super) fn password(&self) -> Result<Vec<u8>> {
-        self.settings.password.as_ref().map_or(Ok(Vec::new()), |secret| EnvSecrets.resolve(secret))
+    /// Names a table for the planner, which may show it. If `url` is a secret, the name has only a hash of the database.
+    pub(super) fn product(&self, table: &str) -> String {
+        self.products(table)[usize::from(self.is_secret())].clone()
+    }
+
+    /// Both names that [`Server::product`] may give a table of this database.
+    pub(super) fn products(&self, table: &str) -> [String; 2] {
+        [format!("{}/{table}", self.identity), format!("{:016x}/{table}", fnv1a(&self.identity))]
+    }
+
+    /// The current connection string. A secret may get a new password, but must keep its database.
+    fn url(&self) -> Result<Url> {
+        let url = Url::parse(&self.settings.text()?)?;
+        if url.place() == self.identity {
+            return Ok(url);
+        }
+        Err(Error::bad_input(
+            codes::POSTGRES_OTHER_DATABASE,
+            "`url` names another host or database than at the start",
+        )
+        .in_split(&self.place)
+        .help("restore the secret, or start the pipeline again if the database has moved"))
+    }
+
+    /// The current password, for a server that asks for one.
+    fn password(&self, url: &Url) -> Result<Vec<u8>> {
+        if let Some(secret) = &self.settings.password {
+            return EnvSecrets.resolve(secret);
+        }
+        url.password.clone().map(String::into_bytes).ok_or_else(|| {
+            Error::bad_input(codes::POSTGRES_NO_PASSWORD, "no password is given, and PostgreSQL asks for one")
+                .help("add `password: {secret: {env: PGPASSWORD}}` next to `url`; no variable is read by default")
+        })
     }
 
     /// Records that a login has succeeded.
-    pub(super) fn logged_in(&self) {
+    fn logged_in(&self) {
         self.has_logged_in.store(true, Relaxed);
     }
 
     /// A login that worked before is retryable: passwords expire and are renewed.
-    pub(super) fn login_failed(&self, fault: Fault) -> Error {
-        let error = Error::from(fault);
+    fn login_failed(&self, error: Error) -> Error {
         if error.code() != codes::POSTGRES_LOGIN || !self.has_logged_in.load(Relaxed) {
             return error;
         }
@@ -155,51 +187,9 @@ impl Server {
             .help("renew the password; a secret file is read again at each attempt")
     }
 
-    /// A new connection, ready for the login.
-    pub(super) async fn stream(&self) -> Result<Box<dyn Stream>> {
-        let failed = |error: io::Error| unreachable(&self.place, error);
-        if self.host.starts_with('/') {
-            let socket = tokio::net::UnixStream::connect(format!("{}/.s.PGSQL.{}", self.host, self.port));
-            return Ok(Box::new(self.connecting(socket).await?.map_err(failed)?));
-        }
-        let socket =
-            self.connecting(TcpStream::connect((self.host.as_str(), self.port))).await?.map_err(failed)?;
-        let keepalive = socket2::TcpKeepalive::new()
-            .with_time(Duration::from_secs(30))
-            .with_interval(Duration::from_secs(5));
-        socket2::SockRef::from(&socket)
-            .set_tcp_keepalive(&keepalive)
-            .and(socket.set_nodelay(true))
-            .map_err(failed)?;
-        let Some(tls) = &self.settings.tls else { return Ok(Box::new(socket)) };
-        self.connecting(self.encrypt(socket, tls.client_config()?)).await?.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => Error::bad_input(codes::POSTGRES_TLS, "the connection to PostgreSQL cannot be encrypted")
-                .in_split(&self.place)
-                .because(error)
-                .help("set `tls.caCert` to the server's CA certificate, and use the host name in its certificate; or \
-                 end `url` with `?sslmode=disable`"),
-            _ => failed(error),
-        })
-    }
-
-    async fn encrypt(
-        &self,
-        mut socket: TcpStream,
-        config: rustls::ClientConfig,
-    ) -> io::Result<Box<dyn Stream>> {
-        let mut request = BytesMut::new();
-        postgres_protocol::message::frontend::ssl_request(&mut request);
-        socket.write_all(&request).await?;
-        if socket.read_u8().await? != b'S' {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the server does not support TLS"));
-        }
-        let name = self.host.clone().try_into().map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
-        Ok(Box::new(tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await?))
-    }
-
     /// Applies the connect timeout to one step of connecting.
     pub(super) async fn connecting<T>(&self, step: impl Future<Output = T>) -> Result<T> {
-        let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT);
+        let limit = self.connect_timeout;
         timeout(limit, step).await.map_err(|_| self.silent(limit))
     }
 
@@ -251,11 +241,6 @@ impl Server {
     }
 }
 
-fn bad_url(why: &str) -> Error {
-    Error::bad_input(codes::POSTGRES_URL, format!("the setting `url` {why}"))
-        .help("write `postgres://USER@HOST:PORT/DATABASE`, with `password: {secret: {env: NAME}}` and `tls` as separate settings")
-}
-
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_millis(3200));
 
 /// Retry state since the last success.
@@ -291,25 +276,42 @@ impl Outage {
 
 #[cfg(test)]
 mod tests {
-    use conveyor_connector_sdk::settings::Setting as _;
     use serde_json::json;
 
     use super::*;
 
+    fn server(url: impl Into<Value>) -> Result<Arc<Server>> {
+        Server::new(&Settings::parse(&json!({"url": url.into()})).unwrap(), READER)
+    }
+
     #[test]
-    fn other_machines_get_tls_and_urls_hold_no_password() {
-        let server = |url: &str| Server::new(&Settings::parse(&json!({"url": url})).unwrap(), READER);
-        let encrypted = |url| server(url).unwrap().settings.tls.is_some();
-        assert!(
-            encrypted("postgres://u@db.example/shop")
-                && encrypted("postgres://u@localhost?sslmode=verify-full")
-        );
-        assert!(
-            !encrypted("postgres://u@127.0.0.1/shop")
-                && !encrypted("postgres://u@db.example?sslmode=disable")
-        );
+    fn plain_urls_hold_no_password() {
         assert_eq!(server("postgresql://shop@localhost").unwrap().place, "127.0.0.1:5432/shop");
-        let error = server("postgres://u:s3cret@localhost/shop").err().unwrap().to_string();
-        assert!(error.contains("contains a password") && !error.contains("s3cret"), "{error}");
+        for url in ["postgres://u:s3cret@localhost/shop", "host=localhost user=u password=s3cret"] {
+            let error = server(url).err().unwrap().to_string();
+            assert!(error.contains("contains a password") && !error.contains("s3cret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_secret_url_is_compared_by_its_database_and_never_shown() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, other) = (folder.path().join("url"), folder.path().join("other"));
+        let secret = |path| server(json!({"secret": {"file": path}})).unwrap();
+        assert_ne!(secret(&path).identity, secret(&other).identity);
+
+        std::fs::write(&path, "postgres://u:s3cret@hidden/shop").unwrap();
+        let (ours, plain) = (secret(&path), server("postgres://v@hidden:5432/shop").unwrap());
+        assert_eq!(ours.identity, plain.identity);
+        assert!(
+            plain.products("t").contains(&ours.product("t"))
+                && ours.products("t").contains(&plain.product("t"))
+        );
+        assert!(!format!("{} {}", ours.place, ours.product("t")).contains("hidden"));
+
+        std::fs::write(&path, "postgres://u:renewed@hidden/shop").unwrap();
+        assert_eq!(ours.password(&ours.url().unwrap()).unwrap(), b"renewed");
+        std::fs::write(&path, "postgres://u:renewed@hidden/other").unwrap();
+        assert_eq!(ours.url().err().unwrap().code(), codes::POSTGRES_OTHER_DATABASE);
     }
 }

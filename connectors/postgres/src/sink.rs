@@ -34,9 +34,21 @@ use self::target::Target;
 use super::changes::is_added;
 use super::connection::Connection;
 use super::server::{self, Server, WRITER};
+use super::session::ISO_DATES;
 use super::sql::{NAME_BYTES, TableName};
 use super::types::{declaration, no_column};
 use crate::codes;
+
+/// How many more sessions the server, the database and the role allow, not counting the one that asks.
+const FREE_SESSIONS: &str = "
+    SELECT 1 + least(
+        current_setting('max_connections')::int - count(pid)
+            - CASE WHEN rolsuper THEN 0 ELSE current_setting('superuser_reserved_connections')::int END,
+        CASE WHEN NOT rolsuper THEN nullif(datconnlimit, -1) - count(*) FILTER (WHERE datid = d.oid) END,
+        CASE WHEN NOT rolsuper THEN nullif(rolconnlimit, -1) - count(*) FILTER (WHERE usesysid = r.oid) END)
+    FROM pg_stat_activity, pg_roles r, pg_database d
+    WHERE rolname = session_user AND d.datname = current_database() AND datid IS NOT NULL AND usesysid IS NOT NULL
+    GROUP BY rolsuper, rolconnlimit, datconnlimit";
 
 /// Writes to a PostgreSQL table exactly once: appends rows, upserts them by key, or applies CDC changes.
 #[derive(Settings)]
@@ -74,6 +86,8 @@ enum WriteMode {
 struct Settings {
     server: Arc<Server>,
     table: TableName,
+    /// `table` as the manifest has it.
+    written: String,
     ledger: TableName,
     mode: WriteMode,
     key: Vec<String>,
@@ -83,7 +97,7 @@ struct Settings {
 
 impl Settings {
     fn new(Config { table, mode, key, change_column, create, ledger, server }: Config) -> Result<Self> {
-        let table = TableName::parse(&table)?;
+        let (table, written) = (TableName::parse(&table)?, table);
         Ok(Self {
             server: Server::new(&server, WRITER)?,
             ledger: ledger
@@ -91,6 +105,7 @@ impl Settings {
             change_column,
             create,
             table,
+            written,
             mode,
             key,
         })
@@ -114,13 +129,13 @@ impl Settings {
 
     /// Opens a session whose commits are durable, and whose locks expire soon if the process freezes.
     async fn connect(&self) -> Result<Connection> {
-        let connection = Connection::open(&self.server).await?;
-        let limit = self.server.timeout.as_millis().min(i32::MAX as u128);
-        let settings = format!(
-            "SET statement_timeout = {limit}; SET idle_in_transaction_session_timeout = '2min';
-            SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'"
-        );
-        connection.run(&settings).await?;
+        let limit = self.server.timeout.as_millis().min(i32::MAX as u128).to_string();
+        let settings =
+            [ISO_DATES, ("statement_timeout", &*limit), ("idle_in_transaction_session_timeout", "2min")];
+        let connection = Connection::open_with(&self.server, &settings).await?;
+        if connection.is("current_setting('synchronous_commit') = 'off'").await? {
+            connection.set(&[("synchronous_commit", "on")]).await?;
+        }
         Ok(connection)
     }
 }
@@ -168,7 +183,7 @@ impl TypedSink for PostgresSink {
     }
 
     fn target_info(&self, config: Config) -> TargetInfo {
-        let identity = |of: Settings| json!({"database": of.server.place, "table": of.table.sql(), "ledger": of.ledger.sql()});
+        let identity = |of: Settings| json!({"database": of.server.identity, "table": of.table.sql(), "ledger": of.ledger.sql()});
         TargetInfo {
             description: Some(format!("the table {}", config.table)),
             key_columns: config.key.clone(),
@@ -181,8 +196,7 @@ impl TypedSink for PostgresSink {
     }
 
     fn output_info(&self, config: Config, _schema: &SchemaRef, _mode: Mode) -> OutputInfo {
-        let product =
-            |of: Settings| Product { name: format!("{}/{}", of.server.place, of.table), only: false };
+        let product = |of: Settings| Product { name: of.server.product(&of.table.to_string()), only: false };
         OutputInfo {
             product: Settings::new(config).ok().map(product),
             stores_types: true,
@@ -211,6 +225,11 @@ impl TypedSink for PostgresSink {
         ];
         seen.extend(ledger.refused_so_far(&connection).await?);
         connection.run("ROLLBACK").await?;
+        if !connection.pooled {
+            seen.extend(
+                connection.value(FREE_SESSIONS).await?.map(|free| format!("needs 2 of {free} free sessions")),
+            );
+        }
         Ok(Probe::of(seen))
     }
 

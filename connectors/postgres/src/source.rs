@@ -108,13 +108,13 @@ impl TypedSource for PostgresSource {
     type Settings = Config;
 
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
-        let connection = Connection::open(&Server::new(&config.server, READER)?).await?;
+        let server = Server::new(&config.server, READER)?;
         let (columns, added, warnings) = match config.reading() {
             Settings::Changes(of) => {
-                let (columns, warnings) = of.examine(&connection, request).await?;
+                let (columns, warnings) = of.examine(&Connection::open(&server).await?, request).await?;
                 (columns, of.added_fields(), warnings)
             }
-            Settings::Query(of) => (of.columns(&connection).await?, Vec::new(), of.warnings()),
+            Settings::Query(of) => (of.columns(&server).await?, Vec::new(), of.warnings()),
         };
         let schema = Arc::new(Schema::new([types::fields(&columns, &request.declared)?, added].concat()));
         let is_text =
@@ -135,12 +135,13 @@ impl TypedSource for PostgresSource {
     }
 
     fn reads_product(&self, config: &Config, product: &str) -> bool {
-        let place = Server::place_of(&config.server);
-        place.is_some_and(|place| config.tables().iter().any(|table| format!("{place}/{table}") == product))
+        let Ok(server) = Server::new(&config.server, READER) else { return false };
+        config.tables().iter().flat_map(|table| server.products(table)).any(|name| name == product)
     }
 
     fn input(&self, config: &Config) -> InputInfo {
-        let (database, query) = (Server::place_of(&config.server), config.query.as_ref().map(|of| &of.query));
+        let database = Server::new(&config.server, READER).ok().map(|server| server.identity.clone());
+        let query = config.query.as_ref().map(|of| &of.query);
         let identity = json!({"database": database, "tables": config.tables(), "query": query});
         InputInfo { identity: Some(identity), ..InputInfo::default() }
     }
@@ -148,8 +149,8 @@ impl TypedSource for PostgresSource {
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
         let differs = |setting: &str| before[setting] != after[setting];
         let server = |config| Server::new(&server::Settings::parse(config).ok()?, READER).ok();
-        let database = |config| server(config).map(|server| server.config.get_dbname().map(str::to_owned));
-        let place = |config| server(config).map(|server| server.place.clone());
+        let database = |config| server(config).map(|server| server.database.clone());
+        let place = |config| server(config).map(|server| server.identity.clone());
         let tables = |config: &Value| normalized(&Vec::parse(&config["tables"]).unwrap_or_default());
         if database(before) != database(after) {
             return Survival::Lost("it is another database".to_owned());
@@ -182,17 +183,18 @@ impl TypedSource for PostgresSource {
     async fn test_connection(&self, config: &Config, request: &DiscoverRequest) -> Result<Probe> {
         let columns =
             self.discover(config, request, &Positions::new()).await?.discovered.schema.fields().len();
-        let connection = Connection::open(&Server::new(&config.server, READER)?).await?;
-        let right = match config.reading() {
+        let server = Server::new(&config.server, READER)?;
+        let (version, right) = match config.reading() {
             Settings::Changes(of) => {
+                let connection = Connection::open(&server).await?;
                 let free = changes::probe(&connection, &of, &request.name).await?;
-                format!("may replicate (free slots: {free})")
+                (connection.version, format!("may replicate (free slots: {free})"))
             }
-            Settings::Query(of) => query::probe(&connection, &super::sql::subquery(&of.query))
-                .await
-                .map(|()| "may read".to_owned())?,
+            Settings::Query(of) => {
+                (query::probe(&server, &super::sql::subquery(&of.query)).await?, "may read".to_owned())
+            }
         };
-        Ok(Probe::of([format!("server {}", connection.version), format!("{columns} columns"), right]))
+        Ok(Probe::of([format!("server {version}"), format!("{columns} columns"), right]))
     }
 
     fn replay_decoder(&self, _: Config, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {

@@ -26,10 +26,9 @@ pub(super) struct Type {
 }
 
 impl Type {
-    /// The type of a query's column. Arrays of user-defined types count as arrays of text.
-    pub(super) fn of(found: &Builtin, modifier: i32) -> Self {
-        let own_array = matches!(found.kind(), Kind::Array(_)) && Builtin::from_oid(found.oid()).is_none();
-        Self { oid: if own_array { Builtin::TEXT_ARRAY.oid() } else { found.oid() }, modifier }
+    /// A built-in type.
+    pub(super) fn of(builtin: &Builtin, modifier: i32) -> Self {
+        Self { oid: builtin.oid(), modifier }
     }
 
     /// The built-in type; `UNKNOWN` for enums and other user-defined types.

@@ -110,7 +110,11 @@ fn is_rounded(text: &str, kind: &Builtin, to: Type) -> bool {
         }),
         Builtin::FLOAT8 => text.len() > 15 && exceeds_float(text.as_bytes()),
         Builtin::MONEY => scale(text).is_some_and(|needed| needed > 2),
-        Builtin::DATE => counts(after_date()),
+        Builtin::DATE => {
+            let hour =
+                text.find(':').map(|at| text[..at].trim_end_matches(|c: char| c.is_ascii_digit()).len());
+            counts(after_date()) || hour.is_some_and(|at| counts(&text[at..]))
+        }
         Builtin::TIMESTAMP => {
             too_fine() || after_date().split_once(['+', '-']).is_some_and(|(_, zone)| counts(zone))
         }
@@ -145,6 +149,7 @@ mod tests {
             (Builtin::FLOAT8, -1, "0.30000000000000004", "123456789012345678.91"),
             (Builtin::MONEY, -1, "1.010", "1.005"),
             (Builtin::DATE, -1, "2024-01-02T00:00:00Z", "2024-01-02T00:00:01Z"),
+            (Builtin::DATE, -1, "3/4/24 00:00", "3/4/24 10:00"),
             (Builtin::TIMESTAMP, -1, "2024-01-02 03:04:05+00", "2024-01-02 03:04:05+02"),
             (Builtin::TIMESTAMPTZ, 0, "2024-01-02T03:04:05.000Z", "2024-01-02T03:04:05.5Z"),
             (Builtin::TIME, -1, "03:04:05.123456000", "03:04:05.1234567"),

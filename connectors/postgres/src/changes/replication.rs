@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use conveyor_model::{Clock, Error, Result};
-use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 
 use crate::connection::AbortOnDrop;
-use crate::fault::{Fault, Refusal, malformed, unreachable};
-use crate::server::{READER, SESSION, Server, Stream};
-use crate::sql::{joined, quoted};
+use crate::fault::{Fault, malformed, unreachable};
+use crate::server::{Login, Server, Stream};
+use crate::session::{FIXED_STYLE, known, with_common};
+use crate::sql::quoted;
 use crate::types::MILLENNIUM_US;
 
 /// Interval between status updates: the server ends a stream that is silent for `wal_sender_timeout`.
@@ -53,12 +52,14 @@ pub(super) struct Incoming {
 impl Replication {
     /// Connects and logs in.
     pub(super) async fn open(server: &Arc<Server>) -> Result<Self> {
-        let (socket, outgoing) = tokio::io::split(server.stream().await?);
-        let mut session =
-            Self { incoming: Incoming { server: server.clone(), socket, buffer: BytesMut::new() }, outgoing };
-        server.connecting(session.log_in(server)).await??;
-        session.command::<0>(SESSION).await?;
-        Ok(session)
+        let mut login = Login::open(server, true).await?;
+        if login.pooled {
+            // This fails if the pooler has ignored the request for replication, and would share the session.
+            login.values("IDENTIFY_SYSTEM").await?;
+        }
+        login.values(&known(&with_common(&FIXED_STYLE), true)).await?;
+        let (socket, outgoing) = tokio::io::split(login.stream);
+        Ok(Self { incoming: Incoming { server: server.clone(), socket, buffer: BytesMut::new() }, outgoing })
     }
 
     /// Runs a command and returns the first values of its row.
@@ -113,57 +114,6 @@ impl Replication {
         clock: Arc<dyn Clock>,
     ) -> (Incoming, AbortOnDrop) {
         (self.incoming, AbortOnDrop(tokio::spawn(report(self.outgoing, confirmed, clock))))
-    }
-
-    async fn log_in(&mut self, server: &Server) -> Result<(), Fault> {
-        let (config, password) = (&server.config, server.password()?);
-        let user = config.get_user().unwrap_or_default();
-        let parameters = [
-            ("user", user),
-            ("database", config.get_dbname().unwrap_or_default()),
-            ("options", config.get_options().unwrap_or_default()),
-            ("application_name", READER),
-            ("client_encoding", "UTF8"),
-            ("replication", "database"),
-        ];
-        self.send(|out| frontend::startup_message(parameters, out)).await?;
-        loop {
-            let mut request = match self.incoming.next().await? {
-                (b'R', request) => request,
-                (b'Z', _) => return Ok(()),
-                _ => continue,
-            };
-            match request.try_get_u32().map_err(malformed)? {
-                0 => {}
-                3 => self.send(|out| frontend::password_message(&password, out)).await?,
-                5 => {
-                    let hash = md5_hash(
-                        user.as_bytes(),
-                        &password,
-                        request.try_get_u32().map_err(malformed)?.to_be_bytes(),
-                    );
-                    self.send(|out| frontend::password_message(hash.as_bytes(), out)).await?;
-                }
-                10 => {
-                    let mut scram = ScramSha256::new(&password, ChannelBinding::unsupported());
-                    self.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out))
-                        .await?;
-                    scram
-                        .update(self.incoming.next().await?.1.get(4..).unwrap_or_default())
-                        .map_err(malformed)?;
-                    self.send(|out| frontend::sasl_response(scram.message(), out)).await?;
-                    scram
-                        .finish(self.incoming.next().await?.1.get(4..).unwrap_or_default())
-                        .map_err(malformed)?;
-                }
-                _ => {
-                    return Err(malformed(
-                        "it requires an authentication method other than password or certificate",
-                    )
-                    .into());
-                }
-            }
-        }
     }
 
     async fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
@@ -243,15 +193,6 @@ impl Incoming {
         if tag != b'E' {
             return Ok(Some((tag, body)));
         }
-        let text = String::from_utf8_lossy(&body);
-        let fields =
-            |letters: &[char]| joined(text.split('\0').filter_map(|f| f.strip_prefix(letters)), ": ");
-        let place = self.server.place.clone();
-        Err(Fault::Server(Box::new(Refusal {
-            state: fields(&['C']),
-            reason: fields(&['M', 'D']),
-            place,
-            ..Refusal::default()
-        })))
+        Err(Fault::of_message(&body, &self.server.place))
     }
 }

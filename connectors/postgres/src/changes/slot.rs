@@ -165,8 +165,7 @@ impl Session<'_> {
 
 /// Slot names are server-wide and restricted, so a hash distinguishes what the readable part cannot.
 pub(super) fn slot_name(context: &SourceContext, server: &Server) -> String {
-    let whole =
-        format!("{}/{}/{}", server.config.get_dbname().unwrap_or_default(), context.pipeline, context.name);
+    let whole = format!("{}/{}/{}", server.database, context.pipeline, context.name);
     let readable = readable(&format!("{}_{}", context.pipeline.name, context.name));
     format!("conveyor_{readable:.READABLE$}_{:08x}", fnv1a(whole) as u32)
 }

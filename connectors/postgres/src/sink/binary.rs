@@ -57,9 +57,14 @@ impl Values {
 }
 
 /// Encodes the rows; `None` if a column must be sent as text.
-pub(super) fn encode(target: &Target, rows: &RecordBatch) -> Option<Bytes> {
+pub(super) fn encode(target: &Target, rows: &RecordBatch, is_utc: bool) -> Option<Bytes> {
     let mut columns = Vec::new();
     for (field, column) in &target.columns {
+        // The server reads a local time in the session's zone only from text.
+        let is_local = matches!(rows.column(*field).data_type(), DataType::Timestamp(_, None));
+        if is_local && !is_utc && column.base.builtin() == Builtin::TIMESTAMPTZ {
+            return None;
+        }
         columns.push((Values::new(rows.column(*field), column.base)?, rows.column(*field).nulls()));
     }
     let mut data = Vec::with_capacity(rows.num_rows() * columns.len() * 16);

@@ -20,9 +20,11 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    /// `None` if there are none, or the rows alone do not decide them.
+    /// `None` if there are none, the rows alone do not decide them, or the session cannot keep a table.
     pub(super) async fn new(connection: &Connection, target: &Target) -> Result<Option<Self>> {
-        let Some(condition) = target.rules.condition.as_ref().filter(|_| target.rows_decide_checks()) else {
+        let Some(condition) =
+            target.rules.condition.as_ref().filter(|_| target.rows_decide_checks() && !target.pooled)
+        else {
             return Ok(None);
         };
         let mut temporary = target.clone();

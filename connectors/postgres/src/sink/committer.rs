@@ -119,7 +119,7 @@ impl Publisher {
             {
                 return Ok(0);
             }
-            if self.temporary != target.temporary(BATCH) {
+            if target.pooled || self.temporary != target.temporary(BATCH) {
                 self.temporary = target.temporary(BATCH);
                 connection.run(&self.temporary).await?;
             }

@@ -33,7 +33,7 @@ impl<'a> Direct<'a> {
 
     /// Returns whether all rows could be sent.
     pub(super) async fn send(&mut self, rows: &RecordBatch) -> Result<bool, Fault> {
-        let (data, is_binary) = match binary::encode(self.target, rows) {
+        let (data, is_binary) = match binary::encode(self.target, rows, self.connection.is_utc) {
             Some(data) => (data, true),
             None => match Lines::new(self.target, rows, false)? {
                 lines if lines.refused.is_empty() => (lines.text, false),

@@ -1,7 +1,8 @@
 //! Dry runs: finds the rows that the table rejects by writing them and rolling back.
 //!
 //! Staged, unpublished rows count as if they were in the table. If rows can conflict, the session keeps them
-//! in a temporary table, and a dry run writes the relevant ones first.
+//! in a temporary table, and a dry run writes the relevant ones first. Behind a pooler, that table is
+//! filled again for each dry run.
 
 use std::ops::Range;
 
@@ -166,7 +167,7 @@ impl DryRun {
 
     /// The server does not vacuum temporary tables by itself.
     pub(super) async fn vacuum(&mut self, connection: &Connection) -> Result<()> {
-        if std::mem::take(&mut self.untidy) {
+        if std::mem::take(&mut self.untidy) && !self.target.pooled {
             connection.run(&format!("VACUUM {STAGED}")).await?;
         }
         Ok(())
@@ -187,7 +188,7 @@ fn colliding(target: &Target, index: &Index) -> String {
         "SET LOCAL enable_seqscan = off;
         SELECT conveyor_row FROM (SELECT DISTINCT {named} FROM {BATCH} WHERE {condition}) batch,
             LATERAL (SELECT conveyor_row FROM {STAGED} WHERE {} AND {condition} AND NOT ({replaces}) LIMIT 1) staged;
-        RESET enable_seqscan",
+        SET LOCAL enable_seqscan TO DEFAULT",
         same(0..count)
     )
 }

@@ -40,7 +40,7 @@ impl Ledger {
     pub(super) async fn begin(&self, connection: &Connection) -> Result<Entry> {
         connection
             .run(&format!(
-                "BEGIN; SET CONSTRAINTS ALL IMMEDIATE; SELECT pg_advisory_xact_lock({})",
+                "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE; SELECT pg_advisory_xact_lock({})",
                 self.lock
             ))
             .await?;

@@ -22,10 +22,14 @@ impl Target {
     pub(super) fn temporary(&self, name: &str) -> String {
         let columns =
             list(self.columns.iter().map(|(_, column)| format!("{} {}", quoted(&column.name), column.sql)));
-        let rows = if name == BATCH { "DELETE" } else { "PRESERVE" };
+        let end = match name {
+            _ if self.pooled => "DROP",
+            BATCH => "DELETE ROWS",
+            _ => "PRESERVE ROWS",
+        };
         format!(
             "DROP TABLE IF EXISTS {name}; CREATE TEMPORARY TABLE {name} (conveyor_row int8, conveyor_action \"char\", \
-             {columns}) ON COMMIT {rows} ROWS"
+             {columns}) ON COMMIT {end}"
         )
     }
 

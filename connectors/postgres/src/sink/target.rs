@@ -1,6 +1,6 @@
 //! The sink's table, created for the rows or checked against them.
 
-use arrow::datatypes::{DataType, Schema};
+use arrow::datatypes::{DataType, Field, Schema};
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
@@ -10,7 +10,7 @@ use crate::catalog::{Column, Index, Table};
 use crate::changes::MISSING;
 use crate::codes;
 use crate::connection::Connection;
-use crate::sql::{list, names, quoted};
+use crate::sql::{list, literal, names, quoted};
 use crate::types::declaration;
 
 /// A table that takes rows of one schema.
@@ -28,6 +28,8 @@ pub(super) struct Target {
     pub(super) rules: Rules,
     /// Whether the table already existed when it was opened.
     pub(super) existed: bool,
+    /// Whether it is reached through a pooler, so that temporary tables end with their transaction.
+    pub(super) pooled: bool,
 }
 
 /// What can make the table reject a row, apart from its column types and unique indexes.
@@ -69,6 +71,7 @@ impl Target {
         if existed {
             connection.run(&format!("LOCK ONLY {} IN ROW EXCLUSIVE MODE", settings.table.sql())).await?;
         } else if settings.create {
+            check_capitals(connection, settings).await?;
             connection.run(&create(settings, schema)?).await?;
         }
         let table = Table::get(connection, &settings.table).await?;
@@ -84,6 +87,7 @@ impl Target {
             table,
             rules,
             existed,
+            pooled: connection.pooled,
         })
     }
 
@@ -120,6 +124,22 @@ impl Target {
 
 async fn rules(connection: &Connection, table: &Table) -> Result<Rules> {
     Ok(connection.records(&format!("{RULES} WHERE oid = {}", table.oid)).await?.pop().unwrap_or_default())
+}
+
+/// Refuses to create `user` for `table: User` if the table `"User"` exists.
+async fn check_capitals(connection: &Connection, settings: &Settings) -> Result<()> {
+    let (table, written) = (&settings.table, literal(&settings.written));
+    let (schema, name) = (literal(&table.schema), literal(&table.name));
+    let meant = format!(
+        "SELECT format('%I.%I', nspname, relname) FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
+        WHERE relkind IN ('r', 'p') AND lower(relname) = lower({name}) AND strpos({written}, relname) > 0
+            AND (nspname = {schema} OR lower(nspname) = {schema} AND strpos({written}, nspname) > 0)"
+    );
+    let Some(meant) = connection.value(&meant).await? else { return Ok(()) };
+    let message = format!("`{}` means `{table}`, which does not exist, but `{meant}` does", settings.written);
+    Err(Error::bad_input(codes::POSTGRES_NO_TABLE, message)
+        .in_split(&settings.server.place)
+        .help(format!("write `table: '{meant}'`, or `table: {table}` to create another table")))
 }
 
 fn same(one: &[String], other: &[String]) -> bool {
@@ -174,15 +194,7 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
                 )
                 .help("`mode: changes` applies them to the table, deletes included"));
             }
-            None => {
-                let add =
-                    format!("{} ADD {} {}", of.sql(), quoted(name), declaration(field).unwrap_or_default());
-                return Err(Error::bad_input(
-                    codes::POSTGRES_TABLE_MISFIT,
-                    format!("the table `{of}` has no column `{name}`"),
-                )
-                .help(format!("drop or rename it in a step, or run `ALTER TABLE {add}`")));
-            }
+            None => return Err(no_column(table, schema, field)),
         }
     }
     if let Some(column) =
@@ -195,6 +207,23 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
         .help("compute it in a step, or give the column a default"));
     }
     Ok(columns)
+}
+
+fn no_column(table: &Table, schema: &Schema, field: &Field) -> Error {
+    let (name, of) = (field.name(), &table.name);
+    let is_meant =
+        |other: &&String| other.to_lowercase() == name.to_lowercase() && schema.index_of(other).is_err();
+    let help = match table.columns.iter().map(|column| &column.name).find(is_meant) {
+        Some(meant) => format!("it has `{meant}`: add the step `rename: {{{name}: {meant}}}`"),
+        None => format!(
+            "drop or rename it in a step, or run `ALTER TABLE {} ADD {} {}`",
+            of.sql(),
+            quoted(name),
+            declaration(field).unwrap_or_default()
+        ),
+    };
+    Error::bad_input(codes::POSTGRES_TABLE_MISFIT, format!("the table `{of}` has no column `{name}`"))
+        .help(help)
 }
 
 /// Whether some values of one type are values of the other. Text can be anything.

@@ -30,6 +30,9 @@ use crate::server::Outage;
 /// How long the table's definition is cached within an epoch.
 const FRESH: Duration = Duration::from_secs(1);
 
+/// Behind a pooler, an epoch is requested after this many dry runs that reload the unpublished rows.
+const POOLED_PARTS: usize = 4;
+
 /// Rows are numbered in the order in which they are taken.
 pub(super) struct Writer {
     settings: Settings,
@@ -104,17 +107,18 @@ impl Writer {
         if std::mem::replace(&mut self.had_table, true) && !target.existed {
             self.settings.warn_of_loss();
         }
-        let mut trial = DryRun::new(&connection, target).await?;
-        if trial.target.rows_interact() {
-            self.recall(&connection, &mut trial).await?;
-        }
+        let trial = self.dry_run(&connection, target).await?;
         connection.run("COMMIT").await?;
         self.described = Some(Instant::now());
         Ok((connection, trial))
     }
 
-    /// Reloads the unpublished rows into a new session.
-    async fn recall(&mut self, connection: &Connection, trial: &mut DryRun) -> Result<()> {
+    /// Creates the temporary tables, and reloads the unpublished rows if they matter.
+    async fn dry_run(&mut self, connection: &Connection, target: Target) -> Result<DryRun> {
+        let mut trial = DryRun::new(connection, target).await?;
+        if !trial.target.rows_interact() {
+            return Ok(trial);
+        }
         self.stage().await?;
         let mut first = self.published;
         for (_, part) in &self.parts {
@@ -125,7 +129,7 @@ impl Writer {
                 first += rows.num_rows();
             }
         }
-        Ok(())
+        Ok(trial)
     }
 
     async fn stage(&mut self) -> Result<()> {
@@ -150,13 +154,16 @@ impl Writer {
         {
             doubt = Validation::Table;
         }
+        if trial.checks.is_none() && trial.target.rules.condition.is_some() {
+            doubt = Validation::Table;
+        }
         let may_pass = doubt == Validation::None && self.recalled <= self.published;
         if !trial.target.rows_interact()
             || may_pass && trial.pass(&connection, rows, self.published..self.taken).await?
         {
             return Ok((doubt, connection, trial));
         }
-        if trial.has_all(self.published) {
+        if connection.pooled || trial.has_all(self.published) {
             return Ok((Validation::Table, connection, trial));
         }
         drop(connection);
@@ -188,11 +195,17 @@ impl Writer {
             Validation::None => {}
             Validation::Values => {
                 connection.run("BEGIN").await?;
+                if connection.pooled {
+                    connection.run(&trial.target.temporary(BATCH)).await?;
+                }
                 refused = load(&connection, &trial.target, rows).await?;
                 connection.run("COMMIT").await?;
             }
             Validation::Table => {
                 self.note_published(self.ledger.begin(&connection).await?.epoch);
+                if connection.pooled {
+                    trial = self.dry_run(&connection, trial.target).await?;
+                }
                 trial.forget(&connection, self.published).await?;
                 refused = load(&connection, &trial.target, rows).await?;
                 refused.extend(trial.run(&connection, rows.num_rows(), self.published..self.taken).await?);
@@ -265,7 +278,9 @@ impl Sink for Writer {
         if is_due {
             self.epoch_at_bytes = self.bytes().saturating_mul(2);
         }
-        is_due
+        // Behind a pooler each dry run stages a part and reloads all of them, so they must stay few.
+        let pooled = self.session.as_ref().is_some_and(|(connection, _)| connection.pooled);
+        is_due || pooled && self.parts.iter().filter(|(epoch, _)| epoch.is_none()).count() >= POOLED_PARTS
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {

@@ -17,7 +17,7 @@ use crate::config::EngineComponents;
 use crate::edge::fan_out::{FanOut, OutChannel, OutEdge};
 use crate::edge::inlet_set::InletSet;
 use crate::edge::local::channel;
-use crate::event_time::EventTimes;
+use crate::event_time::{EventTimes, first_time};
 use crate::lookups::LookupTables;
 use crate::member::Portion;
 use crate::metrics::{ChannelMetrics, Metrics};
@@ -32,7 +32,7 @@ use crate::task::sink::{Output, SinkOutput, named};
 use crate::task::source::SourceTask;
 use crate::task::stage::StageTask;
 use crate::task::worker::{Parts, Worker};
-use crate::{codes, operators};
+use crate::{codes, operators, source_records};
 
 pub(crate) enum Task {
     /// Reads a source.
@@ -178,10 +178,18 @@ impl Builder<'_> {
             NodeOutput::Edges => Output::Edges(self.fan_out(node, id, outlets)?),
             NodeOutput::Sink(_) => self.sink(node, id).await?,
         };
-        let (chain, runs) = self.chain(node, id).await?;
+        let (chain, mut runs) = self.chain(node, id).await?;
+        let opened = match &node.input {
+            NodeInput::Source(source) => Some((source, self.source(node, source, id).await?)),
+            NodeInput::Edges => None,
+        };
+        if opened.as_ref().is_some_and(|(_, source)| source.keeps_records()) {
+            let continued = self.restored.record_runs(&node.name, id.subtask);
+            runs.extend(continued.map(|runs| (source_records::STEP.to_owned(), runs)));
+        }
         let worker = self.worker((node, id), output, chain, runs);
-        match &node.input {
-            NodeInput::Edges => {
+        match opened {
+            None => {
                 let inlets = InletSet::new(inlets, self.restored.marks.task(id));
                 let senders = self.plan().inputs(node.id).map(|e| e.from);
                 let from_afar = senders.into_iter().any(|from| {
@@ -190,7 +198,7 @@ impl Builder<'_> {
                 });
                 Ok(Task::Stage(Box::new(StageTask { worker, inlets, whole: false, from_afar })))
             }
-            NodeInput::Source(source) => {
+            Some((source, mut opened)) => {
                 let restore = self.restored.positions(&node.name);
                 let (floor, idle) =
                     (self.restored.marks.task(id), self.restored.marks.idle_splits(&node.name));
@@ -200,7 +208,6 @@ impl Builder<'_> {
                     .clone()
                     .map(|settings| EventTimes::new(settings, (&restore, &idle), floor, began));
                 let batch_size = BatchSizer::new(self.shared.config.batch_rows, self.shared.drain_time);
-                let mut opened = self.source(node, source, id).await?;
                 opened.set_batch_rows(batch_size.rows());
                 opened.set_level(self.part.level);
                 Ok(Task::Source(Box::new(SourceTask {
@@ -352,10 +359,17 @@ impl Builder<'_> {
                 restore: self.restored.positions(&node.name),
                 clock: self.shared.clock.clone(),
             };
-            match connector.open(context).await {
-                Ok(mut source) => {
-                    source.set_waiting(waits.place());
-                    return Ok(source);
+            let opened = match self.part.level >= level::THIRD {
+                true => connector.open_with_records(context, self.restored.records(&node.name)).await,
+                false => connector.open(context).await,
+            };
+            match opened {
+                Ok(mut opened) => {
+                    opened.set_waiting(waits.place());
+                    if let Some(event_time) = &source.event_time {
+                        opened.set_first_event_time(first_time(&event_time.column));
+                    }
+                    return Ok(opened);
                 }
                 Err(error) => tokio::time::sleep(backoff.after(error.at(&source.name))?).await,
             }

@@ -11,6 +11,7 @@ use arrow::array::{Array, AsArray, BooleanArray, BooleanBufferBuilder, RecordBat
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
 use conveyor_model::plan::{EventTime, Mode};
+use conveyor_model::source::{FirstEventTime, RECORDS_POSITION};
 use conveyor_model::{Error, Positions, Result, SplitState, Watermark, planted};
 
 use crate::codes;
@@ -44,6 +45,15 @@ pub(crate) fn times(rows: &RecordBatch, column: &str) -> Result<arrow::array::Ti
     }
 }
 
+/// Finds the first event time in a column.
+pub(crate) fn first_time(column: &str) -> FirstEventTime {
+    let column = column.to_owned();
+    Arc::new(move |rows: &RecordBatch| {
+        let times = times(rows, &column).ok()?;
+        times.iter().flatten().next()
+    })
+}
+
 /// Running maxima of the splits of one source subtask.
 #[derive(Debug)]
 pub(crate) struct EventTimes {
@@ -55,6 +65,10 @@ pub(crate) struct EventTimes {
     last_rows_us: u64,
     /// The source has reported no data at least once in this run, so previously idle splits are still idle.
     looked: bool,
+    /// The greatest event time of this run, including splits that the positions no longer list.
+    newest_us: Option<i64>,
+    /// See [`Source::unopened_event_time_us`](conveyor_model::source::Source::unopened_event_time_us).
+    unopened_us: Option<i64>,
     watermark: Watermark,
 }
 
@@ -94,6 +108,8 @@ impl EventTimes {
             endless: mode == Mode::Streaming,
             last_rows_us: now_us,
             looked: false,
+            newest_us: None,
+            unopened_us: None,
             watermark: floor,
         }
     }
@@ -151,6 +167,7 @@ impl EventTimes {
             }
         }
         state.max_us = max;
+        self.newest_us = self.newest_us.max(max);
         Ok(late.map(|mut bits| BooleanArray::new(bits.finish(), None)))
     }
 
@@ -177,7 +194,15 @@ impl EventTimes {
             if let Some(split) = self.splits.get(id.as_str()) {
                 state.event_time_max_us = split.max_us;
             }
+            if id.starts_with(RECORDS_POSITION) {
+                state.event_time_max_us = state.event_time_max_us.max(self.newest_us);
+            }
         }
+    }
+
+    /// Keeps the watermark behind the first rows of splits that are not opened yet.
+    pub(crate) fn set_unopened(&mut self, first_us: Option<i64>) {
+        self.unopened_us = first_us;
     }
 
     /// Applies a source-provided watermark, which also covers splits without rows.
@@ -203,7 +228,10 @@ impl EventTimes {
             holds |= holding;
             (Watermark(split.max_us.map_or(i64::MIN, |m| m.saturating_sub(lateness))), holding)
         });
-        self.watermark = Watermark::of_all(marks).max(self.watermark);
+        let behind = |time_us: i64| Watermark(time_us.saturating_sub(lateness));
+        let finished = self.newest_us.map(|newest| (behind(newest), false));
+        let limit = self.unopened_us.map_or(Watermark::MAX, behind);
+        self.watermark = Watermark::of_all(marks.chain(finished)).min(limit).max(self.watermark);
         (self.watermark, quiet && !holds && (open || self.endless || idle(self.last_rows_us)))
     }
 
@@ -343,6 +371,22 @@ mod tests {
         let mut patient = begin(settings(0, None));
         patient.rows(&"b".into(), &rows(&[Some(90)]), 0).unwrap();
         assert_eq!(patient.watermark(0, true).0, Watermark(70), "there is no idle timeout any more");
+    }
+
+    #[test]
+    fn unopened_splits_hold_the_watermark_and_unlisted_ones_still_count() {
+        let mut times = begun(settings(1, None), &Positions::new(), Watermark::MIN);
+        times.rows(&"a".into(), &rows(&[Some(9000)]), 0).unwrap();
+        for (first, wanted) in [(i64::MIN, Watermark::MIN), (3000, Watermark(2000))] {
+            times.set_unopened(Some(first));
+            assert_eq!(times.watermark(0, false).0, wanted);
+        }
+        let mut positions = Positions::from([(format!("{RECORDS_POSITION}0"), state(true, None))]);
+        times.sync(&positions, 0);
+        times.set_unopened(None);
+        assert_eq!(times.watermark(0, true).0, Watermark(8000));
+        times.fill(&mut positions);
+        assert!(positions.values().all(|state| state.event_time_max_us == Some(9000)));
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod publish;
 mod restore;
 mod run;
 mod runtime;
+mod source_records;
 mod staging;
 mod start_watermarks;
 pub mod state;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Forget, Node};
+use conveyor_model::source::SavedRecords;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::step::Step;
 use conveyor_model::{Positions, Result, planted};
@@ -12,6 +13,7 @@ use conveyor_model::{Positions, Result, planted};
 use crate::chain::Chain;
 use crate::config::EngineComponents;
 use crate::member::Portion;
+use crate::source_records;
 use crate::staging::is_rows;
 use crate::start_watermarks::StartWatermarks;
 use crate::state::is_part;
@@ -84,6 +86,10 @@ impl Saved {
 pub(crate) struct StartState {
     positions: BTreeMap<String, Positions>,
     states: BTreeMap<String, Vec<Saved>>,
+    /// By node: a source's records, and the runs that each subtask continues.
+    records: BTreeMap<String, (SavedRecords, BTreeMap<u32, Vec<Run>>)>,
+    /// One list for all subtasks of sources that have none.
+    no_records: SavedRecords,
     /// Watermarks, and what was idle.
     pub(crate) marks: StartWatermarks,
 }
@@ -117,7 +123,7 @@ impl StartState {
             let positions = all.positions.entry(task.node.clone()).or_default();
             positions.extend(task.ack.positions.iter().map(|(id, state)| (id.clone(), state.clone())));
             let heads = task.ack.state.keys().filter(|key| parse_part(key).is_none() && !is_rows(key));
-            for step in heads.filter(|step| !forget.steps.contains(*step)) {
+            for step in heads.filter(|step| *step != source_records::STEP && !forget.steps.contains(*step)) {
                 if !plan.nodes.iter().flat_map(|n| &n.steps).any(|s| s.id == *step) {
                     tracing::warn!(%step, "the plan no longer has this step; its state is not restored");
                     continue;
@@ -131,7 +137,41 @@ impl StartState {
                 all.states.entry(step.clone()).or_default().extend(saved);
             }
         }
+        for node in plan.nodes.iter().filter(|node| !forget.sources.contains(&node.name)) {
+            if part.tasks.iter().any(|task| task.node == node.id) {
+                all.load_records(manifest, node, components.state.as_ref())
+                    .await
+                    .map_err(|e| e.at(&node.name))?;
+            }
+        }
         Ok(all)
+    }
+
+    async fn load_records(&mut self, manifest: &Manifest, node: &Node, state: &dyn StateStore) -> Result<()> {
+        let tasks: Vec<_> = manifest.tasks.iter().filter(|task| task.node == node.name).collect();
+        let kept = tasks.len() == node.parallelism as usize;
+        let (mut entries, mut continued) = (Vec::new(), BTreeMap::new());
+        for task in tasks {
+            let subtask = task.ack.task.subtask;
+            let saved = Saved::read(state, (subtask, 0), &task.ack.state, source_records::STEP).await?;
+            let Some(runs) = saved.map(|saved| saved.runs()) else { continue };
+            source_records::read(state, &runs, &mut entries).await?;
+            if kept {
+                continued.insert(subtask, runs);
+            }
+        }
+        self.records.insert(node.name.clone(), (SavedRecords::new(entries, kept), continued));
+        Ok(())
+    }
+
+    /// The records of a source node.
+    pub(crate) fn records(&self, node: &str) -> SavedRecords {
+        self.records.get(node).map_or_else(|| self.no_records.clone(), |(saved, _)| saved.clone())
+    }
+
+    /// The stored runs of records that a source's subtask continues.
+    pub(crate) fn record_runs(&self, node: &str, subtask: u32) -> Option<Vec<Run>> {
+        self.records.get(node)?.1.get(&subtask).cloned()
     }
 
     /// Seeds `dedupe` keys from another pipeline's epoch. Its buffered rows, positions and watermarks are not

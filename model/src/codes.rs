@@ -49,6 +49,7 @@ pub const MEMBERSHIP_REFUSED: &str = "membership-refused";
 pub const NAME_INVALID: &str = "name-invalid";
 pub const NEVER_TRUE: &str = "never-true";
 pub const NO_COLUMNS: &str = "no-columns";
+pub const NO_FILES: &str = "no-files";
 pub const NO_LEADER: &str = "no-leader";
 pub const NO_PIPELINE: &str = "no-pipeline";
 pub const NO_REREADER: &str = "no-rereader";

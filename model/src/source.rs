@@ -1,5 +1,7 @@
 //! Traits for sources. The connector crates provide a conformance suite for them.
 
+mod records;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -8,6 +10,7 @@ use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+pub use self::records::{RECORDS_POSITION, RecordChange, SavedRecords};
 use crate::connector::{ConnectorSpec, Probe, released};
 use crate::dead_letter::{Rejected, RowError};
 use crate::plan::Mode;
@@ -61,6 +64,9 @@ impl SetAside {
     }
 }
 
+/// Finds the first event time among rows, in microseconds since 1970.
+pub type FirstEventTime = Arc<dyn Fn(&RecordBatch) -> Option<i64> + Send + Sync>;
+
 /// One subtask of a source. Driven by one task, never concurrently.
 #[async_trait]
 pub trait Source: Send {
@@ -104,6 +110,22 @@ pub trait Source: Send {
         false
     }
 
+    /// Whether this subtask keeps [records](SavedRecords). If not, those that were saved are dropped.
+    fn keeps_records(&self) -> bool {
+        false
+    }
+
+    /// Takes the changes of its records since the last call. Called at each barrier, with no read between it and
+    /// [`Source::positions`].
+    fn take_record_changes(&mut self) -> Vec<RecordChange> {
+        Vec::new()
+    }
+
+    /// Whether records have changed, so that an epoch is needed although no rows arrive.
+    fn has_record_changes(&self) -> bool {
+        false
+    }
+
     /// Called after `epoch` commits with these positions, to ack upstream. Level-triggered; may repeat.
     ///
     /// # Errors
@@ -117,6 +139,16 @@ pub trait Source: Send {
     fn event_time_us(&self) -> Option<i64> {
         None
     }
+
+    /// The earliest event time with which a split begins that is known but not opened yet; `i64::MIN` if that
+    /// time is unknown, `None` without such splits. It holds back the watermark.
+    fn unopened_event_time_us(&self) -> Option<i64> {
+        None
+    }
+
+    /// Provides the means to compute [`Source::unopened_event_time_us`]. Called once, before the first read, if
+    /// the source has an event time.
+    fn set_first_event_time(&mut self, _first: FirstEventTime) {}
 
     /// This subtask's total bytes and bytes read so far, if known; for progress display.
     fn progress(&self) -> Option<(u64, u64)> {
@@ -338,6 +370,11 @@ pub trait SourceConnector: Send + Sync {
         false
     }
 
+    /// Whether all subtasks should run in one process, because they share memory.
+    fn needs_one_process(&self, _config: &serde_json::Value, _mode: Mode) -> bool {
+        false
+    }
+
     /// Settings that [`SourceConnector::examine`] infers and adds to those in the manifest.
     fn inferred_settings(&self) -> &'static [&'static str] {
         #[expect(deprecated, reason = "connectors may implement the old name")]
@@ -405,6 +442,19 @@ pub trait SourceConnector: Send + Sync {
     /// # Errors
     /// As for `discover`; also when a restored position no longer exists.
     async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>>;
+
+    /// Opens one subtask that may keep records. The engine calls it in place of `open` from
+    /// [`level::THIRD`](crate::level::THIRD) on; a subtask from `open` must keep everything in its positions.
+    ///
+    /// # Errors
+    /// As for `open`.
+    async fn open_with_records(
+        &self,
+        context: SourceContext,
+        _saved: SavedRecords,
+    ) -> Result<Box<dyn Source>> {
+        self.open(context).await
+    }
 }
 
 pub(crate) fn no_rereader(name: &str, context: &SourceContext) -> Error {

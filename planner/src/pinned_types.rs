@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, FieldRef, Fields, Schema};
 use conveyor_model::columns::Columns;
-use conveyor_model::plan::{NodeInput, Plan, SourcePlan};
+use conveyor_model::plan::{Mode, NodeInput, Plan, SourcePlan};
 use conveyor_model::source::{DiscoverRequest, Examined, SourceConnector};
 use serde_json::Value;
 
@@ -36,6 +36,18 @@ pub fn keep_order(
         let fields = in_order(now.fields(), before.full_schema.fields());
         found.discovered.schema = Arc::new(Schema::new_with_metadata(fields, now.metadata().clone()));
     }
+}
+
+/// A request that needs no data to be examined, because it has the settings and columns of `plan` and is one for a
+/// streaming source. `None` if the manifest describes another source.
+pub fn without_input(
+    plan: &Plan,
+    connector: &dyn SourceConnector,
+    request: &DiscoverRequest,
+) -> Option<DiscoverRequest> {
+    let before = same_source(plan, connector, request)?;
+    let (config, declared) = (before.config.clone(), before.full_schema.fields().to_vec());
+    Some(DiscoverRequest { name: request.name.clone(), config, declared, mode: Mode::Streaming })
 }
 
 /// Fields, and the members of structs among them, in the order that they had. New ones come last.

@@ -52,18 +52,34 @@ impl fmt::Display for Unplaced {
 /// # Errors
 /// If no site meets a node's requirements.
 pub fn place(plan: &Plan, sites: &[Site], current: Option<&Placement>) -> Result<Placement, Unplaced> {
+    place_grouped(plan, sites, current, &|_| false)
+}
+
+/// Like [`place`], but all subtasks of a node for which `grouped` holds get the same site.
+///
+/// # Errors
+/// As [`place`].
+pub fn place_grouped(
+    plan: &Plan,
+    sites: &[Site],
+    current: Option<&Placement>,
+    grouped: &dyn Fn(&Node) -> bool,
+) -> Result<Placement, Unplaced> {
     let wishes = &plan.placement;
     let mut sites: Vec<&Site> = sites.iter().collect();
     sites.sort_by(|a, b| a.id.cmp(&b.id));
     let eligible = eligible(plan, &sites, wishes)?;
     let mut work = Work { plan, wishes, current, placed: Placement::new(), by_site: BTreeMap::new() };
-    for (node, sites) in plan.nodes.iter().zip(eligible) {
+    for (node, mut sites) in plan.nodes.iter().zip(eligible) {
         for subtask in 0..node.parallelism {
             let task = TaskId { node: node.id, subtask };
             let best = sites.iter().min_by(|a, b| work.cost(task, a).total_cmp(&work.cost(task, b)));
-            let site = best.expect("every node has an eligible site");
+            let site = *best.expect("every node has an eligible site");
             work.by_site.entry(&site.id).or_default().push(task);
             work.placed.insert(task, site.id.clone());
+            if subtask == 0 && grouped(node) {
+                sites = vec![site];
+            }
         }
     }
     Ok(work.placed)

@@ -156,10 +156,17 @@ async fn discover(objects: &Objects, id: &PipelineId, registry: &Registry, selec
     for (connector, request) in wanted.sources {
         let Some(source) = registry.sources.get(connector.as_str()) else { continue };
         let name = request.name.to_string();
-        let examined = match selection.restore.get(id) {
+        let mut examined = match selection.restore.get(id) {
             Some(restore) => source.examine_on(&request, restore).await,
             None => source.examine(&request).await,
         };
+        // Input that was read and then removed is no mistake: the source keeps its columns.
+        if examined.as_ref().is_err_and(|error| error.code() == codes::NO_FILES)
+            && let Some(plan) = selection.kept.get(id).or(selection.ended.get(id))
+            && let Some(request) = conveyor_planner::without_input(plan, source.as_ref(), &request)
+        {
+            examined = source.examine(&request).await;
+        }
         match examined {
             Ok(mut found) => {
                 if let Some(plan) = selection.kept.get(id) {

@@ -89,7 +89,7 @@ impl Router {
             leader_client: leader_client.clone(),
             store: store.clone(),
             location: config.store.location.clone(),
-            registry: components.registry,
+            registry: components.registry.clone(),
             clock: components.clock.clone(),
             background: Background { tasks: tasks.clone(), stop: stop.clone() },
             parallelism: config.settings.parallelism,
@@ -106,6 +106,7 @@ impl Router {
             clock: components.clock.clone(),
             settings: config.settings.clone(),
             logs: hub.logs.clone(),
+            registry: components.registry.clone(),
         };
         tasks.spawn(serve(net.clone(), listener, service, leader_client, stop.clone()));
         if let Some(listener) = rest {

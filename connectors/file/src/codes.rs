@@ -17,7 +17,6 @@ pub(crate) const IPC_ENDIANNESS: &str = "ipc-endianness";
 pub(crate) const LEDGER_UNREADABLE: &str = "ledger-unreadable";
 pub(crate) const LEDGER_UNWRITABLE: &str = "ledger-unwritable";
 pub(crate) const LOOKUP_ROW: &str = "lookup-row";
-pub(crate) const NO_FILES: &str = "no-files";
 pub(crate) const PART_REFUSED: &str = "part-refused";
 pub(crate) const PART_UNREADABLE: &str = "part-unreadable";
 pub(crate) const PARTITION_FAILED: &str = "partition-failed";

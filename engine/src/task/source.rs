@@ -142,7 +142,8 @@ impl SourceTask {
         let Some(epoch) = self.worker.wanted_epoch(progress) else { return Ok(()) };
         let ahead = if planted("positions-after-barrier") { Some(self.source.read().await?) } else { None };
         let (positions, whole) = (self.source.positions(), self.source.positions_are_whole());
-        let mut read = SourceProgress { positions, whole, ..SourceProgress::default() };
+        let records = self.source.keeps_records().then(|| self.source.take_record_changes());
+        let mut read = SourceProgress { positions, whole, records, ..SourceProgress::default() };
         if let Some(events) = &self.events {
             events.fill(&mut read.positions);
             read.idle = events.idle_splits();
@@ -192,7 +193,7 @@ impl SourceTask {
         match read {
             Read::Rows(rows) => self.rows(rows).await,
             Read::Idle => {
-                if !self.quiet {
+                if !self.quiet || self.source.has_record_changes() {
                     // After the last rows, the source has marked their splits as done.
                     self.quiet = true;
                     self.worker.shared.touch();
@@ -287,6 +288,7 @@ impl SourceTask {
         if let Some(time_us) = self.source.event_time_us() {
             events.reach(time_us);
         }
+        events.set_unopened(self.source.unopened_event_time_us());
         let (watermark, idle) = events.watermark(now_us, self.quiet);
         self.worker.advance(watermark).await?;
         self.worker.set_idle(idle).await

@@ -33,6 +33,8 @@ pub(crate) enum State {
     Whole(StateCopy),
     /// The changes since the previous barrier.
     Changes(Changes),
+    /// The runs of the previous barrier, if any, are all of it.
+    Unchanged,
 }
 
 /// The queue of a task's epochs, each with the states of its steps.
@@ -145,6 +147,7 @@ impl StateUploader {
             match state {
                 State::Whole(frozen) => whole.push((step, frozen)),
                 State::Changes(changes) => self.steps.entry(step).or_default().note(changes),
+                State::Unchanged => {}
             }
         }
         whole

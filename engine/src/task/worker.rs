@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use conveyor_model::manifest::{Idle, TaskAck};
 use conveyor_model::progress::{Progress, Report};
+use conveyor_model::source::RecordChange;
 use conveyor_model::{
     Batch, Epoch, Frame, Positions, Result, RowCounters, TaskId, Watermark, level, planted,
 };
@@ -26,6 +27,7 @@ use crate::edge::fan_out::Sent;
 use crate::failpoints::{self, pass};
 use crate::metrics::NodeMetrics;
 use crate::restore::Run;
+use crate::source_records;
 
 /// How long rows linger to fill a batch for a sink that prefers large ones.
 const LINGER: Duration = Duration::from_millis(25);
@@ -62,6 +64,8 @@ pub(crate) struct Worker {
     refusals: Refusals,
     /// Restored state runs, until the uploader takes them.
     runs: BTreeMap<String, Vec<Run>>,
+    /// Changes of its source's records that the uploader has not taken; `None` if it keeps none.
+    records: Option<Vec<RecordChange>>,
     /// The queue of the state uploader.
     uploader: Option<UploadQueue>,
 }
@@ -113,6 +117,7 @@ impl Worker {
             passed: Epoch(0),
             refusals: Refusals::default(),
             runs,
+            records: None,
             uploader: None,
         }
     }
@@ -373,6 +378,9 @@ impl Worker {
     /// limit.
     pub(crate) async fn barrier(&mut self, epoch: Epoch, read: SourceProgress) -> Result<()> {
         self.passed = epoch;
+        if let Some(changes) = read.records {
+            self.records.get_or_insert_default().extend(changes);
+        }
         pass(failpoints::BARRIER)?;
         // Not marked as seen, hence the clone: the task's own loop has to look at it too.
         let progress = progress_for(self.progress.clone(), epoch).await;
@@ -390,7 +398,11 @@ impl Worker {
         }
         self.refusals.none();
         // Snapshot only now: a step returns its changes once, and a refused epoch would lose them.
-        let states = self.chain.snapshot(self.shared.level >= level::SECOND);
+        let mut states = self.chain.snapshot(self.shared.level >= level::SECOND);
+        if let Some(changes) = self.records.take() {
+            let state = source_records::state(&changes, &self.shared.config.room)?;
+            states.push((source_records::STEP.to_owned(), state));
+        }
         let share = self.shares.close(epoch);
         let ack = TaskAck {
             task: self.id,
@@ -444,6 +456,8 @@ pub(crate) struct SourceProgress {
     pub(crate) positions: Positions,
     /// The positions are complete.
     pub(crate) whole: bool,
+    /// Changes of its records; `None` if it keeps none.
+    pub(crate) records: Option<Vec<RecordChange>>,
     /// Open splits that were idle.
     pub(crate) idle: BTreeSet<String>,
 }

@@ -4,10 +4,11 @@ use async_trait::async_trait;
 use serde_json::Value;
 
 use crate::connector::{ConnectorSpec, Probe, released};
+use crate::plan::Mode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::source::{
-    DiscoverRequest, Discovered, Examined, Rereader, Source, SourceConnector, SourceContext, Survival,
-    no_rereader,
+    DiscoverRequest, Discovered, Examined, Rereader, SavedRecords, Source, SourceConnector, SourceContext,
+    Survival, no_rereader,
 };
 use crate::{Positions, Result};
 
@@ -55,6 +56,24 @@ pub trait TypedSource: Send + Sync {
     /// # Errors
     /// As for `discover`; also when a restored position does not exist any more.
     async fn open(&self, settings: Self::Settings, context: SourceContext) -> Result<Box<dyn Source>>;
+
+    /// Opens a reader that may keep records; see [`SourceConnector::open_with_records`]. By default it calls `open`.
+    ///
+    /// # Errors
+    /// As for `open`.
+    async fn open_keyed(
+        &self,
+        settings: Self::Settings,
+        context: SourceContext,
+        _saved: SavedRecords,
+    ) -> Result<Box<dyn Source>> {
+        TypedSource::open(self, settings, context).await
+    }
+
+    /// Whether the subtasks share memory, so that a cluster runs them in one process.
+    fn shares_memory(&self, _settings: &Self::Settings, _mode: Mode) -> bool {
+        false
+    }
 
     /// What holds whatever the settings.
     fn capabilities(&self) -> SourceCapabilities {
@@ -143,6 +162,10 @@ impl<T: TypedSource> SourceConnector for T {
         self.capabilities().spreads_keys
     }
 
+    fn needs_one_process(&self, config: &Value, mode: Mode) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| self.shares_memory(&settings, mode))
+    }
+
     fn finds(&self) -> &'static [&'static str] {
         &T::Settings::table(Role::Source).inferred
     }
@@ -173,6 +196,14 @@ impl<T: TypedSource> SourceConnector for T {
 
     async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
         TypedSource::open(self, T::Settings::from_config(&context.config)?, context).await
+    }
+
+    async fn open_with_records(
+        &self,
+        context: SourceContext,
+        saved: SavedRecords,
+    ) -> Result<Box<dyn Source>> {
+        self.open_keyed(T::Settings::from_config(&context.config)?, context, saved).await
     }
 }
 

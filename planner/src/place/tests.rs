@@ -203,3 +203,25 @@ fn what_is_missing_is_said() {
     plan.placement.labels = [("tier".to_owned(), "gold".to_owned())].into();
     assert_eq!(why(&plan, &[site("a")]), "no attached sidecar has the labels tier=gold");
 }
+
+#[test]
+fn the_subtasks_of_a_grouped_node_share_a_site() {
+    let sources = BTreeSet::from([source().connector]);
+    let sinks = BTreeSet::from([sink().connector]);
+    let sites = ["a", "b"].map(|id| Site {
+        id: id.into(),
+        sources: sources.clone(),
+        sinks: sinks.clone(),
+        ..Site::default()
+    });
+    let placed = place_grouped(&chain(&[4, 4]), &sites, None, &|node| node.id == NodeId(0)).unwrap();
+    let used = |node: u32| {
+        placed
+            .iter()
+            .filter(|(task, _)| task.node == NodeId(node))
+            .map(|(_, site)| site)
+            .collect::<BTreeSet<_>>()
+            .len()
+    };
+    assert_eq!((used(0), used(1)), (1, 2));
+}

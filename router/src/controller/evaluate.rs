@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::log::{Command, Expected, Log as _, Outcome, Phase};
-use conveyor_model::plan::Plan;
+use conveyor_model::plan::{Node, NodeInput, Plan};
 use conveyor_model::{Error, Kind, PipelineId};
 use conveyor_planner::{Placement, Site};
 use tokio::time::timeout;
@@ -112,7 +112,13 @@ impl Controller {
             })
             .collect();
         let current = self.entries[id].assignment.as_ref().map(Assignment::placement);
-        let placement = match conveyor_planner::place(&plan, &sites, current.as_ref()) {
+        let grouped = |node: &Node| {
+            let NodeInput::Source(source) = &node.input else { return false };
+            let connector = self.world.registry.sources.get(source.connector.as_str());
+            connector.is_some_and(|connector| connector.needs_one_process(&source.config, plan.mode))
+        };
+        let placed = conveyor_planner::place_grouped(&plan, &sites, current.as_ref(), &grouped);
+        let placement = match placed {
             Ok(placement) => placement,
             Err(why) => return self.wait_for_sidecars(id, why.to_string()),
         };

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_model::connector::Registry;
 use conveyor_model::level::FIRST;
 use conveyor_model::manifest::Manifests;
 use conveyor_model::retry::{RetryPolicy, jitter_seed};
@@ -49,6 +50,7 @@ pub(crate) struct LeaderContext {
     pub(crate) settings: Settings,
     /// Where the lines go that sidecars send.
     pub(crate) logs: Arc<Logs>,
+    pub(crate) registry: Registry,
 }
 
 /// The control loop's state.

@@ -231,7 +231,7 @@ mod tests {
             .into_iter()
             .map(|(step, state)| match state {
                 State::Whole(frozen) => (step, frozen.write().unwrap()),
-                State::Changes(_) => unreachable!("it writes its state as a whole"),
+                State::Changes(_) | State::Unchanged => unreachable!("it writes its state as a whole"),
             })
             .collect();
         assert_eq!(states, [("even".to_owned(), bytes::Bytes::from_static(b"6"))]);

@@ -10,9 +10,9 @@ use conveyor_model::connector::Probe;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Pushdown, Rereader, Source, SourceContext, Survival,
+    DiscoverRequest, Discovered, Examined, Pushdown, Rereader, SavedRecords, Source, SourceContext, Survival,
 };
-use conveyor_model::{Positions, Result};
+use conveyor_model::{Error, Positions, Result};
 use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 
@@ -22,6 +22,7 @@ use crate::codes;
 use crate::read::quarantine::Known;
 use crate::read::{discover, replay};
 use crate::tail::LogSource;
+use crate::watch::may_be_absent;
 use crate::watch::source::FileSource;
 
 /// Reads files.
@@ -36,6 +37,24 @@ impl Default for FileSourceConnector {
 }
 
 impl FileSourceConnector {
+    async fn open_source(
+        &self,
+        config: SourceConfig,
+        context: SourceContext,
+        saved: Option<SavedRecords>,
+    ) -> Result<Box<dyn Source>> {
+        let (name, secrets) = (context.name.clone(), &*self.secrets);
+        let opened: Result<Box<dyn Source>> = match config.follow && context.mode == Mode::Streaming {
+            true => {
+                LogSource::open(config, context, saved, secrets).await.map(|source| Box::new(source) as _)
+            }
+            false => {
+                FileSource::open(config, context, saved, secrets).await.map(|source| Box::new(source) as _)
+            }
+        };
+        opened.map_err(|e| e.at(name))
+    }
+
     /// Examines all files except the skipped ones.
     async fn examine_without(
         &self,
@@ -72,17 +91,37 @@ impl TypedSource for FileSourceConnector {
             Err(e) if e.code() == codes::COLUMN_UNKNOWN && !aside.is_empty() => {
                 self.examine_without(config, request, &Known::default()).await
             }
+            // To the caller, a file that was read and moved away is the same as an emptied folder.
+            Err(e)
+                if e.code() == codes::FILE_NOT_FOUND
+                    && !restored.is_empty()
+                    && e.place().split.as_deref().is_some_and(may_be_absent) =>
+            {
+                let empty = Error::bad_input(
+                    codes::NO_FILES,
+                    format!("no file matches {}", config.patterns()?.join(", ")),
+                );
+                Err(empty.at(&request.name).help("check `path`"))
+            }
             examined => examined,
         }
     }
 
     async fn open(&self, config: SourceConfig, context: SourceContext) -> Result<Box<dyn Source>> {
-        let (name, secrets) = (context.name.clone(), &*self.secrets);
-        let opened: Result<Box<dyn Source>> = match config.follow && context.mode == Mode::Streaming {
-            true => LogSource::open(config, context, secrets).await.map(|source| Box::new(source) as _),
-            false => FileSource::open(config, context, secrets).await.map(|source| Box::new(source) as _),
-        };
-        opened.map_err(|e| e.at(name))
+        self.open_source(config, context, None).await
+    }
+
+    async fn open_keyed(
+        &self,
+        config: SourceConfig,
+        context: SourceContext,
+        saved: SavedRecords,
+    ) -> Result<Box<dyn Source>> {
+        self.open_source(config, context, Some(saved)).await
+    }
+
+    fn shares_memory(&self, config: &SourceConfig, mode: Mode) -> bool {
+        mode == Mode::Streaming && !config.follow
     }
 
     fn capabilities(&self) -> SourceCapabilities {

@@ -14,11 +14,10 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_formats::read::ReadRequest;
 use conveyor_model::secret::Secrets;
-use conveyor_model::source::{Read, Source, SourceContext};
+use conveyor_model::source::{Read, SavedRecords, Source, SourceContext};
 use conveyor_model::{Positions, Result, SplitState};
 
 use self::older::Pauses;
-use super::watch;
 use crate::base::config::SourceConfig;
 use crate::base::listing::SourceFile;
 use crate::base::store::Location;
@@ -26,7 +25,8 @@ use crate::read::identity::{self, GONE};
 use crate::read::split::{Progress, Split, fold, url_of};
 use crate::read::{self, Next, SplitReader, resume};
 use crate::watch::quiescence::Quiescence;
-use crate::watch::source::{IDLE, wanted};
+use crate::watch::source::wanted;
+use crate::watch::{self, IDLE};
 
 /// Reads files that grow.
 pub(crate) struct LogSource {
@@ -126,11 +126,15 @@ impl LogSource {
     pub(crate) async fn open(
         config: SourceConfig,
         mut context: SourceContext,
+        saved: Option<SavedRecords>,
         secrets: &dyn Secrets,
     ) -> Result<Self> {
         let wanted = wanted(&context, true)?;
-        let restored = std::mem::take(&mut context.restore);
-        let restored = watch::by_name(&context, &config, secrets, restored).await?;
+        let restored = match context.subtask {
+            0 => watch::as_positions(&context, &config, saved.as_ref(), secrets).await?,
+            _ => Positions::new(),
+        };
+        context.restore.clear();
         let mut source = Self {
             locations: config.locations(secrets)?,
             config,

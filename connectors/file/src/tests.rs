@@ -3,6 +3,7 @@
 mod avro;
 mod columnar;
 mod edits;
+mod epochs;
 mod files;
 mod known;
 mod lookups;
@@ -19,6 +20,7 @@ mod sinks;
 mod sources;
 mod stores;
 mod unfinished;
+mod waiting;
 mod watched;
 
 use std::path::Path;

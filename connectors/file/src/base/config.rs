@@ -107,6 +107,15 @@ enum DateOrderSetting {
     Mdy,
 }
 
+/// What happens when a file that was read has other content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
+pub(crate) enum OnReplace {
+    /// The pipeline stops.
+    Error,
+    /// It is a new file.
+    Read,
+}
+
 /// Settings that sniffing can detect. Each is `None` unless it was given or detected.
 #[derive(Debug, Clone, Serialize, Settings)]
 #[serde(rename_all = "camelCase")]
@@ -214,6 +223,19 @@ pub struct SourceConfig {
     /// Streaming: reads text that is appended to files, like `tail -F`.
     #[setting(default = false, only = Source)]
     pub(crate) follow: bool,
+    /// What happens when a file that was read is overwritten with other content. `error` stops the pipeline; `read` reads all of it as
+    /// a new file, as an inbox needs that gets the same name every day.
+    #[setting(default = "error", only = Source, operational)]
+    pub(crate) on_replace: OnReplace,
+    /// How long a deleted file is remembered. If it returns later, it is read again.
+    ///
+    /// In milliseconds.
+    #[setting(kind = Duration, default = "30d", only = Source, operational)]
+    pub(crate) forget_after: u64,
+    /// The answer to `files-unclear` after an upgrade from 0.2.0: doubtful files that were modified before this time were read. It has
+    /// no effect after that run.
+    #[setting(only = Source, operational)]
+    pub(crate) read_before: Option<String>,
     #[setting(flatten)]
     pub(crate) store: StoreOptions,
 }

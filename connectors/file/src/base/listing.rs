@@ -35,8 +35,6 @@ pub(crate) struct SourceFile {
     pub(crate) size: u64,
     /// Modification time, in microseconds since the Unix epoch.
     pub(crate) modified_us: i64,
-    /// Time of the last change of any kind, including renames, if known; otherwise `modified_us`.
-    pub(crate) changed_us: i64,
     /// Identifies the file on its disk, independent of its name; 0 if unknown.
     pub(crate) node: u64,
     /// The store's ETag for this content.
@@ -57,7 +55,6 @@ impl SourceFile {
             path: meta.location,
             size: meta.size,
             modified_us,
-            changed_us: modified_us,
             node: 0,
             etag: if store.local { meta.e_tag } else { meta.e_tag.map(quoted) },
         }

@@ -11,6 +11,7 @@ use conveyor_model::hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
 use super::identity::GONE;
+use super::quarantine::is_content_error;
 use super::sniff::format_of;
 use super::split::{Progress, Split};
 use crate::base::chunks;
@@ -124,6 +125,11 @@ impl Content {
         Self { from: offset, sum: 0 }
     }
 
+    /// The fingerprint of a whole file with this sum.
+    pub(crate) fn of_whole(sum: u64) -> Self {
+        Self { from: 0, sum }
+    }
+
     /// Adds the next bytes, which start at `offset`.
     pub(crate) fn push(&mut self, offset: u64, bytes: &[u8]) {
         self.sum = plus(self.sum, sum_at(offset, bytes));
@@ -167,7 +173,7 @@ pub(crate) async fn of_columns(split: &Split, config: &SourceConfig) -> Option<C
         return None;
     }
     // Without it, fall back on modification times.
-    sum_of_file(&split.file).await.ok().flatten().map(|sum| Content { from: 0, sum })
+    sum_of_file(&split.file).await.ok().flatten().map(Content::of_whole)
 }
 
 /// The sum of a file's bytes, or of its ETag; `None` if that would take too long.
@@ -213,7 +219,7 @@ async fn sum_of_unpacked(
             return Ok(None);
         }
     }
-    Ok((offset >= range.end || range.end == u64::MAX).then_some(sum))
+    Ok((offset >= range.end).then_some(sum))
 }
 
 /// How far a file repeats a text with the `known` offsets and prefix sums. `None` if just one line matches.
@@ -238,16 +244,6 @@ pub(crate) async fn repeats(file: &SourceFile, known: &[(u64, u64)]) -> Result<O
     Ok(found)
 }
 
-/// The fingerprint of a completely read file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Whole {
-    /// Length in bytes, after decompression for text.
-    length: u64,
-    sum: u64,
-    /// Hash of its name without its folder.
-    name: u64,
-}
-
 /// Extensions of compressed files.
 const PACKED: [&str; 4] = [".gz", ".gzip", ".zst", ".zstd"];
 
@@ -263,63 +259,39 @@ pub(crate) fn last_name(url: &str) -> &str {
 
 /// Hashes of the URLs that the file would have if compressed or decompressed.
 pub(crate) fn twins(url: &str) -> Vec<u64> {
-    let all = ["", ".gz", ".zst"].map(|end| format!("{}{end}", unpacked(url)));
-    all.iter().filter(|other| *other != url).map(fnv1a).collect()
+    let all = std::iter::once("").chain(PACKED).map(|end| format!("{}{end}", unpacked(url)));
+    all.filter(|other| other != url).map(fnv1a).collect()
 }
 
-/// A file's identity: a hash of its content and name.
-pub(crate) fn number_of(url: &str, sum: u64) -> u64 {
-    number(fnv1a(last_name(url)), sum)
-}
-
-fn number(name: u64, sum: u64) -> u64 {
-    fnv1a([name.to_le_bytes(), sum.to_le_bytes()].concat())
-}
-
-impl Whole {
-    /// The fingerprint at this position, if the file was read completely.
-    pub(crate) fn read(at: &Progress, url: &str, config: &SourceConfig) -> Option<Self> {
-        let is_text = matches!(config.format_of(url), Ok(FileFormat::Text(..)));
-        let length = if is_text { at.next } else { at.size };
-        Some(Self { length, sum: at.content?.whole()?, name: fnv1a(last_name(url)) })
-            .filter(|_| at.total.is_none())
-    }
-
-    /// As [`number_of`].
-    pub(crate) fn number(&self) -> u64 {
-        number(self.name, self.sum)
-    }
-
-    /// The same content under another name.
-    pub(crate) fn at(self, url: &str) -> Self {
-        Self { name: fnv1a(last_name(url)), ..self }
-    }
-
-    /// Whether it has this name.
-    pub(crate) fn is_called(&self, url: &str) -> bool {
-        self.name == fnv1a(last_name(url))
-    }
-
-    /// Whether a file has exactly this content. False if it cannot be read.
-    pub(crate) async fn is_in(&self, file: &Arc<SourceFile>, config: &SourceConfig) -> bool {
-        let fits = match format_of(file, config).await {
-            Ok(FileFormat::Text(_, how)) => how != Compression::None || file.size == self.length,
-            Ok(_) => file.size == self.length,
-            Err(_) => false,
-        };
-        fits && sum_of(file, config).await.is_ok_and(|sum| sum == Some(self.sum))
-    }
-}
-
-/// The sum of a whole file; `None` if unavailable.
+/// The length and sum of a whole file, decompressed if it is text. `None` if it has no sum, is not in its format, or
+/// is uncompressed and has none of the given `lengths`.
 ///
 /// # Errors
-/// When the file cannot be read.
-pub(crate) async fn sum_of(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<Option<u64>> {
-    match format_of(file, config).await? {
-        FileFormat::Text(_, Compression::None) => sum_of_range(file, 0..file.size).await.map(Some),
-        FileFormat::Text(_, how) => sum_of_unpacked(file, how, config, 0..u64::MAX, false).await,
-        _ => sum_of_file(file).await,
+/// When the file cannot be reached, or changes meanwhile.
+pub(crate) async fn measure(
+    file: &Arc<SourceFile>,
+    config: &SourceConfig,
+    lengths: Option<&[u64]>,
+) -> Result<Option<(u64, u64)>> {
+    let measured = async {
+        match format_of(file, config).await? {
+            FileFormat::Text(_, how) if how != Compression::None => {
+                let (mut text, mut all, mut length) =
+                    (decompress(file, how, config.limits()), Content::begin(0), 0);
+                while let Some(piece) = text.next().await.transpose()? {
+                    all.push(length, &piece);
+                    length += piece.len() as u64;
+                }
+                Ok(Some((length, all.sum)))
+            }
+            _ if lengths.is_some_and(|lengths| !lengths.contains(&file.size)) => Ok(None),
+            FileFormat::Text(..) => Ok(Some((file.size, sum_of_range(file, 0..file.size).await?))),
+            _ => sum_of_file(file).await.map(|sum| sum.map(|sum| (file.size, sum))),
+        }
+    };
+    match measured.await {
+        Err(e) if is_content_error(&e) => Ok(None),
+        measured => measured,
     }
 }
 

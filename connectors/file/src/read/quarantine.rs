@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conveyor_formats::TextFormat;
-use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::SetAside;
 use conveyor_model::{Error, Kind, Positions, Result, SplitState};
 
 use super::resume::LEFT_OUT;
-use super::split::{Progress, Split, url_of};
+use super::split::{Progress, Split, file_and_range, url_of};
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::listing::SourceFile;
 use crate::codes;
@@ -32,20 +31,11 @@ impl Quarantine {
         self.tell();
     }
 
-    /// Forgets a file that became readable or was removed. False if it was not skipped.
-    pub(crate) fn remove(&mut self, url: &str) -> bool {
-        let was = self.files.remove(url).is_some();
-        if was {
+    /// Forgets a file that was replaced or removed.
+    pub(crate) fn remove(&mut self, url: &str) {
+        if self.files.remove(url).is_some() {
             self.tell();
         }
-        was
-    }
-
-    /// Forgets the removed file with this URL hash. Returns its URL if it was skipped.
-    pub(crate) fn gone(&mut self, name: u64) -> Option<Arc<str>> {
-        let url = self.files.keys().find(|url| fnv1a(&***url) == name).cloned()?;
-        self.remove(&url);
-        Some(url)
     }
 
     /// The report of skipped files; `None` if no file was ever skipped.
@@ -172,17 +162,8 @@ pub(crate) fn remember(positions: &mut Positions, split: &Split) {
     positions.insert(format!("{LEFT_OUT}{}", split.id), Progress::of(split, start).state(true));
 }
 
-/// Forgets all of a file's splits that were recorded as excluded.
-pub(crate) fn forget(positions: &mut Positions, url: &str) {
-    let whole = format!("{LEFT_OUT}{url}");
-    let pieces = positions.range(format!("{whole}#")..format!("{whole}$")).map(|(id, _)| id.clone());
-    for id in pieces.chain([whole]).collect::<Vec<_>>() {
-        positions.remove(&id);
-    }
-}
-
 /// Whether a restored split delivered nothing, in which case its file may have been replaced or removed.
 pub(crate) fn is_unread(id: &str, state: &SplitState) -> bool {
-    let start = id.split_once('#').and_then(|(_, piece)| piece.split_once('-')?.0.parse().ok()).unwrap_or(0);
+    let start = file_and_range(id).1.map_or(0, |(start, _)| start);
     !state.done && Progress::read(id, state).is_ok_and(|progress| progress.next == start)
 }

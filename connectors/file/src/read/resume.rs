@@ -8,7 +8,7 @@ use conveyor_model::{Error, Positions, Result, SplitState};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
-use super::split::{Piece, Progress, Split, url_of};
+use super::split::{Piece, Progress, Split, file_and_range};
 use crate::base::config::SourceConfig;
 use crate::base::listing::SourceFile;
 use crate::base::store::{StoreOptions, locate, store_error, unescape};
@@ -35,27 +35,13 @@ pub(crate) fn recall(restored: Positions) -> Positions {
     }
     let finished: BTreeSet<String> =
         all.iter().filter(|(id, state)| state.done && !id.contains('#')).map(|(id, _)| id.clone()).collect();
-    all.retain(|id, _| piece_of(id).is_none_or(|url| !finished.contains(url)));
+    all.retain(|id, _| !matches!(file_and_range(id), (file, Some(_)) if finished.contains(file)));
     all
 }
 
 /// How far a split is read.
 fn further(id: &str, state: &SplitState) -> (bool, u64) {
     (state.done, Progress::read(id, state).map_or(0, |progress| progress.next))
-}
-
-/// The URL of the file of which the split is a piece.
-fn piece_of(id: &str) -> Option<&str> {
-    id.split_once('#').filter(|(_, piece)| !piece.starts_with('@')).map(|(url, _)| url)
-}
-
-/// The position to keep for a split that the path excludes. It does not hold back the watermark.
-pub(crate) fn left_out(id: String, state: SplitState) -> (String, SplitState) {
-    if state.done {
-        return (id, state);
-    }
-    tracing::warn!(file = url_of(&id), "the path now excludes a partly read file: it is not resumed");
-    (format!("{LEFT_OUT}{id}"), SplitState { done: true, ..state })
 }
 
 /// Whether a split's file exists although it was not listed.
@@ -78,22 +64,7 @@ pub(crate) async fn is_there(url: &str, options: &StoreOptions, secrets: &dyn Se
     }
 }
 
-/// The pieces of a file that were begun or finished.
-fn begun(restored: &Positions, url: &str) -> Result<Vec<Piece>> {
-    let first = format!("{url}#");
-    let mut pieces = Vec::new();
-    // `$` follows `#`.
-    for (id, state) in restored.range(first.clone()..format!("{url}$")) {
-        let range = id[first.len()..].split_once('-');
-        let range = range.and_then(|(start, end)| Some((start.parse().ok()?, end.parse().ok()?)));
-        if let (Some((start, end)), Some(total)) = (range, Progress::read(id, state)?.total) {
-            pieces.push(Piece { start, end, total });
-        }
-    }
-    Ok(pieces)
-}
-
-/// The splits of a file first seen in this run. Started pieces keep their boundaries, and the gaps are split
+/// The splits of a partly read file. The pieces that were `begun` keep their boundaries, and the gaps are split
 /// by the current settings. The pieces of an `ordered` file are read in order by one subtask.
 ///
 /// # Errors
@@ -102,16 +73,9 @@ pub(crate) async fn splits(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
     ordered: bool,
-    restored: &Positions,
+    begun: &[Piece],
 ) -> Result<Vec<Split>> {
-    if restored.contains_key(&*file.url) {
-        // Its footer need not be read again, and must not have changed.
-        return Ok(vec![Split::whole(file)]);
-    }
-    let begun = begun(restored, &file.url)?;
-    let Some(&Piece { total, .. }) = begun.first() else {
-        return read::splits(file, config, ordered).await;
-    };
+    let Some(&Piece { total, .. }) = begun.first() else { return Ok(vec![Split::whole(file)]) };
     if !read::has_pieces(&config.format_of(&file.url)?) {
         return Err(layout_changed(&file.url));
     }
@@ -134,5 +98,5 @@ pub(crate) fn layout_changed(id: &str) -> Error {
         "a file was partly read in ranges, but can now only be read as a whole",
     )
     .in_split(id)
-    .help("set `multiline` and `follow` as they were until the file is read, or reset the pipeline")
+    .help("set `multiline` and `follow` as they were and leave the file uncompressed until it is read, or reset the pipeline")
 }

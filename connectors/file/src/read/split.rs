@@ -1,6 +1,6 @@
 //! Splits: how a file is divided, which subtask reads each piece, and what its position stores.
 //!
-//! A split's id is the file's URL, or `<url>#<start>-<end>` for a piece (bytes of text, row groups of
+//! A split's id is the file's id, followed by `#<start>-<end>` for a piece (bytes of text, row groups of
 //! Parquet, record batches of IPC). Pieces have a fixed size, so ids depend only on the data.
 
 use std::sync::Arc;
@@ -66,12 +66,6 @@ impl Split {
         let step = usize::try_from(range_bytes.max(1)).unwrap_or(usize::MAX);
         let starts: Vec<u64> = (0..file.size).step_by(step).collect();
         Split::pieces(file, &starts, file.size)
-    }
-
-    /// Whether this subtask reads it.
-    pub(crate) fn belongs_to(&self, subtask: u32, parallelism: u32) -> bool {
-        fnv1a(self.file.url.as_bytes()).wrapping_add(self.number) % u64::from(parallelism.max(1))
-            == u64::from(subtask)
     }
 
     /// Approximate number of the file's bytes that it covers.
@@ -163,6 +157,20 @@ impl Progress {
 /// The URL of a split id.
 pub(crate) fn url_of(id: &str) -> &str {
     id.split_once('#').map_or(id, |(url, _)| url)
+}
+
+/// The id of a split's file, and its range if it is a piece.
+pub(crate) fn file_and_range(id: &str) -> (&str, Option<(u64, u64)>) {
+    let piece = id.rsplit_once('#').and_then(|(file, range)| {
+        let (start, end) = range.split_once('-')?;
+        Some((file, Some((start.parse().ok()?, end.parse().ok()?))))
+    });
+    piece.unwrap_or((id, None))
+}
+
+/// The subtask that reads the split with this number of the file with this id.
+pub(crate) fn reader_of(id: &str, number: u64, parallelism: u32) -> u32 {
+    (fnv1a(url_of(id)).wrapping_add(number) % u64::from(parallelism.max(1))) as u32
 }
 
 /// Collapses the pieces of a finished file into one entry, so that state does not grow with their number.

@@ -1,201 +1,145 @@
 //! A file is not read again while its content is the same, whatever is done to it, but new content is seen.
 
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::fs;
+use std::path::Path;
 
-use arrow::datatypes::{DataType, Field};
+use conveyor_model::Result;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::{Read, Source};
-use conveyor_model::{Positions, Result, level};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::open_declared;
-use super::remembered::{folder, ids, read, write};
+use super::epochs::{NONE, Pipeline, date, gzip, gzip_copy, ids, path, write};
 
-/// Few files, and more than are remembered by name.
-const FILES: [usize; 2] = [3, 600];
+const FILES: usize = 4;
 
-async fn start(config: &Value, mode: Mode, restore: Positions) -> Result<Box<dyn Source>> {
-    let id = Arc::new(Field::new("id", DataType::Int64, true));
-    let mut source = open_declared(config, mode, restore, false, vec![id]).await?;
-    source.set_level(level::NEWEST);
-    Ok(source)
-}
-
-fn path(folder: &Path, id: usize) -> PathBuf {
-    folder.join(format!("{id:04}.ndjson"))
-}
-
-#[allow(clippy::disallowed_methods, reason = "the dates of files are real ones")]
-fn touch(path: &Path) {
-    File::options().write(true).open(path).unwrap().set_modified(SystemTime::now()).unwrap();
-}
-
-/// Reads until no rows have arrived for a while.
-async fn rest(source: &mut dyn Source) -> Result<Vec<usize>> {
-    let (mut seen, mut idle) = (Vec::new(), 0);
-    while idle < 6 {
-        match source.read().await? {
-            Read::Rows(rows) => {
-                seen.extend(conveyor_connector_sdk::conformance::show(rows.batch.rows()));
-                idle = 0;
-            }
-            Read::Idle => idle += 1,
-            Read::End => break,
-        }
-    }
-    let positions = source.positions();
-    source.committed(conveyor_model::Epoch(1), &positions).await?;
-    Ok(ids(seen))
-}
-
-/// Changes read files, while running and while stopped. Returns what is read then, and after another restart.
-async fn after(
-    files: usize,
-    stopped: bool,
-    change: impl Fn(&Path),
-) -> Result<(Vec<usize>, tempfile::TempDir, Value, Positions)> {
-    let (dir, input, config) = folder(files);
-    let mut source = start(&config, Mode::Streaming, Positions::new()).await?;
-    assert_eq!(ids(read(&mut *source, files).await?), (0..files).collect::<Vec<_>>());
+/// Changes files that an earlier start has read, while running or stopped. Returns what is read then.
+async fn after(stopped: bool, change: impl Fn(&Path)) -> Result<Vec<usize>> {
+    let mut pipeline = Pipeline::new(FILES);
+    (0..FILES).for_each(|id| date(&path(&pipeline.input, id), 1_000_000));
+    assert_eq!(pipeline.job().await?, ids(0..FILES));
     if stopped {
-        let positions = source.positions();
-        drop(source);
-        change(&input);
-        source = start(&config, Mode::Streaming, positions).await?;
-    } else {
-        change(&input);
+        change(&pipeline.input);
     }
-    let seen = rest(&mut *source).await?;
-    let positions = source.positions();
-    drop(source);
-    let mut source = start(&config, Mode::Streaming, positions).await?;
-    assert!(rest(&mut *source).await?.is_empty(), "a start later all is known");
-    let positions = source.positions();
-    Ok((seen, dir, config, positions))
+    pipeline.start(Mode::Streaming).await?;
+    if !stopped {
+        change(&pipeline.input);
+    }
+    let seen = pipeline.catch_up().await?;
+    assert_eq!(pipeline.job().await?, NONE, "a start later all is known");
+    Ok(seen)
 }
 
-/// The same for changes that leave the content as is.
+/// The same for a change of each file that leaves its content as is.
 async fn stays_read(what: &str, change: impl Fn(&Path, usize)) {
-    for files in FILES {
-        for stopped in [false, true] {
-            let seen = after(files, stopped, |input| change(input, files)).await;
-            let seen = seen.unwrap_or_else(|e| panic!("{what}, {files} files, stopped: {stopped}: {e}")).0;
-            assert!(
-                seen.is_empty(),
-                "{what}, {files} files, stopped: {stopped}: {} are read again",
-                seen.len()
-            );
-        }
+    for stopped in [false, true] {
+        let seen = after(stopped, |input| (0..FILES).for_each(|id| change(&path(input, id), id))).await;
+        let seen = seen.unwrap_or_else(|e| panic!("{what}, stopped: {stopped}: {e}"));
+        assert_eq!(seen, NONE, "{what}, stopped: {stopped}");
     }
 }
 
 #[tokio::test]
 async fn another_date_is_no_other_file() {
-    stays_read("one is touched", |input, _| touch(&path(input, 1))).await;
-    stays_read("all are touched", |input, files| (0..files).for_each(|id| touch(&path(input, id)))).await;
+    stays_read("touched", |file, _| date(file, 2_000_000)).await;
 }
 
 #[tokio::test]
 async fn files_that_are_put_back_are_known() {
-    stays_read("deleted and written again", |input, files| {
-        for id in 0..files {
-            fs::remove_file(path(input, id)).unwrap();
-            write(&path(input, id), id);
-        }
+    stays_read("deleted and written again", |file, id| {
+        fs::remove_file(file).unwrap();
+        write(file, id);
     })
     .await;
-    stays_read("moved to a folder below", |input, files| {
-        fs::create_dir(input.join("below")).unwrap();
-        (0..files).for_each(|id| fs::rename(path(input, id), path(&input.join("below"), id)).unwrap());
+    stays_read("moved to a folder below and touched", |file, id| {
+        let below = file.with_file_name("below");
+        fs::create_dir_all(&below).unwrap();
+        fs::rename(file, path(&below, id)).unwrap();
+        date(&path(&below, id), 2_000_000);
     })
     .await;
 }
 
 #[tokio::test]
-async fn compressed_files_are_the_same() {
-    let pack = |input: &Path, files: usize| {
-        for id in 0..files {
-            let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-            packed.write_all(&fs::read(path(input, id)).unwrap()).unwrap();
-            fs::write(input.join(format!("{id:04}.ndjson.gz")), packed.finish().unwrap()).unwrap();
-            fs::remove_file(path(input, id)).unwrap();
-        }
-    };
-    stays_read("compressed", pack).await;
-    stays_read("the oldest compressed", |input, _| pack(input, 2)).await;
+async fn compressed_files_and_links_are_the_same() {
+    stays_read("compressed", |file, _| gzip(file)).await;
+    stays_read("compressed, with the original left", |file, _| gzip_copy(file)).await;
+    stays_read("linked", |file, id| fs::hard_link(file, path(file.parent().unwrap(), 100 + id)).unwrap())
+        .await;
+}
+
+#[tokio::test]
+async fn equal_content_under_another_name_and_date_is_another_file() {
+    for stopped in [false, true] {
+        let again = |input: &Path| {
+            write(&input.join("again.ndjson"), 1);
+            fs::remove_file(path(input, 1)).unwrap();
+        };
+        assert_eq!(after(stopped, again).await.unwrap(), [1]);
+    }
 }
 
 #[tokio::test]
 async fn a_folder_that_is_away_for_a_while_is_known_when_it_is_back() {
-    for files in FILES {
-        // Whether the source restarts while the folder is missing, and when it is back.
-        for (away, back) in [(false, false), (true, false), (false, true), (true, true)] {
-            let (_dir, input, config) = folder(files);
-            let other = input.with_file_name("away");
-            let mut source = start(&config, Mode::Streaming, Positions::new()).await.unwrap();
-            read(&mut *source, files).await.unwrap();
-            for (to, from, anew) in [(&other, &input, away), (&input, &other, back)] {
-                let positions = source.positions();
-                if anew {
-                    drop(source);
-                    fs::rename(from, to).unwrap();
-                    source = start(&config, Mode::Streaming, positions).await.unwrap();
-                } else {
-                    fs::rename(from, to).unwrap();
-                }
-                let seen = rest(&mut *source).await.unwrap();
-                assert!(seen.is_empty(), "{files} {away} {back}: {} are read again", seen.len());
+    // Whether the source restarts while the folder is missing, and when it is back.
+    for (away, back) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut pipeline = Pipeline::new(FILES);
+        let (input, other) = (pipeline.input.clone(), pipeline.dir.path().join("away"));
+        pipeline.parallelism = 1;
+        pipeline.job().await.unwrap();
+        pipeline.start(Mode::Streaming).await.unwrap();
+        for (from, to, restarts) in [(&input, &other, away), (&other, &input, back)] {
+            drop(fs::remove_dir_all(to));
+            fs::rename(from, to).unwrap();
+            if restarts {
+                pipeline.start(Mode::Streaming).await.unwrap();
             }
-            write(&path(&input, files), files);
-            assert_eq!(rest(&mut *source).await.unwrap(), [files], "{files} {away} {back}");
+            assert_eq!(pipeline.catch_up().await.unwrap(), NONE, "{away} {back}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_correction_of_the_same_length_is_seen() {
-    for (files, id) in [(3, 1), (600, 1), (600, 599)] {
+async fn a_file_that_was_read_and_is_written_again_stops_the_source() {
+    for content in ["{\"id\":7}\n", "{\"id\":1}\n{\"id\":2}\n"] {
         for stopped in [false, true] {
-            let change = |input: &Path| {
-                let text = fs::read_to_string(path(input, id)).unwrap();
-                fs::write(path(input, id), text.replace("id", "ID")).unwrap();
-            };
-            let error = after(files, stopped, change).await.expect_err("it has another content");
-            assert_eq!(error.code(), "file-changed", "{files} {id} {stopped}: {error}");
+            let error =
+                after(stopped, |input| fs::write(path(input, 1), content).unwrap()).await.unwrap_err();
+            assert_eq!(error.code(), "file-changed", "{content} {stopped}: {error}");
+            let said = error.to_string();
+            assert!(said.contains("0001.ndjson") && said.contains("`onReplace: read`"), "{said}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_half_read_file_is_read_on_whatever_its_name_and_date_are_by_then() {
-    for bytes in [1 << 20, 4000] {
+    for bytes in [1 << 20, 400] {
         for (name, touched) in [("a.ndjson", true), ("b.ndjson", false), ("below/c.ndjson", true)] {
-            let dir = tempfile::tempdir().unwrap();
-            let text: String = (0..20_000).map(|id| format!("{{\"id\":{id}}}\n")).collect();
-            fs::write(dir.path().join("a.ndjson"), text).unwrap();
-            let config = json!({"path": super::text(dir.path()), "rangeBytes": bytes});
-            let mut source = start(&config, Mode::Job, Positions::new()).await.unwrap();
-            let mut seen = Vec::new();
-            for _ in 0..2 {
-                let Read::Rows(rows) = source.read().await.unwrap() else { panic!("there are more rows") };
-                seen.extend(conveyor_connector_sdk::conformance::show(rows.batch.rows()));
+            for mode in [Mode::Job, Mode::Streaming] {
+                let mut pipeline = Pipeline::new(0);
+                let input = pipeline.input.clone();
+                fs::write(
+                    input.join("a.ndjson"),
+                    (0..200).map(|id| format!("{{\"id\":{id}}}\n")).collect::<String>(),
+                )
+                .unwrap();
+                date(&input.join("a.ndjson"), 1_000_000);
+                (pipeline.config["rangeBytes"], pipeline.parallelism) = (json!(bytes), 1);
+                pipeline.start(mode).await.unwrap();
+                let mut seen = pipeline.read(0).await.unwrap().unwrap();
+                pipeline.commit();
+                fs::create_dir(input.join("below")).unwrap();
+                fs::rename(input.join("a.ndjson"), input.join(name)).unwrap();
+                if touched {
+                    date(&input.join(name), 2_000_000);
+                }
+                if mode == Mode::Streaming {
+                    seen.extend(pipeline.catch_up().await.unwrap_or_else(|e| panic!("{name}: {e}")));
+                }
+                seen.extend(pipeline.job().await.unwrap_or_else(|e| panic!("{name}: {e}")));
+                seen.sort_unstable();
+                assert_eq!(seen, ids(0..200), "{name} {bytes} {mode:?}");
+                assert!(pipeline.splits[&199].ends_with("/a.ndjson"), "rows keep their identity");
             }
-            let positions = source.positions();
-            drop(source);
-            fs::create_dir(dir.path().join("below")).unwrap();
-            fs::rename(dir.path().join("a.ndjson"), dir.path().join(name)).unwrap();
-            if touched {
-                touch(&dir.path().join(name));
-            }
-            let mut source =
-                start(&config, Mode::Job, positions).await.unwrap_or_else(|e| panic!("{name}: {e}"));
-            let rest = read(&mut *source, 20_000 - seen.len()).await.unwrap();
-            seen.extend(rest);
-            assert_eq!(ids(seen), (0..20_000).collect::<Vec<_>>(), "{name} {bytes}");
         }
     }
 }

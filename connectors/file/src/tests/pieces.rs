@@ -1,73 +1,59 @@
-//! A watched folder forgets files that several subtasks read in pieces, like any others.
+//! Files that several subtasks read in pieces.
 
 use std::fs;
 
-use conveyor_connector_sdk::conformance::show;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::{DiscoverRequest, Read, Source, SourceConnector, SourceContext};
-use conveyor_model::{Epoch, Positions, level};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::remembered::ids;
-use super::{context, open, text};
-use crate::FileSourceConnector;
+use super::epochs::{NONE, Pipeline, date, gzip, ids, path};
 
-const FILES: usize = 320;
+const FILES: usize = 3;
 const ROWS: usize = 4;
 
-async fn subtasks(config: &Value) -> Vec<Box<dyn Source>> {
-    let (connector, mode) = (FileSourceConnector::default(), Mode::Streaming);
-    let request = DiscoverRequest { name: "s".into(), config: config.clone(), declared: Vec::new(), mode };
-    let context = context(connector.examine(&request).await.unwrap(), mode, Positions::new());
-    let mut all = Vec::new();
-    for subtask in 0..3 {
-        let mut source =
-            connector.open(SourceContext { subtask, parallelism: 3, ..context.clone() }).await.unwrap();
-        source.set_level(level::NEWEST);
-        all.push(source);
+/// Each row is a piece.
+fn in_pieces() -> Pipeline {
+    let mut pipeline = Pipeline::new(0);
+    for file in 0..FILES {
+        let rows: Vec<_> = (0..ROWS).map(|row| format!("{{\"id\":{:>8}}}\n", file * ROWS + row)).collect();
+        fs::write(path(&pipeline.input, file), rows.concat()).unwrap();
+        date(&path(&pipeline.input, file), 1_000_000);
     }
-    all
-}
-
-async fn read(source: &mut dyn Source) -> Vec<String> {
-    let mut seen = Vec::new();
-    while let Read::Rows(rows) = source.read().await.unwrap() {
-        seen.extend(show(rows.batch.rows()));
-    }
-    seen
+    (pipeline.config["rangeBytes"], pipeline.parallelism) = (json!(16), 3);
+    pipeline
 }
 
 #[tokio::test]
-async fn pieces_become_one_position_and_every_epoch_on_the_way_reads_nothing_again() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |file: usize| folder.path().join(format!("{file:04}.ndjson"));
-    for file in 0..FILES {
-        let rows: Vec<_> = (0..ROWS).map(|row| format!("{{\"id\":{:>8}}}\n", file * ROWS + row)).collect();
-        fs::write(path(file), rows.concat()).unwrap();
-    }
-    let config = json!({"path": text(folder.path()), "pollInterval": 5, "rangeBytes": 16});
-    let (mut all, mut seen) = (subtasks(&config).await, Vec::new());
-    for _ in 0..200 {
-        for source in &mut all {
-            seen.extend(read(&mut **source).await);
+async fn pieces_are_recognized_as_one_file_and_joined_at_the_next_start() {
+    let mut pipeline = in_pieces();
+    pipeline.start(Mode::Streaming).await.unwrap();
+    assert_eq!(pipeline.catch_up().await.unwrap(), ids(0..FILES * ROWS));
+    assert_eq!((pipeline.positions().len(), pipeline.records()), (3, FILES * ROWS + 1));
+    gzip(&path(&pipeline.input, 0));
+    fs::remove_file(path(&pipeline.input, 1)).unwrap();
+    assert_eq!(pipeline.catch_up().await.unwrap(), NONE);
+    assert_eq!((pipeline.job().await.unwrap(), pipeline.records()), (vec![], FILES + 2));
+    date(&path(&pipeline.input, 0).with_extension("ndjson.gz"), 2_000_000);
+    gzip(&path(&pipeline.input, 2));
+    assert_eq!(pipeline.job().await.unwrap(), NONE);
+}
+
+#[tokio::test]
+async fn subtasks_may_pass_the_barrier_at_any_moment() {
+    for early in 0..FILES * ROWS {
+        let (mut pipeline, mut seen) = (in_pieces(), Vec::new());
+        pipeline.start(Mode::Job).await.unwrap();
+        for subtask in 0..3 {
+            for _ in 0..(early + subtask) % 6 {
+                seen.extend(pipeline.read(subtask).await.unwrap().unwrap_or_default());
+            }
+            pipeline.barrier(subtask);
+            // It finishes before the next one has its barrier. These rows are not committed.
+            while pipeline.read(subtask).await.unwrap().is_some() {}
         }
-        if seen.len() >= FILES * ROWS {
-            break;
-        }
+        pipeline.parallelism = if early < 6 { 3 } else { 2 };
+        seen.extend(pipeline.job().await.unwrap());
+        seen.sort_unstable();
+        assert_eq!(seen, ids(0..FILES * ROWS), "{early}");
+        assert_eq!((pipeline.job().await.unwrap(), pipeline.records()), (vec![], FILES), "{early}");
     }
-    assert_eq!(ids(seen), (0..FILES * ROWS).collect::<Vec<_>>());
-    let mut sizes = Vec::new();
-    for epoch in 1..=8 {
-        let parts: Vec<Positions> = all.iter().map(|source| source.positions()).collect();
-        let whole: Positions = parts.iter().flat_map(Clone::clone).collect();
-        sizes.push(whole.len());
-        let mut restarted = open(&config, Mode::Job, whole).await.unwrap();
-        assert_eq!(read(&mut *restarted).await, [""; 0], "after epoch {epoch}");
-        fs::remove_file(path(epoch)).unwrap();
-        for (source, part) in all.iter_mut().zip(&parts) {
-            source.committed(Epoch(epoch as u64), part).await.unwrap();
-            assert_eq!(read(&mut **source).await, [""; 0]);
-        }
-    }
-    assert!(sizes[0] >= FILES * ROWS && sizes[7] < 270, "{sizes:?}");
 }

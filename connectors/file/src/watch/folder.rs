@@ -10,13 +10,23 @@ use conveyor_model::Result;
 use conveyor_model::hash::fnv1a;
 use object_store::path::Path;
 
-use super::census::Birth;
-use super::sketch::Known;
+use super::record::Metadata as FileMetadata;
 use crate::base::listing::SourceFile;
 use crate::base::store::{Store, io_error, store_error};
 
 /// The errno for a symlink loop.
 const ELOOP: i32 = 40;
+
+/// The hashes by which a scan detects that a file has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Known {
+    /// Of its URL.
+    pub(super) name: u64,
+    /// Of its length and modification time.
+    pub(super) version: u64,
+    /// Of its inode and creation time, in 32 bits; 0 if unknown.
+    pub(super) node: u64,
+}
 
 /// A file's metadata.
 pub(super) struct Entry {
@@ -26,11 +36,11 @@ pub(super) struct Entry {
     pub(super) size: u64,
     /// Modification time in microseconds since the Unix epoch. Any program can set it.
     pub(super) modified_us: i64,
-    /// Time of the last change of any kind, including renames. Only the OS sets it.
+    /// Time of the last change of any kind, including renames. Only the migration of 0.2.0's positions uses it.
     pub(super) changed_us: i64,
     /// Creation time; 0 if the file system does not report it.
     pub(super) born_us: i64,
-    inode: u64,
+    pub(super) inode: u64,
     /// It may have other names: it is a link, or has links to it.
     pub(super) linked: bool,
     /// An object's ETag.
@@ -43,7 +53,6 @@ pub(super) struct Stamp {
     pub(super) node: (u64, u64),
     /// It is a folder, not a file.
     pub(super) folder: bool,
-    pub(super) birth: Birth,
     modified: (i64, i64),
     changed: (i64, i64),
 }
@@ -57,9 +66,7 @@ pub(super) struct Content {
 
 impl Stamp {
     fn of(data: &Metadata) -> Self {
-        let entry = Entry::of("", data);
         Self {
-            birth: (entry.born_us, entry.node() as u32),
             node: (data.dev(), data.ino()),
             folder: data.is_dir(),
             modified: (data.mtime(), data.mtime_nsec()),
@@ -126,6 +133,16 @@ impl Entry {
         Ok(file.map(|file| Self { linked: link || file.linked, ..file }))
     }
 
+    /// The folder at a path of the local store, if it can be read.
+    pub(super) fn of_folder(path: &str) -> Option<Self> {
+        fs::metadata(FsPath::new("/").join(path)).ok().map(|data| Self::of("", &data))
+    }
+
+    /// What a record keeps of it.
+    pub(super) fn metadata(&self) -> FileMetadata {
+        FileMetadata { size: self.size, modified_us: self.modified_us, node: self.node(), inode: self.inode }
+    }
+
     /// The same entry with an empty name, for when its folder's path is the whole name.
     pub(super) fn named_by_folder(self) -> Self {
         Self { name: "".into(), ..self }
@@ -137,7 +154,7 @@ impl Entry {
     }
 
     /// Inodes are reused, so only inode and creation time together identify a file.
-    fn node(&self) -> u64 {
+    pub(super) fn node(&self) -> u64 {
         match self.born_us {
             0 => 0,
             born => fnv1a([self.inode.to_le_bytes(), born.to_le_bytes()].concat()) >> 32,
@@ -155,7 +172,6 @@ impl Entry {
             path,
             size: *size,
             modified_us: *modified_us,
-            changed_us: self.changed_us,
             node: self.node(),
             etag: if store.local { Some(local()) } else { self.tag.as_deref().map(str::to_owned) },
         }
@@ -163,7 +179,7 @@ impl Entry {
 }
 
 /// A hash that distinguishes versions of a file.
-pub(crate) fn version(size: u64, modified_us: i64) -> u64 {
+pub(super) fn version(size: u64, modified_us: i64) -> u64 {
     fnv1a([size.to_le_bytes(), modified_us.to_le_bytes()].concat())
 }
 

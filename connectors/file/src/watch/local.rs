@@ -6,11 +6,9 @@ use std::sync::Arc;
 
 use conveyor_model::Result;
 
-use super::census::Birth;
 use super::events::{EventListener, Events};
-use super::folder::{self, Content, Entry, Stamp};
+use super::folder::{self, Content, Entry, Known, Stamp};
 use super::matcher::Matcher;
-use super::sketch::Known;
 use super::{Changes, Found};
 use crate::base::store::{Location, Store, io_error};
 
@@ -153,11 +151,13 @@ impl Local {
             Some(entry) => {
                 let known = entry.known(&url);
                 let before = folder.files.get(&known.name).copied();
-                changes.compare(before, found(known, parent.into(), entry));
+                if !changes.compare(before, found(known, parent.into(), entry)) {
+                    folder.files.remove(&known.name);
+                }
             }
             None => {
                 let name = conveyor_model::hash::fnv1a(&*url);
-                changes.gone.extend(folder.files.remove(&name).map(|held| known_as(name, held)));
+                changes.gone.extend(folder.files.remove(&name).map(|_| name));
             }
         }
         Ok(())
@@ -172,17 +172,6 @@ impl Local {
     /// Whether a file belongs to this path.
     fn names(&self, path: &str) -> bool {
         self.shape.names_path(path) && !self.before.iter().any(|shape| shape.names_path(path))
-    }
-
-    /// The announced files, by node and version.
-    pub(super) fn by_node(&self) -> impl Iterator<Item = ((u32, u64), u64)> {
-        let files = self.folders.values().flat_map(|folder| &folder.files);
-        files.filter(|(_, (_, node))| *node != 0).map(|(name, (version, node))| ((*node, *version), *name))
-    }
-
-    /// The existing folders.
-    pub(super) fn births(&self) -> impl Iterator<Item = Birth> {
-        self.folders.values().map(|folder| folder.stamp.birth)
     }
 
     /// Marks a file as announced, so that only its changes are reported.
@@ -208,7 +197,7 @@ impl Local {
             if let Some(notes) = &mut self.notes {
                 notes.leave(&on_disk(&path));
             }
-            changes.gone.extend(folder.files.into_iter().map(|(name, held)| known_as(name, held)));
+            changes.gone.extend(folder.files.into_keys());
         }
     }
 
@@ -266,6 +255,9 @@ impl Local {
     }
 
     fn compare(&mut self, path: &str, content: Content, now_us: u64, changes: &mut Changes) -> Result<()> {
+        // An unusable name fails the scan before anything is forgotten.
+        let paths = content.files.iter().map(|entry| folder::path(&self.store, path, &entry.name));
+        let paths = paths.collect::<Result<Vec<_>>>()?;
         let before = self.folders.remove(path);
         let since_us = match &before {
             Some(folder) if folder.stamp == content.stamp => folder.since_us,
@@ -274,24 +266,20 @@ impl Local {
         let mut before = before.map(|folder| folder.files).unwrap_or_default();
         let mut files = HashMap::with_capacity(before.len());
         let (folder, found): (Arc<str>, _) = (path.into(), self.finder());
-        for entry in content.files {
-            let file = folder::path(&self.store, path, &entry.name)?;
+        for (entry, file) in content.files.into_iter().zip(paths) {
             if !self.names(file.as_ref()) {
                 continue;
             }
             let known = entry.known(&self.store.url(&file));
             let held = before.remove(&known.name);
-            files.extend(held.map(|held| (known.name, held)));
-            changes.compare(held, found(known, folder.clone(), entry));
+            if changes.compare(held, found(known, folder.clone(), entry)) {
+                files.extend(held.map(|held| (known.name, held)));
+            }
         }
-        changes.gone.extend(before.into_iter().map(|(name, held)| known_as(name, held)));
+        changes.gone.extend(before.into_keys());
         self.folders.insert(path.to_owned(), Folder { stamp: content.stamp, since_us, files });
         Ok(())
     }
-}
-
-fn known_as(name: u64, (version, node): (u64, u32)) -> Known {
-    Known { name, version, node: u64::from(node) }
 }
 
 /// A name below a folder of the store.

@@ -1,190 +1,248 @@
-//! Recognizes fully or partly read files after a restart. A file is identified by its content; its name,
-//! modification time and inode only serve to avoid reading it.
+//! Decides for each listed file whether a record matches it. If none does, the file is new.
+//!
+//! Metadata decides where it can. Otherwise the content is compared, but only with files that this one can have
+//! come from: equal content under another name and date is another file.
 
-use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use conveyor_model::hash::fnv1a;
-use conveyor_model::{Positions, Result, SplitState};
+use conveyor_model::plan::Mode;
+use conveyor_model::{Error, Result};
 
-use super::done::take;
-use super::{Found, Scope, version};
-use crate::base::config::SourceConfig;
+use super::Found;
+use super::record::{Metadata, Presence, Record};
+use super::scan::Scanner;
+use crate::base::config::{OnReplace, SourceConfig};
 use crate::base::listing::SourceFile;
-use crate::base::store::unescape;
-use crate::read::fingerprint::{holds, last_name};
-use crate::read::split::{Progress, url_of};
+use crate::base::store::file_changed;
+use crate::read::fingerprint::{Content, holds, last_name, measure, twins, unpacked};
+use crate::read::identity::GONE;
+use crate::read::split::Split;
+use crate::read::{self, quarantine};
 
-/// Updates a position with the file's current name, modification time and inode.
-pub(crate) fn stamped(id: &str, state: &SplitState, at: Progress, file: &SourceFile) -> (String, SplitState) {
-    let (size, modified_us, node) = (file.size, file.modified_us, file.node);
-    let now = Progress { size, modified_us, node, gone: false, ..at };
-    let id = format!("{}{}", file.url, &id[url_of(id).len()..]);
-    let event_time_max_us = state.event_time_max_us;
-    (id, SplitState { event_time_max_us, ..now.state(state.done) })
+/// What a file turns out to be.
+enum Verdict {
+    /// A record matches it.
+    Known,
+    /// None does, and whether the file has stopped changing.
+    Unknown { settled: bool },
+    /// It cannot be decided yet.
+    Later,
 }
 
-/// Updates a file's positions to its current name, time and inode. `None` if it is a different file.
-///
-/// # Errors
-/// When the file cannot be read.
-pub(crate) async fn adopt(
-    states: &Positions,
-    file: &Arc<SourceFile>,
-    config: &SourceConfig,
-) -> Result<Option<Positions>> {
-    let mut adopted = Positions::new();
-    for (id, state) in states {
-        let at = Progress::read(id, state)?;
-        if !at.fits(file) && !is_released(id, &at, file) && !holds(file, config, &at, state.done).await? {
-            return Ok(None);
+impl Scanner {
+    /// Matches files with the records, and queues those that are new. Renamed files are found first, since they free
+    /// their old names. At the `first` scan, files that may still be being written are compared too.
+    ///
+    /// # Errors
+    /// The first error of any file, such as `file-changed`. That file stays undecided; all others are decided.
+    pub(super) async fn decide(&mut self, come: Vec<Found>, first: bool) -> Result<()> {
+        let mut come: Vec<(Arc<SourceFile>, Found)> =
+            come.into_iter().map(|found| (found.file(), found)).collect();
+        come.sort_unstable_by(|a, b| a.0.url.cmp(&b.0.url));
+        for by_node in [true, false] {
+            come.retain(|(file, found)| {
+                let known = self.match_metadata(file, by_node);
+                if known {
+                    self.tell(found);
+                }
+                !known
+            });
         }
-        adopted.extend([stamped(id, state, at, file)]);
-    }
-    Ok(Some(adopted))
-}
-
-/// Whether a first-release position, which has no content fingerprint, may belong to this file: only the
-/// modification time differs, as after copying or unpacking a folder.
-fn is_released(id: &str, at: &Progress, file: &SourceFile) -> bool {
-    at.content.is_none() && at.node == 0 && at.size == file.size && url_of(id) == &*file.url
-}
-
-/// Updates restored positions to their files' current names and times. Positions of missing or rewritten
-/// files are left unchanged.
-///
-/// # Errors
-/// When a file cannot be read.
-pub(crate) async fn settle(
-    mut known: Positions,
-    there: &[Found],
-    scope: &Scope,
-    config: &SourceConfig,
-) -> Result<Positions> {
-    let by_name: HashMap<u64, &Found> = there.iter().map(|found| (found.known().name, found)).collect();
-    let urls: BTreeSet<String> = known.keys().map(|id| url_of(id).to_owned()).collect();
-    let mut here: Vec<(String, &Found)> = Vec::new();
-    let mut lost = Vec::new();
-    for url in urls {
-        match by_name.get(&fnv1a(&url)) {
-            Some(found) => here.push((url, found)),
-            None => lost.push(url),
-        }
-    }
-    if !lost.is_empty() {
-        let taken = here.iter().map(|(_, found)| found.known().name).collect();
-        let mut free = Free::of(there, &taken, scope);
-        for url in lost {
-            here.extend(free.find(&url, &known, scope, config).await?.map(|found| (url, found)));
-        }
-    }
-    for (url, found) in here {
-        let is_same = |(id, state): (&String, &SplitState)| {
-            Progress::read(id, state).is_ok_and(|at| {
-                !at.gone
-                    && at.node == found.known().node
-                    && version(at.size, at.modified_us) == found.known().version
-            })
-        };
-        if fnv1a(&url) == found.known().name && known.get_key_value(&url).is_some_and(is_same) {
-            continue;
-        }
-        let (file, states) = (found.file(), take(&mut known, &url));
-        let gone = |(id, state): (&String, &SplitState)| Progress::read(id, state).is_ok_and(|at| at.gone);
-        match adopt(&states, &file, config).await? {
-            Some(adopted) => known.extend(adopted),
-            // A different file has taken the name, and will be read.
-            None if states.iter().any(gone) => tell_replaced(&file.url),
-            None => known.extend(states),
-        }
-    }
-    Ok(known)
-}
-
-/// Logs what happens to a file's rows when another file replaces it.
-pub(crate) fn tell_replaced(url: &str) {
-    tracing::warn!(file = %url, "a new file has the name of one that was read and removed: its rows are added, and those of the earlier file stay");
-}
-
-/// Existing files that no position refers to.
-struct Free<'a> {
-    by_place: HashMap<String, &'a Found>,
-    by_node: HashMap<u64, &'a Found>,
-    by_last_name: HashMap<String, Vec<&'a Found>>,
-    taken: BTreeSet<u64>,
-}
-
-impl<'a> Free<'a> {
-    fn of(there: &'a [Found], taken: &BTreeSet<u64>, scope: &Scope) -> Self {
-        let (by_place, by_node, by_last_name) = (HashMap::new(), HashMap::new(), HashMap::new());
-        let mut free = Self { by_place, by_node, by_last_name, taken: taken.clone() };
-        for found in there.iter().filter(|found| !taken.contains(&found.known().name)) {
-            let (url, known) = (found.url(), found.known());
-            free.by_place.extend(scope.relative(&url).map(|name| (name.to_owned(), found)));
-            if known.node != 0 {
-                free.by_node.insert(known.node, found);
-            }
-            free.by_last_name.entry(last_name(&url).to_owned()).or_default().push(found);
-        }
-        free
-    }
-
-    /// Finds the file that had this URL: at the same place in a copied or moved project, with the same inode,
-    /// or with the same content and name (in another folder, on another disk, or compressed).
-    async fn find(
-        &mut self,
-        url: &str,
-        known: &Positions,
-        scope: &Scope,
-        config: &SourceConfig,
-    ) -> Result<Option<&'a Found>> {
-        let piece = || known.range(format!("{url}#")..).next().filter(|(id, _)| url_of(id) == url);
-        let Some((id, state)) = known.get_key_value(url).or_else(piece) else { return Ok(None) };
-        let at = Progress::read(id, state)?;
-        let is_ours = scope.names(url);
-        let places = url.match_indices('/').filter(|_| !is_ours).map(|(at, _)| &url[at + 1..]);
-        let mut found =
-            places.filter_map(|place| self.by_place.get(place)).copied().find(|f| self.is_free(f));
-        let is_same = |found: &&Found| found.known().version == version(at.size, at.modified_us);
-        let by_node = self.by_node.get(&at.node).copied().filter(|found| self.is_free(found));
-        let is_linked = || by_node.is_some_and(|found| real_path(&found.url()) == real_path(url));
-        if !is_ours && found.is_none() && is_there(url) && !is_linked() {
-            return Ok(None);
-        }
-        found = found.or(by_node.filter(is_same));
-        if found.is_none() {
-            let alike = self.by_last_name.get(last_name(url)).into_iter().flatten().copied();
-            // Other files may share content and name. A moved file keeps its time, or is compressed in place.
-            let stays = |found: &&Found| {
-                found.url().rsplit_once('/').map(|f| f.0) == url.rsplit_once('/').map(|f| f.0)
-            };
-            let alike =
-                alike.filter(|found| !state.done || found.times().0 == at.modified_us || stays(found));
-            let near: Vec<&Found> =
-                by_node.into_iter().chain(alike).filter(|found| self.is_free(found)).collect();
-            for near in near {
-                if is_same(&near) || holds(&near.file(), config, &at, state.done).await? {
-                    found = Some(near);
-                    break;
+        let (mut unknown, mut error) = (Vec::new(), None);
+        for (file, found) in come {
+            match self.match_content(&file, first).await {
+                Ok(Verdict::Known) => self.tell(&found),
+                Ok(Verdict::Unknown { settled }) => unknown.push((file, found, settled)),
+                Ok(Verdict::Later) => self.undecided.push(found),
+                Err(e) => {
+                    // The next scan finds a file that has just changed or moved.
+                    let moved = self.context.mode == Mode::Streaming && GONE.contains(&e.code());
+                    error = error.or((!moved).then_some(e));
+                    self.undecided.push(found);
                 }
             }
         }
-        self.taken.extend(found.map(|found| found.known().name));
-        Ok(found)
+        for (file, found, settled) in unknown {
+            match self.admit(&file, settled).await {
+                Ok(true) => self.tell(&found),
+                admitted => {
+                    error = error.or(admitted.err());
+                    self.undecided.push(found);
+                }
+            }
+        }
+        error.map_or(Ok(()), Err)
     }
 
-    fn is_free(&self, found: &Found) -> bool {
-        !self.taken.contains(&found.known().name)
+    /// Matches a missing file of the same length and date: the same file on the disk, or one at the same URL.
+    fn match_metadata(&self, file: &Arc<SourceFile>, by_node: bool) -> bool {
+        let now = Metadata::of(file);
+        let matches = |record: &Record| {
+            let (before, named) = (&record.metadata, record.url == file.url);
+            let is_it = match by_node {
+                true => before.same_node(&now) && (named || now.node != 0),
+                // As after a copy to another disk. Where names are reused, the content has to decide.
+                false => {
+                    named
+                        && record.presence == Presence::Displaced
+                        && self.config.on_replace == OnReplace::Error
+                }
+            };
+            is_it && record.presence != Presence::Here && before.same_version(&now)
+        };
+        let mut records = self.shared.records.lock();
+        let ids = records.with_keys(&now.keys(&file.url)[..2]);
+        let id = ids.iter().find(|id| records.get(id).is_some_and(matches));
+        id.inspect(|id| records.attach(id, file)).is_some()
+    }
+
+    /// The records that a file may belong to, the likeliest first.
+    fn candidates(&self, file: &SourceFile) -> Vec<(Arc<str>, Record)> {
+        let (now, records) = (Metadata::of(file), self.shared.records.lock());
+        let mut ids = records.with_keys(&now.keys(&file.url));
+        // A compressor removes the original only when the copy is complete.
+        ids.extend(twins(&file.url).into_iter().filter_map(|name| records.named(name)));
+        ids.sort_unstable();
+        ids.dedup();
+        let is_related = |record: &&Record| {
+            let before = &record.metadata;
+            let moved =
+                last_name(&record.url) == last_name(&file.url) && before.modified_us == now.modified_us;
+            unpacked(&record.url) == unpacked(&file.url)
+                || before.same_node(&now) && (now.node != 0 || before.inode != 0 && before.same_version(&now))
+                || moved && record.presence != Presence::Excluded
+        };
+        let related =
+            ids.iter().filter_map(|id| Some((id.clone(), records.get(id).filter(is_related)?.clone())));
+        let mut related: Vec<(Arc<str>, Record)> = related.collect();
+        related.sort_by_key(|(_, record)| {
+            (
+                record.presence == Presence::Here,
+                record.url != file.url,
+                record.presence != Presence::Displaced,
+            )
+        });
+        related
+    }
+
+    async fn match_content(&mut self, file: &Arc<SourceFile>, first: bool) -> Result<Verdict> {
+        let streaming = self.context.mode == Mode::Streaming;
+        // Objects in a store appear atomically.
+        let settled = !(streaming && file.store.local)
+            || self.settling.is_quiescent(file, &self.config, &*self.context.clock).await?;
+        if !settled && !first {
+            return Ok(Verdict::Later);
+        }
+        let mut candidates = self.candidates(file);
+        // A second name of an unfinished file waits until that one is read or gone.
+        let is_busy = |(id, record): &(Arc<str>, Record)| {
+            let is_queued = self.shared.records.lock().is_in_progress(id);
+            record.presence == Presence::Here && (is_queued || first && record.whole().is_none())
+        };
+        if streaming && candidates.iter().any(is_busy) {
+            return Ok(Verdict::Later);
+        }
+        candidates.retain(|(_, record)| record.presence != Presence::Here || record.whole().is_some());
+        let Some((id, record)) = same_content(candidates, file, &self.config).await? else {
+            return Ok(Verdict::Unknown { settled });
+        };
+        match record.presence {
+            Presence::Here => self.shared.records.lock().add_copy(&id, file),
+            _ => self.shared.records.lock().attach(&id, file),
+        }
+        Ok(Verdict::Known)
+    }
+
+    /// Queues a file that no record matches. False if it has to wait.
+    async fn admit(&mut self, file: &Arc<SourceFile>, settled: bool) -> Result<bool> {
+        let mut earlier = self.candidates(file);
+        earlier.retain(|(_, record)| record.url == file.url);
+        for (_, record) in earlier.iter().filter(|(_, record)| record.presence == Presence::Displaced) {
+            if record.whole().is_none() {
+                return Err(file_changed(&file.url));
+            }
+            if self.config.on_replace == OnReplace::Error {
+                return Err(replaced(&file.url));
+            }
+        }
+        if !settled {
+            return Ok(false);
+        }
+        let ordered = self.context.ordered;
+        let splits = match read::splits(file, &self.config, ordered).await {
+            // The subtask that opens it reports or skips it.
+            Err(e) if quarantine::is_content_error(&e) => vec![Split::whole(file)],
+            Err(e) if self.context.mode == Mode::Streaming && GONE.contains(&e.code()) => return Ok(false),
+            splits => splits?,
+        };
+        if !earlier.is_empty() && self.config.on_replace == OnReplace::Error {
+            tracing::warn!(file = %file.url, "a new file has the name of one that was read and removed: its rows are added, and those of the earlier file stay");
+        }
+        let mut records = self.shared.records.lock();
+        let id = records.new_id(&file.url, file);
+        records.enqueue(&id, file, splits, ordered);
+        Ok(true)
     }
 }
 
-/// Whether a local file that the paths do not match still exists.
-fn is_there(url: &str) -> bool {
-    let path = url.strip_prefix("file://").map(unescape);
-    path.is_none_or(|path| std::path::Path::new(&path).exists())
+/// The first of these records whose content a file has.
+async fn same_content(
+    candidates: Vec<(Arc<str>, Record)>,
+    file: &Arc<SourceFile>,
+    config: &SourceConfig,
+) -> Result<Option<(Arc<str>, Record)>> {
+    let fingerprint = |record: &Record| {
+        let whole = record.whole()?;
+        Some(([whole.next, record.metadata.size], whole.content.and_then(Content::whole)?))
+    };
+    let known: Vec<Option<([u64; 2], u64)>> =
+        candidates.iter().map(|(_, record)| fingerprint(record)).collect();
+    let lengths: Vec<u64> = known.iter().flatten().flat_map(|(lengths, _)| *lengths).collect();
+    let found = if lengths.is_empty() { None } else { measure(file, config, Some(&lengths)).await? };
+    for ((id, record), known) in candidates.into_iter().zip(known) {
+        let same = match known {
+            Some((lengths, sum)) => found.is_some_and(|found| lengths.contains(&found.0) && found.1 == sum),
+            None => continues(&record, file, config).await?,
+        };
+        if same {
+            return Ok(Some((id, record)));
+        }
+    }
+    Ok(None)
 }
 
-/// The path of a local file with all symlinks resolved.
-fn real_path(url: &str) -> Option<std::path::PathBuf> {
-    std::fs::canonicalize(unescape(url.strip_prefix("file://")?)).ok()
+/// Whether a file has what was read of a record that has no fingerprint of its whole content.
+///
+/// # Errors
+/// When the file cannot be read.
+pub(super) async fn continues(
+    record: &Record,
+    file: &Arc<SourceFile>,
+    config: &SourceConfig,
+) -> Result<bool> {
+    let (before, now) = (&record.metadata, Metadata::of(file));
+    let known: Vec<_> = record.parts.iter().filter(|part| part.content.is_some()).collect();
+    if known.is_empty() {
+        let compressed =
+            twins(&file.url).contains(&fnv1a(&*record.url)) && before.modified_us == now.modified_us;
+        // Positions of 0.1.0 have no inode either, and must survive a copy that changes the dates.
+        let released = (before.node, before.inode, before.size) == (0, 0, now.size)
+            && record.presence == Presence::Displaced
+            && config.on_replace == OnReplace::Error;
+        return Ok(before.same_version(&now) || compressed || released && record.url == file.url);
+    }
+    for part in known {
+        if !holds(file, config, &record.progress(part), part.done).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The error for other content under the name of a file that was read.
+fn replaced(url: &str) -> Error {
+    file_changed(url).help(
+        "if each file of this name has new rows, set `onReplace: read` next to `path`. For files that grow, set `follow: true`. If you move the file away, the rows that were read stay; a reset reads everything again",
+    )
 }

@@ -7,7 +7,7 @@ use conveyor_model::Result;
 use futures::TryStreamExt as _;
 use object_store::path::Path;
 
-use super::folder::Entry;
+use super::folder::{Entry, Known, version};
 use super::matcher::Matcher;
 use super::{Changes, Found};
 use crate::base::listing::{self, SourceFile};
@@ -53,11 +53,12 @@ impl Remote {
     }
 
     /// Marks an object as announced, so that only its changes are reported.
-    pub(super) fn told(&mut self, found: &super::Known) {
+    pub(super) fn told(&mut self, found: &Known) {
         self.told.insert(found.name, found.version);
     }
 
     /// Lists what may be new, and periodically everything. `absent` allows a location not to exist yet.
+    /// The `undecided` objects are reported again until a full listing replaces them.
     ///
     /// # Errors
     /// When listing fails.
@@ -65,10 +66,12 @@ impl Remote {
         &mut self,
         now_us: impl Fn() -> u64 + Send,
         absent: bool,
+        undecided: Vec<Found>,
         changes: &mut Changes,
     ) -> Result<()> {
         let began_us = now_us();
         if began_us < self.next_us {
+            changes.come.extend(undecided);
             return self.look_behind(changes).await;
         }
         let mut files: BTreeMap<Arc<str>, Found> = BTreeMap::new();
@@ -87,12 +90,12 @@ impl Remote {
         self.next_us = now_us() + (now_us() - began_us) * REST;
         let mut before = std::mem::take(&mut self.told);
         for found in files.into_values() {
-            let version = before.remove(&found.known.name);
-            self.told.extend(version.map(|version| (found.known.name, version)));
-            changes.compare(version.map(|version| (version, 0)), found);
+            let known = found.known;
+            if changes.compare(before.remove(&known.name).map(|version| (version, 0)), found) {
+                self.told(&known);
+            }
         }
-        let gone = before.into_iter().map(|(name, version)| super::Known { name, version, node: 0 });
-        changes.gone.extend(gone);
+        changes.gone.extend(before.into_keys());
         Ok(())
     }
 
@@ -111,7 +114,10 @@ impl Remote {
                     continue;
                 }
                 let found = Found::object(store, &SourceFile::listed(store, meta));
-                changes.compare(self.told.get(&found.known.name).map(|version| (*version, 0)), found);
+                let name = found.known.name;
+                if !changes.compare(self.told.get(&name).map(|version| (*version, 0)), found) {
+                    self.told.remove(&name);
+                }
             }
             drop(listed);
             place.last = Some(greatest);
@@ -122,9 +128,9 @@ impl Remote {
 
 impl Found {
     fn object(store: &Arc<Store>, file: &SourceFile) -> Self {
-        let known = super::Known {
+        let known = Known {
             name: conveyor_model::hash::fnv1a(&*file.url),
-            version: super::version(file.size, file.modified_us),
+            version: version(file.size, file.modified_us),
             node: 0,
         };
         Self { known, place: 0, store: store.clone(), folder: EMPTY.clone(), entry: Entry::listed(file) }

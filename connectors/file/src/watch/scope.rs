@@ -35,11 +35,6 @@ fn whole(at: &Location) -> String {
     format!("{base}/{}", at.path)
 }
 
-/// The stored forms of these locations' paths.
-pub(crate) fn places(locations: &[Location]) -> Vec<String> {
-    locations.iter().map(whole).collect()
-}
-
 /// The part of a relative path below its base folder; `None` for an absolute path.
 fn tail(pattern: &str) -> Option<String> {
     let mut parts: Vec<&str> = Vec::new();
@@ -104,6 +99,15 @@ impl Scope {
         url.strip_prefix(&**home)?.strip_prefix('/')
     }
 
+    /// Where a file is if its project was copied or moved: the longest end of its URL that is `wanted` below the
+    /// working folder of a relative path.
+    pub(crate) fn relocated(&self, url: &str, wanted: impl Fn(&str) -> bool) -> Option<Arc<str>> {
+        let homes = || self.0.iter().filter_map(|place| place.tail.as_ref()).map(|(_, home)| home);
+        let ends = url.match_indices('/').map(|(at, _)| &url[at..]);
+        let mut urls = ends.flat_map(|end| homes().map(move |home| format!("{home}{end}")));
+        urls.find(|url| wanted(url) && self.relative(url).is_some()).map(Arc::from)
+    }
+
     /// Maps current folders to where the same relative paths resolved `before`. `None` if the paths differ.
     pub(crate) fn homes(&self, before: &[String]) -> Option<Homes> {
         if before.len() != self.0.len() {
@@ -156,6 +160,8 @@ mod tests {
         let scope = scope("in/*.csv");
         let homes = scope.homes(&["/old place/in/*.csv".to_owned()]).unwrap();
         assert_eq!(homes, [(format!("file://{here}").into(), "file:///old%20place".into())]);
+        let moved = scope.relocated("file:///old/in/a.csv", |_| true);
+        assert_eq!(moved, Some(format!("file://{here}/in/a.csv").into()));
         assert_eq!(scope.homes(&["/old/other/*.csv".to_owned()]), None);
         assert_eq!(scope.homes(&[format!("{here}/in/*.csv")]), Some(Vec::new()));
     }

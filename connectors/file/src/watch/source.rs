@@ -1,50 +1,59 @@
-//! One subtask of the file source: takes its splits one after the other, and in streaming mode looks for more. Files that grow are
-//! read by [`LogSource`](crate::tail::LogSource).
+//! One subtask of the file source: reads the splits that the [`Watch`] has queued for it. Files that grow are read
+//! by [`LogSource`](crate::tail::LogSource).
 //!
-//! In job mode the files are listed once, when the subtask opens; a file that appears later is read by the next run.
+//! In job mode the files are listed once, when the source opens; a file that appears later is read by the next run.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
+use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_formats::read::ReadRequest;
+use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
-use conveyor_model::source::{Read, SetAside, Source, SourceContext};
-use conveyor_model::{Epoch, Error, Positions, Result, level};
+use conveyor_model::source::{
+    FirstEventTime, RECORDS_POSITION, Read, RecordChange, SavedRecords, SetAside, Source, SourceContext,
+    SourceRows,
+};
+use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, SplitState};
+use parking_lot::MutexGuard;
+use serde_json::json;
 
-use super::done::{self, Done};
-use super::pieces::Joiner;
-use super::summaries::Summaries;
-use super::{Scope, Watch, places, recognize};
+use super::quiescence::OPEN_END;
+use super::record::Presence;
+use super::records::{Records, Work};
+use super::{Watch, recognize};
 use crate::base::config::SourceConfig;
-use crate::base::listing::{SourceFile, vanished};
-use crate::base::store::file_changed;
 use crate::codes;
-use crate::read::fingerprint::{self, Content, Whole};
+use crate::read::fingerprint::{self, Content};
 use crate::read::quarantine::{self, Quarantine};
-use crate::read::split::{Progress, Split, fold, url_of};
-use crate::read::{self, Next, SplitReader, resume};
+use crate::read::split::Progress;
+use crate::read::{self, Next, SplitReader};
 
-/// Longest wait before [`Read::Idle`].
-pub(crate) const IDLE: Duration = Duration::from_millis(100);
+/// Least time that a split waits for the scanner to find its file again, in microseconds.
+const PATIENCE_US: u64 = 5_000_000;
+/// Queued files whose first event time is read with each batch.
+const SAMPLED: usize = 4;
+/// Reads of a file, and rows in each, that are searched for its first event time.
+const SAMPLE: (usize, usize) = (16, 256);
 
 struct Current {
-    split: Split,
+    work: Work,
     reader: Box<dyn SplitReader>,
     /// The position at which it was opened.
     from: Option<Progress>,
     /// The file's fingerprint, if its reader does not compute one.
     whole: Option<Content>,
+    /// Some of it was delivered, in this run or an earlier one.
+    begun: bool,
 }
 
 impl Current {
     /// How far it is read.
     fn progress(&self) -> Progress {
         let read = self.reader.content().map_or(self.whole, |read| read.behind(self.from.as_ref()));
-        Progress { content: read, ..Progress::of(&self.split, self.reader.position()) }
+        Progress { content: read, ..Progress::of(&self.work.split, self.reader.position()) }
     }
 }
 
@@ -55,19 +64,16 @@ pub(crate) struct FileSource {
     wanted: Arc<ReadRequest>,
     /// Target number of rows per read.
     batch_rows: usize,
-    /// Lists and watches the files.
     watch: Arc<Watch>,
-    /// The paths, in their stored form.
-    paths: Vec<String>,
-    /// Splits of this subtask that are still to be read.
-    queue: VecDeque<Split>,
+    /// Finished splits are saved as records, not as positions.
+    keyed: bool,
     current: Option<Current>,
-    /// Started splits, and the most recently finished ones.
-    positions: Positions,
-    done: Done,
-    /// Set if every reader of the positions understands a whole file listed next to its pieces.
-    joiner: Option<Joiner>,
+    first_time: Option<FirstEventTime>,
+    /// The last read found nothing to do.
+    idle: bool,
     aside: Quarantine,
+    /// The splits that were skipped, and the revision of the records at which they were last checked.
+    skipped: (Vec<Work>, u64),
     /// Files skipped before this start stay skipped, even in a job.
     was_aside: quarantine::Known,
     draining: bool,
@@ -76,310 +82,244 @@ pub(crate) struct FileSource {
 }
 
 impl FileSource {
-    /// Opens a subtask: finds the files and the position to resume from in each.
+    /// Opens a subtask. Without `saved`, every file is listed in the positions.
     ///
     /// # Errors
     /// `BadInput` if nothing matches, or a file that was read has changed.
     pub(crate) async fn open(
         config: SourceConfig,
         mut context: SourceContext,
+        saved: Option<SavedRecords>,
         secrets: &dyn Secrets,
     ) -> Result<Self> {
-        let wanted = wanted(&context, false)?;
-        let watch = Watch::join(&context);
-        let restored = std::mem::take(&mut context.restore);
-        let mut source = Self {
-            paths: places(&config.locations(secrets)?),
+        let (wanted, keyed) = (wanted(&context, false)?, saved.is_some());
+        let watch = Watch::open(&context, &config, saved, secrets).await?;
+        let was_aside = quarantine::Known::of(&std::mem::take(&mut context.restore));
+        let total_bytes =
+            watch.shared.records.lock().queue(context.subtask).iter().map(|work| work.split.bytes()).sum();
+        Ok(Self {
+            context,
             config,
             batch_rows: wanted.batch_rows,
             wanted,
             watch,
-            queue: VecDeque::new(),
+            keyed,
             current: None,
-            positions: Positions::new(),
-            done: Done::default(),
-            joiner: None,
+            first_time: None,
+            idle: false,
             aside: Quarantine::default(),
-            was_aside: quarantine::Known::of(&restored),
+            skipped: (Vec::new(), 0),
+            was_aside,
             draining: false,
-            total_bytes: 0,
+            total_bytes,
             read_bytes: 0,
-            context,
-        };
-        source.restore(restored, secrets).await?;
-        Ok(source)
+        })
     }
 
-    async fn restore(&mut self, mut restored: Positions, secrets: &dyn Secrets) -> Result<()> {
-        let summaries = Summaries::take(&mut restored)?;
-        let mut restored = resume::recall(restored);
-        let urls: BTreeSet<String> =
-            restored.keys().filter(|id| id.contains('#')).map(|id| url_of(id).to_owned()).collect();
-        for url in &urls {
-            fold(&mut restored, url);
-        }
-        let begin = self.watch.begin(&self.context, &self.config, secrets, (restored, summaries)).await?;
-        self.done = Done::new(begin.past, begin.kept, begin.until_us);
-        let mut restored = begin.named;
-        for file in &begin.files {
-            self.begin(file, &mut restored).await?;
-        }
-        let listed: BTreeSet<&str> = begin.files.iter().map(|file| &*file.url).collect();
-        // The rest refer to files that no longer exist. Finished ones are kept, so that a file that returns
-        // is not read twice.
-        for (id, state) in restored {
-            let url = url_of(&id);
-            if listed.contains(url) {
-                return Err(resume::layout_changed(&id));
-            }
-            let finished = state.done && !id.contains('#');
-            if !finished && !resume::is_there(url, &self.config.store, secrets).await? {
-                return Err(vanished(url));
-            }
-            if owns(&self.context, &id) {
-                self.positions.extend([resume::left_out(id, state)]);
-            }
-        }
-        let scope = Scope::new(&self.config, secrets)?;
-        self.done.restore(&mut self.positions, &listed, |url| scope.names(url));
-        self.done.expect(self.queue.iter().map(|split| &*split.file), begin.until_us, begin.census);
-        self.total_bytes = self.queue.iter().map(Split::bytes).sum();
-        Ok(())
+    fn records(&self) -> MutexGuard<'_, Records> {
+        self.watch.shared.records.lock()
     }
 
-    /// Applies file events since the last call. False if there were none.
-    async fn apply_changes(&mut self) -> Result<bool> {
-        let Some(news) = self.watch.news(self.context.subtask)? else { return Ok(false) };
-        for (gone, _) in &news.gone {
-            if let Some(url) = self.aside.gone(gone.name) {
-                quarantine::forget(&mut self.positions, &url);
+    fn is_streaming(&self) -> bool {
+        self.context.mode == Mode::Streaming
+    }
+
+    async fn read_any(&mut self) -> Result<Read> {
+        self.watch.begin_reading().await;
+        let mut waited = false;
+        loop {
+            if self.draining {
+                self.finish_current().await;
+                return Ok(Read::End);
             }
-        }
-        let unread = self.done.hear(&news, &mut self.positions, self.context.subtask);
-        for file in unread.iter().chain(&news.come) {
-            // It was missing or a different file, so its old entry did not hold back the watermark.
-            quarantine::forget(&mut self.positions, &file.url);
-            self.done.reads(&file.url);
-            let before = done::take(&mut self.positions, &file.url);
-            let mut before = recognize::adopt(&before, file, &self.config).await?.unwrap_or_default();
-            self.begin(file, &mut before).await?;
-        }
-        for file in &news.changed {
-            let before = done::take(&mut self.positions, &file.url);
-            let is_read =
-                !before.is_empty() || owns(&self.context, &file.url) && !self.done.misses(&file.url);
-            match recognize::adopt(&before, file, &self.config).await? {
-                Some(now) if !now.is_empty() || !is_read => self.positions.extend(now),
-                _ => {
-                    self.positions.extend(before);
-                    return Err(file_changed(&file.url));
+            if let Some(read) = self.read_current().await? {
+                self.sample_queued().await;
+                return Ok(read);
+            }
+            self.forget_skipped();
+            let next = self.records().next(self.context.subtask);
+            match next {
+                Some((work, at)) => {
+                    if let Some(read) = self.open_split(work, at).await? {
+                        return Ok(read);
+                    }
+                }
+                None if !self.is_streaming() => return Ok(Read::End),
+                None if waited => {
+                    self.idle = true;
+                    return Ok(Read::Idle);
+                }
+                None => {
+                    self.watch.wait().await?;
+                    waited = true;
                 }
             }
         }
-        self.done.expect(self.queue.iter().map(|split| &*split.file), news.until_us, news.census);
-        Ok(true)
     }
 
-    /// Queues this subtask's splits of a file that was not seen before.
-    async fn begin(&mut self, file: &Arc<SourceFile>, restored: &mut Positions) -> Result<()> {
-        let splits = match resume::splits(file, &self.config, self.context.ordered, restored).await {
-            Err(e) if self.is_stray(&Split::whole(file), &e) => {
-                let whole = Split::whole(file);
-                if whole.belongs_to(self.context.subtask, self.context.parallelism) {
-                    self.set_aside(&whole, &e);
-                }
-                return Ok(());
-            }
-            splits => splits?,
-        };
-        for split in splits {
-            let state = restored.remove(&*split.id);
-            if let Some(state) = &state {
-                self.check_restored(&split, &Progress::read(&split.id, state)?)?;
-            }
-            if !split.belongs_to(self.context.subtask, self.context.parallelism) {
-                continue;
-            }
-            let done = state.as_ref().is_some_and(|s| s.done);
-            if let Some(state) = state {
-                self.positions.insert(split.id.to_string(), state);
-            }
-            if !done {
-                self.queue.push_back(split);
-            }
+    /// Makes a split the current one. Returns what the read has to return first, if anything.
+    async fn open_split(&mut self, work: Work, at: Option<Progress>) -> Result<Option<Read>> {
+        if std::mem::take(&mut self.idle) && self.first_time.is_some() {
+            // An idle subtask holds back no watermark, so it reports its split before others can overtake it.
+            let origin =
+                Origin::new(self.context.name.clone(), work.id.clone(), RowIds::Range { start: 0, len: 0 });
+            let batch = Batch::new(RecordBatch::new_empty(self.wanted.schema.clone()), origin);
+            let rows =
+                SourceRows { batch, split: work.split.id.clone(), rejected: Vec::new(), pruned: 0, bytes: 0 };
+            self.records().queue(self.context.subtask).push_front(work);
+            return Ok(Some(Read::Rows(rows)));
         }
-        Ok(())
-    }
-
-    fn check_restored(&self, split: &Split, progress: &Progress) -> Result<()> {
-        if progress.fits(&split.file) {
-            return Ok(());
-        }
-        Err(file_changed(&split.file.url).at_position(progress.next))
-    }
-
-    async fn open_next(&mut self) -> Result<bool> {
-        let Some(split) = self.queue.pop_front() else { return Ok(false) };
-        let at = self.positions.get(&*split.id).map(|s| Progress::read(&split.id, s)).transpose()?;
-        match read::open(&split, &self.config, &self.wanted, at.map(|at| at.next)).await {
+        match read::open(&work.split, &self.config, &self.wanted, at.map(|at| at.next)).await {
             Ok(reader) => {
                 let whole = match at {
                     Some(at) => at.content,
-                    None => fingerprint::of_columns(&split, &self.config).await,
+                    None => fingerprint::of_columns(&work.split, &self.config).await,
                 };
-                self.current = Some(Current { split, reader, from: at, whole });
-                Ok(true)
+                self.current = Some(Current { work, reader, from: at, whole, begun: at.is_some() });
+                Ok(None)
             }
-            Err(e) if e.code() == codes::FILE_CHANGED && self.renew(&split).await? => Ok(true),
-            Err(e) if self.is_stray(&split, &e) => {
-                self.set_aside(&split, &e);
-                Ok(true)
-            }
-            Err(e) => {
-                let e = self.located(e, &split.file.url);
-                self.queue.push_front(split);
-                Err(e)
-            }
+            Err(e) => self.failed(work, at.is_some(), e).await,
         }
     }
 
-    /// Resumes a file that was unread, or whose modification time alone changed. False if it was replaced.
-    async fn renew(&mut self, split: &Split) -> Result<bool> {
-        let Ok(now) = split.file.now().await else { return Ok(false) };
-        let now = Arc::new(SourceFile { node: split.file.node, ..now });
-        if now.same(&split.file) || split.piece.is_some() && now.size != split.file.size {
+    /// Reads more of the current split; `None` if there is none or it is exhausted.
+    async fn read_current(&mut self) -> Result<Option<Read>> {
+        let Some(mut current) = self.current.take() else { return Ok(None) };
+        let piece = match current.reader.next(self.batch_rows).await {
+            Ok(Next::Rows(piece)) => Some(piece),
+            Ok(Next::End | Next::Wait) => None,
+            Err(e) => return self.failed(current.work, current.begun, e).await,
+        };
+        let (work, at) = (&current.work, current.progress());
+        let is_wanted = self.records().advance(work, self.context.subtask, &at, piece.is_none());
+        let Some(piece) = piece.filter(|_| is_wanted) else { return Ok(None) };
+        self.read_bytes += piece.bytes;
+        // Pieces share the file's id, so that a row's identity does not depend on how the file is cut.
+        let rows = piece.delivered(&self.context.name, &work.split.id, &work.id)?;
+        (current.begun, current.work.failed_us) = (true, None);
+        self.current = Some(current);
+        Ok(Some(Read::Rows(rows)))
+    }
+
+    /// Before a stop: a split without further rows is done, so that its file may be removed.
+    async fn finish_current(&mut self) {
+        let Some(mut current) = self.current.take() else { return };
+        if matches!(current.reader.next(1).await, Ok(Next::End)) {
+            self.records().advance(&current.work, self.context.subtask, &current.progress(), true);
+        }
+    }
+
+    /// Handles the error of a split. Unless it is skipped, the split is opened again at its last position.
+    async fn failed(&mut self, mut work: Work, begun: bool, error: Error) -> Result<Option<Read>> {
+        let (subtask, changed) = (self.context.subtask, error.code() == codes::FILE_CHANGED);
+        let away = [codes::FILE_VANISHED, codes::FILE_NOT_FOUND].contains(&error.code());
+        if !self.records().is_wanted(&work) {
+            return Ok(None);
+        }
+        if self.is_streaming() && (changed || away) {
+            // The scanner withdraws the file or finds it again, under whatever name.
+            let (now_us, is_first) = (self.context.clock.monotonic_us(), work.failed_us.is_none());
+            let waited_us = now_us - *work.failed_us.get_or_insert(now_us);
+            if waited_us < PATIENCE_US.max(self.config.poll_interval * 1000 * OPEN_END) {
+                match begun {
+                    true => self.records().queue(subtask).push_front(work),
+                    false => self.records().queue(subtask).push_back(work),
+                }
+                return if is_first { Ok(None) } else { self.watch.wait().await.map(|()| Some(Read::Idle)) };
+            }
+            if away && self.records().withdraw(&work.id) {
+                tracing::warn!(file = %work.split.file.url, "a new file was removed before it was read");
+                return Ok(None);
+            }
+        }
+        let may_skip = !begun && (self.is_streaming() || self.was_aside.has(&work.split.file));
+        if may_skip && quarantine::is_content_error(&error) {
+            self.records().skip(&work.id);
+            self.aside.add(&work.split.file.url, &error);
+            self.skipped.0.push(work);
+            return Ok(None);
+        }
+        self.records().queue(subtask).push_front(work.clone());
+        match changed && self.renew(&work).await? {
+            true => Ok(None),
+            false => Err(self.located(error, &work.split.file.url)),
+        }
+    }
+
+    /// Accepts the current version of a file that is unread, or still has what was read. False if it was replaced.
+    async fn renew(&mut self, work: &Work) -> Result<bool> {
+        let before = &work.split.file;
+        let record = self.records().get(&work.id).cloned();
+        let (Some(record), Ok(now)) = (record, before.now().await) else { return Ok(false) };
+        if now.same(before) && now.etag == before.etag
+            || work.split.piece.is_some() && now.size != before.size
+        {
             return Ok(false);
         }
-        let before: Positions = self
-            .positions
-            .get_key_value(&*split.id)
-            .map(|(id, at)| (id.clone(), at.clone()))
-            .into_iter()
-            .collect();
-        let Some(before) = recognize::adopt(&before, &now, &self.config).await? else { return Ok(false) };
-        self.positions.extend(before);
-        self.queue.push_front(Split { file: now, ..split.clone() });
-        Ok(true)
-    }
-
-    /// Whether a new file in a watched folder does not belong there.
-    fn is_stray(&self, split: &Split, error: &Error) -> bool {
-        (self.context.mode == Mode::Streaming || self.was_aside.has(&split.file))
-            && !self.positions.contains_key(&*split.id)
-            && quarantine::is_content_error(error)
+        let now = Arc::new(now);
+        let fits = record.parts.is_empty() || recognize::continues(&record, &now, &self.config).await?;
+        if fits {
+            self.records().attach(&work.id, &now);
+        }
+        Ok(fits)
     }
 
     /// Adds the file's location to an error.
     fn located(&self, error: Error, url: &str) -> Error {
-        if self.context.mode == Mode::Streaming {
+        if self.is_streaming() {
             return error.in_split(url);
         }
-        let waiting = self.queue.iter().map(|split| &*split.file.url);
-        let others = waiting.chain(self.positions.keys().map(String::as_str));
-        let others = others.filter(|url| self.config.format_of(url_of(url)).is_ok());
+        let records = self.records();
+        let others =
+            records.all().map(|(_, record)| &*record.url).filter(|url| self.config.format_of(url).is_ok());
         quarantine::leave_out(error, url, &self.config.patterns().unwrap_or_default(), others)
     }
 
-    fn set_aside(&mut self, split: &Split, error: &Error) {
-        quarantine::remember(&mut self.positions, split);
-        self.watch.leaves(&split.file.url);
-        self.done.miss(&split.file.url);
-        self.aside.add(&split.file.url, error);
+    /// Stops reporting skipped files that were removed or replaced.
+    fn forget_skipped(&mut self) {
+        let records = self.watch.shared.records.lock();
+        if std::mem::replace(&mut self.skipped.1, records.revision) == records.revision {
+            return;
+        }
+        self.skipped.0.retain(|work| {
+            let is_here = records.get(&work.id).is_some_and(|record| record.presence == Presence::Here);
+            let stays = is_here && records.is_wanted(work);
+            if !stays {
+                self.aside.remove(&work.split.file.url);
+            }
+            stays
+        });
     }
 
-    /// Reads more of the current split; `None` if it is exhausted.
-    async fn read_current(&mut self) -> Result<Option<Read>> {
-        let Some(current) = &mut self.current else { return Ok(None) };
-        let next = current.reader.next(self.batch_rows).await;
-        let (progress, split) = (current.progress(), current.split.clone());
-        let begun = self.positions.contains_key(&*split.id);
-        if next.is_ok() && self.aside.remove(&split.file.url) {
-            self.watch.reads(&split.file.url);
-            self.done.reads(&split.file.url);
-        }
-        match next {
-            Ok(Next::Rows(piece)) => {
-                self.positions.insert(split.id.to_string(), progress.state(false));
-                self.read_bytes += piece.bytes;
-                // Pieces share the file's name, so that a row's identity does not depend on how the file is cut.
-                piece
-                    .delivered(&self.context.name, &split.id, &split.file.url)
-                    .map(|rows| Some(Read::Rows(rows)))
-            }
-            Ok(Next::End | Next::Wait) => {
-                let url = split.file.url.clone();
-                self.positions.insert(split.id.to_string(), progress.state(true));
-                if split.piece.is_some() {
-                    fold(&mut self.positions, &url);
-                }
-                self.note_if_whole(&url)?;
-                self.current = None;
-                Ok(None)
-            }
-            // A file removed before it was started is not meant to be read.
-            Err(e)
-                if self.context.mode == Mode::Streaming && is_away(&e) && split.piece.is_none() && !begun =>
-            {
-                tracing::warn!(file = %split.file.url, "a new file was removed before it was read");
-                self.done.miss(&split.file.url);
-                self.current = None;
-                Ok(None)
-            }
-            Err(e) if !begun && self.is_stray(&split, &e) => {
-                self.current = None;
-                self.set_aside(&split, &e);
-                Ok(None)
-            }
-            Err(e) => {
-                if e.code() == codes::FILE_CHANGED && self.renew(&split).await? {
-                    self.current = None;
-                    return Ok(None);
-                }
-                let e = self.located(e, &split.file.url);
-                // A retry opens the split again at the last position.
-                self.queue.extend(self.current.take().map(|current| current.split));
-                self.queue.rotate_right(1);
-                Err(e)
+    /// Reads the first event time of some queued files, so that the watermark can advance up to it.
+    async fn sample_queued(&mut self) {
+        for _ in 0..if self.context.ordered { SAMPLED } else { 0 } {
+            let next = self.records().next_unsampled(self.context.subtask);
+            let (Some(work), Some(first)) = (next, self.first_time.clone()) else { return };
+            let first_us = first_event_time(&work, &self.config, &self.wanted, &first).await;
+            let mut records = self.records();
+            if first_us.is_some() && records.is_wanted(&work) {
+                records.set_first_time(&work.id, first_us);
             }
         }
     }
+}
 
-    /// Records a file as read if the positions list it as whole.
-    fn note_if_whole(&mut self, url: &str) -> Result<()> {
-        if let Some(state) = self.positions.get(url) {
-            self.done.note(url);
-            let whole = Whole::read(&Progress::read(url, state)?, url, &self.config);
-            whole.into_iter().for_each(|whole| self.watch.has_read(url, whole));
-        }
-        Ok(())
-    }
-
-    async fn read_any(&mut self) -> Result<Read> {
-        self.watch.go().await;
-        loop {
-            if self.draining {
-                return Ok(Read::End);
-            }
-            if let Some(read) = self.read_current().await? {
-                return Ok(read);
-            }
-            if self.open_next().await? {
-                continue;
-            }
-            if self.context.mode == Mode::Job {
-                return Ok(Read::End);
-            }
-            if self.apply_changes().await? {
-                continue;
-            }
-            // A missed notification only delays us until the timeout.
-            drop(tokio::time::timeout(IDLE, self.watch.wait()).await);
-            if self.apply_changes().await? {
-                continue;
-            }
-            return Ok(Read::Idle);
+/// `None` if it is not found. Errors are reported when the file is read.
+async fn first_event_time(
+    work: &Work,
+    config: &SourceConfig,
+    wanted: &Arc<ReadRequest>,
+    first: &FirstEventTime,
+) -> Option<i64> {
+    let mut reader = read::open(&work.split, config, wanted, None).await.ok()?;
+    for _ in 0..SAMPLE.0 {
+        let Next::Rows(piece) = reader.next(SAMPLE.1).await.ok()? else { return Some(i64::MAX) };
+        if let Some(time_us) = first(&piece.rows) {
+            return Some(time_us);
         }
     }
+    None
 }
 
 #[async_trait]
@@ -398,33 +338,41 @@ impl Source for FileSource {
     }
 
     fn positions(&self) -> Positions {
-        let next = self.queue.front().map(|split| &split.file.url);
-        let share = (self.context.subtask, self.context.parallelism);
-        let mut positions = self.positions.clone();
-        positions.extend(self.done.states(&self.paths, share, next));
+        let (records, subtask) = (self.records(), self.context.subtask);
+        let mut positions = records.positions(subtask);
+        self.skipped.0.iter().for_each(|work| quarantine::remember(&mut positions, &work.split));
+        if self.keyed {
+            // Earlier releases can parse this, and then report its id as a missing file.
+            let position = Position(json!({"next": 0, "size": 0, "modifiedUs": 0}));
+            let event_time_max_us = records.event_times.get(&subtask).copied();
+            positions.insert(
+                format!("{RECORDS_POSITION}{subtask}"),
+                SplitState { position, done: true, event_time_max_us },
+            );
+        }
         positions
     }
 
-    fn set_level(&mut self, newest: u32) {
-        self.done.set_folds(newest >= level::SECOND);
-        self.joiner = (newest >= level::SECOND && self.context.mode == Mode::Streaming).then(Joiner::default);
-        // Restored positions are committed. A job may have only its final epoch.
-        let committed = self.positions.clone();
-        self.done.fold(&mut self.positions, &committed, self.context.parallelism);
+    fn keeps_records(&self) -> bool {
+        self.keyed
     }
 
-    async fn committed(&mut self, epoch: Epoch, positions: &Positions) -> Result<()> {
-        let mut committed = positions.clone();
-        if let Some(joiner) = &mut self.joiner {
-            let share = (self.context.subtask, self.context.parallelism);
-            let owns = |url: &str| owns(&self.context, url);
-            let joined =
-                joiner.committed(&self.watch.commits, share, (epoch, positions), &mut self.positions, owns);
-            committed.retain(|id, state| !joiner.keeps(id, state));
-            joined.iter().try_for_each(|url| self.note_if_whole(url))?;
-        }
-        self.done.fold(&mut self.positions, &committed, self.context.parallelism);
-        Ok(())
+    fn take_record_changes(&mut self) -> Vec<RecordChange> {
+        self.records().take_changes(self.context.subtask)
+    }
+
+    fn has_record_changes(&self) -> bool {
+        self.records().has_changes(self.context.subtask)
+    }
+
+    fn unopened_event_time_us(&self) -> Option<i64> {
+        let mut records = self.records();
+        let has_ended = !self.is_streaming() && records.queue(self.context.subtask).is_empty();
+        records.earliest_unopened().filter(|_| !has_ended)
+    }
+
+    fn set_first_event_time(&mut self, first: FirstEventTime) {
+        self.first_time = Some(first);
     }
 
     fn progress(&self) -> Option<(u64, u64)> {
@@ -442,17 +390,6 @@ impl Source for FileSource {
     fn drain(&mut self) {
         self.draining = true;
     }
-}
-
-/// Whether this subtask owns a whole file.
-fn owns(context: &SourceContext, id: &str) -> bool {
-    conveyor_model::hash::fnv1a(url_of(id)) % u64::from(context.parallelism.max(1))
-        == u64::from(context.subtask)
-}
-
-/// Whether an error means that a file is missing.
-fn is_away(error: &Error) -> bool {
-    [codes::FILE_VANISHED, codes::FILE_NOT_FOUND].contains(&error.code())
 }
 
 /// The read request for a source's files; `grows` means that they may grow.

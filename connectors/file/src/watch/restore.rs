@@ -1,0 +1,329 @@
+//! The first scan of a start: restores the records and compares them with the listing.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use conveyor_model::hash::fnv1a;
+use conveyor_model::plan::Mode;
+use conveyor_model::secret::Secrets;
+use conveyor_model::source::{RECORDS_POSITION, SavedRecords, SourceContext};
+use conveyor_model::{Error, Kind, Positions, Result, SplitState};
+use serde::Deserialize as _;
+
+use super::Found;
+use super::local::Local;
+use super::record::{Part, Presence, Record, Stored};
+use super::records::Records;
+use super::released::Summaries;
+use super::scan::Scanner;
+use super::scope::Scope;
+use crate::base::config::{SourceConfig, by_name};
+use crate::base::listing::{SourceFile, vanished};
+use crate::base::store::{not_found, unescape};
+use crate::codes;
+use crate::read::fingerprint::{Content, measure, unpacked};
+use crate::read::quarantine::is_unread;
+use crate::read::resume;
+use crate::read::split::{Piece, file_and_range, reader_of, url_of};
+
+/// Most files, and most bytes, that one start reads for fingerprints that an earlier release did not save.
+const COMPLETED: (usize, u64) = (10_000, 1 << 30);
+
+/// Records as they were saved.
+#[derive(Default)]
+struct Restored {
+    files: BTreeMap<Arc<str>, Record>,
+    /// Ids of the splits that have to be saved again, or removed.
+    changed: Vec<Arc<str>>,
+    event_times: BTreeMap<u32, i64>,
+}
+
+impl Restored {
+    /// Reads keyed state and positions, and joins the pieces of finished files.
+    fn read(positions: Positions, saved: Option<&SavedRecords>, context: &SourceContext) -> Result<Self> {
+        let (mut all, parallelism) = (Self::default(), context.parallelism.max(1));
+        for (split, value) in saved.iter().flat_map(|saved| saved.entries.iter()) {
+            let stored = serde_json::from_slice(value).map_err(|e| unreadable(split).because(e))?;
+            if !saved.is_some_and(|saved| saved.kept) || file_and_range(split).1.is_some() {
+                all.changed.push(split.clone());
+            }
+            all.add(split, &stored, (true, None), context);
+        }
+        // What was skipped is looked at as if it had just arrived.
+        for (split, state) in positions.iter().filter(|(split, state)| !is_unread(split, state)) {
+            let reader = match split.strip_prefix(RECORDS_POSITION) {
+                Some(number) => number.parse::<u32>().unwrap_or(0) % parallelism,
+                None => {
+                    let stored =
+                        Stored::deserialize(&state.position.0).map_err(|e| unreadable(split).because(e))?;
+                    let split: Arc<str> = split.as_str().into();
+                    all.add(&split, &stored, (state.done, state.event_time_max_us), context);
+                    all.changed.push(split.clone());
+                    reader_of(&split, 0, parallelism)
+                }
+            };
+            if let Some(time_us) = state.event_time_max_us.filter(|_| state.done) {
+                let newest = all.event_times.entry(reader).or_insert(time_us);
+                *newest = time_us.max(*newest);
+            }
+        }
+        for (id, record) in all.files.iter_mut().filter(|(_, record)| record.parts[0].piece.is_some()) {
+            if let Some(whole) = record.whole() {
+                record.parts = vec![whole];
+                all.changed.push(id.clone());
+            }
+        }
+        Ok(all)
+    }
+
+    fn add(
+        &mut self,
+        split: &Arc<str>,
+        stored: &Stored,
+        (done, event_time_us): (bool, Option<i64>),
+        context: &SourceContext,
+    ) {
+        let (id, range) = file_and_range(split);
+        let id: Arc<str> = if range.is_some() { id.into() } else { split.clone() };
+        let piece =
+            range.zip(stored.at.total).map(|((start, end), total)| Box::new(Piece { start, end, total }));
+        let (subtask, next, content) =
+            (reader_of(&id, 0, context.parallelism), stored.at.next, stored.at.content);
+        let record = self.files.entry(id).or_insert_with_key(|id| stored.record(id, context.clock.wall_us()));
+        record.set(Part { piece, subtask, done, next, content, event_time_us });
+    }
+
+    /// Sets the presence of each file. Returns which entries of the listing are exactly as they were recorded.
+    fn locate(&mut self, listing: &[Found], scope: &Scope, now_us: i64) -> Vec<bool> {
+        let listed: HashMap<u64, usize> = listing.iter().map(|found| found.known.name).zip(0..).collect();
+        let taken: HashSet<u64> = self.files.values().map(|record| fnv1a(&*record.url)).collect();
+        let mut unchanged = vec![false; listing.len()];
+        for (id, record) in &mut self.files {
+            let was_here = record.presence == Presence::Here;
+            let at = listed.get(&fnv1a(&*record.url)).copied();
+            let is_same = |at: &usize| !unchanged[*at] && record.metadata == listing[*at].entry.metadata();
+            if let Some(at) = at.filter(|_| was_here).filter(is_same) {
+                unchanged[at] = true;
+                continue;
+            }
+            let (mut is_listed, is_ours) = (at.is_some(), at.is_some() || scope.names(&record.url));
+            let is_free = |url: &str| listed.contains_key(&fnv1a(url)) && !taken.contains(&fnv1a(url));
+            if !is_ours && let Some(url) = scope.relocated(&record.url, is_free) {
+                (record.url, is_listed) = (url, true);
+            }
+            if !was_here {
+                continue;
+            }
+            record.presence = match is_listed {
+                true => Presence::Displaced,
+                false if !is_ours && exists(&record.url) => Presence::Excluded,
+                false => Presence::Gone(now_us),
+            };
+            if record.presence == Presence::Gone(now_us) {
+                self.changed.push(id.clone());
+            }
+            // A stop can come between the last rows of a text and the read that finds its end.
+            if let [part] = &mut record.parts[..]
+                && part.piece.is_none()
+                && part.next == record.metadata.size
+                && unpacked(&record.url) == &*record.url
+            {
+                part.done = true;
+            }
+        }
+        unchanged
+    }
+}
+
+impl Scanner {
+    /// Lists everything, and queues what is left to read.
+    ///
+    /// # Errors
+    /// When files cannot be listed, a file that was read has changed, or one that was partly read is gone.
+    pub(super) async fn start(
+        &mut self,
+        positions: Positions,
+        saved: Option<&SavedRecords>,
+        secrets: &dyn Secrets,
+    ) -> Result<()> {
+        let listing = self.first_listing(!positions.is_empty()).await?;
+        let mut restored = self.restore(positions, saved, &listing, secrets).await?;
+        let scope = Scope::new(&self.config, secrets)?;
+        let unchanged = restored.locate(&listing, &scope, self.context.clock.wall_us());
+        let parallelism = self.context.parallelism.max(1);
+        let mut records = Records::new(restored.files, parallelism, saved.is_some());
+        records.event_times = restored.event_times;
+        for split in restored.changed {
+            // Any subtask may have saved a piece.
+            let reader = reader_of(&split, 0, parallelism);
+            let subtasks =
+                if file_and_range(&split).1.is_some() { 0..parallelism } else { reader..reader + 1 };
+            subtasks.for_each(|subtask| records.mark_split(subtask, split.clone()));
+        }
+        let wanted = wanted_files(&records, &listing);
+        *self.shared.records.lock() = records;
+        self.expire();
+        let mut come = Vec::new();
+        for (found, unchanged) in listing.into_iter().zip(unchanged) {
+            if unchanged { self.tell(&found) } else { come.push(found) }
+        }
+        self.decide(come, true).await?;
+        self.settle();
+        self.resume(&wanted, secrets).await?;
+        self.complete_fingerprints(&wanted).await;
+        Ok(())
+    }
+
+    /// After an earlier run, a job's input may have been moved away.
+    async fn first_listing(&mut self, has_run: bool) -> Result<Vec<Found>> {
+        let streaming = self.context.mode == Mode::Streaming;
+        let (changes, error) = self.look(streaming || has_run).await;
+        error.map_or(Ok(()), Err)?;
+        let mut missing = self.locals.iter().filter_map(Local::missing);
+        match missing.find(|url| !(streaming || has_run && may_be_absent(url))) {
+            Some(url) => Err(not_found(&url)),
+            None => Ok(changes.come),
+        }
+    }
+
+    async fn restore(
+        &self,
+        mut positions: Positions,
+        saved: Option<&SavedRecords>,
+        listing: &[Found],
+        secrets: &dyn Secrets,
+    ) -> Result<Restored> {
+        if saved.is_none() && has_records(&positions) {
+            let why = "the list of files that were read is in a newer format than the cluster uses";
+            return Err(Error::bad_input(codes::POSITION_UNREADABLE, why)
+                .help("finish upgrading all routers and sidecars"));
+        }
+        let summaries = Summaries::take(&mut positions)?;
+        let mut positions = resume::recall(positions);
+        summaries.migrate(self, listing, &mut positions, secrets).await?;
+        Restored::read(positions, saved, &self.context)
+    }
+
+    /// Queues the rest of the files that are partly read, before the new ones.
+    async fn resume(&self, listed: &HashMap<u64, Arc<SourceFile>>, secrets: &dyn Secrets) -> Result<()> {
+        let partial = self.shared.records.lock().partial();
+        let subtasks = 0..self.context.parallelism.max(1);
+        let new: Vec<usize> = subtasks.clone().map(|n| self.shared.records.lock().queue(n).len()).collect();
+        for (id, record) in partial {
+            let file = listed.get(&fnv1a(&*record.url)).filter(|_| record.presence == Presence::Here);
+            let Some(file) = file else {
+                let excluded = record.presence == Presence::Excluded;
+                if !excluded || !resume::is_there(&record.url, &self.config.store, secrets).await? {
+                    return Err(vanished(&record.url));
+                }
+                tracing::warn!(file = %record.url, "the path now excludes a partly read file: it is not resumed");
+                continue;
+            };
+            let begun: Vec<Piece> =
+                record.parts.iter().filter_map(|part| part.piece.as_deref().copied()).collect();
+            let splits = resume::splits(file, &self.config, self.context.ordered, &begun).await?;
+            self.shared.records.lock().enqueue(&id, file, splits, self.context.ordered);
+        }
+        subtasks
+            .zip(new)
+            .for_each(|(subtask, new)| self.shared.records.lock().queue(subtask).rotate_left(new));
+        Ok(())
+    }
+
+    /// Reads finished files that have no fingerprint, so that they are recognized when they are touched or compressed.
+    async fn complete_fingerprints(&self, listed: &HashMap<u64, Arc<SourceFile>>) {
+        let lacking: Vec<(Arc<str>, Arc<SourceFile>)> = {
+            let records = self.shared.records.lock();
+            let lacking = records
+                .all()
+                .filter(|(_, record)| record.presence == Presence::Here && lacks_fingerprint(record));
+            lacking
+                .filter_map(|(id, record)| Some((id.clone(), listed.get(&fnv1a(&*record.url))?.clone())))
+                .collect()
+        };
+        let (mut files, mut bytes) = COMPLETED;
+        for (id, file) in lacking {
+            if files == 0 || file.size > bytes {
+                continue;
+            }
+            // Without one, the file is still recognized by its metadata.
+            let Ok(Some((length, sum))) = measure(&file, &self.config, None).await else { continue };
+            (files, bytes) = (files - 1, bytes - file.size);
+            self.shared.records.lock().update(&id, |record| {
+                (record.parts[0].next, record.parts[0].content) = (length, Some(Content::of_whole(sum)));
+            });
+        }
+    }
+}
+
+fn lacks_fingerprint(record: &Record) -> bool {
+    matches!(&record.parts[..], [part] if part.done && part.piece.is_none() && part.content.is_none())
+}
+
+/// The listed files that a start may have to open for a record, by the hash of their URL: all but those whose
+/// record is complete.
+fn wanted_files(records: &Records, listing: &[Found]) -> HashMap<u64, Arc<SourceFile>> {
+    let is_complete = |record: &Record| record.whole().is_some() && !lacks_fingerprint(record);
+    if records.all().all(|(_, record)| is_complete(record)) {
+        return HashMap::new();
+    }
+    let record = |found: &Found| records.named(found.known.name).and_then(|id| records.get(&id));
+    let wanted = listing.iter().filter(|found| !record(found).is_some_and(is_complete));
+    wanted.map(|found| (found.known.name, found.file())).collect()
+}
+
+fn has_records(positions: &Positions) -> bool {
+    positions.keys().any(|split| split.starts_with(RECORDS_POSITION))
+}
+
+/// Converts what was saved to one position for each file, under its current name, as followed logs have it.
+///
+/// # Errors
+/// When files cannot be listed, or it cannot be determined which were read.
+pub(crate) async fn as_positions(
+    context: &SourceContext,
+    config: &SourceConfig,
+    saved: Option<&SavedRecords>,
+    secrets: &dyn Secrets,
+) -> Result<Positions> {
+    let positions = context.restore.clone();
+    let renamed = positions.values().any(|state| state.position.0.get("url").is_some());
+    if !renamed && !has_records(&positions) && !Summaries::are_in(&positions) {
+        return Ok(positions);
+    }
+    let mut scanner = Scanner::new(context, config, secrets, Arc::default())?;
+    let listing = scanner.first_listing(true).await?;
+    let mut positions = Positions::new();
+    for (id, record) in scanner.restore(context.restore.clone(), saved, &listing, secrets).await?.files {
+        let id = if *record.url == *url_of(&id) { id } else { record.url.clone() };
+        for part in &record.parts {
+            let state = SplitState {
+                event_time_max_us: part.event_time_us,
+                ..record.progress(part).state(part.done)
+            };
+            if record.presence == Presence::Here {
+                positions.insert(part.split(&id).to_string(), state);
+            }
+        }
+    }
+    Ok(positions)
+}
+
+/// Whether a path that does not exist is an empty input: a prefix in an object store, or the name of a file in an
+/// existing folder. A missing folder is more likely a disk that is not mounted.
+pub(crate) fn may_be_absent(url: &str) -> bool {
+    let is_file =
+        |path: &str| by_name(path).0.is_some() && Path::new(path).parent().is_some_and(Path::is_dir);
+    url.strip_prefix("file://").is_none_or(|path| is_file(path) || is_file(&unescape(path)))
+}
+
+/// Whether a file that the paths do not match still exists. Objects in a store are assumed to.
+fn exists(url: &str) -> bool {
+    url.strip_prefix("file://").is_none_or(|path| Path::new(&unescape(path)).exists())
+}
+
+fn unreadable(split: &str) -> Error {
+    Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, "a restored position cannot be read")
+        .in_split(split)
+}

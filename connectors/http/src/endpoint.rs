@@ -331,6 +331,14 @@ fn hide_url(url: &Url, is_secret: bool, hidden: &mut Hidden) {
     }
 }
 
+/// A URL up to its query, and the parameters that do not seem to be credentials.
+pub(super) fn without_credentials(url: &str) -> (&str, Vec<&str>) {
+    let (resource, query) = url.split_once('?').unwrap_or((url, ""));
+    let is_other =
+        |pair: &&str| !pair.is_empty() && !is_credential(pair.split('=').next().unwrap_or_default());
+    (resource, query.split('&').filter(is_other).collect())
+}
+
 fn is_credential(name: &str) -> bool {
     let name = json::plain_name(name);
     SHORT_CREDENTIALS.contains(&name.as_str()) || CREDENTIALS.iter().any(|end| name.ends_with(end))

@@ -49,7 +49,8 @@ const TEMPORARY: [&str; 17] = [
     "internalserver",
 ];
 /// Words of a failure that only means an empty list.
-const EMPTY: [&str; 6] = ["noresult", "zeroresults", "norecord", "nodata", "noitem", "nomore"];
+const EMPTY: [&str; 7] =
+    ["noresult", "zeroresults", "norecord", "nodata", "noitem", "nomore", "pageoutofrange"];
 const DENIED: [&str; 9] = [
     "unauth",
     "notauth",

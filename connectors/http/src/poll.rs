@@ -263,7 +263,9 @@ struct Poller {
 impl Poller {
     fn deliver(&mut self, Fetched { rows, mut state, warning }: Fetched) -> Read {
         if let Some(warning) = warning.filter(|warning| self.warned.as_ref() != Some(warning)) {
-            tracing::warn!(source = %self.context.name, "{warning}");
+            let is_final = self.context.mode == Mode::Job && self.api.config.incremental.is_none();
+            let then = if is_final { "; a finished job reads again only after a reset" } else { "" };
+            tracing::warn!(source = %self.context.name, "{warning}{then}");
             self.warned = Some(warning);
         }
         let config = &self.api.config;

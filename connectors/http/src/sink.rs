@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use super::body::Bodies;
 use super::client::{Client, for_good};
-use super::endpoint::{Endpoint, header_name};
+use super::endpoint::{Endpoint, header_name, without_credentials};
 use super::{STATUSES, invalid, template};
 
 const LITERAL_BRACES: &str = "to send braces, write `%7B` and `%7D`";
@@ -209,6 +209,12 @@ impl TypedSink for HttpSink {
         }
     }
 
+    fn same_identity(&self, one: &Value, other: &Value) -> bool {
+        // Nothing is staged for a destination, and a secret's value can change without an edit anyway.
+        let (Some(one), Some(other)) = (one.as_str(), other.as_str()) else { return true };
+        without_credentials(one) == without_credentials(other)
+    }
+
     async fn test_connection(&self, config: Config, request: &SinkRequest) -> Result<Probe> {
         let columns = config.url_columns(&config.endpoint.template()?, &request.schema)?;
         Client::new(config.endpoint, Bodies::default())?.probe(columns).await
@@ -273,6 +279,19 @@ mod tests {
     use conveyor_connector_sdk::settings::ConnectorSettings as _;
 
     use super::*;
+
+    #[test]
+    fn moving_a_credential_into_a_secret_keeps_the_destination() {
+        let plain = Value::from("http://localhost/a?apiKey=1&table=t");
+        for (other, is_same) in [
+            (serde_json::json!({"secret": {"env": "URL"}}), true),
+            ("http://localhost/a?table=t".into(), true),
+            ("http://localhost/a?table=u".into(), false),
+            ("http://localhost/b?table=t".into(), false),
+        ] {
+            assert_eq!(HttpSink.same_identity(&plain, &other), is_same, "{other}");
+        }
+    }
 
     #[test]
     fn a_column_in_the_url_needs_one_row_per_request() {

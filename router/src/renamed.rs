@@ -159,8 +159,8 @@ fn warning(
         ),
     };
     let help = format!(
-        "if you renamed it, keep the name {other} and run it where it ran before; to start over, remove the earlier rows or give the \
-         sink another target"
+        "if you renamed it, keep the name {other} to resume where it stopped, provided that its state still exists; otherwise remove \
+         the earlier rows, or give the sink another target"
     );
     objects.warning(id, codes::ROWS_AGAIN, message, help)
 }

@@ -1,4 +1,4 @@
-//! Kafka, a schema registry and PostgreSQL: the servers of `tests/services`, each test with its own.
+//! Kafka, a schema registry, PostgreSQL and PgBouncer: the servers of `tests/services`, each test with its own.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -31,6 +31,8 @@ pub enum Kind {
     Postgres,
     /// The same in version 18, whichever version the machine has.
     Postgres18,
+    /// A pooler in transaction mode. It needs the setting `server=PORT`.
+    PgBouncer,
 }
 
 impl Kind {
@@ -46,6 +48,7 @@ impl Kind {
             Self::Kafka => "kafka",
             Self::Registry => "registry",
             Self::Postgres => "postgres",
+            Self::PgBouncer => "pgbouncer",
             Self::Postgres18 => "postgres18",
         }
     }
@@ -164,7 +167,9 @@ impl Service {
         match self.kind {
             Kind::Kafka => self.address.to_string(),
             Kind::Registry => format!("http://{}/apis/ccompat/v6", self.address),
-            Kind::Postgres | Kind::Postgres18 => format!("postgres://postgres@{}/postgres", self.address),
+            Kind::Postgres | Kind::Postgres18 | Kind::PgBouncer => {
+                format!("postgres://postgres@{}/postgres", self.address)
+            }
         }
     }
 

@@ -80,6 +80,11 @@ impl Database {
         self.session.sql(sql)
     }
 
+    /// As [`Session::try_rows`].
+    pub(crate) fn try_rows(&self, sql: &str) -> Result<Vec<String>, tokio_postgres::Error> {
+        self.session.try_rows(sql)
+    }
+
     /// One more session.
     pub(crate) fn session(&self) -> Session {
         self.session_at(&self.service.url())

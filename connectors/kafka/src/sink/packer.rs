@@ -98,12 +98,10 @@ impl Packer {
     #[cold]
     fn compress_alone(&self, record: Content<'_>) -> Result<RawBatch, RowError> {
         let (name, size, limit) = (&self.topic.name, record.size_alone(), self.rules.max_bytes);
-        let too_large = |why: String| RowError::new(codes::KAFKA_TOO_LARGE, why);
         if size > self.record_bytes {
             let limit = self.record_bytes;
-            return Err(too_large(format!(
-                "the record takes {size} bytes, and `max.request.size` is {limit}"
-            )));
+            let why = format!("the record takes {size} bytes, and `max.request.size` is {limit}");
+            return Err(RowError::new(codes::KAFKA_TOO_LARGE, why));
         }
         let mut taken = format!("{size} bytes");
         if self.codec != Codec::None && self.rules.keeps(self.codec) {
@@ -115,7 +113,8 @@ impl Packer {
             }
             taken = format!("{} bytes after compression", batch.bytes().len());
         }
-        Err(too_large(format!("the record takes {taken}, and `{name}` allows {limit} (`max.message.bytes`)")))
+        let why = format!("the record takes {taken}, and `{name}` allows {limit} (`max.message.bytes`)");
+        Err(RowError::new(codes::KAFKA_TOO_LARGE, why))
     }
 
     /// Closes all batches.

@@ -1,7 +1,9 @@
 //! Three brokers: replicas of the ledger, leaders that change, a stale broker and an unclean election.
 
 use std::cell::RefCell;
+use std::process::Command;
 
+use conveyor_tests::failure::succeed;
 use conveyor_tests::servers::brokers::Brokers;
 use serde_json::json;
 
@@ -25,8 +27,9 @@ fn three_brokers_fail_over() {
         cases![
             the_ledger_is_replicated_like_the_topic,
             a_cluster_is_killed_while_leaders_change,
-            // Last, because it leaves a broker dead.
+            // Last, because they leave brokers dead and frozen.
             the_history_of_a_partition_is_checked,
+            a_frozen_broker_does_not_hold_up_the_others,
         ],
     );
 }
@@ -91,4 +94,23 @@ fn assert_truncation_is_noticed(copier: &Rig, peer: &Peer) {
     assert_says(&copier.refused(&["run", MANIFEST]), message);
     peer.feed("log", 20..35);
     assert_says(&copier.refused(&["run", MANIFEST]), message);
+}
+
+fn a_frozen_broker_does_not_hold_up_the_others((_, brokers): &Servers) {
+    let [first, _, third] = &brokers.borrow().all;
+    let peer = Peer::new(&first.url());
+    for topic in ["alone", "alone-out"] {
+        peer.call(json!(["place", topic, [1]]));
+    }
+    peer.feed("alone", 0..5);
+    // The frozen broker is asked first, and no request to it times out.
+    let patient = "properties: {request.timeout.ms: 3600000, socket.connection.setup.timeout.ms: 3600000}";
+    let spec = copy(&peer, "job", "alone", [&format!("group: '', {patient}"), "", NUMBERS]).replacen(
+        "brokers: [",
+        &format!("brokers: ['{}', ", third.url()),
+        1,
+    );
+    succeed(Command::new("kill").args(["-STOP", &third.process().unwrap().to_string()])).unwrap();
+    job(&(spec + "delivery: at_least_once"));
+    assert_each_once(peer.numbers("alone-out"), 5);
 }

@@ -129,7 +129,7 @@ pub(crate) struct Located<T> {
     pub(crate) at: At,
 }
 
-/// Masks the credentials of URLs in a line, preserving its width.
+/// Masks the credentials of URLs in a line, and what may be a key in HTTP URLs, preserving its width.
 fn masked(line: &str) -> String {
     let mut shown = String::with_capacity(line.len());
     let mut rest = line;
@@ -137,7 +137,7 @@ fn masked(line: &str) -> String {
         shown.push_str(before);
         shown.push_str("://");
         let host = after.find(|c: char| c == '/' || c.is_whitespace() || c == '\'' || c == '"');
-        let (authority, behind) = after.split_at(host.unwrap_or(after.len()));
+        let authority = &after[..host.unwrap_or(after.len())];
         let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(u, h)| (Some(u), h));
         // `abfs` has the container there.
         let container = before.ends_with("abfs") || before.ends_with("abfss");
@@ -148,11 +148,26 @@ fn masked(line: &str) -> String {
             shown.extend(user.chars().map(|_| '*'));
             shown.push('@');
         }
-        shown.push_str(host);
-        rest = behind;
+        rest = &after[authority.len() - host.len()..];
+        if before.ends_with("http") || before.ends_with("https") {
+            let url =
+                rest.split([' ', '\'', '"']).next().unwrap_or_default().trim_end_matches(['}', ']', ',']);
+            shown.push_str(&masked_resource(url));
+            rest = &rest[url.len()..];
+        }
     }
     shown.push_str(rest);
     shown
+}
+
+/// Masks the query of `host/path?query`, and the parts of the path that are long enough to be a webhook's key.
+fn masked_resource(url: &str) -> String {
+    let stars = |text: &str| "*".repeat(text.chars().count());
+    let (path, query) = url.split_at(url.find('?').map_or(url.len(), |at| at + 1));
+    let parts = path.split('/').enumerate();
+    let parts =
+        parts.map(|(index, part)| if index > 0 && part.len() >= 16 { stars(part) } else { part.to_owned() });
+    parts.collect::<Vec<_>>().join("/") + &stars(query)
 }
 
 /// Name and lines of the documents, for snippets.
@@ -345,6 +360,10 @@ mod tests {
     fn passwords_in_urls_are_not_shown() {
         let line = "  file: {path: 's3://me:pa@ss@b/x', endpoint: http://k@h}  # a@b";
         assert_eq!(masked(line), "  file: {path: 's3://********@b/x', endpoint: http://*@h}  # a@b");
+        assert_eq!(
+            masked("{url: https://h/0123456789abcdef/c?k=é}, 'http://h?k=1'"),
+            "{url: https://h/****************/c?***}, 'http://h?***'"
+        );
         assert_eq!(masked("no url: a@b"), "no url: a@b");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use conveyor_model::Result;
 use conveyor_model::plan::Mode;
@@ -64,6 +65,22 @@ async fn compressed_files_and_links_are_the_same() {
     stays_read("compressed, with the original left", |file, _| gzip_copy(file)).await;
     stays_read("linked", |file, id| fs::hard_link(file, path(file.parent().unwrap(), 100 + id)).unwrap())
         .await;
+}
+
+#[tokio::test]
+async fn a_rotated_and_compressed_file_is_known_by_its_precise_date() {
+    let mut pipeline = Pipeline::new(1);
+    let (today, monday) = (path(&pipeline.input, 0), pipeline.input.join("monday.ndjson"));
+    let stamp = |file: &Path| {
+        let time = UNIX_EPOCH + Duration::from_micros(1_000_000_000_123);
+        fs::File::options().write(true).open(file).unwrap().set_modified(time).unwrap();
+    };
+    stamp(&today);
+    assert_eq!(pipeline.job().await.unwrap(), [0]);
+    fs::rename(&today, &monday).unwrap();
+    gzip(&monday);
+    stamp(&monday.with_extension("ndjson.gz"));
+    assert_eq!(pipeline.job().await.unwrap(), NONE);
 }
 
 #[tokio::test]

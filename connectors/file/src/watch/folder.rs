@@ -138,6 +138,11 @@ impl Entry {
         fs::metadata(FsPath::new("/").join(path)).ok().map(|data| Self::of("", &data))
     }
 
+    /// Whether it was created after its modification time, as by `cp -p` or `gzip`.
+    pub(super) fn is_copy(&self) -> bool {
+        self.born_us > self.modified_us
+    }
+
     /// What a record keeps of it.
     pub(super) fn metadata(&self) -> FileMetadata {
         FileMetadata { size: self.size, modified_us: self.modified_us, node: self.node(), inode: self.inode }

@@ -51,7 +51,7 @@ impl Scanner {
         }
         let (mut unknown, mut error) = (Vec::new(), None);
         for (file, found) in come {
-            match self.match_content(&file, first).await {
+            match self.match_content(&file, found.entry.is_copy(), first).await {
                 Ok(Verdict::Known) => self.tell(&found),
                 Ok(Verdict::Unknown { settled }) => unknown.push((file, found, settled)),
                 Ok(Verdict::Later) => self.undecided.push(found),
@@ -97,8 +97,8 @@ impl Scanner {
         id.inspect(|id| records.attach(id, file)).is_some()
     }
 
-    /// The records that a file may belong to, the likeliest first.
-    fn candidates(&self, file: &SourceFile) -> Vec<(Arc<str>, Record)> {
+    /// The records that a file may belong to, the likeliest first. A copy may have any name.
+    fn candidates(&self, file: &SourceFile, is_copy: bool) -> Vec<(Arc<str>, Record)> {
         let (now, records) = (Metadata::of(file), self.shared.records.lock());
         let mut ids = records.with_keys(&now.keys(&file.url));
         // A compressor removes the original only when the copy is complete.
@@ -107,8 +107,11 @@ impl Scanner {
         ids.dedup();
         let is_related = |record: &&Record| {
             let before = &record.metadata;
-            let moved =
-                last_name(&record.url) == last_name(&file.url) && before.modified_us == now.modified_us;
+            let has_fingerprint = || record.whole().is_some_and(|whole| whole.content.is_some());
+            let renamed =
+                is_copy && now.has_precise_date() && record.presence != Presence::Here && has_fingerprint();
+            let moved = before.modified_us == now.modified_us
+                && (renamed || last_name(&record.url) == last_name(&file.url));
             unpacked(&record.url) == unpacked(&file.url)
                 || before.same_node(&now) && (now.node != 0 || before.inode != 0 && before.same_version(&now))
                 || moved && record.presence != Presence::Excluded
@@ -120,13 +123,14 @@ impl Scanner {
             (
                 record.presence == Presence::Here,
                 record.url != file.url,
+                last_name(&record.url) != last_name(&file.url),
                 record.presence != Presence::Displaced,
             )
         });
         related
     }
 
-    async fn match_content(&mut self, file: &Arc<SourceFile>, first: bool) -> Result<Verdict> {
+    async fn match_content(&mut self, file: &Arc<SourceFile>, is_copy: bool, first: bool) -> Result<Verdict> {
         let streaming = self.context.mode == Mode::Streaming;
         // Objects in a store appear atomically.
         let settled = !(streaming && file.store.local)
@@ -134,7 +138,7 @@ impl Scanner {
         if !settled && !first {
             return Ok(Verdict::Later);
         }
-        let mut candidates = self.candidates(file);
+        let mut candidates = self.candidates(file, is_copy);
         // A second name of an unfinished file waits until that one is read or gone.
         let is_busy = |(id, record): &(Arc<str>, Record)| {
             let is_queued = self.shared.records.lock().is_in_progress(id);
@@ -156,11 +160,14 @@ impl Scanner {
 
     /// Queues a file that no record matches. False if it has to wait.
     async fn admit(&mut self, file: &Arc<SourceFile>, settled: bool) -> Result<bool> {
-        let mut earlier = self.candidates(file);
+        let mut earlier = self.candidates(file, false);
         earlier.retain(|(_, record)| record.url == file.url);
-        for (_, record) in earlier.iter().filter(|(_, record)| record.presence == Presence::Displaced) {
+        for (id, record) in earlier.iter().filter(|(_, record)| record.presence == Presence::Displaced) {
             if record.whole().is_none() {
-                return Err(file_changed(&file.url));
+                // Its reader may have all of it in memory, and otherwise reports the change itself.
+                let waits = self.config.on_replace == OnReplace::Read
+                    && self.shared.records.lock().is_in_progress(id);
+                return if waits { Ok(false) } else { Err(file_changed(&file.url)) };
             }
             if self.config.on_replace == OnReplace::Error {
                 return Err(replaced(&file.url));

@@ -41,8 +41,8 @@ impl Metadata {
         self.node == now.node && (self.inode == 0 || self.inode == now.inode)
     }
 
-    /// Index keys for a file at `url`: by its name without compression, by its place on the disk, and by its last
-    /// name and date.
+    /// Index keys for a file at `url`: by its name without compression, by its place on the disk, and by its date,
+    /// together with its last name unless the date is precise.
     pub(super) fn keys(&self, url: &str) -> [Option<u64>; 3] {
         let node = match (self.node, self.inode) {
             (0, 0) => None,
@@ -50,7 +50,13 @@ impl Metadata {
             (0, inode) => Some(mix64(inode) ^ version(self.size, self.modified_us)),
             (node, _) => Some(mix64(node)),
         };
-        [Some(fnv1a(unpacked(url))), node, Some(fnv1a(last_name(url)) ^ mix64(self.modified_us as u64))]
+        let name = if self.has_precise_date() { 0 } else { fnv1a(last_name(url)) };
+        [Some(fnv1a(unpacked(url))), node, Some(name ^ mix64(self.modified_us as u64))]
+    }
+
+    /// Whether the date has a fraction of a second. Archives and object stores give many files the same whole second.
+    pub(super) fn has_precise_date(&self) -> bool {
+        self.modified_us % 1_000_000 != 0
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use conveyor_model::PipelineId;
 use conveyor_model::life::Holder;
 use conveyor_model::log::{Command, Log as _, Outcome, PipelineState, RESTORED_AHEAD, What};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{Mode, NodeOutput, Plan};
+use conveyor_model::{PipelineId, level};
 use futures::{StreamExt as _, stream};
 
 use super::connectors::ASKED;
@@ -15,6 +15,7 @@ use crate::control::backup::Backup;
 use crate::control::restore::Choice;
 use crate::control::restore::under_way::{RestorePhase, RestoreStatus};
 use crate::control::{Accept, Control};
+use crate::testing::until;
 
 /// More than could be asked one after the other in the time that a request has.
 const MANY: usize = 700;
@@ -112,6 +113,7 @@ async fn a_restore_whose_router_is_lost_halfway_is_ended_by_the_leader() {
 
 /// Starts a pipeline, as a cluster does that is lost before it commits.
 async fn start(world: &World, id: &PipelineId) -> PipelineState {
+    until("life ids", || (world.any().log().level() >= level::SECOND).then_some(())).await;
     let pipeline = id.clone();
     let expect = world.state(id).await.incarnation;
     let (assignment, reason, life) = (String::new(), String::new(), format!("start-after-{expect}"));

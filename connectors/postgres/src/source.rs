@@ -187,8 +187,8 @@ impl TypedSource for PostgresSource {
         let (version, right) = match config.reading() {
             Settings::Changes(of) => {
                 let connection = Connection::open(&server).await?;
-                let free = changes::probe(&connection, &of, &request.name).await?;
-                (connection.version, format!("may replicate (free slots: {free})"))
+                let found = changes::probe(&connection, &of, &request.name).await?;
+                (connection.version, found)
             }
             Settings::Query(of) => {
                 (query::probe(&server, &super::sql::subquery(&of.query)).await?, "may read".to_owned())

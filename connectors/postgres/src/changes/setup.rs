@@ -5,7 +5,7 @@ use conveyor_model::{Error, Kind, Result};
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::children::Observation;
+use super::children::{self, Observation};
 use super::history::History;
 use super::slot::{Slot, probe_free, slot_name};
 use super::{ALL_ROWS, COPY_AGAIN, Copied, Progress, Session, Settings, is_added, publication};
@@ -182,8 +182,8 @@ async fn check_keys(connection: &Connection, tables: &[Table]) -> Result<()> {
     Ok(())
 }
 
-/// Checks the server, permissions and tables, without changing anything. Returns how many slots are free.
-pub(crate) async fn probe(connection: &Connection, settings: &Settings, source: &str) -> Result<usize> {
+/// Checks the server, permissions and tables, without changing anything. Returns what it has found.
+pub(crate) async fn probe(connection: &Connection, settings: &Settings, source: &str) -> Result<String> {
     let (facts, tables) = (Facts::read(connection).await?, settings.tables(connection).await?);
     History::connect(&connection.server).await?;
     if facts.standby && facts.version < 16 {
@@ -197,5 +197,10 @@ pub(crate) async fn probe(connection: &Connection, settings: &Settings, source: 
         None => publication::probe(connection, &facts, &tables).await?,
     }
     connection.run("ROLLBACK").await?;
-    probe_free(connection, settings, source).await
+    let free = probe_free(connection, settings, source).await?;
+    let warnings = children::warnings(connection, &tables).await?;
+    Ok(format!(
+        "may replicate (free slots: {free}){}",
+        joined(warnings.iter().map(|text| format!("; warning: {text}")), "")
+    ))
 }

@@ -109,6 +109,7 @@ fn a_plan_names_unread_children_and_merged_types() {
         said.contains("`id` is integer in public.log, bytea in public.files") && !said.contains("`at` is"),
         "{said}"
     );
+    assert!(rig.ok(&["doctor", MANIFEST]).stdout.contains("public.log_old"));
     let said = plan(json!(["log", "public.log_old"]));
     assert!(!said.contains("inherit") && !said.contains("`id` is"), "{said}");
 }

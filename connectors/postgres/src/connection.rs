@@ -75,7 +75,7 @@ impl Connection {
             client,
             _driver: driver,
         };
-        connection.set(&with_common(settings)).await?;
+        connection.set(&with_common(settings, server.application)).await?;
         Ok(connection)
     }
 

@@ -88,7 +88,8 @@ pub(super) struct Server {
     pub(super) database: String,
     pub(super) timeout: Duration,
     connect_timeout: Duration,
-    application: &'static str,
+    /// [`READER`] or [`WRITER`].
+    pub(super) application: &'static str,
     settings: Settings,
     has_logged_in: AtomicBool,
     waiting: OnceLock<Waiting>,

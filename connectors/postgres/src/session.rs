@@ -32,8 +32,10 @@ pub(super) const FIXED_STYLE: [Setting<'static>; 4] =
     [("DateStyle", "ISO, YMD"), ("TimeZone", "UTC"), INTERVALS, BYTES];
 
 /// The settings of a new session: these, and the common ones that they do not replace.
-pub(super) fn with_common<'a>(own: &[Setting<'a>]) -> Vec<Setting<'a>> {
+pub(super) fn with_common<'a>(own: &[Setting<'a>], application: &'a str) -> Vec<Setting<'a>> {
     let mut all = own.to_vec();
+    // PgBouncer would pass a name from the login on to other clients, and polls would not wait for their transactions.
+    all.push(("application_name", application));
     all.extend(COMMON.into_iter().filter(|(name, _)| own.iter().all(|(other, _)| other != name)));
     all
 }

@@ -57,7 +57,7 @@ impl Replication {
             // This fails if the pooler has ignored the request for replication, and would share the session.
             login.values("IDENTIFY_SYSTEM").await?;
         }
-        login.values(&known(&with_common(&FIXED_STYLE), true)).await?;
+        login.values(&known(&with_common(&FIXED_STYLE, server.application), true)).await?;
         let (socket, outgoing) = tokio::io::split(login.stream);
         Ok(Self { incoming: Incoming { server: server.clone(), socket, buffer: BytesMut::new() }, outgoing })
     }

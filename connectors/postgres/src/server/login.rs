@@ -129,12 +129,8 @@ impl Login {
     }
 
     async fn start(&mut self, url: &Url, replication: bool, end_point: Option<Vec<u8>>) -> Result<(), Fault> {
-        let mut parameters = vec![
-            ("user", &*url.user),
-            ("database", &*url.database),
-            ("application_name", self.server.application),
-            ("client_encoding", "UTF8"),
-        ];
+        let mut parameters =
+            vec![("user", &*url.user), ("database", &*url.database), ("client_encoding", "UTF8")];
         parameters.extend(url.options.as_deref().map(|options| ("options", options)));
         parameters.extend(replication.then_some(("replication", "database")));
         self.send(|out| frontend::startup_message(parameters, out)).await?;

@@ -1,7 +1,7 @@
 //! Every row once, when the connection is cut or the server killed at each request of a commit or a rollback.
 //!
-//! `SYSTEMS_EVERY_STEP=1` tries all requests of the sink with all faults; by default only those that end a
-//! transaction are tried.
+//! `SYSTEMS_EVERY_STEP=1` cuts at all requests of the sink, and `2` kills at all of them too. By default only
+//! those that end a transaction are tried.
 
 use std::collections::BTreeSet;
 
@@ -77,10 +77,10 @@ sinks: [{{name: plain, postgres: {plain}}}, {{name: picky, postgres: {picky}}}]"
     rig.start();
     let mut rounds = Rounds { db, rig, relay, rows: 0 };
     rounds.run(None);
-    let (every, all) = (number("SYSTEMS_EVERY_STEP", 0) == 1, std::mem::take(&mut rounds.relay.state().seen));
+    let (every, all) = (number("SYSTEMS_EVERY_STEP", 0), std::mem::take(&mut rounds.relay.state().seen));
     let chosen = |step: &&Step| {
         let of_rows = !step.after.starts_with("SELECT EXISTS") && !step.after.contains("CREATE TABLE");
-        every
+        every > 0
             || is_commit(step) && of_rows
             || step.request.starts_with("ROLLBACK TO append")
             || step.request.ends_with("off; COMMIT")
@@ -89,7 +89,7 @@ sinks: [{{name: plain, postgres: {plain}}}, {{name: picky, postgres: {picky}}}]"
     for step in all.iter().filter(chosen) {
         for moment in [Moment::Before, Moment::During, Moment::After] {
             let with_kill =
-                every || is_commit(step) && step.after == "RELEASE append" && moment != Moment::During;
+                every > 1 || is_commit(step) && step.after == "RELEASE append" && moment != Moment::During;
             for kill in [false, true].into_iter().filter(|kill| !kill || with_kill) {
                 let fault =
                     Fault { step: step.clone(), moment, kill: rounds.db.service.process().filter(|_| kill) };

@@ -247,25 +247,7 @@ pub fn csv(
         rows_now = rows(&csv, sample, complete);
     }
     if csv.header && !given("skipLines") {
-        match title::above(&rows_now, usual(&rows_now).0, known) {
-            Title::None => shape.warnings.extend(remark(&rows_now).map(|why| ("", why))),
-            Title::Unsure(header) => return Err(unsure(&rows_now, header, csv.delimiter)),
-            Title::Preamble { header, sure } => {
-                let lines = rows_now[header].line;
-                shape.warnings.extend(preamble::warning(&rows_now[header], sure, known).map(|why| ("", why)));
-                if sure {
-                    rows_now.drain(..header);
-                    shape.settings.insert("skipLines", json!(lines));
-                }
-            }
-            title @ (Title::Lines(_, lines) | Title::Likely(lines)) => {
-                shape
-                    .warnings
-                    .extend((title == Title::Likely(lines)).then(|| ("", likely(&rows_now[0], lines))));
-                rows_now.retain(|row| row.line >= lines);
-                shape.settings.insert("skipLines", json!(lines));
-            }
-        }
+        skip_title(&mut rows_now, csv.delimiter, known, &mut shape)?;
     }
     shape.quotes_all = quotes::everywhere(&csv, sample, complete);
     let body = &rows_now[usize::from(csv.header).min(rows_now.len())..];
@@ -286,6 +268,30 @@ pub fn csv(
         }
     }
     Ok(shape)
+}
+
+/// Removes the records above the header, and adds the setting that skips them.
+fn skip_title(rows: &mut Vec<Row>, delimiter: u8, known: &[String], shape: &mut Sniffed) -> Result<()> {
+        match title::above(rows, usual(rows).0, known) {
+            Title::None => shape.warnings.extend(remark(rows).map(|why| ("", why))),
+            Title::Unsure(header) => return Err(unsure(rows, header, delimiter)),
+            Title::Preamble { header, sure } => {
+                let lines = rows[header].line;
+                shape.warnings.extend(preamble::warning(&rows[header], sure, known).map(|why| ("", why)));
+                if sure {
+                    rows.drain(..header);
+                    shape.settings.insert("skipLines", json!(lines));
+                }
+            }
+            title @ (Title::Lines(_, lines) | Title::Likely(lines)) => {
+                shape
+                    .warnings
+                    .extend((title == Title::Likely(lines)).then(|| ("", likely(&rows[0], lines))));
+                rows.retain(|row| row.line >= lines);
+                shape.settings.insert("skipLines", json!(lines));
+            }
+        }
+    Ok(())
 }
 
 /// Warns that a skipped line may be the header.

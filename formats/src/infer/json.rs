@@ -55,20 +55,7 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
         }
     }
     if records == 0 && (skipped > 0 || declared.is_empty()) {
-        let message = match (skipped, deep) {
-            (_, Some((line, levels))) => {
-                let why = format!(
-                    "record {line} nests lists and objects {levels} levels deep; the limit for a column is \
-                     {MAX_LEVELS}"
-                );
-                return Err(Error::bad_input(codes::JSON_DEPTH, why)
-                    .help("write what nests deeper as text within the record, or leave it out"));
-            }
-            (0, None) => "there is no record to infer the columns from".to_string(),
-            _ => format!("none of the first {skipped} lines is a JSON object"),
-        };
-        return Err(Error::bad_input(codes::SCHEMA_UNKNOWN, message)
-            .help("check the format, or declare the columns under `schema`"));
+        return Err(no_records(skipped, deep));
     }
     let empty = members.empty();
     let texts = members.types.iter().filter(|(_, common)| *common == Common::Text);
@@ -90,6 +77,24 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
         empty,
         json: JsonTypes(members),
     })
+}
+
+/// The error for a sample without a usable record. `deep` is the number and depth of the first that nests too deeply.
+fn no_records(skipped: usize, deep: Option<(usize, usize)>) -> Error {
+        let message = match (skipped, deep) {
+            (_, Some((line, levels))) => {
+                let why = format!(
+                    "record {line} nests lists and objects {levels} levels deep; the limit for a column is \
+                     {MAX_LEVELS}"
+                );
+                return Error::bad_input(codes::JSON_DEPTH, why)
+                    .help("write what nests deeper as text within the record, or leave it out");
+            }
+            (0, None) => "there is no record to infer the columns from".to_string(),
+            _ => format!("none of the first {skipped} lines is a JSON object"),
+        };
+        Error::bad_input(codes::SCHEMA_UNKNOWN, message)
+            .help("check the format, or declare the columns under `schema`")
 }
 
 /// Warns that an object column has so many members that its keys are probably data.

@@ -44,7 +44,7 @@ struct Written {
 impl Definition for Written {
     fn read(_: &mut Checker<'_>, node: &Node) -> Option<Self> {
         Some(Self {
-            keys: names(node.get("key")),
+            keys: names(Some(node.get("key")?)),
             within_ms: if node.get("within").is_some() { Some(duration(node, "within")?) } else { None },
             event_time: text(node, "eventTime"),
             max_keys: integer(node, "maxKeys").and_then(|v| v.try_into().ok()).unwrap_or(DEFAULT_MAX_KEYS),

@@ -226,6 +226,8 @@ fn quoted(expr: &Logical) -> Option<&str> {
 fn dates(text: &str) -> Vec<String> {
     let (date, time) =
         text.split_once(' ').map_or((text, String::new()), |(date, time)| (date, format!(" {time}")));
+    // SQL needs the seconds.
+    let time = if time.matches(':').count() == 1 { time + ":00" } else { time };
     let numbers: Vec<u32> = date.split(['.', '/', '-']).filter_map(|part| part.parse().ok()).collect();
     let (year, one, two) = match numbers.as_slice() {
         [one, two, year @ 1000..=9999] => (*year, *one, *two),
@@ -304,7 +306,7 @@ mod tests {
     #[test]
     fn dates_of_other_orders_are_understood() {
         assert_eq!(dates("01.05.2026"), ["2026-05-01"]);
-        assert_eq!(dates("1.5.2026 12:30"), ["2026-05-01 12:30"]);
+        assert_eq!(dates("1.5.2026 12:30"), ["2026-05-01 12:30:00"]);
         assert_eq!(dates("5/31/2026"), ["2026-05-31"]);
         assert_eq!(dates("05/01/2026"), ["2026-01-05", "2026-05-01"]);
         assert_eq!(dates("2026/5/1"), ["2026-05-01"]);

@@ -272,25 +272,23 @@ pub fn csv(
 
 /// Removes the records above the header, and adds the setting that skips them.
 fn skip_title(rows: &mut Vec<Row>, delimiter: u8, known: &[String], shape: &mut Sniffed) -> Result<()> {
-        match title::above(rows, usual(rows).0, known) {
-            Title::None => shape.warnings.extend(remark(rows).map(|why| ("", why))),
-            Title::Unsure(header) => return Err(unsure(rows, header, delimiter)),
-            Title::Preamble { header, sure } => {
-                let lines = rows[header].line;
-                shape.warnings.extend(preamble::warning(&rows[header], sure, known).map(|why| ("", why)));
-                if sure {
-                    rows.drain(..header);
-                    shape.settings.insert("skipLines", json!(lines));
-                }
-            }
-            title @ (Title::Lines(_, lines) | Title::Likely(lines)) => {
-                shape
-                    .warnings
-                    .extend((title == Title::Likely(lines)).then(|| ("", likely(&rows[0], lines))));
-                rows.retain(|row| row.line >= lines);
+    match title::above(rows, usual(rows).0, known) {
+        Title::None => shape.warnings.extend(remark(rows).map(|why| ("", why))),
+        Title::Unsure(header) => return Err(unsure(rows, header, delimiter)),
+        Title::Preamble { header, sure } => {
+            let lines = rows[header].line;
+            shape.warnings.extend(preamble::warning(&rows[header], sure, known).map(|why| ("", why)));
+            if sure {
+                rows.drain(..header);
                 shape.settings.insert("skipLines", json!(lines));
             }
         }
+        title @ (Title::Lines(_, lines) | Title::Likely(lines)) => {
+            shape.warnings.extend((title == Title::Likely(lines)).then(|| ("", likely(&rows[0], lines))));
+            rows.retain(|row| row.line >= lines);
+            shape.settings.insert("skipLines", json!(lines));
+        }
+    }
     Ok(())
 }
 

@@ -81,20 +81,20 @@ pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Re
 
 /// The error for a sample without a usable record. `deep` is the number and depth of the first that nests too deeply.
 fn no_records(skipped: usize, deep: Option<(usize, usize)>) -> Error {
-        let message = match (skipped, deep) {
-            (_, Some((line, levels))) => {
-                let why = format!(
-                    "record {line} nests lists and objects {levels} levels deep; the limit for a column is \
+    let message = match (skipped, deep) {
+        (_, Some((line, levels))) => {
+            let why = format!(
+                "record {line} nests lists and objects {levels} levels deep; the limit for a column is \
                      {MAX_LEVELS}"
-                );
-                return Error::bad_input(codes::JSON_DEPTH, why)
-                    .help("write what nests deeper as text within the record, or leave it out");
-            }
-            (0, None) => "there is no record to infer the columns from".to_string(),
-            _ => format!("none of the first {skipped} lines is a JSON object"),
-        };
-        Error::bad_input(codes::SCHEMA_UNKNOWN, message)
-            .help("check the format, or declare the columns under `schema`")
+            );
+            return Error::bad_input(codes::JSON_DEPTH, why)
+                .help("write what nests deeper as text within the record, or leave it out");
+        }
+        (0, None) => "there is no record to infer the columns from".to_string(),
+        _ => format!("none of the first {skipped} lines is a JSON object"),
+    };
+    Error::bad_input(codes::SCHEMA_UNKNOWN, message)
+        .help("check the format, or declare the columns under `schema`")
 }
 
 /// Warns that an object column has so many members that its keys are probably data.

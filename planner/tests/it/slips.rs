@@ -81,7 +81,7 @@ fn conditions_of_somebody_who_is_new_to_sql() {
         ),
         ("day > '01.05.2026'", "write '2026-05-01'"),
         ("at >= '05/01/2026'", "write '2026-01-05' or '2026-05-01'"),
-        ("at >= '1.5.2026 12:00'", "write '2026-05-01 12:00'"),
+        ("at >= '1.5.2026 12:00'", "write '2026-05-01 12:00:00'"),
         ("day between '1.5.2026' and '2026-06-01'", "write '2026-05-01'"),
         ("id == 1 && note = 'x'", "write AND"),
         ("note = active", "write 'active'"),

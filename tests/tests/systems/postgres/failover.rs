@@ -20,7 +20,11 @@ fn after_a_failover_the_source_continues_only_if_the_standby_had_all_that_was_re
     let mut primary =
         Database::of_kind(Kind::Postgres18, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     primary.sql("SELECT pg_create_physical_replication_slot('standby', true)");
-    let mut standby = primary.standby(&["primary_slot_name=standby", "hot_standby_feedback=on"]);
+    let mut standby = primary.standby(&[
+        "primary_slot_name=standby",
+        "hot_standby_feedback=on",
+        "wal_retrieve_retry_interval=100",
+    ]);
     let rig = Rig::new(Form::Run, &[]);
     let await_replay = |primary: &Database, standby: &Database| {
         let end = primary.sql("SELECT pg_current_wal_flush_lsn()").remove(0);
@@ -33,7 +37,7 @@ fn after_a_failover_the_source_continues_only_if_the_standby_had_all_that_was_re
     assert_eq!(reading.rest(), ["1"]);
     rig.wait("a lasting copy of the slot", || {
         // The copy becomes permanent only once the slot has passed the standby's own horizon.
-        primary.sql("SELECT pg_current_xact_id(); SELECT pg_log_standby_snapshot(); CHECKPOINT");
+        primary.sql("SELECT pg_log_standby_snapshot()");
         reading.rest();
         await_replay(&primary, &standby);
         standby.sql("SELECT pg_sync_replication_slots()");

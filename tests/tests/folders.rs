@@ -104,6 +104,18 @@ fn a_project_that_is_copied_or_moved_goes_on() {
 }
 
 #[test]
+fn an_emptied_inbox_is_nothing_new_and_its_name_may_be_used_again() {
+    for path in ["in", "in/0.csv"] {
+        let project = Project::new(1, "job", path);
+        assert_eq!(project.run().1, all(1));
+        sh(&project.here, "mv in/0.csv archived.csv");
+        assert_eq!(project.run().1, all(1), "{path}");
+        project.write("in/0.csv", 1);
+        assert_eq!(project.run().1, all(2), "{path}");
+    }
+}
+
+#[test]
 fn what_is_done_between_two_runs_reads_nothing_twice() {
     for (mode, script) in [
         ("job", "touch in/*"),

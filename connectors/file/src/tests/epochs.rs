@@ -22,6 +22,8 @@ use crate::FileSourceConnector;
 /// The ids of files that only show that a scan has happened begin here.
 const PROBES: usize = 1_000_000;
 
+type KeyedState = BTreeMap<Arc<str>, Vec<u8>>;
+
 /// A pipeline on a folder of files with a column `id`.
 pub(super) struct Pipeline {
     pub(super) dir: tempfile::TempDir,
@@ -34,7 +36,7 @@ pub(super) struct Pipeline {
     pub(super) ordered: bool,
     pub(super) running: Vec<Box<dyn Source>>,
     /// What each subtask has saved.
-    pub(super) saved: Vec<(Positions, BTreeMap<Arc<str>, Vec<u8>>)>,
+    pub(super) saved: Vec<(Positions, KeyedState)>,
     /// The split in the identity of each row that was read.
     pub(super) splits: BTreeMap<usize, Arc<str>>,
     probes: usize,

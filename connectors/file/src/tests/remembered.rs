@@ -327,5 +327,5 @@ async fn whatever_happens_to_files_each_is_read_once() {
         // A file that was removed before it was read does not count as lost.
         assert!(world.files.values().all(|id| once.contains(id)), "seed {seed}: some are missed");
     };
-    futures::future::join_all((0..12).map(&run)).await;
+    futures::future::join_all((0..12).map(run)).await;
 }

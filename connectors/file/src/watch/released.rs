@@ -58,10 +58,13 @@ struct Summary {
     contents: Sketch,
     /// Groups of files that were removed.
     #[serde(default)]
-    away: Vec<(u64, Sketch)>,
+    away: Vec<Group>,
     #[serde(skip)]
     event_time_us: Option<i64>,
 }
+
+/// Files that were removed together, after their number.
+type Group = (u64, Sketch);
 
 /// The nodes of all folders that were created after a time.
 #[derive(Deserialize)]
@@ -241,7 +244,7 @@ impl<'a> Inquiry<'a> {
 
     fn by_names(&self, guesses: &[Vec<bool>]) -> Option<Verdicts> {
         // Files that were removed may be back: none, all, or the first or last group of each subtask.
-        let groups = |pick: fn(&[(u64, Sketch)]) -> &[(u64, Sketch)]| {
+        let groups = |pick: fn(&[Group]) -> &[Group]| {
             let away = self.of.iter().flat_map(|of| pick(&of.away)).map(|(_, group)| group);
             Sketch::sum(self.of.iter().map(|of| &of.sketch).chain(away))
         };

@@ -113,7 +113,6 @@ async fn a_restore_whose_router_is_lost_halfway_is_ended_by_the_leader() {
 
 /// Starts a pipeline, as a cluster does that is lost before it commits.
 async fn start(world: &World, id: &PipelineId) -> PipelineState {
-    until("life ids", || (world.any().log().level() >= level::SECOND).then_some(())).await;
     let pipeline = id.clone();
     let expect = world.state(id).await.incarnation;
     let (assignment, reason, life) = (String::new(), String::new(), format!("start-after-{expect}"));
@@ -129,6 +128,8 @@ async fn start(world: &World, id: &PipelineId) -> PipelineState {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_restore_of_one_backup_fences_the_clusters_before_it() {
     let mut world = World::start(1).await;
+    // Once it has a pipeline, a cluster without sidecars keeps its version.
+    until("life ids", || (world.any().log().level() >= level::SECOND).then_some(())).await;
     let plan = plan("again", Mode::Streaming);
     let id = plan.pipeline.clone();
     world.put(&plan, 0).await;

@@ -84,7 +84,13 @@ def create(topic: str, count: int, config: Json | None = None) -> None:
 def place(topic: str, brokers: list[int], config: Json | None = None) -> None:
     """Creates a topic with one partition on these brokers, of which the first leads."""
     done(ADMIN.create_topics([admin.NewTopic(topic, 1, replica_assignment=[brokers], config=config or {})]))
-    await_partitions(topic, 1)
+
+    def has_leader() -> bool:
+        # A new client each time: one that has asked a broker that lags can keep its answer for minutes.
+        client = admin.AdminClient(BASE)
+        return bool(done(client.list_offsets({TopicPartition(topic, 0): admin.OffsetSpec.latest()}, request_timeout=10)))
+
+    until(has_leader)
 
 
 def replicas(topic: str) -> int:

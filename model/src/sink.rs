@@ -258,6 +258,11 @@ pub trait SinkConnector: Send + Sync {
     /// `BadInput`, for example a column type that the format cannot hold or a `partitionBy` column that does not exist.
     fn check(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
 
+    /// The setting with which the destination of a row is chosen by a column. `plan` warns about `{column}` in any other.
+    fn routing_setting(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Likely mistakes in settings that passed [`SinkConnector::check`], each with a suggested fix.
     fn likely_mistakes(&self, _config: &serde_json::Value, _schema: &SchemaRef) -> Vec<String> {
         Vec::new()

@@ -1,16 +1,12 @@
 //! Warns about text that looks as if it were filled in, from the environment or from rows, but is taken literally.
 
 use arrow_schema::Schema;
-use conveyor_model::connector::ConnectorSpec;
 use serde_json::Value as Json;
 
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics};
 use crate::manifest::defs::ConnectorDef;
 use crate::yaml::{Node, shown};
-
-/// Settings with which a sink chooses the destination by a column.
-const BY_COLUMN: [&str; 2] = ["partitionBy", "topicColumn"];
 
 /// Warns about variables and home folders in all keys and values.
 pub(crate) fn check_variables(node: &Node, diags: &mut Diagnostics) {
@@ -58,24 +54,21 @@ fn variable(text: &str) -> Option<String> {
     braced.or_else(|| bare().map(str::to_owned))
 }
 
-/// Warns about each `{column}` in a sink's settings.
+/// Warns about each `{column}` in a sink's settings. The connector checks its `routing` setting itself.
 pub(crate) fn check_placeholders(
     sink: &ConnectorDef,
-    spec: &ConnectorSpec,
+    routing: Option<&str>,
     rows: &Schema,
     diags: &mut Diagnostics,
 ) {
     for (setting, value) in sink.config.as_object().into_iter().flatten() {
-        // A setting that fills in columns says so in its description, and its connector checks them.
-        let is_filled =
-            spec.fields.iter().any(|field| field.name == setting && field.doc.contains("`{column}`"));
-        let Some(name) = placeholder(value, rows).filter(|_| !is_filled) else { continue };
+        let Some(name) = placeholder(value, rows).filter(|_| routing != Some(setting)) else { continue };
         let message = format!(
             "`{{{}}}` in `{setting}` is taken literally: the sink does not fill in values",
             shown(name)
         );
-        let help = match spec.fields.iter().find(|field| BY_COLUMN.contains(&field.name)) {
-            Some(field) => format!("to choose the destination by a column, use `{}`", field.name),
+        let help = match routing {
+            Some(routing) => format!("to choose the destination by a column, use `{routing}`"),
             None => "to send rows to several destinations, use one sink for each, with `when`".to_owned(),
         };
         diags.warning(codes::TAKEN_LITERALLY, &sink.at, message, help);

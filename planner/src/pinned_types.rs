@@ -97,13 +97,13 @@ fn pin_types(before: &SourcePlan, found: &mut Examined) {
                 (field.name(), type_name(field.data_type()), type_name(today.data_type()));
             found.warnings.push(if kept.len() + other.len() > LONGEST_TYPES {
                 format!(
-                    "`{name}` keeps the type that the pipeline started with, although its current files suggest \
+                    "`{name}` keeps the type that the pipeline started with, although its current data suggests \
                      another. Values that do not fit become dead letters, and new members are dropped. Declare its \
                      type under `schema` to change it"
                 )
             } else {
                 format!(
-                    "`{name}` stays {kept}, the type that the pipeline started with; its current files suggest \
+                    "`{name}` stays {kept}, the type that the pipeline started with; its current data suggests \
                      {other}. Values that do not fit become dead letters. Set `{}` to change it",
                     conveyor_model::advice::schema(name, &other)
                 )

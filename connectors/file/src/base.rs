@@ -7,6 +7,7 @@ pub(crate) mod config;
 pub(crate) mod decompress;
 pub(crate) mod dialect;
 pub(crate) mod listing;
+pub(crate) mod overlap;
 pub(crate) mod ranges;
 pub(crate) mod store;
 mod transcode;

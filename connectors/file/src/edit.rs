@@ -4,9 +4,10 @@ use conveyor_connector_sdk::settings::{ConnectorSettings as _, Setting as _};
 use conveyor_model::source::Survival;
 use serde_json::{Value, json};
 
-use super::overlap;
 use crate::base::config::{Format, SourceConfig, by_name};
 use crate::base::decompress::Compression;
+use crate::base::overlap;
+use crate::write::target::is_one_file;
 
 /// Settings that select the files to read.
 const PLACES: [&str; 2] = ["path", "paths"];
@@ -57,11 +58,6 @@ fn units(config: &Value) -> (Option<Format>, Compression) {
 pub(crate) fn target(path: &str) -> Value {
     let name = overlap::name(None, path).unwrap_or_else(|| path.to_owned());
     json!([name.trim_end_matches('/'), is_one_file(path)])
-}
-
-/// Whether a sink with this path writes a single file.
-pub(crate) fn is_one_file(path: &str) -> bool {
-    by_name(path).0.is_some() && !path.ends_with('/')
 }
 
 #[cfg(test)]

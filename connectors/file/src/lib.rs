@@ -8,7 +8,6 @@ mod codes;
 mod commit;
 mod edit;
 mod lookup;
-mod overlap;
 mod probe;
 mod read;
 mod sink;

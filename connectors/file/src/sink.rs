@@ -14,8 +14,9 @@ use conveyor_model::{PipelineId, Result};
 use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 
-use super::{edit, overlap, probe};
+use super::{edit, probe};
 use crate::base::config::{Format, by_name};
+use crate::base::overlap;
 use crate::commit::FileCommitter;
 use crate::commit::ledger::Whole;
 use crate::write::FileSink;
@@ -61,6 +62,10 @@ impl Default for FileSinkConnector {
 impl TypedSink for FileSinkConnector {
     type Settings = SinkConfig;
 
+    fn routes_by(&self) -> Option<&'static str> {
+        Some("partitionBy")
+    }
+
     async fn open(
         &self,
         config: SinkConfig,
@@ -103,7 +108,7 @@ impl TypedSink for FileSinkConnector {
             },
             // A single-file sink has already created its file.
             replay_overrides: vec![("existing", "append".into())],
-            parts_location: edit::is_one_file(path)
+            parts_location: crate::write::target::is_one_file(path)
                 .then_some("as parts under its `_conveyor/` unless the job has finished"),
             ..TargetInfo::default()
         }

@@ -16,8 +16,9 @@ use conveyor_model::{Error, Positions, Result};
 use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 
-use super::{edit, overlap, probe};
+use super::{edit, probe};
 use crate::base::config::SourceConfig;
+use crate::base::overlap;
 use crate::codes;
 use crate::read::quarantine::Known;
 use crate::read::{discover, replay};

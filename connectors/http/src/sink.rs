@@ -170,6 +170,10 @@ fn unknown_placeholder<'a>(url: &'a str, schema: &SchemaRef) -> Option<&'a str> 
 impl TypedSink for HttpSink {
     type Settings = Config;
 
+    fn routes_by(&self) -> Option<&'static str> {
+        Some("url")
+    }
+
     fn check_schema(&self, config: Config, schema: &SchemaRef, _mode: Mode) -> Result<()> {
         config.endpoint.check()?;
         config.url_columns(config.endpoint.plain_url().unwrap_or_default(), schema)?;

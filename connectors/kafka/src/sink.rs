@@ -37,6 +37,10 @@ pub struct KafkaSink;
 impl TypedSink for KafkaSink {
     type Settings = SinkConfig;
 
+    fn routes_by(&self) -> Option<&'static str> {
+        Some("topicColumn")
+    }
+
     fn capabilities(&self) -> SinkCapabilities {
         SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
     }

@@ -101,6 +101,11 @@ pub trait TypedSink: Send + Sync {
         Ok(())
     }
 
+    /// The setting with which the destination of a row is chosen by a column. `plan` warns about `{column}` in any other.
+    fn routes_by(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Likely mistakes in settings that passed `check_schema`, each with a suggested fix. `plan` shows them.
     fn plan_warnings(&self, _settings: Self::Settings, _schema: &SchemaRef) -> Vec<String> {
         Vec::new()
@@ -160,6 +165,10 @@ impl<T: TypedSink> SinkConnector for T {
 
     fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
         self.check_schema(T::Settings::from_config(config)?, schema, mode)
+    }
+
+    fn routing_setting(&self) -> Option<&'static str> {
+        self.routes_by()
     }
 
     fn likely_mistakes(&self, config: &Value, schema: &SchemaRef) -> Vec<String> {

@@ -292,7 +292,7 @@ impl Typing<'_> {
                             &def.name.value,
                             &connector.at,
                         );
-                        check_placeholders(connector, found.spec(), &rows.schema, self.diags);
+                        check_placeholders(connector, found.routing_setting(), &rows.schema, self.diags);
                     }
                     Err(error) => {
                         let help = error.help_text().map(str::to_owned);

@@ -99,6 +99,10 @@ impl SourceConnector for Fake {
 
 #[async_trait]
 impl SinkConnector for Fake {
+    fn routing_setting(&self) -> Option<&'static str> {
+        Some("partitionBy")
+    }
+
     fn spec(&self) -> &'static ConnectorSpec {
         self.0
     }

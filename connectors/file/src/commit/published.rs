@@ -11,12 +11,12 @@ use object_store::ObjectStore as _;
 use super::FileCommitter;
 use super::ledger::Published;
 use crate::base::listing::RESERVED;
+use crate::base::overlap;
 use crate::base::store::{store_error, unescape};
-use crate::edit::is_one_file;
+use crate::codes;
 use crate::write::config::Existing;
 use crate::write::layout::Layout;
-use crate::write::target::{Target, aside};
-use crate::{codes, overlap};
+use crate::write::target::{Target, aside, is_one_file};
 
 /// The pipelines and sinks that have a ledger where a sink with this path writes, if that is a local folder.
 pub(crate) async fn writers(path: &str) -> Vec<(PipelineId, String)> {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Rows of the first batch, when nothing is known yet: one row may take seconds.
-const FIRST_ROWS: usize = 1;
+/// Rows of the first batch, when nothing is known yet.
+const FIRST_ROWS: usize = 256;
 
 /// Tracks the processing time per row and derives a batch size.
 #[derive(Debug)]
@@ -24,6 +24,11 @@ impl BatchSizer {
             most,
             us_per_row: None,
         }
+    }
+
+    /// Starts with a single row if `small`.
+    pub(crate) fn starting_small(self, small: bool) -> Self {
+        Self { rows: if small { self.rows.min(1) } else { self.rows }, ..self }
     }
 
     /// Rows of the next batch: at most twice as many as before.
@@ -72,7 +77,7 @@ mod tests {
 
     #[test]
     fn single_rows_that_pass_at_once_do_not_make_batches_large() {
-        let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1));
+        let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1)).starting_small(true);
         (0..100).for_each(|_| _ = batch_size.took(1, 0));
         assert_eq!(batch_size.rows(), 4);
     }
@@ -80,7 +85,7 @@ mod tests {
     #[test]
     fn one_slow_batch_is_soon_forgotten() {
         let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1));
-        (0..20).for_each(|_| _ = batch_size.took(batch_size.rows(), 1000));
+        (0..10).for_each(|_| _ = batch_size.took(batch_size.rows(), 1000));
         batch_size.took(8192, 5_000_000);
         assert!(batch_size.rows() < 1000);
         (0..10).for_each(|_| _ = batch_size.took(batch_size.rows(), 1000));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use conveyor_epoch::Backoff;
-use conveyor_model::credit::{MIN_COST, Window};
+use conveyor_model::credit::{FIRST_WINDOW, MIN_COST, Window};
 use conveyor_model::dead_letter::DeadLetterContext;
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Outlet};
 use conveyor_model::plan::{Node, NodeInput, NodeOutput, Partition, Plan, SourcePlan};
@@ -124,8 +124,7 @@ impl Builder<'_> {
             },
             schema: edge.schema.clone(),
             window_bytes: edge.window_bytes.max(1),
-            // Credit cannot be taken back, and one row may take the receiver seconds.
-            first_window: MIN_COST,
+            first_window: if self.shared.starts_small { MIN_COST } else { FIRST_WINDOW },
             drain_time: self.shared.drain_time,
             meter: metrics.clone(),
         };
@@ -207,7 +206,8 @@ impl Builder<'_> {
                     .event_time
                     .clone()
                     .map(|settings| EventTimes::new(settings, (&restore, &idle), floor, began));
-                let batch_size = BatchSizer::new(self.shared.config.batch_rows, self.shared.drain_time);
+                let batch_size = BatchSizer::new(self.shared.config.batch_rows, self.shared.drain_time)
+                    .starting_small(self.shared.starts_small);
                 opened.set_batch_rows(batch_size.rows());
                 opened.set_level(self.part.level);
                 Ok(Task::Source(Box::new(SourceTask {

@@ -10,7 +10,7 @@ use conveyor_epoch::{Backoff, Start};
 use conveyor_model::life::Holder;
 use conveyor_model::log::Committed;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{FORMAT, NEWEST, NodeInput, Plan};
+use conveyor_model::plan::{Delivery, FORMAT, NEWEST, NodeInput, Plan};
 use conveyor_model::progress::{self, Progress, Report};
 use conveyor_model::step::Op;
 use conveyor_model::{Epoch, Error, Incarnation, Life, Result, TaskId, level};
@@ -279,6 +279,7 @@ impl Member {
             level: self.part.level,
             config: self.config.clone(),
             drain_time: plan.drain_time(),
+            starts_small: sinks(plan).any(|(_, sink)| sink.delivery == Delivery::AtLeastOnce),
             clock: self.components.clock.clone(),
             state: self.components.state.clone(),
             control: tokio::runtime::Handle::current(),

@@ -36,6 +36,9 @@ pub(crate) struct Shared {
     pub(crate) config: Config,
     /// See [`Plan::drain_time`].
     pub(crate) drain_time: Duration,
+    /// Whether windows and batches start at one row. A sink that delivers at least once waits for its target in
+    /// each write, so a row may take it seconds, and credit cannot be taken back.
+    pub(crate) starts_small: bool,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) state: Arc<dyn StateStore>,
     pub(crate) control: Handle,

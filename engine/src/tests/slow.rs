@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_epoch::End;
-use conveyor_model::plan::{Mode, Partition};
+use conveyor_model::plan::{Delivery, Mode, NodeOutput, Partition};
 use conveyor_model::step::Op;
 
 use crate::testing::connectors::Target;
@@ -91,6 +91,11 @@ fn epochs_commit_from_the_start_however_long_a_row_takes() {
             plan.edge(source, step, Partition::RoundRobin).window_bytes = 8 << 20;
             plan.edge(step, sink, Partition::RoundRobin).window_bytes = 8 << 20;
             plan.0.checkpoint_interval_ms = 1000;
+            for node in &mut plan.0.nodes {
+                if let NodeOutput::Sink(sink) = &mut node.output {
+                    sink.delivery = Delivery::AtLeastOnce;
+                }
+            }
             let running = world.start(&plan.0).await;
             running.rest(80 * row_ms).await;
             let published = world.rows("out").len();

@@ -219,7 +219,7 @@ fn a_run_that_is_stopped_at_once_says_so() {
     let told = until("metrics at http://");
     let address = told.trim().rsplit_once("http://").expect("an address").1.trim_end_matches("/metrics");
     // More than the sink accepts at once, so that a drain does not finish.
-    while read_so_far(address) < 3.0 {}
+    while read_so_far(address) < 300.0 {}
     interrupt();
     until("draining");
     // A signal right after the first counts as the same one.

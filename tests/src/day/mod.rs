@@ -26,7 +26,7 @@ use manifest::{Kind, Manifest};
 use person::Person;
 
 /// The share of days with a busy input folder, which holds up to thousands of files.
-const BUSY: f64 = 0.3;
+const BUSY: f64 = 0.2;
 
 /// A day.
 #[derive(Debug, Clone)]

@@ -294,7 +294,7 @@ mod tests {
             }
             (window.granted() - window.refunded(), now_us)
         };
-        let (fast, took_us) = after(40, 0.001);
+        let (fast, took_us) = after(55, 0.001);
         assert!(fast == 8 << 20 && took_us < 50_000, "{fast} bytes after {took_us} us");
         assert_eq!(after(40, 10_000.0).0, 400, "two batches");
     }

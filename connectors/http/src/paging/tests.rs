@@ -54,7 +54,8 @@ fn assert_walk(found: (Vec<u64>, String), count: u64, words: &str) {
 
 #[test]
 fn the_advice_for_an_unread_page_reads_it() {
-    let links: [(&str, fn(String) -> Value); 4] = [
+    type Body = fn(String) -> Value;
+    let links: [(&str, Body); 4] = [
         ("/@odata.nextLink", |to| json!({"@odata.nextLink": to})),
         ("/_links/next", |to| json!({"_links": {"next": {"href": to}}})),
         ("/links", |to| json!({"links": [{"rel": "self", "href": "/"}, {"rel": "next", "href": to}]})),

@@ -49,6 +49,8 @@ pub(super) struct Manifest {
     pub remembers: bool,
     /// Whether dead letters have their own location.
     pub letters: bool,
+    /// Whether the input folder gets thousands of files.
+    pub busy: bool,
     /// See [`Edit`].
     pub parallelism: u32,
     pub pieces: u32,
@@ -73,6 +75,7 @@ impl Manifest {
             kind,
             remembers: random.random_bool(0.3),
             letters: random.random_bool(0.5),
+            busy: false,
             parallelism: random.random_range(1..4),
             pieces: [300, 2_000, 1 << 20][random.random_range(0..3)],
             interval: [5, 20][random.random_range(0..2)],
@@ -117,6 +120,8 @@ impl Manifest {
     pub(super) fn text(&self, root: &Path, input: &str, out: &Path, pad: &str) -> String {
         let Self { parallelism, interval, pieces, source, step, sink, .. } = self;
         let (root, extension) = (root.display(), self.format.extension());
+        // Back-to-back epochs would take one file each.
+        let interval = if self.busy { interval * 20 } else { *interval };
         let mode = if self.kind == Kind::Job { "job" } else { "streaming" };
         let follow = self.kind == Kind::Follow;
         let event_time =

@@ -42,11 +42,12 @@ impl Day {
     /// The day of a seed.
     pub fn of(seed: u64) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let (start, store) = (Manifest::any(&mut random), random.random_bool(0.3));
+        let (mut start, store) = (Manifest::any(&mut random), random.random_bool(0.3));
         let n = random.random_range(4..12);
         let mut events = vec![Event::Write(random.random_range(1..120))];
         events.extend((0..n).map(|_| Event::any(&mut random, &start)));
-        if start.kind != Kind::Follow && random.random_bool(BUSY) {
+        start.busy = start.kind != Kind::Follow && random.random_bool(BUSY);
+        if start.busy {
             for nth in 0..random.random_range(4..10) {
                 let event = if nth == 0 { Event::backlog(&mut random) } else { Event::in_inbox(&mut random) };
                 events.insert(if nth == 0 { 1 } else { random.random_range(2..=events.len()) }, event);

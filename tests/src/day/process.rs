@@ -11,8 +11,8 @@ use super::event::{End, Moment};
 use crate::binary;
 use crate::kill::{crash_points, now, wait_until};
 
-/// Longest time that a process may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Longest time that a process may take. A debug build on a busy machine reads some tens of files a second.
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// How it has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -98,7 +98,17 @@ def replicas(topic: str) -> int:
 
 
 def await_leader(topic: str, broker: int) -> None:
-    until(lambda: partitions(topic)[0].leader == broker)
+    """Until a bootstrap broker names this leader. From then on only the brokers that it lists are used."""
+
+    def leads() -> bool:
+        # A client keeps asking one broker, which it picks at random, and that may be one whose metadata is stale.
+        global ADMIN
+        ADMIN = admin.AdminClient(BASE)
+        answer = ADMIN.list_topics(topic, timeout=10)
+        from_bootstrap = answer.orig_broker_name.split("/")[0] in sys.argv[1].split(",")
+        return bool(from_bootstrap and answer.topics[topic].partitions[0].leader == broker)
+
+    until(leads)
 
 
 def setting(topic: str, name: str) -> str:

@@ -107,8 +107,9 @@ def in_turn(title, pairs, variants, key="cpu"):
 def before(arguments: argparse.Namespace, conveyor: Conveyor) -> str:
     """This build against an earlier one."""
     folder, builds = data(arguments.bytes), {"before": Conveyor(arguments.before), "after": conveyor}
+    chosen = [(work, form) for work, form in WORKS if arguments.only in (None, f"{work}-{form}")]
     runs = lambda work, form: {name: functools.partial(one.run, work, folder, name, form=form) for name, one in builds.items()}
-    return "\n\n".join(in_turn(f"{work} to {form}", arguments.pairs, runs(work, form)) for work, form in WORKS)
+    return "\n\n".join(in_turn(f"{work} to {form}", arguments.pairs, runs(work, form)) for work, form in chosen)
 
 
 def epochs(arguments, conveyor):

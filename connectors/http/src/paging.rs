@@ -1,5 +1,6 @@
 //! Pagination: finds an API's next page, and notices pages that repeat or stay unread.
 
+mod keys;
 mod signs;
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,7 @@ use conveyor_model::{Error, Result};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
+use self::keys::Keys;
 use self::signs::Signs;
 use self::trail::Trail;
 use super::body::{Bodies, Format, Records};
@@ -20,6 +22,8 @@ use super::{invalid, json};
 use crate::codes;
 
 const SET_MORE: &str = "if the body has a flag for further pages, name it in `paging.more`";
+/// This many similar pages in a row give a warning. Fewer may be chance.
+const SIMILAR_WARNING: u64 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum By {
@@ -44,6 +48,12 @@ pub(super) struct Paging {
     /// Number of the first page (1 by default) or offset of the first record (0 by default).
     #[setting(max = 1_000_000_000)]
     first: Option<u64>,
+    /// The field that identifies a record, written like `records`. A page that begins with the same ids as the one before is a repeat,
+    /// even if other fields have changed.
+    id: Option<String>,
+    /// How many pages in a row may look like a repeat of the one before, with some fields changed, before that is an error.
+    #[setting(default = 1000, min = 1)]
+    max_similar_pages: u64,
     /// How many empty pages in a row may name a next page before that is an error.
     #[setting(default = 1000, min = 1)]
     max_empty_pages: u64,
@@ -72,7 +82,7 @@ pub(super) struct Outcome {
     pub(super) next: Option<Page>,
     /// The page came before, so its records must not be used again.
     pub(super) is_repeat: bool,
-    /// Why this may not be the last page, although no other will be read.
+    /// Why this may not be the last page, although no other will be read; or why it may be a repeat.
     pub(super) doubt: Option<Doubt>,
 }
 
@@ -224,10 +234,25 @@ impl Paging {
             .map_or(content, fnv1a);
         // A page that names itself is requested again: some servers use one token for a whole result.
         let is_same_url = page.trail.head.is_none() && page.trail.has(url);
-        let is_same =
-            page.before == Some(content) || page.trail.has(content) || page.trail.head == Some(head);
+        let keys = match records.format {
+            Format::Ndjson => Keys::of(&records.bytes, self.id.as_deref(), page.trail.largest),
+            _ => Keys::default(),
+        };
+        let shared = keys.shared_with(&page.trail.keys);
+        let is_same = page.before == Some(content)
+            || page.trail.has(content)
+            || page.trail.head == Some(head)
+            || self.id.is_some() && shared.is_some();
         if is_same_url || count > 0 && is_same {
             return self.repeated(page, answer, is_same_url || is_known);
+        }
+        let is_asked_again = page.trail.head.is_some();
+        if let Some(field) = shared.filter(|_| is_asked_again) {
+            let what = format!(
+                "{} names itself as the next page, and then returns the same values of `{field}` with other fields changed",
+                answer.shown()
+            );
+            return Err(Error::bad_input(codes::HTTP_PAGING, what).help(set_id(shared)));
         }
         let Some(next) = next else {
             return Ok(Outcome {
@@ -247,15 +272,42 @@ impl Paging {
         let mut trail = page.trail.clone();
         trail.add([url, content], count);
         (trail.more, trail.head) = (more, (next == page.url).then_some(head));
+        if count > 0 {
+            let is_similar = shared.is_some() || is_asked_again && keys.is_empty();
+            (trail.similar, trail.keys) = (if is_similar { trail.similar + 1 } else { 0 }, keys.hashes());
+        }
+        let doubt = self.check_progress(&trail, answer, shared)?;
+        let next = Page { url: next, number, before: Some(content), trail };
+        Ok(Outcome { next: Some(next), is_repeat: false, doubt })
+    }
+
+    /// Limits the pages that bring nothing, or may bring nothing new. `shared` is a field that the last two have in common.
+    fn check_progress(
+        &self,
+        trail: &Trail,
+        answer: &Response,
+        shared: Option<&str>,
+    ) -> Result<Option<Doubt>> {
         if trail.empty > self.max_empty_pages {
             let what = format!("{} returns {} empty pages in a row", answer.shown(), trail.empty);
             return Err(Error::bad_input(codes::HTTP_PAGING, what)
                 .help(format!("{SET_MORE}; if records follow, raise `paging.maxEmptyPages`")));
         }
-        Ok(Outcome {
-            next: Some(Page { url: next, number, before: Some(content), trail }),
-            ..Outcome::default()
-        })
+        let what = || {
+            format!(
+                "{} returns {} pages in a row that may repeat the one before",
+                answer.shown(),
+                trail.similar
+            )
+        };
+        if trail.similar > self.max_similar_pages {
+            return Err(Error::bad_input(codes::HTTP_PAGING, what()).help(format!(
+                "{}; if the records are new, raise `paging.maxSimilarPages`",
+                set_id(shared)
+            )));
+        }
+        Ok((trail.similar == SIMILAR_WARNING && trail.empty == 0)
+            .then(|| Doubt::weak(what(), &set_id(shared))))
     }
 
     /// The stored form of the URL that follows a page.
@@ -351,6 +403,16 @@ impl Paging {
             By::Page => "page",
             By::Offset => "offset",
         })
+    }
+}
+
+/// The advice for a page that may be a repeat. `shared` is a field that has the same values as on the page before.
+fn set_id(shared: Option<&str>) -> String {
+    match shared {
+        Some(field) => format!(
+            "if `{field}` identifies a record, add `id: '{field}'` to `paging`; otherwise name the field that does"
+        ),
+        None => format!("name the field that identifies a record in `paging.id`; {SET_MORE}"),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Paging against scripted servers, with a restart before each page.
 
+use std::cell::Cell;
+
 use conveyor_connector_sdk::settings::Setting as _;
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -9,10 +11,16 @@ use super::*;
 /// Reads all pages. `server` gets the value of the parameter `p`, and answers 404 with null.
 /// Returns the records, and the warning or error.
 fn walk(paging: Value, server: impl Fn(u64) -> Value) -> (Vec<u64>, String) {
+    walk_on(&mut None, paging, server)
+}
+
+/// Like [`walk`], from the `saved` page if there is one. A record is a number, or an object with one in `no`.
+fn walk_on(saved: &mut Option<Page>, paging: Value, server: impl Fn(u64) -> Value) -> (Vec<u64>, String) {
     let paging = Option::<Paging>::parse(&paging).unwrap();
     let (paging, bodies) = (paging.as_ref(), Bodies::parse(&json!({"records": "r"})).unwrap());
     let access = Response::of("").access;
-    let (mut page, mut ids) = (Page::first(&access, access.url.clone(), paging).unwrap(), Vec::new());
+    let page = saved.get_or_insert_with(|| Page::first(&access, access.url.clone(), paging).unwrap());
+    let (mut ids, mut warnings) = (Vec::new(), String::new());
     loop {
         let body = server(page.url.split_once("p=").map_or(0, |(_, number)| number.parse().unwrap()));
         let answer = Response::of(&body);
@@ -22,21 +30,22 @@ fn walk(paging: Value, server: impl Fn(u64) -> Value) -> (Vec<u64>, String) {
             }
             page.beyond_last(&Response { status: StatusCode::NOT_FOUND, ..answer })
         } else {
-            let own: Vec<u64> = serde_json::from_value(body["r"].clone()).unwrap();
+            let own = body["r"].as_array().unwrap();
             let bytes = own.iter().map(|id| format!("{id}\n")).collect::<String>();
             let records = bodies.records(Format::Ndjson, bytes.into()).unwrap();
             match page.outcome(paging, (&answer, &bodies), &records, own.len()) {
                 Ok(outcome) if outcome.is_repeat => outcome,
                 Ok(outcome) => {
-                    ids.extend(own);
+                    ids.extend(own.iter().map(|record| record.get("no").unwrap_or(record).as_u64().unwrap()));
                     outcome
                 }
-                Err(error) => return (ids, format!("error: {error}")),
+                Err(error) => return (ids, format!("{warnings}error: {error} {:?}", error.help_text())),
             }
         };
+        warnings.extend(outcome.doubt.map(|doubt| doubt.warning()));
         match outcome.next {
-            Some(next) => page = serde_json::from_value(json!(next)).unwrap(),
-            None => return (ids, outcome.doubt.map(|doubt| doubt.warning()).unwrap_or_default()),
+            Some(next) => *page = serde_json::from_value(json!(next)).unwrap(),
+            None => return (ids, warnings),
         }
     }
 }
@@ -110,8 +119,57 @@ fn pages_that_repeat_end_the_poll_and_are_not_delivered_again() {
     let by_page = json!({"by": "page", "param": "p", "first": 0});
     assert_walk(walk(by_page, |page| json!({"r": records(page.min(2))})), 5, "");
     // One token for the whole result.
-    let asked = std::cell::Cell::new(0);
+    let asked = Cell::new(0_u64);
     assert_walk(walk(by_token, |_| json!({"r": records(asked.replace(asked.get() + 1)), "n": 7})), 5, "");
+}
+
+/// Records with a field that differs in each response.
+fn stamped(numbers: Vec<u64>, clock: &Cell<u64>) -> Vec<Value> {
+    let record = |no: u64| json!({"no": no, "kind": "a", "at": clock.replace(clock.get() + 1)});
+    numbers.into_iter().map(record).collect()
+}
+
+#[test]
+fn a_page_that_names_itself_and_changes_is_refused_until_the_id_is_set() {
+    let clock = Cell::new(100);
+    for (last, count) in [(1, 4), (2, 5)] {
+        let server = |page: u64| json!({"r": stamped(records(page), &clock), "n": last.min(page + 1)});
+        let (mut paging, mut saved) = (json!({"by": "token", "next": "n", "param": "p"}), None);
+        assert_walk(walk_on(&mut saved, paging.clone(), server), count, "add `id: '");
+        paging["id"] = "no".into();
+        assert_walk(walk_on(&mut saved, paging.clone(), server), 0, "is taken for the last");
+        assert_walk(walk(paging, server), count, "is taken for the last");
+    }
+    // One token for the whole result.
+    let asked = Cell::new(0_u64);
+    let server = |_| {
+        let first = 2 * asked.replace(asked.get() + 1);
+        json!({"r": stamped((first..20).take(2).collect(), &clock), "n": 7})
+    };
+    assert_walk(
+        walk(json!({"by": "token", "next": "n", "param": "p", "maxSimilarPages": 1}), server),
+        20,
+        "",
+    );
+}
+
+#[test]
+fn pages_that_may_be_repeats_are_bounded() {
+    let clock = Cell::new(100);
+    let clamped = |page: u64| json!({"r": stamped(records(page.min(1)), &clock)});
+    let mut paging = json!({"by": "page", "param": "p", "first": 0, "maxSimilarPages": 4});
+    let (ids, said) = walk(paging.clone(), clamped);
+    assert_eq!(ids.len(), 4 + 4 * 2, "{said}");
+    for words in ["3 pages in a row", "5 pages in a row", "add `id: 'no'` to `paging`"] {
+        assert!(said.contains(words), "{said}");
+    }
+    paging["id"] = "no".into();
+    assert_walk(walk(paging, clamped), 4, "page 2 is taken for the last");
+    // Nothing identifies these records.
+    let asked = Cell::new(0_u64);
+    let server = |_| json!({"r": [asked.replace(asked.get() + 1)], "n": 7});
+    let paging = json!({"by": "token", "next": "n", "param": "p", "maxSimilarPages": 2});
+    assert_walk(walk(paging, server), 4, "raise `paging.maxSimilarPages`");
 }
 
 #[test]

@@ -20,6 +20,10 @@ pub(super) struct Trail {
     pub(super) more: Option<bool>,
     /// Hash of the previous page's first record, if that page named itself as the next.
     pub(super) head: Option<u64>,
+    /// Hashes of the fields that could identify the records of the last page that had any.
+    pub(super) keys: Vec<u64>,
+    /// Pages in a row that may have repeated the one before.
+    pub(super) similar: u64,
     /// Hashes of the first pages, and of each whose number is a power of two: any cycle includes one of those in the end.
     kept: Vec<[u64; 2]>,
     /// Hashes of the latest pages.

@@ -67,20 +67,57 @@ async fn compressed_files_and_links_are_the_same() {
         .await;
 }
 
+/// Sets a modification time that has a fraction of a second.
+fn stamp(file: &Path) {
+    let time = UNIX_EPOCH + Duration::from_micros(1_000_000_000_123);
+    fs::File::options().write(true).open(file).unwrap().set_modified(time).unwrap();
+}
+
+/// Renames and compresses the first file, so that no scan sees the step between.
+fn rotate(pipeline: &Pipeline) {
+    let aside = pipeline.dir.path().join("monday.ndjson");
+    let packed = aside.with_extension("ndjson.gz");
+    fs::rename(path(&pipeline.input, 0), &aside).unwrap();
+    gzip(&aside);
+    stamp(&packed);
+    fs::rename(packed, pipeline.input.join("monday.ndjson.gz")).unwrap();
+}
+
+fn lines(rows: usize) -> String {
+    (0..rows).map(|id| json!({"id": id}).to_string() + "\n").collect()
+}
+
 #[tokio::test]
 async fn a_rotated_and_compressed_file_is_known_by_its_precise_date() {
     let mut pipeline = Pipeline::new(1);
-    let (today, monday) = (path(&pipeline.input, 0), pipeline.input.join("monday.ndjson"));
-    let stamp = |file: &Path| {
-        let time = UNIX_EPOCH + Duration::from_micros(1_000_000_000_123);
-        fs::File::options().write(true).open(file).unwrap().set_modified(time).unwrap();
-    };
-    stamp(&today);
+    stamp(&path(&pipeline.input, 0));
     assert_eq!(pipeline.job().await.unwrap(), [0]);
-    fs::rename(&today, &monday).unwrap();
-    gzip(&monday);
-    stamp(&monday.with_extension("ndjson.gz"));
+    rotate(&pipeline);
     assert_eq!(pipeline.job().await.unwrap(), NONE);
+}
+
+#[tokio::test]
+async fn a_partly_read_file_is_resumed_after_it_is_rotated_and_compressed() {
+    // With one row, only the end of the file is left to read.
+    for (rows, stopped) in [(1, false), (1, true), (25, false), (25, true)] {
+        let mut pipeline = Pipeline::new(0);
+        pipeline.parallelism = 1;
+        fs::write(path(&pipeline.input, 0), lines(rows)).unwrap();
+        stamp(&path(&pipeline.input, 0));
+        pipeline.start(Mode::Streaming).await.unwrap();
+        let mut seen = pipeline.read(0).await.unwrap().unwrap();
+        pipeline.commit();
+        if stopped {
+            pipeline.running.clear();
+        }
+        rotate(&pipeline);
+        if stopped {
+            pipeline.start(Mode::Streaming).await.unwrap();
+        }
+        seen.extend(pipeline.catch_up().await.unwrap());
+        seen.extend(pipeline.job().await.unwrap());
+        assert_eq!(seen, ids(0..rows), "{rows} rows, stopped: {stopped}");
+    }
 }
 
 #[tokio::test]

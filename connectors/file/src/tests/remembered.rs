@@ -284,7 +284,7 @@ impl World {
                 fs::create_dir(self.input.join(format!("below-{}", self.next))).unwrap();
                 self.come(format!("below-{}/a.ndjson", self.next));
             }
-            // A file that is both renamed and compressed between two scans is another file.
+            // This `gzip` does not keep the date, by which a file that is also renamed is recognized.
             7 if !name.ends_with(".gz") && !name.starts_with("renamed") => {
                 gzip(&path);
                 self.files.remove(&name);

@@ -107,7 +107,7 @@ impl Scanner {
         ids.dedup();
         let is_related = |record: &&Record| {
             let before = &record.metadata;
-            let has_fingerprint = || record.whole().is_some_and(|whole| whole.content.is_some());
+            let has_fingerprint = || record.parts.iter().any(|part| part.content.is_some());
             let renamed =
                 is_copy && now.has_precise_date() && record.presence != Presence::Here && has_fingerprint();
             let moved = before.modified_us == now.modified_us

@@ -121,6 +121,23 @@ async fn a_partly_read_file_is_resumed_after_it_is_rotated_and_compressed() {
 }
 
 #[tokio::test]
+async fn a_job_leaves_out_a_file_that_a_compressor_is_writing() {
+    let mut pipeline = Pipeline::new(0);
+    let file = path(&pipeline.input, 0);
+    let packed = file.with_extension("ndjson.gz");
+    fs::write(&file, lines(200)).unwrap();
+    gzip_copy(&file);
+    let bytes = fs::read(&packed).unwrap();
+    // The original is new in the first run, and known in the others.
+    for (length, wanted) in [(bytes.len() / 2, 200), (0, 0), (bytes.len() - 4, 0), (bytes.len(), 0)] {
+        fs::write(&packed, &bytes[..length]).unwrap();
+        assert_eq!(pipeline.job().await.unwrap(), ids(0..wanted), "{length} bytes");
+    }
+    fs::remove_file(file).unwrap();
+    assert_eq!(pipeline.job().await.unwrap(), NONE);
+}
+
+#[tokio::test]
 async fn equal_content_under_another_name_and_date_is_another_file() {
     for stopped in [false, true] {
         let again = |input: &Path| {

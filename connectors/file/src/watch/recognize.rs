@@ -158,7 +158,7 @@ impl Scanner {
         Ok(Verdict::Known)
     }
 
-    /// Queues a file that no record matches. False if it has to wait.
+    /// Queues a file that no record matches, unless it is being compressed. False if it has to wait.
     async fn admit(&mut self, file: &Arc<SourceFile>, settled: bool) -> Result<bool> {
         let mut earlier = self.candidates(file, false);
         earlier.retain(|(_, record)| record.url == file.url);
@@ -176,6 +176,11 @@ impl Scanner {
         if !settled {
             return Ok(false);
         }
+        if self.is_being_compressed(file).await? {
+            // It gets no record, so it is examined again when it changes and at each start.
+            tracing::warn!(file = %file.url, "an incomplete compressed file is next to its original: it is left out until it is complete");
+            return Ok(true);
+        }
         let ordered = self.context.ordered;
         let splits = match read::splits(file, &self.config, ordered).await {
             // The subtask that opens it reports or skips it.
@@ -190,6 +195,16 @@ impl Scanner {
         let id = records.new_id(&file.url, file);
         records.enqueue(&id, file, splits, ordered);
         Ok(true)
+    }
+
+    /// Whether a file does not decompress to its end while its original is still here, as while `gzip` runs.
+    async fn is_being_compressed(&self, file: &Arc<SourceFile>) -> Result<bool> {
+        let original = unpacked(&file.url);
+        let has_original = self.shared.records.lock().named(fnv1a(original)).is_some();
+        if !file.store.local || original == &*file.url || !has_original {
+            return Ok(false);
+        }
+        Ok(file.size == 0 || measure(file, &self.config, None).await?.is_none())
     }
 }
 

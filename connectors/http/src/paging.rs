@@ -246,13 +246,14 @@ impl Paging {
         if is_same_url || count > 0 && is_same {
             return self.repeated(page, answer, is_same_url || is_known);
         }
-        let is_asked_again = page.trail.head.is_some();
+        // One record does not show which of its fields are keys.
+        let (is_asked_again, likely_id) = (page.trail.head.is_some(), shared.filter(|_| count > 1));
         if let Some(field) = shared.filter(|_| is_asked_again) {
             let what = format!(
                 "{} names itself as the next page, and then returns the same values of `{field}` with other fields changed",
                 answer.shown()
             );
-            return Err(Error::bad_input(codes::HTTP_PAGING, what).help(set_id(shared)));
+            return Err(Error::bad_input(codes::HTTP_PAGING, what).help(set_id(likely_id)));
         }
         let Some(next) = next else {
             return Ok(Outcome {
@@ -276,7 +277,7 @@ impl Paging {
             let is_similar = shared.is_some() || is_asked_again && keys.is_empty();
             (trail.similar, trail.keys) = (if is_similar { trail.similar + 1 } else { 0 }, keys.hashes());
         }
-        let doubt = self.check_progress(&trail, answer, shared)?;
+        let doubt = self.check_progress(&trail, answer, likely_id)?;
         let next = Page { url: next, number, before: Some(content), trail };
         Ok(Outcome { next: Some(next), is_repeat: false, doubt })
     }

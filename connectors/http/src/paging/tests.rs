@@ -132,10 +132,10 @@ fn stamped(numbers: Vec<u64>, clock: &Cell<u64>) -> Vec<Value> {
 #[test]
 fn a_page_that_names_itself_and_changes_is_refused_until_the_id_is_set() {
     let clock = Cell::new(100);
-    for (last, count) in [(1, 4), (2, 5)] {
+    for (last, count, advice) in [(1, 4, "add `id: 'no'` to `paging`"), (2, 5, "in `paging.id`")] {
         let server = |page: u64| json!({"r": stamped(records(page), &clock), "n": last.min(page + 1)});
         let (mut paging, mut saved) = (json!({"by": "token", "next": "n", "param": "p"}), None);
-        assert_walk(walk_on(&mut saved, paging.clone(), server), count, "add `id: '");
+        assert_walk(walk_on(&mut saved, paging.clone(), server), count, advice);
         paging["id"] = "no".into();
         assert_walk(walk_on(&mut saved, paging.clone(), server), 0, "is taken for the last");
         assert_walk(walk(paging, server), count, "is taken for the last");

@@ -182,7 +182,7 @@ impl Format {
 
     pub(super) fn check(self, registry: Option<&RegistryConfig>) -> Result<()> {
         match registry {
-            Some(registry) => registry.url().map(drop),
+            Some(registry) => registry.check(),
             None if self.has_schemas() => {
                 Err(invalid("Avro and Protobuf need a schema registry").help("add `registry: {url: …}`"))
             }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::settings::{Setting, Settings};
 use conveyor_connector_sdk::tls::Tls;
-use conveyor_model::secret::SecretRef;
+use conveyor_model::connector::FieldKind;
+use conveyor_model::secret::{SecretPlace, SecretRef};
 use conveyor_model::{Error, Kind, Result};
 use futures::FutureExt as _;
 use reqwest::Url;
@@ -23,10 +24,25 @@ const MAX_REFERENCES: usize = 1000;
 /// Number of a subject's newest versions that are compared or used for schema resolution.
 const MAX_VERSIONS: usize = 100;
 
+/// The text form of the required setting `url`; empty if the setting is a secret.
+#[derive(Debug, Clone)]
+struct PlainUrl(Option<String>);
+
+impl Setting for PlainUrl {
+    const KIND: FieldKind = FieldKind::Text;
+
+    fn parse(value: &Value) -> Result<Self, String> {
+        Option::parse(value).map(Self)
+    }
+}
+
 #[derive(Debug, Clone, Settings)]
 pub(super) struct RegistryConfig {
     /// Base URL of the API.
-    url: String,
+    url: PlainUrl,
+    /// The URL as a secret. It may contain a user name and password, and is read again for each request.
+    #[setting(name = "url")]
+    secret_url: Option<SecretRef>,
     /// The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`.
     #[setting(shown_default = "TOPIC-value")]
     subject: Option<String>,
@@ -43,14 +59,29 @@ pub(super) struct RegistryConfig {
 }
 
 impl RegistryConfig {
-    pub(super) fn url(&self) -> Result<Url> {
-        let plain = |url: &Url| {
-            matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
-        };
-        Url::parse(&self.url).ok().filter(plain).ok_or_else(|| {
-            invalid("`registry.url` is not an HTTP URL without credentials")
-                .help("write it as `http://registry:8081`, and credentials under `username` and `password`")
-        })
+    /// Validates `url` without reading a secret.
+    pub(super) fn check(&self) -> Result<()> {
+        if self.secret_url.is_some() { Ok(()) } else { self.url().map(drop) }
+    }
+
+    fn url(&self) -> Result<Url> {
+        let secret = self.secret_url.as_ref().map(reveal).transpose()?;
+        let text = secret.as_ref().or(self.url.0.as_ref()).map_or("", String::as_str);
+        let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url = url.ok_or_else(|| {
+            invalid("`registry.url` is not an HTTP URL").help("write it like `http://registry:8081`")
+        })?;
+        let has_user = !url.username().is_empty() || url.password().is_some();
+        if has_user && secret.is_none() {
+            return Err(invalid("`registry.url` contains credentials, which would be visible in plans").help(
+                "give them as `username` and `password`, or write `url: {secret: {env: REGISTRY_URL}}`",
+            ));
+        }
+        if has_user && (self.username.is_some() || self.password.is_some()) {
+            return Err(invalid("the secret of `registry.url` contains credentials, and `registry` has others")
+                .help("remove `username` and `password`, or take the credentials out of the URL"));
+        }
+        Ok(url)
     }
 }
 
@@ -92,7 +123,8 @@ fn incompatible(subject: &str) -> Error {
 
 pub(super) struct Registry {
     config: RegistryConfig,
-    url: Url,
+    /// For messages: the URL, or the name of the secret that holds it.
+    place: String,
     http: reqwest::Client,
 }
 
@@ -102,7 +134,11 @@ impl Registry {
         // Requests are rare, and a replay makes them from short-lived runtimes.
         let http = config.tls.http_client(&url)?.timeout(TIMEOUT).pool_max_idle_per_host(0).build();
         let http = http.map_err(|e| invalid("`registry.tls` cannot be used").because(e))?;
-        Ok(Self { config: config.clone(), url, http })
+        let place = match config.secret_url.as_ref().map(|reference| &reference.secret) {
+            Some(SecretPlace::Env(name) | SecretPlace::File(name)) => format!("at the secret URL `{name}`"),
+            None => url.to_string(),
+        };
+        Ok(Self { config: config.clone(), place, http })
     }
 
     pub(super) fn subject(&self, topic: &str) -> String {
@@ -218,7 +254,7 @@ impl Registry {
     /// A schema with its references. Ids and references count within the context of `subject`.
     async fn whole(&self, path: &[&str], subject: &str) -> Result<Option<Registered>> {
         let within = context(subject);
-        let mut url = self.url(path);
+        let mut url = self.url(path)?;
         if path[0] == "schemas" && !within.is_empty() {
             url.query_pairs_mut().append_pair("subject", subject);
         }
@@ -241,14 +277,14 @@ impl Registry {
         Ok(Some(found))
     }
 
-    fn url(&self, path: &[&str]) -> Url {
-        let mut url = self.url.clone();
+    fn url(&self, path: &[&str]) -> Result<Url> {
+        let mut url = self.config.url()?;
         url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
-        url
+        Ok(url)
     }
 
     async fn request<T: DeserializeOwned>(&self, path: &[&str], body: Option<&Value>) -> Result<Option<T>> {
-        self.request_at(self.url(path), path, body).await
+        self.request_at(self.url(path)?, path, body).await
     }
 
     /// `None` only if the registry itself says "not found": a 404 from a wrong URL must not reject records.
@@ -263,20 +299,23 @@ impl Registry {
             return serde_json::from_slice(&bytes).map(Some).map_err(|e| self.bad_response(&e.to_string()));
         }
         let answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        let said = format!("status {status} {:.500}", answer["message"].as_str().unwrap_or_default());
+        // A server may quote the URL, except where it rejects a schema.
+        let is_shown = self.config.secret_url.is_none() || matches!(status, 409 | 422);
+        let message = answer["message"].as_str().filter(|_| is_shown).unwrap_or_default();
+        let said = format!("status {status} {message:.500}").trim_end().to_owned();
         match status {
             404 if matches!(answer["error_code"].as_u64(), Some(40400..=40499)) => Ok(None),
             // Credentials expire and are renewed.
             401 | 403 => Err(Error::new(
                 Kind::Unavailable,
                 codes::REGISTRY_DENIED,
-                format!("the schema registry {} denies access", self.url),
+                format!("the schema registry {} denies access", self.place),
             )
             .because(said)
             .help("check `username` and `password` under `registry`, and their permissions")),
             422 if answer["error_code"] == 42201 => Err(Error::bad_input(
                 codes::REGISTRY_INCOMPATIBLE,
-                format!("the schema registry {} cannot parse the schema of these rows", self.url),
+                format!("the schema registry {} cannot parse the schema of these rows", self.place),
             )
             .because(said)
             .help("cast or leave out the column that it names")),
@@ -290,6 +329,8 @@ impl Registry {
     }
 
     async fn exchange(&self, url: Url, body: Option<&Value>) -> Result<(u16, Vec<u8>)> {
+        let secret_host = self.config.secret_url.as_ref().and(url.host_str()).map(str::to_owned);
+        // The client moves a URL's user name and password into a header.
         let request = match body {
             Some(body) => self
                 .http
@@ -303,7 +344,14 @@ impl Registry {
             (None, Some(token)) => request.bearer_auth(token),
             (None, None) => request,
         };
-        let unavailable = |error: reqwest::Error| self.unavailable().because(error.without_url());
+        let unavailable = |error: reqwest::Error| {
+            let error = self.unavailable().because(error.without_url());
+            match (&secret_host, error.cause_text()) {
+                // A rejected certificate names the host.
+                (Some(host), Some(cause)) => error.because(cause.replace(host.as_str(), "***")),
+                _ => error,
+            }
+        };
         let (mut answer, mut bytes) = (request.send().await.map_err(unavailable)?, Vec::new());
         while let Some(chunk) = answer.chunk().await.map_err(unavailable)? {
             bytes.extend_from_slice(&chunk);
@@ -318,7 +366,7 @@ impl Registry {
         Error::new(
             Kind::Unavailable,
             codes::REGISTRY_UNREACHABLE,
-            format!("the schema registry {} does not answer", self.url),
+            format!("the schema registry {} does not answer", self.place),
         )
         .help("check that it is running, and check `registry.url`")
     }
@@ -326,7 +374,7 @@ impl Registry {
     fn bad_response(&self, cause: &str) -> Error {
         Error::bad_input(
             codes::REGISTRY_ANSWER,
-            format!("{} does not respond like a schema registry", self.url),
+            format!("the server {} does not respond like a schema registry", self.place),
         )
         .because(cause.to_owned())
         .help("check `registry.url`: `/subjects` must be directly under it")
@@ -336,35 +384,69 @@ impl Registry {
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead, BufReader, Write};
-    use std::net::TcpListener;
-
-    use conveyor_connector_sdk::settings::Setting as _;
+    use std::net::{SocketAddr, TcpListener};
+    use std::thread::JoinHandle;
 
     use super::*;
 
+    /// A server that gives these responses. Returns its address, and then the head of each request.
+    fn serve(answers: Vec<(u16, Value)>) -> (SocketAddr, JoinHandle<Vec<String>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let respond = move |(status, answer): (u16, Value)| {
+            let (mut stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            write!(stream, "HTTP/1.1 {status} OK\r\nconnection: close\r\n\r\n{answer}").unwrap();
+            head.join("\n")
+        };
+        (address, std::thread::spawn(move || answers.into_iter().map(respond).collect()))
+    }
+
     #[tokio::test]
     async fn ids_references_and_keys_are_looked_up_in_the_context_of_the_subject() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let config =
-            json!({"url": format!("http://{}", listener.local_addr().unwrap()), "subject": ":.eu:orders"});
-        let answers = [
-            json!({"schema": "a", "references": [{"name": "Place", "subject": "places", "version": 2}]}),
-            json!({"schema": "b"}),
-        ];
-        let server = std::thread::spawn(move || {
-            answers.map(|answer| {
-                let (mut stream, _) = listener.accept().unwrap();
-                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{answer}").unwrap();
-                head[0].split(' ').nth(1).unwrap().to_owned()
-            })
-        });
+        let (address, server) = serve(vec![
+            (200, json!({"schema": "a", "references": [{"name": "Place", "subject": "places", "version": 2}]})),
+            (200, json!({"schema": "b"})),
+        ]);
+        let config = json!({"url": format!("http://{address}"), "subject": ":.eu:orders"});
         let registry = Registry::new(&RegistryConfig::parse(&config).unwrap()).unwrap();
         let found = registry.by_id(7, &registry.subject("t")).await.unwrap().unwrap();
         assert_eq!(found.imports["Place"], "b");
-        let asked = ["/schemas/ids/7?subject=%3A.eu%3Aorders", "/subjects/:.eu:places/versions/2"];
-        assert_eq!(server.join().unwrap(), asked);
+        let heads = server.join().unwrap();
+        let asked: Vec<_> = heads.iter().map(|head| head.split(' ').nth(1).unwrap()).collect();
+        assert_eq!(asked, ["/schemas/ids/7?subject=%3A.eu%3Aorders", "/subjects/:.eu:places/versions/2"]);
         assert_eq!(registry.key_subject("t"), ":.eu:t-key");
+    }
+
+    #[tokio::test]
+    async fn a_secret_url_is_read_for_each_request_and_shows_in_no_error() {
+        let echo = json!({"message": "no access to /tenant-17?key=hush"});
+        let (address, server) = serve(vec![(403, echo.clone()), (404, echo), (200, json!({"schema": "a"}))]);
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("url");
+        let config = RegistryConfig::parse(&json!({"url": {"secret": {"file": file}}})).unwrap();
+        config.check().expect("a plan needs no secret");
+        let store = |user: &str| std::fs::write(&file, format!("http://{user}@{address}/tenant-17?key=hush\n"));
+        store("ada:expired").unwrap();
+        let registry = Registry::new(&config).unwrap();
+        let mut errors = vec![registry.latest("s").await.unwrap_err(), registry.latest("s").await.unwrap_err()];
+        store("ada:p%40ss").unwrap();
+        assert_eq!(registry.latest("s").await.unwrap().unwrap().schema, "a");
+        let head = server.join().unwrap().pop().unwrap();
+        assert!(head.starts_with("GET /tenant-17/subjects/s/versions/latest?key=hush "), "{head}");
+        assert!(head.contains("Basic YWRhOnBAc3M="), "{head}");
+        errors.push(registry.latest("s").await.unwrap_err());
+        for error in errors {
+            let shown = format!("{error} {error:?}");
+            assert!(shown.contains("the secret URL"), "{shown}");
+            assert!(!["127.0.0.1", "tenant-17", "hush", "ada:"].iter().any(|part| shown.contains(part)), "{shown}");
+        }
+    }
+
+    #[test]
+    fn credentials_in_a_plain_url_are_refused() {
+        let config = RegistryConfig::parse(&json!({"url": "http://ada:hush@registry"})).unwrap();
+        assert!(config.check().unwrap_err().message().contains("contains credentials"));
     }
 }

@@ -97,7 +97,7 @@ fn assert_truncation_is_noticed(copier: &Rig, peer: &Peer) {
 }
 
 fn a_frozen_broker_does_not_hold_up_the_others((_, brokers): &Servers) {
-    let [first, _, third] = &brokers.borrow().all;
+    let [first, _, third] = &mut brokers.borrow_mut().all;
     let peer = Peer::new(&first.url());
     for topic in ["alone", "alone-out"] {
         peer.call(json!(["place", topic, [1]]));
@@ -112,5 +112,7 @@ fn a_frozen_broker_does_not_hold_up_the_others((_, brokers): &Servers) {
     );
     succeed(Command::new("kill").args(["-STOP", &third.process().unwrap().to_string()])).unwrap();
     job(&(spec + "delivery: at_least_once"));
+    // The peer may pick this broker too, and would wait for it.
+    third.kill().unwrap();
     assert_each_once(peer.numbers("alone-out"), 5);
 }

@@ -27,6 +27,7 @@ Json = dict[str, Any]
 BASE = {"bootstrap.servers": sys.argv[1], "log_level": 0, "reconnect.backoff.max.ms": 300, "retry.backoff.ms": 20}
 READER = {**BASE, "group.id": "peer", "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True,
           "fetch.wait.max.ms": 10, "fetch.queue.backoff.ms": 10, "fetch.error.backoff.ms": 20}
+BOOTSTRAP = sys.argv[1].split(",")
 SECONDS = 200
 ADMIN = admin.AdminClient(BASE)
 OPEN: dict[str | None, Producer] = {}
@@ -60,6 +61,25 @@ def partitions(topic: str) -> dict[int, admin.PartitionMetadata]:
     return until(lambda: ADMIN.list_topics(topic, timeout=10).topics[topic]).partitions
 
 
+def await_metadata(address: str, topic: str, holds: Callable[[dict[int, admin.PartitionMetadata]], bool]) -> admin.AdminClient:
+    """Until this holds for the topic's partitions as one broker knows them. Returns the client that asked it."""
+
+    def ask() -> list[admin.AdminClient]:
+        # A client keeps asking one broker, which it picks at random, and that may be one whose metadata is stale.
+        client = admin.AdminClient({**BASE, "bootstrap.servers": address})
+        answer = client.list_topics(topic, timeout=10)
+        return [client] if answer.orig_broker_name.split("/")[0] == address and holds(answer.topics[topic].partitions) else []
+
+    return until(ask)[0]
+
+
+def await_known(topic: str) -> None:
+    """Until each of several bootstrap brokers knows a new topic, since the next client may ask any of them."""
+    if len(BOOTSTRAP) > 1:
+        for address in BOOTSTRAP:
+            await_metadata(address, topic, bool)
+
+
 def await_brokers(count: int) -> None:
     until(lambda: len(ADMIN.list_topics(timeout=10).brokers) >= count)
 
@@ -78,12 +98,14 @@ def await_stable(topic: str, partition: int) -> None:
 
 def create(topic: str, count: int, config: Json | None = None) -> None:
     done(ADMIN.create_topics([admin.NewTopic(topic, count, config=config or {})]))
+    await_known(topic)
     await_partitions(topic, count)
 
 
 def place(topic: str, brokers: list[int], config: Json | None = None) -> None:
     """Creates a topic with one partition on these brokers, of which the first leads."""
     done(ADMIN.create_topics([admin.NewTopic(topic, 1, replica_assignment=[brokers], config=config or {})]))
+    await_known(topic)
 
     def has_leader() -> bool:
         # A new client each time: one that has asked a broker that lags can keep its answer for minutes.
@@ -98,17 +120,9 @@ def replicas(topic: str) -> int:
 
 
 def await_leader(topic: str, broker: int) -> None:
-    """Until a bootstrap broker names this leader. From then on only the brokers that it lists are used."""
-
-    def leads() -> bool:
-        # A client keeps asking one broker, which it picks at random, and that may be one whose metadata is stale.
-        global ADMIN
-        ADMIN = admin.AdminClient(BASE)
-        answer = ADMIN.list_topics(topic, timeout=10)
-        from_bootstrap = answer.orig_broker_name.split("/")[0] in sys.argv[1].split(",")
-        return bool(from_bootstrap and answer.topics[topic].partitions[0].leader == broker)
-
-    until(leads)
+    """Until the first bootstrap broker names this leader. From then on only the brokers that it lists are used."""
+    global ADMIN
+    ADMIN = await_metadata(BOOTSTRAP[0], topic, lambda found: bool(found) and found[0].leader == broker)
 
 
 def setting(topic: str, name: str) -> str:

@@ -7,6 +7,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use tokio::sync::Notify;
 
 pub(super) const PRODUCE: u8 = 0;
+const LIST_OFFSETS: u8 = 2;
 const API_VERSIONS: u8 = 18;
 pub(super) const INIT_PRODUCER_ID: u8 = 22;
 pub(super) const ADD_PARTITIONS: u8 = 24;
@@ -45,6 +46,8 @@ pub(super) struct Proxy {
     pub(super) throttle: Mutex<Option<(Step, i32)>>,
     /// The newest version of some requests that new connections are offered.
     pub(super) versions: Mutex<Vec<(u8, u8)>>,
+    /// How many more `ListOffsets` responses report an empty partition, as a broker with an old copy does.
+    pub(super) stale_offsets: Mutex<usize>,
 }
 
 impl Proxy {
@@ -82,6 +85,9 @@ impl Proxy {
         if kind == API_VERSIONS && request[3] >= 3 && response[4..6] == [0, 0] {
             self.limit_versions(&mut response);
         }
+        if kind == LIST_OFFSETS {
+            self.make_stale(&mut response);
+        }
         write(client, &response)
     }
 
@@ -111,6 +117,15 @@ impl Proxy {
         self.reached.notify_one();
         *self.released.1.wait_while(self.released.0.lock().unwrap(), |released| !*released).unwrap() = false;
         Err(io::ErrorKind::ConnectionAborted.into())
+    }
+
+    /// The last partition's offset precedes its leader epoch and three empty lists of tags.
+    fn make_stale(&self, response: &mut [u8]) {
+        let mut left = self.stale_offsets.lock().unwrap();
+        if *left > 0 {
+            *left -= 1;
+            response.last_chunk_mut::<15>().unwrap()[..8].fill(0);
+        }
     }
 
     /// The response lists each request as its kind, its oldest and its newest version, and an empty list of tags.

@@ -1,4 +1,4 @@
-//! Faults at each step of a commit and of an abort, an epoch in several transactions, and older request versions.
+//! Faults at each step of a commit and of an abort, an epoch in several transactions, a stale ledger, and older request versions.
 //!
 //! The broker is killed only between a decision and its markers, unless `SYSTEMS_STEPS=all` is set.
 
@@ -44,6 +44,7 @@ pub(super) fn run(servers: &Servers) {
         servers,
         cases![
             a_slow_epoch_continues_after_its_last_transaction,
+            a_ledger_that_lacks_the_confirming_write_is_read_again,
             older_request_versions_are_enough,
             the_connection_is_cut_at_each_step,
             the_broker_is_killed_at_a_step,
@@ -129,6 +130,18 @@ fn a_slow_epoch_continues_after_its_last_transaction((servers @ (peer, proxy), _
         let formats: Vec<_> =
             peer.rows("slow-ledger").iter().filter_map(|row| row["format"].as_u64()).collect();
         assert_eq!(formats, [1, 2, 2, 1], "a claim, the first part, the next claim, and the rest");
+    });
+}
+
+fn a_ledger_that_lacks_the_confirming_write_is_read_again((servers @ (peer, proxy), _): &Servers) {
+    runtime().block_on(async {
+        let mut sink = Faulty::new(servers, "aged", 60_000).await;
+        sink.next().await.commit(Epoch(1), sink.part(), false).await.unwrap();
+        // Two responses make one read. A start reads the ledger twice before it decides what to write.
+        *proxy.stale_offsets.lock().unwrap() = 6;
+        sink.restart().await.unwrap();
+        assert_eq!(std::mem::take(&mut *proxy.stale_offsets.lock().unwrap()), 0);
+        assert_each_once(peer.numbers("aged"), 100);
     });
 }
 

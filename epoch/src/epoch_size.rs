@@ -6,7 +6,7 @@ use conveyor_model::progress::FIRST_EPOCH_ROWS;
 
 /// Epochs are never made smaller to publish faster than this.
 const LEAST_AIM: Duration = Duration::from_millis(500);
-/// An epoch has at most this many times the rows of one before it: a quota lets a first burst pass at once.
+/// An epoch has at most this many times the rows of the one before it: a quota lets a first burst pass at once.
 const GROWTH: u64 = 2;
 /// Epochs that sources may have read before a new limit reaches them.
 const READ_AHEAD: u32 = 2;
@@ -42,7 +42,9 @@ impl EpochSize {
         // Where small epochs are slow too, smaller ones would only lower the throughput.
         let aim_us = self.fixed_us.map_or(0, |fixed_us| self.aim_us.max(2 * fixed_us));
         let fit = rows.saturating_mul(aim_us) / us.max(1);
-        self.rows = if us > aim_us { fit.max(1) } else { self.rows.max(fit.min(GROWTH * rows)) };
+        // The next epoch is already being read under the current limit, so the new one applies to the epoch after it.
+        let next = self.rows.clamp(rows, GROWTH * rows);
+        self.rows = if us > aim_us { fit.max(1) } else { self.rows.max(fit.min(GROWTH * next)) };
         self.minimal = if self.rows == 1 { self.minimal + 1 } else { 0 };
         self.rows
     }
@@ -73,6 +75,16 @@ mod tests {
         settled(&mut size, 0, 1);
         assert_eq!(settled(&mut size, 0, 1000), 1000, "the target has become slower");
         assert_eq!(size.published(3, 3000), 1000, "few rows say nothing against many");
+    }
+
+    #[test]
+    fn the_limit_doubles_with_each_full_epoch_of_a_fast_target() {
+        let (mut size, mut read) = (size(), vec![FIRST_EPOCH_ROWS; 2]);
+        for at in 0..4 {
+            read.push(size.published(read[at], 1000));
+        }
+        assert_eq!(read, [512, 512, 1024, 2048, 4096, 8192]);
+        assert_eq!(size.published(100, 1000), 8192, "few rows do not raise it");
     }
 
     #[test]

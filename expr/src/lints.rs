@@ -3,6 +3,7 @@
 //! [`check`] rejects meaningless comparisons. [`doubt`] finds valid but suspicious ones, such as text with a
 //! number. These still run, because stored plans contain them, but the planner rejects them in manifests.
 
+use arrow::compute::can_cast_types;
 use arrow_schema::{DataType, TimeUnit};
 use conveyor_model::advice::identifier;
 use datafusion_common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -74,13 +75,13 @@ fn bare_date(expr: &Logical) -> Option<String> {
 }
 
 /// The first comparison of text with a number, a time with a number or a non-time, or anything with null; or
-/// the first cast of a number to a time.
+/// the first cast of a number to a time, or of a union to null.
 pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
     let mut found = None;
     // Nothing in here fails.
     let _ = logical.apply(|node| {
         found = one(node, schema, sql).or_else(|| hours_of_a_date(node, schema, sql));
-        found = found.take().or_else(|| cast_to_time(node, schema, sql));
+        found = found.take().or_else(|| cast_to_time(node, schema, sql)).or_else(|| cast_of_union(node, schema, sql));
         Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
     found
@@ -111,13 +112,43 @@ pub fn number_as_time(number: &str, from: &DataType, to: &DataType) -> Option<(S
     })
 }
 
+/// The value and the target type of a cast.
+fn cast_parts(node: &Logical) -> Option<(&Logical, &DataType)> {
+    match node {
+        Logical::Cast(cast) => Some((cast.expr.as_ref(), cast.field.data_type())),
+        Logical::TryCast(cast) => Some((cast.expr.as_ref(), cast.field.data_type())),
+        _ => None,
+    }
+}
+
+/// Arrow casts one branch of a union: one of the target's kind, or else the first that it can, which may be `null`.
+fn cast_of_union(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
+    const KINDS: [fn(&DataType) -> bool; 5] = [
+        DataType::is_string,
+        DataType::is_binary,
+        DataType::is_signed_integer,
+        DataType::is_unsigned_integer,
+        DataType::is_floating,
+    ];
+    let (value, to) = cast_parts(node)?;
+    let DataType::Union(branches, _) = value.get_type(schema).ok()? else { return None };
+    let kinds = || branches.iter().map(|(_, branch)| branch.data_type());
+    let has_alike = kinds().any(|kind| kind == to || KINDS.iter().any(|is| is(kind) && is(to)));
+    if has_alike || to.is_nested() || !kinds().find(|kind| can_cast_types(kind, to))?.is_null() {
+        return None;
+    }
+    let (_, branch) = branches.iter().find(|(_, branch)| !branch.data_type().is_null())?;
+    let union = if let Logical::Column(column) = value { identifier(&column.name) } else { "…".to_owned() };
+    let message = format!("{} is a union, and this cast gives null for every row", called(value, "a value"));
+    Some(ExprError::new(codes::TYPE_MISMATCH, message).at(place(value, sql)).help(format!(
+        "write union_extract({union}, '{}') for one branch, or declare the column as `string` under the source's `schema` to get JSON",
+        branch.name()
+    )))
+}
+
 /// A cast counts a number as microseconds or days, which it rarely is.
 fn cast_to_time(node: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
-    let (value, to) = match node {
-        Logical::Cast(cast) => (cast.expr.as_ref(), cast.field.data_type()),
-        Logical::TryCast(cast) => (cast.expr.as_ref(), cast.field.data_type()),
-        _ => return None,
-    };
+    let (value, to) = cast_parts(node)?;
     // These units were asked for, as by `to_timestamp`.
     if matches!(to, DataType::Timestamp(TimeUnit::Second | TimeUnit::Millisecond, _)) {
         return None;
@@ -301,7 +332,26 @@ fn constant_text(expr: &Logical) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use arrow_schema::{DataType, Field, Schema, UnionFields, UnionMode};
+
     use super::dates;
+    use crate::Expr;
+
+    #[test]
+    fn a_cast_that_takes_the_null_branch_of_a_union_is_doubted() {
+        let union = |name: &str, kind: DataType| {
+            let branches = vec![Field::new("null", DataType::Null, true), Field::new("shop_Placed", kind, true)];
+            Field::new(name, DataType::Union(UnionFields::from_fields(branches), UnionMode::Dense), true)
+        };
+        let record = DataType::Struct(vec![Field::new("id", DataType::Int64, true)].into());
+        let input = Arc::new(Schema::new(vec![union("body", record), union("note", DataType::Utf8View)]));
+        let help = |sql: &str| Expr::compile(sql, &input).unwrap().doubt().and_then(|doubt| doubt.help.clone());
+        let advice = "union_extract(body, 'shop_Placed')";
+        assert!(help("CAST(body AS VARCHAR)").unwrap().contains(advice));
+        assert_eq!((help(advice), help("CAST(note AS VARCHAR)")), (None, None));
+    }
 
     #[test]
     fn dates_of_other_orders_are_understood() {

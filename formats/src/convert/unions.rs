@@ -75,7 +75,21 @@ fn mark(field: &FieldRef) -> FieldRef {
 
 #[cfg(test)]
 mod tests {
+    use arrow::array::{Int64Array, NullArray, StructArray, UnionArray};
+
     use super::*;
+
+    #[test]
+    fn the_null_branch_of_a_union_is_null_as_text() {
+        let numbers: ArrayRef = Arc::new(Int64Array::from(vec![7]));
+        let record: ArrayRef = Arc::new(StructArray::try_from(vec![("id", numbers)]).unwrap());
+        let fields = [("null", DataType::Null), ("Placed", record.data_type().clone())];
+        let fields = UnionFields::from_fields(fields.map(|(name, kind)| Field::new(name, kind, true)));
+        let children: Vec<ArrayRef> = vec![Arc::new(NullArray::new(1)), record];
+        let union = UnionArray::try_new(fields, vec![1, 0].into(), Some(vec![0, 0].into()), children);
+        let texts = crate::ndjson::texts(&(Arc::new(union.unwrap()) as ArrayRef)).unwrap();
+        assert_eq!(texts.iter().collect::<Vec<_>>(), [Some(r#"{"Placed":{"id":7}}"#), None]);
+    }
 
     #[test]
     fn a_choice_has_the_type_that_takes_all_of_it() {

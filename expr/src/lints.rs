@@ -81,7 +81,10 @@ pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<E
     // Nothing in here fails.
     let _ = logical.apply(|node| {
         found = one(node, schema, sql).or_else(|| hours_of_a_date(node, schema, sql));
-        found = found.take().or_else(|| cast_to_time(node, schema, sql)).or_else(|| cast_of_union(node, schema, sql));
+        found = found
+            .take()
+            .or_else(|| cast_to_time(node, schema, sql))
+            .or_else(|| cast_of_union(node, schema, sql));
         Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
     found
@@ -342,12 +345,14 @@ mod tests {
     #[test]
     fn a_cast_that_takes_the_null_branch_of_a_union_is_doubted() {
         let union = |name: &str, kind: DataType| {
-            let branches = vec![Field::new("null", DataType::Null, true), Field::new("shop_Placed", kind, true)];
+            let branches =
+                vec![Field::new("null", DataType::Null, true), Field::new("shop_Placed", kind, true)];
             Field::new(name, DataType::Union(UnionFields::from_fields(branches), UnionMode::Dense), true)
         };
         let record = DataType::Struct(vec![Field::new("id", DataType::Int64, true)].into());
         let input = Arc::new(Schema::new(vec![union("body", record), union("note", DataType::Utf8View)]));
-        let help = |sql: &str| Expr::compile(sql, &input).unwrap().doubt().and_then(|doubt| doubt.help.clone());
+        let help =
+            |sql: &str| Expr::compile(sql, &input).unwrap().doubt().and_then(|doubt| doubt.help.clone());
         let advice = "union_extract(body, 'shop_Placed')";
         assert!(help("CAST(body AS VARCHAR)").unwrap().contains(advice));
         assert_eq!((help(advice), help("CAST(note AS VARCHAR)")), (None, None));

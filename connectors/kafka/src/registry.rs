@@ -73,13 +73,16 @@ impl RegistryConfig {
         })?;
         let has_user = !url.username().is_empty() || url.password().is_some();
         if has_user && secret.is_none() {
-            return Err(invalid("`registry.url` contains credentials, which would be visible in plans").help(
-                "give them as `username` and `password`, or write `url: {secret: {env: REGISTRY_URL}}`",
-            ));
+            return Err(invalid("`registry.url` contains credentials, which would be visible in plans")
+                .help(
+                    "give them as `username` and `password`, or write `url: {secret: {env: REGISTRY_URL}}`",
+                ));
         }
         if has_user && (self.username.is_some() || self.password.is_some()) {
-            return Err(invalid("the secret of `registry.url` contains credentials, and `registry` has others")
-                .help("remove `username` and `password`, or take the credentials out of the URL"));
+            return Err(invalid(
+                "the secret of `registry.url` contains credentials, and `registry` has others",
+            )
+            .help("remove `username` and `password`, or take the credentials out of the URL"));
         }
         Ok(url)
     }
@@ -406,7 +409,10 @@ mod tests {
     #[tokio::test]
     async fn ids_references_and_keys_are_looked_up_in_the_context_of_the_subject() {
         let (address, server) = serve(vec![
-            (200, json!({"schema": "a", "references": [{"name": "Place", "subject": "places", "version": 2}]})),
+            (
+                200,
+                json!({"schema": "a", "references": [{"name": "Place", "subject": "places", "version": 2}]}),
+            ),
             (200, json!({"schema": "b"})),
         ]);
         let config = json!({"url": format!("http://{address}"), "subject": ":.eu:orders"});
@@ -427,10 +433,12 @@ mod tests {
         let file = folder.path().join("url");
         let config = RegistryConfig::parse(&json!({"url": {"secret": {"file": file}}})).unwrap();
         config.check().expect("a plan needs no secret");
-        let store = |user: &str| std::fs::write(&file, format!("http://{user}@{address}/tenant-17?key=hush\n"));
+        let store =
+            |user: &str| std::fs::write(&file, format!("http://{user}@{address}/tenant-17?key=hush\n"));
         store("ada:expired").unwrap();
         let registry = Registry::new(&config).unwrap();
-        let mut errors = vec![registry.latest("s").await.unwrap_err(), registry.latest("s").await.unwrap_err()];
+        let mut errors =
+            vec![registry.latest("s").await.unwrap_err(), registry.latest("s").await.unwrap_err()];
         store("ada:p%40ss").unwrap();
         assert_eq!(registry.latest("s").await.unwrap().unwrap().schema, "a");
         let head = server.join().unwrap().pop().unwrap();
@@ -440,7 +448,10 @@ mod tests {
         for error in errors {
             let shown = format!("{error} {error:?}");
             assert!(shown.contains("the secret URL"), "{shown}");
-            assert!(!["127.0.0.1", "tenant-17", "hush", "ada:"].iter().any(|part| shown.contains(part)), "{shown}");
+            assert!(
+                !["127.0.0.1", "tenant-17", "hush", "ada:"].iter().any(|part| shown.contains(part)),
+                "{shown}"
+            );
         }
     }
 

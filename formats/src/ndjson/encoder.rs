@@ -92,7 +92,11 @@ pub fn texts(array: &arrow::array::ArrayRef) -> Result<arrow::array::StringViewA
     let (mut lines, nulls) = (text.lines(), array.logical_nulls());
     let value = |row| {
         refused.binary_search_by_key(&row, |(row, _)| *row).err()?;
-        lines.next()?.strip_prefix("{\"v\":")?.strip_suffix('}').filter(|_| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)))
+        lines
+            .next()?
+            .strip_prefix("{\"v\":")?
+            .strip_suffix('}')
+            .filter(|_| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)))
     };
     Ok((0..array.len()).map(value).collect())
 }

@@ -147,7 +147,8 @@ fn find(schema: &SchemaRef, setting: &str, name: &str, fits: fn(&DataType) -> bo
             type_name(field.data_type())
         ))
         .help(
-            "keys and headers must be scalars, a topic a string, a partition an integer, a tombstone a bool",
+            "keys and headers must be scalars, a topic a string, a partition an integer, a tombstone a bool. \
+             To copy the key of a Kafka source, declare its column as `binary` under `schema`",
         )),
         None => {
             let names: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();

@@ -306,7 +306,7 @@ async fn connect(
     frontend::ssl_request(&mut request);
     socket.write_all(&request).await.map_err(failed)?;
     if socket.read_u8().await.map_err(failed)? != b'S' {
-        return Err(tls::failed("the server does not support TLS"));
+        return Err(tls::not_offered());
     }
     let name = ServerName::try_from(host.name.clone()).map_err(tls::failed)?;
     let stream = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await;

@@ -95,8 +95,16 @@ impl Policy {
 pub(super) fn failed(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
     Error::bad_input(codes::POSTGRES_TLS, "the connection to PostgreSQL cannot be encrypted").because(cause).help(
         "set `tls.caCert` to the certificate of the server or of its CA; `sslmode=verify-ca` then accepts any host \
-         name. Without `tls`, `sslmode=require` and `alwaysVerify: false` encrypt without verifying, and \
-         `sslmode=disable` does not encrypt",
+         name. Unlike in libpq, `sslmode=require` verifies the certificate too: to encrypt without verifying, add \
+         `alwaysVerify: false` next to `url`, use `sslmode=require`, and name no CA",
+    )
+}
+
+/// The error for a server that declines to encrypt.
+pub(super) fn not_offered() -> Error {
+    Error::bad_input(codes::POSTGRES_TLS, "the server does not support TLS").help(
+        "turn on `ssl` on the server; or, to connect without encryption, set `sslmode=disable` in `url` and give \
+         no `tls`",
     )
 }
 

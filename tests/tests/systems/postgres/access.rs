@@ -57,6 +57,7 @@ fn connections_are_encrypted_and_certificates_checked() {
     std::fs::write(rig.path("ca.pem"), other.cert.pem()).unwrap();
     pipeline(&db, &rig, json!({"tls": {"caCert": "ca.pem"}}));
     assert_check_says(&rig, "does not support TLS");
+    assert_check_says(&rig, "`sslmode=disable`");
     let rules = "hostssl all app 127.0.0.1/32 scram-sha-256\nhost all postgres 127.0.0.1/32 scram-sha-256\n"
         .to_owned();
     let model = std::fs::metadata(db.service.path("data/PG_VERSION")).unwrap();
@@ -74,6 +75,7 @@ fn connections_are_encrypted_and_certificates_checked() {
     db.service.stop().unwrap();
     db.resume();
     assert_check_says(&rig, "invalid peer certificate");
+    assert_check_says(&rig, "add `alwaysVerify: false` next to `url`");
     std::fs::write(rig.path("ca.pem"), ours.cert.pem()).unwrap();
     rig.start();
     db.wait(&rig, "count(*) = 1 FROM log");

@@ -162,7 +162,9 @@ fn inheritance<'a>(
     let unread = children.filter(|found| tables.iter().all(|table| table.oid != found.oid));
     let unread = Some(names(unread.map(|found| &found.child))).filter(|names| !names.is_empty())?;
     Some(format!(
-        "the rows of tables that inherit from `{}` are not read; to read them, add to `tables`: {unread}",
+        "the rows of tables that inherit from `{}` are not read; to read them, add to `tables`: {unread}. \
+         A PostgreSQL target that receives several of them needs a text column `_table`, or truncating one deletes \
+         the rows of all",
         table.name
     ))
 }

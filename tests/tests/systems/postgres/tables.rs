@@ -105,6 +105,7 @@ fn a_plan_names_unread_children_and_merged_types() {
     };
     let said = plan(json!(["log", "files"]));
     assert!(said.contains("add to `tables`: public.log_old"), "{said}");
+    assert!(said.contains("needs a text column `_table`"), "{said}");
     assert!(
         said.contains("`id` is integer in public.log, bytea in public.files") && !said.contains("`at` is"),
         "{said}"

@@ -1,16 +1,22 @@
-"""Makes `tests/released/cluster`: what a cluster of an earlier release leaves when it is killed halfway, and a backup of it.
+"""Makes the archives in `tests/released/0.2.0`: what a release leaves when it is killed halfway.
 
-Arguments: that release's conveyorctl, and a folder that is not there yet.
+Arguments: that release's conveyorctl; `cluster`, which includes a backup, or `run`; and the archive's path without `.tar.xz`.
+`tests/released/cluster` has the same pipelines and rows in fewer files, left by 0.1.0.
 """
 
 import os
+import re
 import shutil
 import sys
+import time
+from collections.abc import Iterable
 
-from small import PLACE, Cluster, kill
+from small import PLACE, Cluster, Embedded, kill
 
 # Half of the input's rows.
 ROWS = 80
+# The first rows have a file each. 0.2.0 names only its newest files, so blank ones after them move them into its summary.
+EARLY, NAMED = 60, 256
 
 PIPELINE = """\
 apiVersion: etl.router/v1
@@ -42,38 +48,63 @@ PIPELINES = {
     "keys": ("streaming", FILES, KEYS, "out/keys", "ndjson"),
     "one": ("job", NUMBERS, SMALL, "out/one.csv", "csv"),
 }
+PARTS = "out/_conveyor/*.one.out/parts/*"
 
 
-def file(first: int) -> None:
-    """Ten rows that come into the folder at once."""
-    rows = (f'{{"id":{i},"at":"2026-01-02T03:{i // 60:02}:{i % 60:02}Z"}}\n' for i in range(first, first + 10))
-    (PLACE / "part").write_text("".join(rows))
-    (PLACE / "part").rename(PLACE / "in" / f"{first:03}.ndjson")
+def file(name: str, ids: Iterable[int]) -> None:
+    """Rows that come into the folder at once."""
+    rows = (f'{{"id":{i},"at":"2026-01-02T03:{i // 60:02}:{i % 60:02}Z"}}\n' for i in ids)
+    (PLACE / "part").write_text("".join(rows) or "\n")
+    # Archives keep times as floats, in which such a time is exact.
+    now = int(time.time() * 64) / 64
+    os.utime(PLACE / "part", (now, now))
+    (PLACE / "part").rename(PLACE / "in" / f"{name}.ndjson")
 
 
-def published() -> int:
-    return sum(len(file.read_text().splitlines()) for file in (PLACE / "out/folder").glob("*.ndjson"))
+def lines(pattern: str) -> int:
+    return sum(len(file.read_text().splitlines()) for file in PLACE.glob(pattern))
+
+
+def saved(name: str) -> str:
+    """The newest epoch manifest of a pipeline."""
+    return max(PLACE.glob(f"store/pipelines/default/{name}/manifests/*.json")).read_text()
 
 
 def main() -> None:
-    program, to = sys.argv[1:]
-    with Cluster(program) as cluster:
+    program, what, to = sys.argv[1:]
+    with Embedded(program) if what == "run" else Cluster(program) as cluster:
         (PLACE / "in").mkdir()
+        for i in range(EARLY):
+            file(f"{i:03}", [i])
+        for i in range(NAMED):
+            file(f"{EARLY - 1:03}_{i:03}", [])
         for name, (mode, source, steps, output, form) in PIPELINES.items():
             text = PIPELINE.format(name=name, mode=mode, source=source, steps=steps, output=output, format=form)
             (PLACE / f"{name}.yaml").write_text(text)
-            cluster.run("apply", "-f", f"{name}.yaml")
-        come = iter(range(0, 2 * ROWS, 10))
-        cluster.until("half of the rows", lambda: file(next(come)) or published() > ROWS // 2)  # type: ignore[func-returns-value]
+        if isinstance(cluster, Embedded):
+            cluster.run_all()
+        else:
+            cluster.run("apply", "-f", ".")
+        come = [range(first, first + 10) for first in range(EARLY, 2 * ROWS, 10)]
+        # The job is slow, and tests wait for the rest of it.
+        cluster.until("most of the single file", lambda: lines(PARTS) > ROWS * 5 // 4)
+        for ids in come[:2]:
+            cluster.until("the rows so far", lambda: lines("out/folder/*.ndjson") == ids[0] * 9 // 10)
+            file(f"{ids[0]:03}", ids)
+        # Time to stage the rows of the last file.
+        time.sleep(0.4)
         kill(cluster.sidecars)
-        for first in come:
-            file(first)
-        cluster.run("backup", "create", "--at", "backups")
+        for ids in come[2:]:
+            file(f"{ids[0]:03}", ids)
+        if what == "cluster":
+            cluster.run("backup", "create", "--at", "backups")
         kill(cluster.routers)
-        if not list((PLACE / "out/_conveyor").glob("*.one.out/parts/*")) or (PLACE / "out/one.csv").exists():
+        if not lines(PARTS) or (PLACE / "out/one.csv").exists():
             sys.exit("the single file is not half made: try again")
+        if '"sketch"' not in saved("folder") or not re.search(r'"dedupe-\w+#', saved("keys")):
+            sys.exit("there is no summary of files, or no state in parts: try again")
         os.remove(PLACE / "log.txt")
-        shutil.copytree(PLACE, to)
+        shutil.make_archive(to, "xztar", PLACE)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""Opens what the first release left halfway, ends it, and looks at every row.
+"""Opens what a release left halfway, ends it, and looks at every row.
 
-Arguments: conveyorctl, and `cluster`, or `backup` for a new cluster that restores the backup.
+Arguments: conveyorctl; the folder or archive in `tests/released`; and `run`, `cluster`, or `backup` for a new cluster that restores the backup.
 """
 
 import collections
@@ -10,9 +10,7 @@ import re
 import sys
 
 from leave import PIPELINES, ROWS
-from small import PLACE, Cluster
-
-LEFT = pathlib.Path(__file__).parent / "cluster"
+from small import PLACE, Cluster, Embedded
 
 
 def rows(output: str) -> collections.Counter[int]:
@@ -32,20 +30,26 @@ def over(cluster: Cluster) -> bool:
 
 
 def main() -> None:
-    program, what = sys.argv[1:]
+    program, left, what = sys.argv[1:]
     but = [f"router-{n}" for n in (1, 2)] if what == "backup" else []
-    with Cluster(program, LEFT, but) as cluster:
+    kind = Embedded if what == "run" else Cluster
+    with kind(program, pathlib.Path(__file__).parent / left, but) as cluster:
         if len(rows("out/folder")) in (0, len(expected("folder"))):
             sys.exit("it was not left halfway")
         if what == "backup":
             [backup] = (PLACE / "backups/backups").iterdir()
             cluster.run("backup", "restore", backup.stem, "--at", "backups")
+        process = cluster.run_all() if isinstance(cluster, Embedded) else None
         for name, (_, _, _, output, _) in PIPELINES.items():
             cluster.until(f"the last row of {name}", lambda: len(rows(output)) >= len(expected(name)))
         # What else they would write comes with the last epoch.
-        for name in ("folder", "keys"):
-            cluster.run("pause", name)
-        cluster.until("the end of all", lambda: over(cluster))
+        if process:
+            process.terminate()
+            cluster.until("exit code 0", lambda: process.poll() == 0)
+        else:
+            for name in ("folder", "keys"):
+                cluster.run("pause", name)
+            cluster.until("the end of all", lambda: over(cluster))
         for name, (_, _, _, output, _) in PIPELINES.items():
             found = rows(output)
             if set(found) != expected(name) or set(found.values()) != {1}:

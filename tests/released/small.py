@@ -29,7 +29,9 @@ class Cluster:
         self.turn = open(f"{PLACE}.lock", "w")
         fcntl.flock(self.turn, fcntl.LOCK_EX)
         shutil.rmtree(PLACE, ignore_errors=True)
-        if filled_from:
+        if filled_from and filled_from.is_file():
+            shutil.unpack_archive(filled_from, PLACE)
+        elif filled_from:
             shutil.copytree(filled_from, PLACE)
         for name in but:
             shutil.rmtree(PLACE / name)
@@ -53,10 +55,10 @@ class Cluster:
         shutil.rmtree(PLACE, ignore_errors=True)
         self.turn.close()
 
-    def start(self, verb: str, settings: dict[str, str]) -> subprocess.Popen[bytes]:
+    def start(self, verb: str, settings: dict[str, str], *arguments: str) -> subprocess.Popen[bytes]:
         environment = os.environ | settings | {"GRPC_PORT": GRPC, "HTTP_PORT": HTTP, "CONVEYOR_STORE": "store"}
         with open(PLACE / "log.txt", "a") as log:
-            return subprocess.Popen([self.program, verb], cwd=PLACE, env=environment, stdout=log, stderr=log)
+            return subprocess.Popen([self.program, verb, *arguments], cwd=PLACE, env=environment, stdout=log, stderr=log)
 
     def run(self, *arguments: str) -> str:
         """What `conveyorctl` prints as a client of the cluster."""
@@ -82,6 +84,18 @@ class Cluster:
                 self.__exit__()
                 sys.exit("\n".join([*log[-60:], f"{what} did not come"]))
             time.sleep(0.2)
+
+
+class Embedded(Cluster):
+    """The same place without routers and sidecars, for `conveyorctl run`."""
+
+    def __enter__(self) -> Embedded:
+        return self
+
+    def run_all(self) -> subprocess.Popen[bytes]:
+        """Starts all manifests in PLACE. The process is killed with the sidecars."""
+        self.sidecars.append(self.start("run", {}, *sorted(file.name for file in PLACE.glob("*.yaml"))))
+        return self.sidecars[-1]
 
 
 def kill(processes: Iterable[subprocess.Popen[bytes]]) -> None:

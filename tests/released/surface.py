@@ -1,10 +1,12 @@
 """What people and programs rely on, as lines of text: commands, flags, variables, settings of manifests, REST, metrics, JSON output.
 
-Arguments: conveyorctl, and `list`, which prints what it has, or `check`, which compares that with the first release's list, `surface.txt`.
-That list was printed by that release's own conveyorctl. Keys of JSON output are in `json-output.txt`, which was a part of its tests.
+Arguments: conveyorctl, and `list`, which prints what it has and no stored list has, or `check`, which compares it with the stored lists.
+Each `surface.txt` was printed by its release's own conveyorctl. Keys of JSON output are in `json-output.txt`, which was a part of its tests.
+The lists of 0.1.0 are in this folder. Those of a later release are in a subfolder, compressed with `xz`, and have only what it added.
 """
 
 import json
+import lzma
 import pathlib
 import re
 import subprocess
@@ -41,6 +43,12 @@ spec:
 """
 
 
+def released(name: str) -> list[str]:
+    """The lines of all releases' lists of this name."""
+    later = [lzma.decompress(file.read_bytes()).decode() for file in sorted(HERE.glob(f"*/{name}.xz"))]
+    return "".join([(HERE / name).read_text(), *later]).splitlines()
+
+
 def ask(program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([program, *arguments], capture_output=True, text=True)
 
@@ -55,11 +63,11 @@ def options(name: str, told: str) -> Iterator[str]:
 
 
 def commands(program: str, command: tuple[str, ...] = ()) -> Iterator[str]:
-    """The same and `command …` for all commands of the first release's help."""
+    """The same and `command …` for all commands of the help."""
     told = ask(program, *command, "--help").stdout
     yield from options(" ".join(command) or "conveyorctl", told)
-    block = re.search(r"^Commands:\n((?: .*\n|\n)+)", told, re.M)
-    for word in re.findall(r"^  (\w[\w-]*)", block[1] if block else "", re.M):
+    # Since 0.2.0 the commands are under several headings.
+    for word in re.findall(r"^  (\w[\w-]*)  ", told, re.M) if "<COMMAND>" in told else []:
         if word != "help":
             yield f"command {' '.join([*command, word])}"
             yield from commands(program, (*command, word))
@@ -170,7 +178,7 @@ def documents(program: str, wanted: Set[str] = frozenset()) -> Iterator[str]:
 
 
 def check(program: str) -> None:
-    before = (HERE / "surface.txt").read_text().splitlines()
+    before = released("surface.txt")
     now, gone = set(documents(program, {line for line in before if line.startswith("metric ")})), []
     for line in ["command", *before]:
         kind, *command = line.split(" ")
@@ -182,17 +190,17 @@ def check(program: str) -> None:
         holds = line in now or kind == "needed" or kind in ("command", "flag", "variable") and is_taken(program, line)
         if not holds:
             gone.append(line)
-    # A request of the first release has to be enough for its routes.
+    # A request of a release has to be enough for its routes.
     known = set(before)
     for line in sorted(now - known):
         if line.startswith("needed ") and " ".join(line.split(" ")[1:4]) in known:
             gone.append(f"more is {line}")
     # The second list is compared with what is printed by the test `json_output`.
     printed = set((HERE.parent / "json-output.txt").read_text().splitlines())
-    output = (HERE / "json-output.txt").read_text().splitlines()
+    output = released("json-output.txt")
     gone += [f"JSON output: {line}" for line in output if line not in printed]
     if gone:
-        sys.exit("\n".join([*gone, f"{len(gone)} lines of the first release do not hold"]))
+        sys.exit("\n".join([*gone, f"{len(gone)} lines of the releases do not hold"]))
     if is_taken(program, "flag run: --no-such-flag") or is_taken(program, "command no-such-command"):
         sys.exit("anything is taken")
     print(len(before) + len(output), "lines hold")
@@ -202,7 +210,7 @@ def main() -> None:
     program, what = sys.argv[1:]
     if what == "check":
         return check(program)
-    print("\n".join(sorted({*commands(program), *documents(program)})))
+    print("\n".join(sorted({*commands(program), *documents(program)} - set(released("surface.txt")))))
 
 
 main()

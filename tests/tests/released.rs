@@ -1,5 +1,5 @@
-//! Compatibility with the first release: its unfinished state can be opened and completed, and its accepted
-//! input and its output are unchanged. `tests/released` has both, with the scripts that made them.
+//! Compatibility with releases 0.1.0 and 0.2.0: their unfinished state can be opened and completed, and their
+//! accepted input and their output are unchanged. `tests/released` has both, with the scripts that made them.
 
 use std::process::Command;
 
@@ -7,24 +7,39 @@ use conveyor_tests::failure::succeed;
 use conveyor_tests::{binary, workspace::root};
 
 /// Runs a script against the binary under test, and returns its output.
-fn script(name: &str, argument: &str) -> String {
+fn script(name: &str, arguments: &[&str]) -> String {
     let mut script = Command::new("python3");
     script.arg(root().join("tests/released").join(name)).arg(binary::conveyorctl().expect("it builds"));
-    script.arg(argument).env("PYTHONDONTWRITEBYTECODE", "1");
+    script.args(arguments).env("PYTHONDONTWRITEBYTECODE", "1");
     String::from_utf8(succeed(&mut script).expect("all is as it has to be").stdout).expect("text")
 }
 
 #[test]
 fn a_cluster_of_the_first_release_that_was_killed_halfway_goes_on() {
-    assert_eq!(script("reopen.py", "cluster"), "every row is there once\n");
+    assert_eq!(script("reopen.py", &["cluster", "cluster"]), "every row is there once\n");
 }
 
 #[test]
 fn a_backup_of_the_first_release_goes_on_in_a_new_cluster() {
-    assert_eq!(script("reopen.py", "backup"), "every row is there once\n");
+    assert_eq!(script("reopen.py", &["cluster", "backup"]), "every row is there once\n");
 }
 
 #[test]
-fn what_the_first_release_took_and_told_is_taken_and_told() {
-    assert!(script("surface.py", "check").ends_with(" lines hold\n"));
+fn a_cluster_of_the_second_release_that_was_killed_halfway_goes_on() {
+    assert_eq!(script("reopen.py", &["0.2.0/cluster.tar.xz", "cluster"]), "every row is there once\n");
+}
+
+#[test]
+fn a_backup_of_the_second_release_goes_on_in_a_new_cluster() {
+    assert_eq!(script("reopen.py", &["0.2.0/cluster.tar.xz", "backup"]), "every row is there once\n");
+}
+
+#[test]
+fn a_run_of_the_second_release_that_was_killed_halfway_goes_on() {
+    assert_eq!(script("reopen.py", &["0.2.0/run.tar.xz", "run"]), "every row is there once\n");
+}
+
+#[test]
+fn what_the_releases_took_and_told_is_taken_and_told() {
+    assert!(script("surface.py", &["check"]).ends_with(" lines hold\n"));
 }

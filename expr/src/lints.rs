@@ -353,7 +353,7 @@ mod tests {
         let input = Arc::new(Schema::new(vec![union("body", record), union("note", DataType::Utf8View)]));
         let help =
             |sql: &str| Expr::compile(sql, &input).unwrap().doubt().and_then(|doubt| doubt.help.clone());
-        let advice = "union_extract(body, 'shop_Placed')";
+        let advice = "union_extract(\"body\", 'shop_Placed')";
         assert!(help("CAST(body AS VARCHAR)").unwrap().contains(advice));
         assert_eq!((help(advice), help("CAST(note AS VARCHAR)")), (None, None));
     }

@@ -296,6 +296,21 @@ fn an_output_that_is_gone_is_named_and_never_left_empty() {
 }
 
 #[test]
+fn a_new_target_without_rows_is_not_reported_as_gone() {
+    let folder = Folder::new();
+    folder.input("a.ndjson", 0..3);
+    let sink = |place: &str| format!("    - {{name: all, file: {{path: OUT/{place}, format: ndjson}}}}\n");
+    folder.ok(KEEP, &sink("old"), &[]);
+    // An epoch is committed for the new target, but no row passes.
+    folder.input("b.ndjson", 3..4);
+    let none = "[{filter: id < 0}, {select: [id]}]";
+    for _ in 0..2 {
+        folder.ok(none, &sink("new"), &[]);
+    }
+    assert_eq!(folder.ids("old"), [0, 1, 2]);
+}
+
+#[test]
 fn what_is_appended_to_keeps_its_rows() {
     let folder = Folder::new();
     folder.input("a.ndjson", 0..3);

@@ -12,6 +12,7 @@ use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_router::control::Accept;
 use conveyor_router::migration;
 use conveyor_router::targets::{self, Targets};
+use futures::future::join_all;
 
 use super::stale_targets;
 use crate::args::RunArgs;
@@ -75,7 +76,7 @@ impl Accepted {
                         stale_targets::warnings(node, &targets, (&before, &accepted.plan), &manifest, &state)
                             .await,
                     );
-                    accepted.find_missing_outputs(&targets, &before, &manifest, &state).await;
+                    accepted.find_missing_outputs(node, &targets, &before, &manifest, &state).await;
                 }
             }
             None => {}
@@ -95,6 +96,7 @@ impl Accepted {
     /// Checks what a finished job's targets still hold.
     async fn find_missing_outputs(
         &mut self,
+        data: &Node,
         targets: &Targets<'_>,
         before: &Plan,
         manifest: &Manifest,
@@ -111,11 +113,16 @@ impl Accepted {
                     NodeOutput::Edges => None,
                 })
             };
-            let same = sink(before)
-                .zip(sink(&self.plan))
-                .is_some_and(|(old, new)| targets.registry.same_target(&new, &old));
+            let Some(now) = sink(&self.plan) else { continue };
+            let same_in = |plan: &Plan| sink(plan).map(|old| targets.registry.same_target(&now, &old));
+            let same = same_in(before) == Some(true);
             let written = manifest.totals.get(&node).map_or(0, |counters| counters.rows_out);
             if held.rows + held.gone == 0 && written > 0 {
+                // The total includes rows that went to earlier targets of the sink.
+                let earlier = join_all(state.plans.iter().map(|version| data.store.get_plan(&version.plan)));
+                if earlier.await.iter().flatten().any(|plan| same_in(plan) == Some(false)) {
+                    continue;
+                }
                 // The ledger was deleted along with the rows.
                 held.gone = written;
             }

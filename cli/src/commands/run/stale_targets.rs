@@ -37,7 +37,7 @@ pub(super) async fn warnings(
         let rows: u64 = missing.iter().map(|(_, rows)| rows).sum();
         let place = place.map_or(String::new(), |place| format!(" ({place})"));
         said.push(format!(
-            "warning: the output of {name} is an older copy: its ledger{place} ends with epoch {newest}, but epoch {last} was published there. At least {rows} rows are missing\n  put the newest copy back before you run this; or `--reset` writes all rows again, and replaces the old ones if the sink has `existing: replace`"
+            "warning: the output of {name} is an older copy: its ledger{place} ends with epoch {newest}, but epoch {last} was published there. At least {rows} rows are missing\n  this run continues without them; `--reset` writes all rows again, and replaces the old ones if the sink has `existing: replace`"
         ));
     }
     said

@@ -52,15 +52,18 @@ pub async fn warnings(
                 others.push((other, SinkPlan { name, delivery: Delivery::ExactlyOnce, ..sink.clone() }));
             }
         }
-        others.retain(|(other, _)| other != id);
+        // Under the same two names, the sink finds the ledger and refuses the target.
+        others.retain(|(other, theirs)| other != id || sinks(plan).all(|(_, ours)| ours.name != theirs.name));
         let product = connector.product(&sink.config, &node.schema, plan.mode);
         let is_one_object = product.is_some_and(|product| product.only);
         for (other, theirs) in others {
             let plan = Plan { pipeline: other.clone(), ..plan.clone() };
             let stays = timeout_at(end, keeps_rows(targets, &plan, (node, &theirs), is_one_object)).await;
-            if stays.unwrap_or(true) {
-                found.extend(warning(objects, id, (&other, earlier.contains_key(&other)), &place));
-            }
+            found.extend(match stays.unwrap_or(true) {
+                false => None,
+                true if other == *id => renamed_sink_warning(objects, id, &theirs.name, &place),
+                true => warning(objects, id, (&other, earlier.contains_key(&other)), &place),
+            });
         }
     }
     found.dedup();
@@ -140,6 +143,15 @@ async fn keeps_rows(
     let held = committer.holdings().await.ok().flatten();
     // In a folder, a pipeline replaces only its own files.
     held.is_none_or(|held| held.rows > 0 && !(held.replaced && is_one_object))
+}
+
+fn renamed_sink_warning(objects: &Objects, id: &PipelineId, sink: &str, place: &str) -> Option<Diagnostic> {
+    let message = format!(
+        "{place} has rows that {id} wrote through the sink {sink}, with state that is not here; it reads its sources from the start \
+         and writes them again"
+    );
+    let help = "use the earlier data directory or cluster; otherwise remove the earlier rows, or give the sink another target";
+    objects.warning(id, codes::ROWS_AGAIN, message, help.to_owned())
 }
 
 fn warning(

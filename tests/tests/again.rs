@@ -311,6 +311,17 @@ fn a_new_target_without_rows_is_not_reported_as_gone() {
 }
 
 #[test]
+fn a_renamed_sink_without_the_data_directory_warns_of_its_earlier_rows() {
+    let folder = Folder::new();
+    folder.input("a.ndjson", 0..3);
+    let sink = |name: &str| format!("    - {{name: {name}, file: {{path: OUT/all, format: ndjson}}}}\n");
+    assert!(!folder.said(KEEP, &sink("old"), &[]).contains("rows-again"));
+    fs::remove_dir_all(folder.path().join("data")).expect("it is there");
+    let said = folder.said(KEEP, &sink("new"), &[]);
+    assert!(said.contains("warning[rows-again]") && said.contains("through the sink old"), "{said}");
+}
+
+#[test]
 fn what_is_appended_to_keeps_its_rows() {
     let folder = Folder::new();
     folder.input("a.ndjson", 0..3);

@@ -392,8 +392,8 @@ impl Person {
         for place in self.places()?.into_iter().filter(|place| *place != out) {
             self.retire(&place)?;
         }
-        if !self.taken.is_empty() {
-            // Rows that were moved out of the target are written again.
+        if !self.taken.is_empty() || self.manifest.sink > 0 {
+            // Rows that were moved out of the target are written again. A renamed sink has a new ledger, so it only gets a warning.
             self.retire(&self.out())?;
             self.taken.clear();
         }

@@ -305,7 +305,7 @@ fn a_new_target_without_rows_is_not_reported_as_gone() {
     folder.input("b.ndjson", 3..4);
     let none = "[{filter: id < 0}, {select: [id]}]";
     for _ in 0..2 {
-        folder.ok(none, &sink("new"), &[]);
+        folder.ok(none, &sink("new"), &["--accept-state-loss"]);
     }
     assert_eq!(folder.ids("old"), [0, 1, 2]);
 }

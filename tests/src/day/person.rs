@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::event::{Edit, End, Event, Run};
 use super::inbox;
-use super::manifest::{Kind, Manifest};
+use super::manifest::{Format, Kind, Manifest};
 use super::outputs::{self, MORE};
 use super::process::{self, Ended};
 
@@ -248,6 +248,8 @@ impl Person {
             Edit::Source => false,
             // The file belongs to the sink that has made it.
             Edit::Sink => !single,
+            // Rows with other columns cannot be appended to a CSV file.
+            Edit::Columns(_) if single && new.format == Format::Csv => !new.writes_otherwise(&before),
             _ => !single || self.settled || !new.writes_otherwise(&before),
         };
         if !may_go_on {

@@ -6,7 +6,7 @@ use conveyor_engine::{Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Outcome, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::{Mode, NodeInput, NodeOutput, Plan};
+use conveyor_model::plan::{Mode, NodeInput, NodeOutput, Plan, SinkPlan};
 use conveyor_model::sink::Holdings;
 use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_router::control::Accept;
@@ -114,13 +114,14 @@ impl Accepted {
                 })
             };
             let Some(now) = sink(&self.plan) else { continue };
-            let same_in = |plan: &Plan| sink(plan).map(|old| targets.registry.same_target(&now, &old));
-            let same = same_in(before) == Some(true);
+            let same = sink(before).is_some_and(|old| targets.registry.same_target(&now, &old));
             let written = manifest.totals.get(&node).map_or(0, |counters| counters.rows_out);
             if held.rows + held.gone == 0 && written > 0 {
                 // The total includes rows that went to earlier targets of the sink.
+                let place =
+                    |of: &SinkPlan| targets.registry.sinks.get(&*of.connector)?.destination(&of.config);
                 let earlier = join_all(state.plans.iter().map(|version| data.store.get_plan(&version.plan)));
-                if earlier.await.iter().flatten().any(|plan| same_in(plan) == Some(false)) {
+                if earlier.await.iter().flatten().filter_map(sink).any(|old| place(&old) != place(&now)) {
                     continue;
                 }
                 // The ledger was deleted along with the rows.

@@ -311,6 +311,19 @@ fn a_new_target_without_rows_is_not_reported_as_gone() {
 }
 
 #[test]
+fn rows_of_an_earlier_single_file_are_not_reported_as_gone() {
+    let folder = Folder::new();
+    folder.input("a.ndjson", 0..3);
+    folder.ok(KEEP, "    - {name: all, file: {path: OUT/all/one.ndjson}}\n", &[]);
+    for _ in 0..2 {
+        let sink = "    - {name: all, file: {path: OUT/all, format: ndjson}}\n";
+        let said = folder.said(KEEP, sink, &["--accept-state-loss"]);
+        assert!(!said.contains("gone"), "{said}");
+    }
+    assert_eq!(folder.ids("all"), [0, 1, 2]);
+}
+
+#[test]
 fn a_renamed_sink_without_the_data_directory_warns_of_its_earlier_rows() {
     let folder = Folder::new();
     folder.input("a.ndjson", 0..3);

@@ -328,8 +328,17 @@ impl Person {
             let Some(at) = self.excuses.iter().position(|excuse| excuse.allows(&code)) else {
                 bail!("it is refused without a reason:\n{said}");
             };
-            if let Some(before) = before {
-                ensure!(self.outside()? == before, "it was refused and has changed something:\n{said}");
+            if let Some(mut before) = before {
+                let mut after = self.outside()?;
+                if code == "target-columns" {
+                    // The pipeline owns the target, which has recorded this start.
+                    for files in [&mut before, &mut after] {
+                        files.retain(|path, _| {
+                            !path.parent().is_some_and(|folder| folder.ends_with("starts"))
+                        });
+                    }
+                }
+                ensure!(after == before, "it was refused and has changed something:\n{said}");
             }
             match self.excuses.remove(at) {
                 Excuse::NewLife => self.retire(&self.out())?,

@@ -102,7 +102,9 @@ impl FileCommitter {
             return Ok(held);
         }
         let mut seen = Listings::default();
-        for (epoch, file) in self.named(None).await? {
+        // Parts are deleted once they are in the single file that the sink wrote before an edit.
+        let (named, parts) = (self.named(None).await?, self.layout.parts());
+        for (epoch, file) in named.into_iter().filter(|(_, file)| !file.path.starts_with(&parts)) {
             let (there, new) = (seen.has(&self.target, &file.path).await?, self.is_ours(epoch));
             held.rows += if there { file.rows } else { 0 };
             held.new += if there && new { file.rows } else { 0 };

@@ -14,6 +14,7 @@ use crate::lookup::LookupConnector;
 use crate::plan::SinkPlan;
 use crate::sink::SinkConnector;
 use crate::source::SourceConnector;
+use crate::transform::TransformConnector;
 
 /// A connector's name and settings in one role (source, sink or lookup).
 #[derive(Debug)]
@@ -121,6 +122,12 @@ impl Registry {
     /// Adds a lookup under its own name.
     pub fn add_lookup(&mut self, lookup: impl LookupConnector + 'static) {
         self.lookups.insert(lookup.spec().name, Arc::new(lookup));
+    }
+
+    /// The remote transform of this name. Transforms are found through [`LookupConnector::as_transform`], because a field for them
+    /// would break programs that build a registry with a struct literal.
+    pub fn transform(&self, name: &str) -> Option<Arc<dyn TransformConnector>> {
+        self.lookups.get(name)?.as_transform()
     }
 
     /// Whether two sinks write to the same target, regardless of how they connect. For an unregistered

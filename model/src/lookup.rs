@@ -8,6 +8,8 @@ use async_trait::async_trait;
 
 use crate::Result;
 use crate::connector::{ConnectorSpec, Probe};
+use crate::service::ServiceRef;
+use crate::transform::TransformConnector;
 
 /// What to load.
 #[derive(Debug, Clone)]
@@ -46,6 +48,16 @@ pub trait KeyedTable: Send + Sync {
 pub trait LookupConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
+
+    /// The user's service that these settings name, if the connector talks to one.
+    fn service(&self, _config: &serde_json::Value) -> Option<ServiceRef> {
+        None
+    }
+
+    /// The same connector as a remote transform, if its services can be one.
+    fn as_transform(&self) -> Option<Arc<dyn TransformConnector>> {
+        None
+    }
 
     /// Schema of the table.
     ///

@@ -11,6 +11,7 @@ use crate::dead_letter::RowError;
 use crate::life::Holder;
 use crate::manifest::StagedRef;
 use crate::plan::{Delivery, Mode};
+use crate::service::ServiceRef;
 use crate::waits::Waiting;
 use crate::{Batch, Clock, Epoch, Error, Incarnation, PipelineId, Result, codes};
 
@@ -238,8 +239,27 @@ pub trait SinkConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
 
+    /// The user's service that these settings name, if the connector talks to one.
+    fn service(&self, _config: &serde_json::Value) -> Option<ServiceRef> {
+        None
+    }
+
+    /// Asks the [service](SinkConnector::service) whether it takes these rows, and returns the settings extended with detected ones.
+    /// The plan uses these. Only called for sinks that name a service.
+    ///
+    /// # Errors
+    /// `Unavailable` if it cannot be reached; `BadInput` if it is no sink, or rejects the settings or the rows.
+    async fn describe(&self, request: &SinkRequest) -> Result<serde_json::Value> {
+        Ok(request.config.clone())
+    }
+
     /// The strongest delivery guarantee it supports; `plan` reports when that is weaker than requested.
     fn delivery(&self) -> Delivery;
+
+    /// Like [`SinkConnector::delivery`], where that depends on the planned settings.
+    fn delivery_with(&self, _config: &serde_json::Value) -> Delivery {
+        self.delivery()
+    }
 
     /// Whether its committer sends the rows, so that a commit takes longer the more rows it has. The engine
     /// then limits epochs to what the target takes in part of a checkpoint interval.

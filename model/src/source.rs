@@ -15,6 +15,7 @@ use crate::connector::{ConnectorSpec, Probe, released};
 use crate::dead_letter::{Rejected, RowError};
 use crate::plan::Mode;
 use crate::predicate::Predicate;
+use crate::service::ServiceRef;
 use crate::waits::Waiting;
 use crate::{Batch, Clock, Epoch, Error, PipelineId, Positions, Result, codes};
 
@@ -319,6 +320,11 @@ pub trait Rereader: Send {
 pub trait SourceConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
+
+    /// The user's service that these settings name, if the connector talks to one.
+    fn service(&self, _config: &serde_json::Value) -> Option<ServiceRef> {
+        None
+    }
 
     /// Whether it reads standard input, which can be read only once.
     fn takes_stdin(&self) -> bool {

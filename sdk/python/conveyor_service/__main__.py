@@ -1,0 +1,46 @@
+"""`python -m conveyor_service FILE FUNCTION` serves a function of a file. An undecorated function is a transform."""
+
+import argparse
+import importlib.util
+import sys
+from importlib.machinery import SourceFileLoader
+from pathlib import Path
+
+from . import LedgerSink, Service, serve, transform
+
+
+def load(file: Path, name: str) -> Service:
+    if not file.is_file():
+        sys.exit(f"error: the file {file.absolute()} does not exist")
+    # As for `python FILE`, the file can import its neighbours.
+    sys.path.insert(0, str(file.resolve().parent))
+    module_name = f"_{file.stem}" if file.stem in sys.modules else file.stem
+    loader = SourceFileLoader(module_name, str(file))
+    spec = importlib.util.spec_from_loader(module_name, loader)
+    assert spec is not None
+    module = sys.modules[module_name] = importlib.util.module_from_spec(spec)
+    loader.exec_module(module)
+
+    found = getattr(module, name, None)
+    if isinstance(found, type) and issubclass(found, LedgerSink):
+        found = found()
+    if isinstance(found, Service):
+        return found
+    if callable(found):
+        return transform(name=name)(found)
+    own = [key for key, value in vars(module).items() if getattr(value, "__module__", None) == module_name]
+    sys.exit(f"error: {file} has no function `{name}`; it defines: {', '.join(own) or 'none'}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m conveyor_service", description=__doc__)
+    parser.add_argument("file", type=Path)
+    parser.add_argument("function")
+    parser.add_argument("--port", type=int, help="default: CONVEYOR_SERVICE_PORT, or 50051")
+    parser.add_argument("--host", help="default: CONVEYOR_SERVICE_HOST, or 127.0.0.1")
+    args = parser.parse_args()
+    serve(load(args.file, args.function), host=args.host, port=args.port)
+
+
+if __name__ == "__main__":
+    main()

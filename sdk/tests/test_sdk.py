@@ -104,7 +104,8 @@ class Sdk(unittest.TestCase):
 
     def test_source(self) -> None:
         self.start("numbers")
-        seen, positions, rejected = [], [], []
+        seen: list[int] = []
+        positions, rejected = [], []
         for chunk in self.read(mode="job"):
             progress = json.loads(chunk.app_metadata.to_pybytes())
             seen += [] if chunk.data is None else chunk.data["n"].to_pylist()

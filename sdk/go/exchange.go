@@ -246,5 +246,9 @@ func (s *server) commit(ctx context.Context, sink LedgerSink, call *request, in 
 	if err := sink.Commit(ctx, call.Stage, counted, ledger); err != nil || complete {
 		return err
 	}
+	// It may stop early if another process has stored the epoch.
+	if last, err = sink.Ledger(ctx, call.Stage); err != nil || last.Epoch >= ledger.Epoch {
+		return err
+	}
 	return errors.New("the commit returned before it had read all batches")
 }

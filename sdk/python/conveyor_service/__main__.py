@@ -32,14 +32,20 @@ def load(file: Path, name: str) -> Service:
     sys.exit(f"error: {file} has no function `{name}`; it defines: {', '.join(own) or 'none'}")
 
 
+def address(text: str) -> tuple[str, int]:
+    host, _, port = text.rpartition(":")
+    return host.strip("[]"), int(port)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m conveyor_service", description=__doc__)
     parser.add_argument("file", type=Path)
     parser.add_argument("function")
-    parser.add_argument("--port", type=int, help="default: CONVEYOR_SERVICE_PORT, or 50051")
-    parser.add_argument("--host", help="default: CONVEYOR_SERVICE_HOST, or 127.0.0.1")
+    default = "default: CONVEYOR_SERVICE_HOST and CONVEYOR_SERVICE_PORT, or 127.0.0.1:50051"
+    parser.add_argument("--listen", type=address, default=(None, None), metavar="HOST:PORT", help=default)
     args = parser.parse_args()
-    serve(load(args.file, args.function), host=args.host, port=args.port)
+    host, port = args.listen
+    serve(load(args.file, args.function), host=host, port=port)
 
 
 if __name__ == "__main__":

@@ -42,7 +42,7 @@ def serve(service: Service, *, host: str | None = None, port: int | None = None)
     try:
         server = Server(service, host, port)
     except pa.ArrowException as error:
-        sys.exit(f"error: cannot listen on {host}:{port}; set CONVEYOR_SERVICE_PORT to a free port ({error})")
+        sys.exit(f"error: cannot listen on {host}:{port}; choose a free port with CONVEYOR_SERVICE_PORT or --listen ({error})")
     print(f"{service.kind} {service.name} listens on {host}:{server.port}", file=sys.stderr, flush=True)
     # A signal that another thread receives does not interrupt the wait.
     while not stop.wait(0.5):
@@ -154,13 +154,13 @@ class Server(flight.FlightServerBase):
             complete = True
 
         with self._ledger_lock(stage):
-            if sink.ledger(stage).epoch >= ledger.epoch:
-                for _ in batches:
-                    pass
-                return
-            sink.commit(counted(), ledger, stage)
-        if not complete:
-            raise RuntimeError("commit returned before it had read all batches")
+            if sink.ledger(stage).epoch < ledger.epoch:
+                sink.commit(counted(), ledger, stage)
+                # It may stop early if another process has stored the epoch.
+                if not complete and sink.ledger(stage).epoch < ledger.epoch:
+                    raise RuntimeError("commit returned before it had read all batches")
+        for _ in batches:
+            pass
 
     def _ledger_lock(self, stage: Stage) -> threading.Lock:
         return self._ledger_locks.setdefault((stage.pipeline, stage.name), threading.Lock())

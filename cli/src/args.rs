@@ -5,6 +5,7 @@ mod cluster;
 mod dlq;
 mod flags;
 pub mod help;
+mod new;
 mod plan;
 mod process;
 mod router;
@@ -27,6 +28,7 @@ pub use self::cluster::{
 };
 pub use self::dlq::{DlqArgs, DlqCommand, Lives};
 pub use self::flags::Flags;
+pub use self::new::{Language, NewArgs};
 pub use self::plan::{DoctorArgs, GraphArgs, GraphFormat, PlanArgs, PlanFormat, ValidateArgs};
 pub use self::process::ProcessArgs;
 pub use self::router::RouterArgs;
@@ -118,14 +120,11 @@ impl DataDir {
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Writes a folder with a small example pipeline and its data.
-    New {
-        /// Name of the folder and of the pipeline.
-        name: String,
-        /// Output format.
-        #[arg(short, long, value_enum, default_value_t = Format::Text)]
-        output: Format,
-    },
+    /// Writes a folder with a small example pipeline and its data, or with a service.
+    #[command(
+        override_usage = "conveyorctl new <NAME> [OPTIONS]\n       conveyorctl new service [PROJECT] [OPTIONS]"
+    )]
+    New(NewArgs),
     /// Runs pipelines in this process until they end, or until Ctrl-C drains them.
     #[command(override_usage = "conveyorctl run -f <FILE|DIR|->... [OPTIONS]")]
     Run(RunArgs),

@@ -48,7 +48,7 @@ use crate::{codes, crash, exit, output};
 pub async fn execute(args: Args, registry: &Registry) -> u8 {
     let global = &args.global;
     let done = match args.command {
-        Command::New { name, output } => new::run(global, &name, output).map_err(Failure::from),
+        Command::New(args) => new::run(global, &args).map_err(Failure::from),
         Command::Run(args) => run::run(global, &args, registry).await,
         Command::Validate(args) => validate::run(global, &args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, registry).await,

@@ -8,3 +8,4 @@ mod kafka;
 mod outages;
 mod postgres;
 mod rig;
+mod sdks;

@@ -39,10 +39,14 @@ pub(super) fn run(global: &Global, args: &NewArgs) -> Result<()> {
     if !global.quiet {
         let first = match language {
             None => String::new(),
-            Some(Language::Python) => "install pyarrow with `python3 -m pip install pyarrow`, then ".to_owned(),
+            Some(Language::Python) => {
+                "install pyarrow with `python3 -m pip install pyarrow`, then ".to_owned()
+            }
             Some(Language::Go) => format!("compile it with `go -C {name} build`, then "),
         };
-        talk(format_args!("{first}run it with `{next}`; `conveyorctl dlq show` then lists the rows that failed"));
+        talk(format_args!(
+            "{first}run it with `{next}`; `conveyorctl dlq show` then lists the rows that failed"
+        ));
     }
     Ok(())
 }
@@ -54,8 +58,11 @@ fn chosen(args: &NewArgs) -> Result<(&str, Option<Language>)> {
         return Ok((args.project.as_deref().unwrap_or("service"), Some(language)));
     }
     if args.project.is_some() || args.language.is_some() {
-        return Err(Error::bad_input(codes::NAME_INVALID, "only `new service` takes a second name or a language")
-            .help("write `conveyorctl new NAME`, or `conveyorctl new service NAME --language go`"));
+        return Err(Error::bad_input(
+            codes::NAME_INVALID,
+            "only `new service` takes a second name or a language",
+        )
+        .help("write `conveyorctl new NAME`, or `conveyorctl new service NAME --language go`"));
     }
     Ok((&args.name, None))
 }
@@ -75,7 +82,8 @@ fn contents(name: &str, root: &str, language: Option<Language>) -> Vec<(&'static
                 "module example/{name}\n\nrequire conveyor/service v0.0.0\n\nreplace conveyor/service => ./sdk"
             );
             let module = GO_MOD.replacen("module conveyor/service", &head, 1);
-            let mut code = vec![("main.go", GO.to_owned()), ("go.mod", module), ("go.sum", GO_SUM.to_owned())];
+            let mut code =
+                vec![("main.go", GO.to_owned()), ("go.mod", module), ("go.sum", GO_SUM.to_owned())];
             code.extend(GO_SDK.map(|(file, text)| (file, text.to_owned())));
             (SERVICE_MANIFEST, format!("command: {{run: [go, run, .], dir: {}}}", json!(root)), code)
         }
@@ -85,7 +93,8 @@ fn contents(name: &str, root: &str, language: Option<Language>) -> Vec<(&'static
     if language.is_some() {
         manifest = manifest.replacen("$SERVICE", &service, 1);
     }
-    let manifest = manifest.replacen("$INPUT", &path("orders.csv"), 1).replacen("$NAME", &json!(name).to_string(), 1);
+    let manifest =
+        manifest.replacen("$INPUT", &path("orders.csv"), 1).replacen("$NAME", &json!(name).to_string(), 1);
     [("pipeline.yaml", manifest), ("orders.csv", DATA.to_owned())].into_iter().chain(code).collect()
 }
 

@@ -1,0 +1,64 @@
+"""The cost of a Python transform, as ratios of one run. One command:
+
+    python3 benches/services/run.py
+
+Each function of kernels.py reads the same Parquet file in bare Python, as a `python` step, and as a step with 20 ms of latency
+for each batch. Times are the medians of wall time, startup included. Prints a table for benches/results.
+"""
+
+import argparse
+import json
+import pathlib
+import shutil
+import statistics
+import sys
+import tempfile
+from typing import Any
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "compare"))
+from harness import build, measure, peers, say  # noqa: E402
+
+KERNELS = pathlib.Path(__file__).resolve().parent / "kernels.py"
+
+
+def run(conveyorctl: pathlib.Path, folder: pathlib.Path, **spec: Any) -> float:
+    """Runs a job from the beginning, and returns its seconds."""
+    manifest = {"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "bench"}, "spec": {"mode": "job", **spec}}
+    (folder / "pipeline.yaml").write_text(json.dumps(manifest))
+    shutil.rmtree(folder / "data", ignore_errors=True)
+    wall = measure([conveyorctl, "run", folder / "pipeline.yaml", "--data-dir", folder / "data"])["wall"]
+    if letters := list((folder / "data").rglob("*.parquet")):
+        raise SystemExit(f"rows failed, so the time means nothing: {letters[0].name}")
+    return wall
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rows", type=int, default=5_000_000)
+    parser.add_argument("--repeat", type=int, default=3)
+    parser.add_argument("--conveyorctl", type=pathlib.Path, help="default: a release build")
+    parser.add_argument("--python", type=pathlib.Path, help="an interpreter with pyarrow; default: one that is installed for this")
+    args = parser.parse_args()
+    conveyorctl, python = args.conveyorctl or build("conveyor-cli", "conveyorctl"), args.python or peers()
+
+    with tempfile.TemporaryDirectory() as name:
+        folder = pathlib.Path(name)
+        events = {"name": "events", "file": {"path": str(folder / "events.parquet")}}
+        run(conveyorctl, folder, source={"name": "made", "generator": {"rows": args.rows}}, sink=events)
+
+        def step(function: str) -> float:
+            steps = [{"python": {"file": str(KERNELS), "function": function, "python": str(python)}}]
+            return run(conveyorctl, folder, source=events, steps=steps, sink={"name": "none", "blackhole": {}})
+
+        print(f"| function, {args.rows:,} rows | bare Python | as a step | ratio | with latency | throughput ratio |")
+        print("|---|---|---|---|---|---|")
+        for function in ("per_row", "vectorized"):
+            say(f"measuring {function}")
+            command = [python, KERNELS, function, folder / "events.parquet"]
+            rounds = [(measure(command)["wall"], step(function), step(f"{function}_late")) for _ in range(args.repeat)]
+            bare, plain, late = map(statistics.median, zip(*rounds))
+            print(f"| `{function}` | {bare:.2f} s | {plain:.2f} s | {plain / bare:.2f} | {late:.2f} s | {plain / late:.2f} |")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,4 +1,4 @@
-"""The functions that run.py measures. `kernels.py FUNCTION FILE` applies one to a Parquet file without Conveyor."""
+"""The functions that ratios.py measures. `kernels.py FUNCTION FILE` applies one to a Parquet file without Conveyor."""
 
 import hashlib
 import sys

@@ -1,6 +1,6 @@
 """The cost of a Python transform, as ratios of one run. One command:
 
-    python3 benches/services/run.py
+    python3 benches/services/ratios.py
 
 Each function of kernels.py reads the same Parquet file in bare Python, as a `python` step, and as a step with 20 ms of latency
 for each batch. Times are the medians of wall time, startup included. Prints a table for benches/results.

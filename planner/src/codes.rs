@@ -23,6 +23,7 @@ pub(crate) const NO_WATERMARK: &str = "no-watermark";
 pub(crate) const NOT_AN_OBJECT: &str = "not-an-object";
 pub(crate) const NOTHING_LEFT: &str = "nothing-left";
 pub(crate) const OUT_OF_BOUNDS: &str = "out-of-bounds";
+pub(crate) const PARALLELISM_IGNORED: &str = "parallelism-ignored";
 pub(crate) const READS_OWN_OUTPUT: &str = "reads-own-output";
 pub(crate) const RESERVED_NAME: &str = "reserved-name";
 pub(crate) const SCHEMA_CONFLICT: &str = "schema-conflict";

@@ -23,7 +23,9 @@ use conveyor_model::{Error, PipelineId};
 
 use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics};
+use crate::manifest::defs::ConnectorDef;
 use crate::objects::Objects;
+use crate::services::Answers;
 
 /// The results of [`Objects::discoveries`]: what is known about external systems.
 #[derive(Default)]
@@ -46,6 +48,12 @@ impl Catalog {
     /// The key of a lookup's warnings. A source may have the same name as a lookup.
     pub fn lookup_key(name: &str) -> String {
         format!("lookup {name}")
+    }
+
+    /// Whether a sink's settings name a user's service.
+    pub(crate) fn is_service_sink(&self, connector: &ConnectorDef) -> bool {
+        let sink = self.registry.sinks.get(connector.name.as_str());
+        sink.is_some_and(|sink| sink.service(&connector.config).is_some())
     }
 }
 
@@ -88,6 +96,20 @@ pub fn compile(
     catalog: &Catalog,
     options: &Options,
 ) -> Result<Compiled, Vec<Diagnostic>> {
+    compile_with(objects, pipeline, catalog, &Answers::default(), options)
+}
+
+/// Like [`compile`], with the answers of the pipeline's services.
+///
+/// # Errors
+/// As [`compile`]. The list also has no error if one of the [`questions`](crate::questions) has no answer.
+pub fn compile_with(
+    objects: &Objects,
+    pipeline: &PipelineId,
+    catalog: &Catalog,
+    answers: &Answers,
+    options: &Options,
+) -> Result<Compiled, Vec<Diagnostic>> {
     let mut diags = Diagnostics::new(objects.files.clone());
     let Some(graph) = objects.graphs.get(pipeline) else {
         let known: Vec<_> = objects.graphs.keys().map(|p| p.to_string()).collect();
@@ -101,15 +123,18 @@ pub fn compile(
         return Err(diags.finish());
     };
     let mut notes = Vec::new();
-    let mut flow = typing::build(graph, catalog, options, &mut diags, &mut notes);
-    let found = graph.sources.iter().all(|s| catalog.sources.contains_key(&s.name.value))
+    let known = typing::Known { pipeline, graph, catalog, answers };
+    let (mut flow, open) = typing::build(known, options, &mut diags, &mut notes);
+    let found = open.is_empty()
+        && graph.sources.iter().all(|s| catalog.sources.contains_key(&s.name.value))
         && graph.lookups.keys().all(|l| catalog.lookups.contains_key(l));
     if graph.broken || !found || diags.errors() > 0 {
         return Err(diags.finish());
     }
     order::preserve(&mut flow, graph, catalog);
+    order::warn_of_overruled(&flow, &mut diags);
     let flow = optimize::optimize(flow, graph, catalog);
-    match emit::emit(flow, pipeline, graph, catalog, options, &mut notes) {
+    match emit::emit(flow, known, options, &mut notes) {
         Ok(plan) => Ok(Compiled { plan, warnings: diags.finish(), notes }),
         Err(error) => {
             // The pruned steps have already been type-checked, so this is a planner bug. Report it rather

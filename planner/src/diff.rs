@@ -8,6 +8,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Forget, Mode, Node, NodeInput, NodeOutput, Plan, SinkPlan, SourcePlan};
 use conveyor_model::source::Survival;
 use conveyor_model::step::{Op, Step};
+use conveyor_model::transform::RemoteStep;
 use serde_json::{Value as Json, json};
 
 use crate::steps::operation;
@@ -259,6 +260,10 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
                 Op::Extension(extension) => json!({ &extension.keyword: extension.settings }),
                 fixed => serde_json::to_value(fixed).expect("a step is JSON with text keys"),
             };
+            // A remote transform stores its output in Arrow's form; it is shown below, as for every step.
+            if let Some(Json::Object(settings)) = shown.get_mut(RemoteStep::KEYWORD) {
+                settings.retain(|name, _| name != "output");
+            }
             shown["output"] = types(&step.output);
             shown["parallelism"] = node.parallelism.into();
             all.insert((ObjectKind::Step, step.id.clone()), shown);

@@ -4,6 +4,7 @@ mod count;
 mod order;
 mod otherwise;
 mod references;
+mod transforms;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +25,9 @@ const MAX_NESTING: usize = 32;
 /// A pipeline whose names are resolved.
 #[derive(Debug)]
 pub(crate) struct Graph {
+    pub(crate) enabled: bool,
+    /// For sources and sinks without a `retry`.
+    pub(crate) retry: Retry,
     pub(crate) mode: Mode,
     pub(crate) delivery: Delivery,
     pub(crate) checkpoint_ms: u64,
@@ -47,6 +51,9 @@ pub(crate) struct GraphStep {
     /// The name prefix of the enclosing Transforms: `geo.` or empty.
     pub(crate) scope: String,
     pub(crate) name: Option<String>,
+    /// The Transform object that is this one step. It names a step that has no name.
+    pub(crate) object: Option<String>,
+    pub(crate) parallelism: Option<Located<u32>>,
     pub(crate) at: At,
     pub(crate) inputs: Vec<Input>,
     /// Its keyword.
@@ -59,7 +66,6 @@ pub(crate) struct GraphStep {
 #[derive(Debug)]
 pub(crate) struct GraphSink {
     pub(crate) def: SinkDef,
-    pub(crate) retry: Retry,
     pub(crate) inputs: Vec<Input>,
 }
 
@@ -126,6 +132,8 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnost
     let (steps, mut sinks) = r.finish(sinks);
     otherwise::expand(&mut sinks, &steps, diags);
     let mut graph = Graph {
+        enabled: def.enabled,
+        retry: def.retry,
         mode: def.mode,
         delivery: def.delivery,
         checkpoint_ms: def.checkpoint_ms,
@@ -236,6 +244,8 @@ impl Resolver<'_> {
         let step = GraphStep {
             scope: String::new(),
             name: Some(MERGE.into()),
+            object: None,
+            parallelism: None,
             at: merge.at.clone(),
             inputs: Vec::new(),
             kind: MERGE,
@@ -281,6 +291,8 @@ impl Resolver<'_> {
         let step = GraphStep {
             scope: scope.to_owned(),
             name: def.name.as_ref().map(|n| n.value.clone()),
+            object: None,
+            parallelism: def.parallelism.clone(),
             at: def.at.clone(),
             inputs: Vec::new(),
             kind: def.kind,
@@ -298,54 +310,6 @@ impl Resolver<'_> {
         let out = vec![to(From::Step(index))];
         if let Some(name) = &def.name {
             self.define(scope, name, out.clone());
-        }
-        out
-    }
-
-    fn transform(&mut self, def: &StepDef, name: &Located<String>, scope: &str, refs: Vec<Ref>) -> Vec<Ref> {
-        self.uses("Transform", name);
-        let known = &self.objects.transforms;
-        let Some(transform) = known.get(&(self.namespace.to_owned(), name.value.clone())) else {
-            self.unknown("Transform", name, known.keys());
-            return Vec::new();
-        };
-        if self.using.contains(&name.value) || self.using.len() >= MAX_NESTING {
-            let way = self.using.join(" -> ");
-            let (code, message) = match self.using.contains(&name.value) {
-                true => (
-                    codes::TRANSFORM_CYCLE,
-                    format!("Transforms use each other in a cycle: {way} -> {}", name.value),
-                ),
-                false => (
-                    codes::TOO_DEEP,
-                    format!(
-                        "Transforms use each other more than {MAX_NESTING} deep: {way} -> {}",
-                        name.value
-                    ),
-                ),
-            };
-            self.diags.error(code, &name.at, message);
-            return Vec::new();
-        }
-        let label = def.name.as_ref().map_or(&name.value, |n| &n.value);
-        let mut inner = format!("{scope}{label}.");
-        let mut count = 1;
-        while !self.scopes.insert(inner.clone()) {
-            count += 1;
-            inner = format!("{scope}{label}-{count}.");
-        }
-        self.using.push(name.value.clone());
-        let out = self.steps(&transform.steps, &inner, refs);
-        self.using.pop();
-        let full = format!("{scope}{label}");
-        match &def.name {
-            Some(given) => {
-                self.define(scope, given, out.clone());
-            }
-            // `from: geo` finds the Transform's rows under its own name, unless something else has that name.
-            None => {
-                self.names.entry(full).or_insert_with(|| (out.clone(), name.at.clone()));
-            }
         }
         out
     }
@@ -415,8 +379,7 @@ impl Resolver<'_> {
                     help,
                 );
             }
-            let retry = sink.retry.unwrap_or_default();
-            all.push((GraphSink { def: sink, retry, inputs: Vec::new() }, refs));
+            all.push((GraphSink { def: sink, inputs: Vec::new() }, refs));
         }
         all
     }

@@ -5,8 +5,9 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use serde_json::{Map, Value as Json, json};
 
 use crate::manifest::check::specs;
+use crate::manifest::service::{CONFIG, CONFIG_DOC, SCHEMA, SCHEMA_DOC, is_service};
 use crate::manifest::shape::{Forms, Role, Shape, Table};
-use crate::manifest::tables::{self, API_VERSION, KINDS};
+use crate::manifest::tables::{self, API_VERSIONS, KINDS};
 
 /// JSON Schema (2020-12) of one manifest document, with the settings of the connectors of `registry`.
 pub fn json_schema(registry: &Registry) -> Json {
@@ -31,7 +32,7 @@ pub fn json_schema(registry: &Registry) -> Json {
         "title": "Conveyor manifest",
         "type": "object",
         "properties": {
-            "apiVersion": { "const": API_VERSION },
+            "apiVersion": { "enum": API_VERSIONS },
             "kind": { "enum": names },
             "metadata": schema.object(&tables::METADATA),
             "spec": { "type": "object" },
@@ -55,20 +56,29 @@ impl SchemaBuilder<'_> {
         }
         let required: Vec<_> = table.fields.iter().filter(|f| f.required).map(|f| f.name).collect();
         let mut out = json!({ "type": "object", "additionalProperties": false });
-        if std::ptr::eq(table, &tables::STEP) {
-            let kinds = crate::steps::KINDS.iter().map(|kind| &kind.key);
-            out["oneOf"] = kinds.map(|k| json!({ "required": [k.name] })).collect();
-        }
         if let Some(role) = table.connector {
             let known = specs(self.registry, role);
             let mut forms: Vec<Json> = known.iter().map(|s| json!({ "required": [s.name] })).collect();
             match role {
                 Role::InlineLookup => forms.push(json!({ "required": ["table"] })),
                 Role::Sink if properties.contains_key("ref") => forms.push(json!({ "required": ["ref"] })),
+                Role::Transform if std::ptr::eq(table, &tables::STEP) => {
+                    forms
+                        .splice(..0, crate::steps::KINDS.iter().map(|k| json!({ "required": [k.key.name] })));
+                }
+                Role::Transform => forms.push(json!({ "required": ["steps"] })),
                 _ => {}
             }
             for spec in known {
-                properties.insert(spec.name.into(), connector(spec));
+                let mut settings = connector(spec);
+                if is_service(self.registry, spec.name) {
+                    settings["properties"][CONFIG] = config();
+                    properties.insert(CONFIG.into(), config());
+                    if role == Role::Transform {
+                        properties.insert(SCHEMA.into(), described(self.shape(&tables::TYPES), SCHEMA_DOC));
+                    }
+                }
+                properties.insert(spec.name.into(), settings);
             }
             out["oneOf"] = forms.into();
         }
@@ -137,6 +147,12 @@ fn secret() -> Json {
         "required": ["secret"],
         "additionalProperties": false,
     })
+}
+
+/// A service's own settings.
+fn config() -> Json {
+    let value = json!({ "anyOf": [{ "type": ["string", "number", "boolean"] }, kind(&FieldKind::Secret)] });
+    described(json!({ "type": "object", "additionalProperties": value }), CONFIG_DOC)
 }
 
 fn connector(spec: &ConnectorSpec) -> Json {

@@ -2,7 +2,7 @@
 //!
 //! Everything here is pure: nothing does I/O or runs a pipeline. The sequence is [`parse`] ->
 //! [`Objects::discoveries`] (the caller queries the connectors) -> [`compile`] -> [`diff`], [`explain`],
-//! [`graph`](fn@graph).
+//! [`graph`](fn@graph). A pipeline with users' services needs [`questions`] and [`compile_with`] instead of [`compile`].
 
 // Unit tests share their support with the integration tests.
 #[cfg(test)]
@@ -27,13 +27,14 @@ mod place;
 mod plan_format;
 mod readded_sources;
 mod reference;
+mod services;
 mod settings;
 mod state_loss;
 mod steps;
 pub mod types;
 mod yaml;
 
-pub use compile::{Catalog, Compiled, Options, compile};
+pub use compile::{Catalog, Compiled, Options, compile, compile_with};
 pub use diagnostic::{Diagnostic, Severity};
 pub use diff::{Action, FieldChange, ObjectChange, ObjectKind, PlanDiff, StateChange, StateVerdict, diff};
 pub use documents::ManifestText;
@@ -47,4 +48,5 @@ pub use pinned_types::{keep, keep_order, without_input};
 pub use place::{Placement, Site, Unplaced, place, place_grouped, window_bytes};
 pub use plan_format::{Newer, newer, unsupported};
 pub use reference::{Page, reference};
+pub use services::{Answers, Question, questions};
 pub use settings::{Setting, settings};

@@ -15,8 +15,8 @@ use crate::graph::{Graph, resolve};
 use crate::literals::check_variables;
 use crate::manifest::check::Checker;
 use crate::manifest::defs::{LookupDef, PipelineDef, SinkDef, SourceDef, TransformDef};
-use crate::manifest::read;
-use crate::manifest::tables::{self, API_VERSION, KINDS};
+use crate::manifest::tables::{self, API_VERSION, API_VERSIONS, KINDS};
+use crate::manifest::{read, steps};
 use crate::yaml::{Node, shown};
 
 /// A manifest file, which may hold many YAML documents.
@@ -94,6 +94,11 @@ impl Objects {
     /// The pipelines, in a fixed order.
     pub fn pipelines(&self) -> Vec<PipelineId> {
         self.graphs.keys().cloned().collect()
+    }
+
+    /// Whether a pipeline has `enabled: false`, in which case it must not be started.
+    pub fn is_disabled(&self, pipeline: &PipelineId) -> bool {
+        self.graphs.get(pipeline).is_some_and(|graph| !graph.enabled)
     }
 
     /// The location of an object's name.
@@ -311,7 +316,7 @@ impl Reader<'_> {
             }
             "Transform" => {
                 cx.object(spec, &tables::TRANSFORM);
-                Read::Transform(read::transform(&mut cx, spec))
+                Read::Transform(steps::transform(&mut cx, spec))
             }
             _ => {
                 cx.object(spec, &tables::PIPELINE);
@@ -328,7 +333,7 @@ impl Reader<'_> {
                 let help = format!("add `apiVersion: {API_VERSION}`");
                 self.diags.error_help(codes::MISSING_KEY, &root.at, "`apiVersion` is missing", help);
             }
-            Some(node) if node.text() == Some(API_VERSION) => {}
+            Some(node) if node.text().is_some_and(|text| API_VERSIONS.contains(&text)) => {}
             Some(node) => {
                 let message =
                     format!("`{}` is not a supported apiVersion", shown(node.scalar().unwrap_or_default()));

@@ -43,7 +43,8 @@ const WRITES: &str = "a string takes everything";
 
 fn connectors(registry: &Registry) -> Vec<(String, Page)> {
     let mut by_name: BTreeMap<&str, Vec<(&str, &ConnectorSpec)>> = BTreeMap::new();
-    for (word, role) in [("source", Role::Source), ("sink", Role::Sink), ("lookup", Role::Lookup)] {
+    for role in [Role::Source, Role::Sink, Role::Lookup, Role::Transform] {
+        let word = role.word();
         specs(registry, role).into_iter().for_each(|s| by_name.entry(s.name).or_default().push((word, s)));
     }
     let page = |(name, roles): (&str, Vec<(&str, &ConnectorSpec)>)| {
@@ -75,7 +76,7 @@ fn steps() -> Vec<(String, Page)> {
             write!(text, "\nValue of `{}`: {}.\n", key.name, shape_words(&key.shape)).expect(WRITES);
         }
         text.push_str(&rows.table());
-        text.push_str("\nEach step may also have `name` and `from`.\n");
+        text.push_str("\nEach step may also have `name`, `from` and `parallelism`.\n");
         (key.doc.to_owned(), Page { name: format!("steps/{}", key.name), text })
     };
     crate::steps::KINDS.iter().map(|kind| page(&kind.key)).collect()
@@ -94,7 +95,12 @@ fn objects() -> Page {
         let mut rows = Rows::default();
         rows.keys("", table);
         write!(text, "\n## {title}\n{}", rows.table()).expect(WRITES);
-        if table.connector.is_some() {
+        if table.connector == Some(Role::Transform) {
+            text.push_str(
+                "\nInstead of `steps`, it may have a [connector](README.md#connectors) that is a transform, with \
+                 `config` and `schema` next to it. So may a step.\n",
+            );
+        } else if table.connector.is_some() {
             text.push_str("\nPlus one [connector](README.md#connectors) with its settings.\n");
         }
     }

@@ -13,6 +13,7 @@ pub(crate) mod merge;
 mod parse;
 mod prelude;
 mod rate_limit;
+pub(crate) mod remote;
 mod rename;
 mod select;
 mod split;
@@ -25,6 +26,7 @@ mod validate;
 use std::fmt::Debug;
 
 use conveyor_model::step::Extension;
+use conveyor_model::transform::RemoteStep;
 use serde::de::DeserializeOwned;
 
 use self::prelude::*;
@@ -71,6 +73,11 @@ pub(crate) trait Definition: Debug + Send + Sync {
     /// What the step means when names are resolved.
     fn link(&self) -> Link<'_> {
         Link::None
+    }
+
+    /// The remote transform that it is, if any.
+    fn remote(&self) -> Option<&remote::Remote> {
+        None
     }
 }
 
@@ -167,6 +174,9 @@ pub(crate) fn operation(op: &Op) -> Box<dyn Operation + '_> {
         Op::Sql { query } => Box::new(sql::Sql(query)),
         Op::MergeByTime { column, max_bytes } => Box::new(merge::Merge { column, max_bytes: *max_bytes }),
         Op::Extension(extension) => {
+            if let Ok(Some(remote)) = RemoteStep::of(op) {
+                return Box::new(remote);
+            }
             let kind = KINDS.iter().find(|kind| kind.key.name == extension.keyword);
             match kind.and_then(|kind| (kind.load)(extension)) {
                 Some(known) => known,

@@ -28,6 +28,7 @@ pub(crate) const NOT_PUBLISHED: &str = "not-published";
 pub(crate) const NOT_READY: &str = "not-ready";
 pub(crate) const NOTHING_APPLIED: &str = "nothing-applied";
 pub(crate) const PAGE_SIZE_INVALID: &str = "page-size-invalid";
+pub(crate) const PIPELINE_DISABLED: &str = "pipeline-disabled";
 pub(crate) const PAGE_TOKEN_INVALID: &str = "page-token-invalid";
 pub(crate) const PIPELINE_NOT_IN_MANIFEST: &str = "pipeline-not-in-manifest";
 pub(crate) const PLAN_DIFFERS: &str = "plan-differs";

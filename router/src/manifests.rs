@@ -6,7 +6,9 @@ use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::Plan;
 use conveyor_model::{Error, Kind, PipelineId, Positions, Result};
-use conveyor_planner::{Catalog, Compiled, Diagnostic, Document, Objects, Options, Severity};
+use conveyor_planner::{
+    Answers, Catalog, Compiled, Diagnostic, Document, Objects, Options, Question, Severity,
+};
 
 use crate::codes;
 
@@ -40,7 +42,7 @@ pub fn positions(manifest: &Manifest) -> Positions {
 /// Compiled pipelines and their warnings.
 #[derive(Debug)]
 pub struct Loaded {
-    /// Compiled pipelines, in the order of the manifests.
+    /// Compiled pipelines, in the order of the manifests. One with `enabled: false` has a warning instead.
     pub compiled: Vec<Compiled>,
     /// Warnings.
     pub warnings: Vec<Diagnostic>,
@@ -81,10 +83,18 @@ pub async fn compile(
     let mut compiled = Vec::new();
     let mut unreachable = Vec::new();
     for id in &pipelines {
+        if parsed.objects.is_disabled(id) {
+            let message = format!("the pipeline {id} is skipped, since it has `enabled: false`");
+            let help = "set `enabled: true` to use it".to_owned();
+            warnings.extend(parsed.objects.warning(id, codes::PIPELINE_DISABLED, message, help));
+        }
         let catalog = discover(&parsed.objects, id, registry, selection).await;
-        let away = catalog.failures.values().filter(|e| e.kind() == Kind::Unavailable);
-        unreachable.extend(away.map(Error::code));
-        match conveyor_planner::compile(&parsed.objects, id, &catalog, &options) {
+        let answers = ask(&parsed.objects, id, &catalog).await;
+        let failures = catalog.failures.values();
+        let failures = failures.chain(answers.transforms.values().filter_map(|answer| answer.as_ref().err()));
+        let failures = failures.chain(answers.sinks.values().filter_map(|answer| answer.as_ref().err()));
+        unreachable.extend(failures.filter(|e| e.kind() == Kind::Unavailable).map(Error::code));
+        match conveyor_planner::compile_with(&parsed.objects, id, &catalog, &answers, &options) {
             Ok(c) => {
                 warnings.extend(c.warnings.iter().cloned());
                 compiled.push(c);
@@ -106,6 +116,22 @@ pub async fn compile(
     let away = errors.iter().all(|e| unreachable.contains(&e.code));
     errors.extend(warnings);
     Err(if away { Failure::Unreachable(errors) } else { Failure::Diagnostics(errors) })
+}
+
+/// Refuses the manifests if a selected pipeline is disabled. A cluster cannot skip it: an earlier version may be running.
+pub(crate) fn refuse_disabled(loaded: &Loaded) -> Result<(), Failure> {
+    let disabled = loaded.warnings.iter().filter(|warning| warning.code == codes::PIPELINE_DISABLED);
+    let refuse = |warning: &Diagnostic| Diagnostic {
+        severity: Severity::Error,
+        message: "a cluster takes no pipeline with `enabled: false`; an earlier version stays as it is"
+            .to_owned(),
+        help: Some(
+            "set `enabled: true` to run it, or stop an earlier version with `conveyorctl pause`".to_owned(),
+        ),
+        ..warning.clone()
+    };
+    let errors: Vec<_> = disabled.map(refuse).collect();
+    if errors.is_empty() { Ok(()) } else { Err(Failure::Diagnostics(errors)) }
 }
 
 fn split(diagnostics: Vec<Diagnostic>) -> (Vec<Diagnostic>, Vec<Diagnostic>) {
@@ -149,7 +175,8 @@ fn unknown(what: &str, all: &[PipelineId]) -> Error {
 /// Discovers one pipeline's schemas. Failures are kept for the planner to report at the object's location.
 async fn discover(objects: &Objects, id: &PipelineId, registry: &Registry, selection: &Selection) -> Catalog {
     let mut catalog = Catalog { registry: registry.clone(), ..Catalog::default() };
-    if !selection.look_outside {
+    // Without its sources' columns, a disabled pipeline is checked offline and gets no plan.
+    if !selection.look_outside || objects.is_disabled(id) {
         return catalog;
     }
     let wanted = objects.discoveries(id);
@@ -192,4 +219,29 @@ async fn discover(objects: &Objects, id: &PipelineId, registry: &Registry, selec
         }
     }
     catalog
+}
+
+/// Asks a pipeline's services, each as soon as the columns that reach it are known. None is asked if no source was discovered.
+async fn ask(objects: &Objects, id: &PipelineId, catalog: &Catalog) -> Answers {
+    let mut answers = Answers::default();
+    loop {
+        let open = conveyor_planner::questions(objects, id, catalog, &answers);
+        if open.is_empty() {
+            return answers;
+        }
+        for question in open {
+            match question {
+                Question::Transform(connector, request) => {
+                    let transform =
+                        catalog.registry.transform(&connector).expect("parsed with this registry");
+                    let answer = transform.describe(&request).await;
+                    answers.transforms.insert(request.name.to_string(), answer);
+                }
+                Question::Sink(connector, request) => {
+                    let answer = catalog.registry.sinks[connector.as_str()].describe(&request).await;
+                    answers.sinks.insert(request.name.to_string(), answer);
+                }
+            }
+        }
+    }
 }

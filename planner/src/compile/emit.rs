@@ -8,7 +8,8 @@ use conveyor_model::plan::{
     Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
 };
 use conveyor_model::step::{Op, Partitioning, Step};
-use conveyor_model::{Columns, NodeId, PipelineId};
+use conveyor_model::transform::RemoteStep;
+use conveyor_model::{Columns, NodeId};
 
 use super::flow::{Kind, Vertex, consumers};
 use super::needs::{before, everything, needed};
@@ -16,19 +17,20 @@ use super::omitted::omitted;
 use super::optimize::Optimized;
 use super::order::keys;
 use super::output::{TypeError, output};
+use super::typing::Known;
 use super::{Catalog, Options};
 use crate::graph::Graph;
 use crate::plan_format;
+use crate::services::Answers;
 use crate::steps::operation;
 
 pub(crate) fn emit(
     optimized: Optimized,
-    pipeline: &PipelineId,
-    graph: &Graph,
-    catalog: &Catalog,
+    known: Known<'_>,
     options: &Options,
     notes: &mut Vec<String>,
 ) -> Result<Plan, TypeError> {
+    let Known { pipeline, graph, catalog, answers } = known;
     let Optimized { flow, predicates } = optimized;
     let event_time = |s: usize| graph.sources[s].event_time.as_ref().map(|e| e.value.column.clone());
     let mut e = Emitter {
@@ -37,6 +39,7 @@ pub(crate) fn emit(
         flow: &flow,
         graph,
         catalog,
+        answers,
         options,
         nodes: Vec::new(),
         edges: Vec::new(),
@@ -83,9 +86,15 @@ fn starts(flow: &[Vertex]) -> Vec<bool> {
         Kind::Op(op) => op.properties().starts_node(),
         Kind::Pass => false,
     };
+    // A remote transform has its node to itself, since that node is placed next to the service.
+    let remote =
+        |vertex: &Vertex| matches!(&vertex.kind, Kind::Op(op) if op.keyword() == RemoteStep::KEYWORD);
     let fits = |vertex: &Vertex| match vertex.inputs.as_slice() {
         [port] => {
-            port.when.is_none() && count[port.from] == 1 && flow[port.from].parallelism == vertex.parallelism
+            !remote(&flow[port.from])
+                && port.when.is_none()
+                && count[port.from] == 1
+                && flow[port.from].parallelism == vertex.parallelism
         }
         _ => false,
     };
@@ -96,6 +105,7 @@ struct Emitter<'a> {
     flow: &'a [Vertex],
     graph: &'a Graph,
     catalog: &'a Catalog,
+    answers: &'a Answers,
     options: &'a Options,
     needed: Vec<BTreeSet<String>>,
     starts: Vec<bool>,
@@ -188,7 +198,7 @@ impl Emitter<'_> {
             projection,
             predicate: self.predicates.get(&source).cloned().unwrap_or_default(),
             event_time: def.event_time.as_ref().map(|e| e.value.clone()),
-            retry: def.retry,
+            retry: def.retry.unwrap_or(self.graph.retry),
         };
         self.node(v, NodeInput::Source(Box::new(plan)), NodeOutput::Edges, schema.clone());
         schema
@@ -282,13 +292,15 @@ impl Emitter<'_> {
         let sink = &self.graph.sinks[sink];
         let (connector, config) =
             sink.def.connector.as_ref().map(|c| (c.name.clone(), c.config.clone())).unwrap_or_default();
-        let best = self.catalog.registry.sinks.get(connector.as_str()).map(|c| c.delivery());
+        let described = self.answers.sinks.get(&sink.def.name.value).and_then(|answer| answer.as_ref().ok());
+        let config = described.cloned().unwrap_or(config);
+        let best = self.catalog.registry.sinks.get(connector.as_str()).map(|c| c.delivery_with(&config));
         SinkPlan {
             name: sink.def.name.value.clone(),
             delivery: best.map_or(self.graph.delivery, |b| b.min(self.graph.delivery)),
             connector,
             config,
-            retry: sink.retry,
+            retry: sink.def.retry.unwrap_or(self.graph.retry),
         }
     }
 }

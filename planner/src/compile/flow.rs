@@ -3,6 +3,8 @@
 use arrow_schema::SchemaRef;
 use conveyor_model::step::Op;
 
+use crate::diagnostic::Located;
+
 #[derive(Debug, Clone)]
 pub(crate) struct Vertex {
     /// Stable and unique in the plan.
@@ -12,6 +14,8 @@ pub(crate) struct Vertex {
     /// Its output schema; for a sink, its input schema.
     pub(crate) schema: SchemaRef,
     pub(crate) parallelism: u32,
+    /// A step's own `parallelism`.
+    pub(crate) asked: Option<Located<u32>>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

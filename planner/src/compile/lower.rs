@@ -4,6 +4,7 @@
 use arrow_schema::DataType;
 use conveyor_expr::Expr;
 use conveyor_model::step::Op;
+use conveyor_model::transform::RemoteStep;
 
 use super::output::{Tables, output};
 use super::rows::Rows;
@@ -21,6 +22,8 @@ pub(crate) struct Context<'a> {
     pub(crate) tables: &'a Tables,
     /// Name of the table that the step links to.
     pub(crate) table: Option<&'a str>,
+    /// For a remote transform: the step as its service describes it.
+    pub(crate) described: Option<RemoteStep>,
     /// Event-time columns of the sources that the step's rows come from.
     pub(crate) event_times: &'a [Option<String>],
     /// Whether failing rows are kept.

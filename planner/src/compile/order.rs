@@ -4,6 +4,8 @@ use conveyor_model::step::Partitioning;
 
 use super::Catalog;
 use super::flow::{Kind, Vertex};
+use crate::codes;
+use crate::diagnostic::Diagnostics;
 use crate::graph::Graph;
 
 /// The columns by which a sink's input must be partitioned.
@@ -51,8 +53,24 @@ pub(crate) fn preserve(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
             Kind::Sink(_) => continue,
             // It repartitions by its own keys.
             Kind::Op(op) if op.properties().partitioning != Partitioning::Any => 1,
+            _ if flow[v].asked.as_ref().is_some_and(|asked| asked.value == 1) => 1,
             _ if before.all(|other| other == first) => first,
             _ => 1,
         };
+    }
+}
+
+/// Warns about each step whose own `parallelism` was replaced to keep rows in order.
+pub(crate) fn warn_of_overruled(flow: &[Vertex], diags: &mut Diagnostics) {
+    for vertex in flow {
+        let Some(asked) = vertex.asked.as_ref().filter(|asked| asked.value != vertex.parallelism) else {
+            continue;
+        };
+        let message = format!(
+            "the step `{}` gets {} subtask(s) instead of {}, so that its rows stay in order",
+            vertex.id, vertex.parallelism, asked.value
+        );
+        let help = "remove `parallelism`: a merge by event time before the step, or a sink with keys after it, needs the order";
+        diags.warning(codes::PARALLELISM_IGNORED, &asked.at, message, help.to_owned());
     }
 }

@@ -1,12 +1,14 @@
 //! Type checking, from the sources through every step to the sinks. All errors are reported, and the
 //! resulting flow is used only if there are none.
 
+mod services;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use arrow_schema::{DataType, SchemaRef};
-use conveyor_model::nested;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::Product;
+use conveyor_model::{Error, PipelineId, nested};
 
 use super::flow::{Kind, Port, Vertex, both};
 use super::lower::{Context, lower};
@@ -20,20 +22,33 @@ use crate::graph::{From, Graph, GraphSink, GraphStep, Input};
 use crate::literals::check_placeholders;
 use crate::manifest::defs::ConnectorDef;
 use crate::names::short_hash;
+use crate::services::{Answers, Question};
 use crate::types::type_name;
 
-/// Builds the typed flow of a pipeline.
+/// A pipeline, and what is known about the systems that it uses.
+#[derive(Clone, Copy)]
+pub(crate) struct Known<'a> {
+    pub(crate) pipeline: &'a PipelineId,
+    pub(crate) graph: &'a Graph,
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) answers: &'a Answers,
+}
+
+/// Builds the typed flow of a pipeline. It is complete only if no question is returned with it.
 pub(crate) fn build(
-    graph: &Graph,
-    catalog: &Catalog,
+    known: Known<'_>,
     options: &Options,
     diags: &mut Diagnostics,
     notes: &mut Vec<String>,
-) -> Vec<Vertex> {
+) -> (Vec<Vertex>, Vec<Question>) {
+    let Known { pipeline, graph, catalog, answers } = known;
     let parallelism = graph.parallelism.unwrap_or(options.default_parallelism).max(1);
     let mut t = Typing {
+        pipeline,
         graph,
         catalog,
+        answers,
+        open: Vec::new(),
         diags,
         notes,
         parallelism,
@@ -63,7 +78,7 @@ pub(crate) fn build(
         t.sink(i, sink);
     }
     data_warnings::report(graph, catalog, &t.flow, t.diags);
-    t.flow
+    (t.flow, t.open)
 }
 
 /// A source or step that has been typed.
@@ -76,8 +91,12 @@ struct Typed {
 }
 
 struct Typing<'a> {
+    pipeline: &'a PipelineId,
     graph: &'a Graph,
     catalog: &'a Catalog,
+    answers: &'a Answers,
+    /// Questions without an answer.
+    open: Vec<Question>,
     diags: &'a mut Diagnostics,
     notes: &'a mut Vec<String>,
     parallelism: u32,
@@ -115,19 +134,25 @@ impl Typing<'_> {
         schema: SchemaRef,
         parallelism: u32,
     ) -> usize {
-        self.flow.push(Vertex { id, kind, inputs, schema, parallelism });
+        self.flow.push(Vertex { id, kind, inputs, schema, parallelism, asked: None });
         self.flow.len() - 1
     }
 
     /// Reports why something could not be discovered; says nothing where discovery was not tried.
     fn failure(&mut self, name: &str, what: &str, at: &At) {
-        if let Some(error) = self.catalog.failures.get(name) {
-            let help = error.help_text().map(str::to_owned);
-            let bare = error.to_string();
-            // A diagnostic has separate fields for the code and the help.
-            let bare = bare.split(&format!(" [{}]", error.code())).next().unwrap_or_default();
-            self.diags.error_help(error.code(), at, format!("the {what} cannot be read: {bare}"), help);
+        let catalog = self.catalog;
+        if let Some(error) = catalog.failures.get(name) {
+            self.report(&format!("the {what} cannot be read"), error, at);
         }
+    }
+
+    /// Reports a connector's error as the cause of a problem.
+    fn report(&mut self, problem: &str, error: &Error, at: &At) {
+        let help = error.help_text().map(str::to_owned);
+        let bare = error.to_string();
+        // A diagnostic has separate fields for the code and the help.
+        let bare = bare.split(&format!(" [{}]", error.code())).next().unwrap_or_default();
+        self.diags.error_help(error.code(), at, format!("{problem}: {bare}"), help);
     }
 
     fn source(&mut self, i: usize) {
@@ -143,7 +168,7 @@ impl Typing<'_> {
         };
         if let Some(found) = self.catalog.sources.get(&name) {
             self.notes.extend(found.notes.iter().map(|n| format!("{name}: {n}")));
-            self.check_duplicates(&found.schema, &name, &def.declared_at);
+            self.check_duplicates(&found.schema, "source", &name, &def.declared_at);
             self.check_depth(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
         }
         if let Some(event_time) = &def.event_time {
@@ -176,10 +201,10 @@ impl Typing<'_> {
         }
     }
 
-    fn check_duplicates(&mut self, schema: &SchemaRef, name: &str, at: &At) {
+    fn check_duplicates(&mut self, schema: &SchemaRef, what: &str, name: &str, at: &At) {
         let mut seen = BTreeSet::new();
         if let Some(field) = schema.fields().iter().find(|f| !seen.insert(f.name())) {
-            let message = format!("the source `{name}` has two columns called `{}`", field.name());
+            let message = format!("the {what} `{name}` has two columns called `{}`", field.name());
             self.diags.error_help(
                 codes::DUPLICATE_COLUMN,
                 at,
@@ -232,15 +257,18 @@ impl Typing<'_> {
         let kind = step.kind.replace('_', "-");
         let user = step.name.as_ref().unwrap_or(&kind);
         let Union { ports, rows, event_times, ordered } = self.unite(&step.inputs, &step.at, user);
-        let id = match &step.name {
-            Some(name) => format!("{}{name}", step.scope),
-            None => {
+        let id = match (&step.name, &step.object) {
+            (Some(name), _) => format!("{}{name}", step.scope),
+            (None, Some(object)) => self.unique(format!("{}{object}", step.scope)),
+            (None, None) => {
                 let identity: Vec<&str> =
                     step.table.as_deref().into_iter().chain(step.body.identity()).collect();
                 self.unique(format!("{}{kind}-{}", step.scope, short_hash(&identity)))
             }
         };
+        let described = step.body.remote().and_then(|remote| self.remote(&id, remote, &rows));
         let mut cx = Context {
+            described,
             diags: self.diags,
             notes: self.notes,
             at: &step.at,
@@ -257,9 +285,11 @@ impl Typing<'_> {
         if nested::too_deep(&rows.schema).is_none() {
             self.check_depth(&after.schema, &step.at);
         }
-        let parallelism = if ordered { 1 } else { self.parallelism };
+        let wanted = step.parallelism.as_ref().map_or(self.parallelism, |own| own.value);
+        let parallelism = if ordered { 1 } else { wanted };
         let kind = op.map_or(Kind::Pass, Kind::Op);
         let vertex = self.push(id, kind, ports, after.schema.clone(), parallelism);
+        self.flow[vertex].asked = step.parallelism.clone();
         self.at.insert(From::Step(i), Typed { vertex, rows: after, event_times, ordered });
     }
 
@@ -282,6 +312,7 @@ impl Typing<'_> {
         if let Some(connector) = &def.connector
             && let Some(found) = self.catalog.registry.sinks.get(connector.name.as_str())
         {
+            let mut accepted = true;
             if rows.is_complete() {
                 match found.check(&connector.config, &rows.schema, self.graph.mode) {
                     Ok(()) => {
@@ -295,14 +326,24 @@ impl Typing<'_> {
                         check_placeholders(connector, found.routing_setting(), &rows.schema, self.diags);
                     }
                     Err(error) => {
+                        accepted = false;
                         let help = error.help_text().map(str::to_owned);
                         self.diags.error_help(error.code(), &connector.at, error.message().to_owned(), help);
                     }
                 }
             }
-            if self.graph.delivery == Delivery::ExactlyOnce && found.delivery() == Delivery::AtLeastOnce {
+            if accepted
+                && let Some(config) = self.sink_settings(&def.name.value, connector, &rows)
+                && self.graph.delivery == Delivery::ExactlyOnce
+                && found.delivery_with(&config) == Delivery::AtLeastOnce
+            {
+                let why = if self.catalog.is_service_sink(connector) {
+                    ", since its service keeps no ledger"
+                } else {
+                    ""
+                };
                 self.notes.push(format!(
-                    "the sink `{}` ({}) delivers at least once: rows after the last commit may be written twice \
+                    "the sink `{}` ({}) delivers at least once{why}: rows after the last commit may be written twice \
                      after a crash",
                     def.name.value, connector.name
                 ));

@@ -5,6 +5,7 @@ use conveyor_model::units::{duration_ms, size_bytes};
 use serde_json::{Map, Value as Json};
 
 use super::other_tools::suggest_connector;
+use super::service::{CONFIG, has_service};
 use super::shape::{Forms, Role, Shape, Table};
 use super::tables::STEP;
 use crate::codes;
@@ -143,6 +144,8 @@ impl Checker<'_> {
         for entry in entries {
             if let Some(field) = table.fields.iter().find(|f| f.name == entry.key) {
                 self.check(&entry.node, &field.shape);
+            } else if table.connector == Some(Role::Transform) {
+                self.transform_key(node, entry, table);
             } else if table.connector.is_none() {
                 let help = did_you_mean(&entry.key, table.fields.iter().map(|f| f.name));
                 self.diags.error_help(
@@ -156,12 +159,12 @@ impl Checker<'_> {
         for field in table.fields.iter().filter(|f| f.required && !entries.iter().any(|e| e.key == f.name)) {
             self.missing(&node.at, field.name, field.doc);
         }
-        if let Some(role) = table.connector {
+        if let Some(role) = table.connector.filter(|role| *role != Role::Transform) {
             self.connector(node, table, role);
         }
     }
 
-    fn missing(&mut self, at: &At, name: &str, doc: &str) {
+    pub(super) fn missing(&mut self, at: &At, name: &str, doc: &str) {
         let at = At { path: at.path.key(name), ..at.clone() };
         self.diags.error_help(codes::MISSING_KEY, &at, format!("`{name}` is missing"), doc.to_owned());
     }
@@ -169,8 +172,9 @@ impl Checker<'_> {
     /// Keys outside the table: there must be one, and it must name a connector.
     fn connector(&mut self, node: &Node, table: &Table, role: Role) {
         let known = specs(self.registry, role);
-        let others: Vec<_> =
-            node.entries().iter().filter(|e| !table.fields.iter().any(|f| f.name == e.key)).collect();
+        let service = has_service(self.registry, node);
+        let is_own = |key: &str| service && key == CONFIG || table.fields.iter().any(|f| f.name == key);
+        let others: Vec<_> = node.entries().iter().filter(|e| !is_own(&e.key)).collect();
         let mut found = 0;
         for entry in &others {
             if known.iter().any(|s| s.name == entry.key) {
@@ -439,6 +443,7 @@ pub(crate) fn specs(registry: &Registry, role: Role) -> Vec<&'static ConnectorSp
         Role::Source => registry.sources.values().map(|c| c.spec()).collect(),
         Role::Sink => registry.sinks.values().map(|c| c.spec()).collect(),
         Role::Lookup | Role::InlineLookup => registry.lookups.values().map(|c| c.spec()).collect(),
+        Role::Transform => registry.lookups.values().filter_map(|c| Some(c.as_transform()?.spec())).collect(),
     }
 }
 

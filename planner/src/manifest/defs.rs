@@ -25,7 +25,7 @@ pub(crate) struct SourceDef {
     pub(crate) declared_at: At,
     pub(crate) event_time: Option<Located<EventTime>>,
     pub(crate) parallelism: Option<u32>,
-    pub(crate) retry: Retry,
+    pub(crate) retry: Option<Retry>,
 }
 
 #[derive(Debug, Clone)]
@@ -53,6 +53,10 @@ pub(crate) struct LookupDef {
 #[derive(Debug, Clone)]
 pub(crate) struct TransformDef {
     pub(crate) steps: Vec<StepDef>,
+    /// It has a connector instead of `steps`, which is its only step.
+    pub(crate) is_remote: bool,
+    /// For the steps that have none of their own.
+    pub(crate) parallelism: Option<Located<u32>>,
 }
 
 /// A reference by name, or an inline object.
@@ -66,6 +70,9 @@ pub(crate) enum Named<T> {
 pub(crate) struct PipelineDef {
     pub(crate) namespace: String,
     pub(crate) name: Located<String>,
+    pub(crate) enabled: bool,
+    /// For sources and sinks without a `retry`.
+    pub(crate) retry: Retry,
     pub(crate) mode: Mode,
     pub(crate) delivery: Delivery,
     pub(crate) checkpoint_ms: u64,
@@ -84,6 +91,7 @@ pub(crate) struct PipelineDef {
 pub(crate) struct StepDef {
     pub(crate) name: Option<Located<String>>,
     pub(crate) from: Vec<Located<String>>,
+    pub(crate) parallelism: Option<Located<u32>>,
     pub(crate) at: At,
     /// Its keyword.
     pub(crate) kind: &'static str,

@@ -10,7 +10,8 @@ use conveyor_model::units::duration_ms;
 use serde_json::{Map, Value as Json};
 
 use super::check::{Checker, specs};
-use super::defs::{ConnectorDef, LookupDef, Named, PipelineDef, SinkDef, SourceDef, TransformDef};
+use super::defs::{ConnectorDef, LookupDef, Named, PipelineDef, SinkDef, SourceDef};
+use super::service::is_service;
 use super::shape::{Role, Table};
 use super::steps::steps;
 use super::tables;
@@ -116,7 +117,16 @@ fn retry(node: &Node) -> Option<Retry> {
     })
 }
 
-fn parallelism(node: &Node) -> Option<u32> {
+/// The default retry policy, with the delays that `dlq` sets.
+fn default_retry(dlq: Option<&Node>) -> Retry {
+    let ms = |key| u64::try_from(integer(dlq?, key)?).ok();
+    let default = Retry::default();
+    let max_ms = ms("maxRetryBackoffMs");
+    let base_ms = ms("retryBackoffMs").unwrap_or(default.base_ms);
+    Retry { base_ms, max_ms: max_ms.unwrap_or(default.max_ms.max(base_ms)), ..default }
+}
+
+pub(super) fn parallelism(node: &Node) -> Option<u32> {
     integer(node, "parallelism").and_then(|v| v.try_into().ok())
 }
 
@@ -131,7 +141,10 @@ pub(crate) fn connector(
     let others = node.entries().iter().filter(|e| !table.fields.iter().any(|f| f.name == e.key));
     let (entry, spec) = others.filter_map(|e| Some((e, known.iter().find(|s| s.name == e.key)?))).next()?;
     let before = cx.diags.errors();
-    let config = cx.settings(&entry.node, spec.fields);
+    let config = match is_service(cx.registry, spec.name) {
+        true => cx.service_settings(node, entry, spec),
+        false => cx.settings(&entry.node, spec.fields),
+    };
     (cx.diags.errors() == before).then(|| ConnectorDef {
         name: spec.name.to_owned(),
         config,
@@ -165,7 +178,7 @@ pub(crate) fn source(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -
         declared_at: node.get("schema").map_or_else(|| name.at.clone(), |n| n.at.clone()),
         event_time,
         parallelism: parallelism(node),
-        retry: retry(node).unwrap_or_default(),
+        retry: retry(node),
         name,
     }
 }
@@ -193,15 +206,6 @@ pub(crate) fn lookup(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -
         declared: fields(node.get("schema")),
         refresh_ms: duration(node, "refresh"),
     }
-}
-
-pub(crate) fn transform(cx: &mut Checker<'_>, node: &Node) -> TransformDef {
-    if let Some(list) = node.get("steps")
-        && list.items().is_empty()
-    {
-        cx.diags.error(codes::EMPTY_TRANSFORM, &list.at, "a Transform needs at least one step");
-    }
-    TransformDef { steps: steps(cx, node.get("steps")) }
 }
 
 pub(crate) fn pipeline(
@@ -237,6 +241,8 @@ pub(crate) fn pipeline(
     PipelineDef {
         namespace,
         name,
+        enabled: boolean(node, "enabled").unwrap_or(true),
+        retry: default_retry(node.get("dlq")),
         mode: if word(node, "mode") == "job" { Mode::Job } else { Mode::Streaming },
         delivery: match word(node, "delivery") {
             "at_least_once" => Delivery::AtLeastOnce,

@@ -58,6 +58,8 @@ pub(crate) enum Role {
     Lookup,
     /// A lookup step, where a connector may replace the table name.
     InlineLookup,
+    /// A step or Transform, where a connector to a service may replace the operation or `steps`.
+    Transform,
 }
 
 impl Role {
@@ -66,6 +68,7 @@ impl Role {
             Role::Source => "source",
             Role::Sink => "sink",
             Role::Lookup | Role::InlineLookup => "lookup",
+            Role::Transform => "transform",
         }
     }
 }

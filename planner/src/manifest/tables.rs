@@ -4,6 +4,8 @@ use super::shape::{Forms, Key, Role, Shape, Table, key, of_store, required};
 use crate::steps;
 
 pub(crate) const API_VERSION: &str = "etl.router/v1";
+/// [`API_VERSION`] and its aliases.
+pub(crate) const API_VERSIONS: &[&str] = &[API_VERSION, "conveyor.router/v1", "conveyor.etl/v1"];
 /// Kinds; each also with the prefix `Etl`.
 pub(crate) const KINDS: &[&str] = &["Source", "Transform", "Lookup", "Sink", "Pipeline"];
 /// Maximum subtasks per node.
@@ -13,6 +15,7 @@ pub(crate) const NAMES: Shape =
     Shape::Either(Forms { scalar: Some(&Shape::Text), list: Some(&Shape::List(&Shape::Text)), map: None });
 pub(crate) const TYPES: Shape = Shape::Map(&Shape::Type);
 const RETRIES: Shape = Shape::Integer { min: 0, max: 1_000_000 };
+const BACKOFF_MS: Shape = Shape::Integer { min: 1, max: 86_400_000 };
 const PARALLELISM: Shape = Shape::Integer { min: 1, max: MAX_PARALLELISM };
 
 pub(crate) static METADATA: Table = Table {
@@ -108,8 +111,15 @@ pub(crate) static LOOKUP: Table = Table {
 };
 
 pub(crate) static TRANSFORM: Table = Table {
-    connector: None,
-    fields: &[required("steps", Shape::List(&STEP_FORM), "Steps, applied in order.")],
+    connector: Some(Role::Transform),
+    fields: &[
+        key("steps", Shape::List(&STEP_FORM), "Steps, applied in order."),
+        key(
+            "parallelism",
+            PARALLELISM,
+            "Number of subtasks of its steps; the pipeline's parallelism by default.",
+        ),
+    ],
 };
 
 static CHECKPOINT: Table = Table {
@@ -155,6 +165,16 @@ static DLQ: Table = Table {
             Shape::Bool,
             "Also read columns that no step or sink uses, so that dead letters contain them; `false` by default.",
         ),
+        key(
+            "retryBackoffMs",
+            BACKOFF_MS,
+            "`retry.base` in milliseconds, for sources and sinks without a `retry`.",
+        ),
+        key(
+            "maxRetryBackoffMs",
+            BACKOFF_MS,
+            "`retry.max` in milliseconds, for sources and sinks without a `retry`.",
+        ),
         of_store(0),
         of_store(1),
         of_store(2),
@@ -177,6 +197,11 @@ static STEP_FORM: Shape =
 pub(crate) static PIPELINE: Table = Table {
     connector: None,
     fields: &[
+        key(
+            "enabled",
+            Shape::Bool,
+            "If `false`, `run` skips the pipeline and a cluster refuses it; `true` by default.",
+        ),
         key(
             "mode",
             Shape::OneOf(&["streaming", "job"]),
@@ -244,18 +269,20 @@ pub(crate) const PICK: Shape = Shape::Either(Forms {
 });
 
 /// Keys of a step besides its kind.
-const STEP_COMMON: [Key; 2] = [
+const STEP_COMMON: [Key; 3] = [
     key("name", Shape::Name, "Name, used in `from` and to keep the step's state across edits."),
     key(
         "from",
         NAMES,
         "Steps or sources to read from; the previous step by default. Several inputs form a union.",
     ),
+    key("parallelism", PARALLELISM, "Number of subtasks; the pipeline's parallelism by default."),
 ];
-pub(crate) static STEP: Table = Table { connector: None, fields: &STEP_KEYS };
+pub(crate) static STEP: Table = Table { connector: Some(Role::Transform), fields: &STEP_KEYS };
 static STEP_KEYS: [Key; STEP_COMMON.len() + steps::KINDS.len()] = {
     let mut keys = [STEP_COMMON[0]; STEP_COMMON.len() + steps::KINDS.len()];
     keys[1] = STEP_COMMON[1];
+    keys[2] = STEP_COMMON[2];
     let mut i = 0;
     while i < steps::KINDS.len() {
         keys[STEP_COMMON.len() + i] = steps::KINDS[i].key;

@@ -110,6 +110,7 @@ impl Control {
             selection.restore = self.positions(documents).await;
         }
         let loaded = manifests::compile(documents, &selection, &self.0.registry).await?;
+        manifests::refuse_disabled(&loaded)?;
         let mut all = Vec::new();
         for compiled in loaded.compiled {
             let id = compiled.plan.pipeline.clone();

@@ -1,0 +1,86 @@
+//! Types remote transforms and service sinks from their services' answers, and collects the questions that are still open.
+
+use std::sync::Arc;
+
+use conveyor_model::sink::SinkRequest;
+use conveyor_model::transform::{RemoteStep, TransformRequest};
+use conveyor_model::{Columns, Error};
+use serde_json::Value as Json;
+
+use super::Typing;
+use crate::codes;
+use crate::compile::output::normal;
+use crate::compile::rows::Rows;
+use crate::diagnostic::{At, did_you_mean};
+use crate::manifest::defs::ConnectorDef;
+use crate::services::Question;
+use crate::steps::remote::Remote;
+
+impl Typing<'_> {
+    /// The step as its service describes it; `None` if there is no usable answer.
+    pub(super) fn remote(&mut self, id: &str, step: &Remote, rows: &Rows) -> Option<RemoteStep> {
+        if !rows.is_complete() {
+            return None;
+        }
+        let (ConnectorDef { name: connector, config, at }, answers) = (&step.connector, self.answers);
+        let Some(answer) = answers.transforms.get(id) else {
+            let (input, declared) = (rows.schema.clone(), step.declared.clone());
+            let request = TransformRequest { name: Arc::from(id), config: config.clone(), input, declared };
+            self.open.push(Question::Transform(connector.clone(), request));
+            return None;
+        };
+        let described = answer.as_ref().map_err(|error| self.unusable("step", id, error, at)).ok()?;
+        self.notes.extend(described.notes.iter().map(|note| format!("{id}: {note}")));
+        let (before, input) = (self.diags.errors(), Columns::of(&rows.schema));
+        for column in described.reads.iter().filter(|column| !input.has(column)) {
+            let help = did_you_mean(column, rows.schema.fields().iter().map(|f| f.name().as_str()));
+            let message = format!("the step `{id}` reads the column `{column}`, which its input lacks");
+            self.diags.error_help(codes::UNKNOWN_COLUMN, at, message, help);
+        }
+        if described.output.fields().is_empty() {
+            let help = "declare them next to the connector, as in `schema: {id: int64}`".to_owned();
+            self.diags.error_help(codes::NO_COLUMNS, at, format!("the step `{id}` returns no columns"), help);
+        }
+        self.check_duplicates(&described.output, "step", id, at);
+        (self.diags.errors() == before).then(|| RemoteStep {
+            connector: connector.clone(),
+            config: described.config.clone(),
+            reads: described.reads.clone(),
+            output: normal(&described.output),
+        })
+    }
+
+    /// The settings that a sink is planned with; `None` if it names a service and there is no usable answer.
+    pub(super) fn sink_settings(
+        &mut self,
+        name: &str,
+        connector: &ConnectorDef,
+        rows: &Rows,
+    ) -> Option<Json> {
+        if !self.catalog.is_service_sink(connector) {
+            return Some(connector.config.clone());
+        }
+        let answers = self.answers;
+        match answers.sinks.get(name) {
+            Some(Ok(config)) => return Some(config.clone()),
+            Some(Err(error)) => self.unusable("sink", name, error, &connector.at),
+            None if rows.is_complete() => {
+                let request = SinkRequest {
+                    pipeline: self.pipeline.clone(),
+                    name: Arc::from(name),
+                    config: connector.config.clone(),
+                    schema: rows.schema.clone(),
+                    mode: self.graph.mode,
+                    delivery: self.graph.delivery,
+                };
+                self.open.push(Question::Sink(connector.name.clone(), request));
+            }
+            None => {}
+        }
+        None
+    }
+
+    fn unusable(&mut self, what: &str, name: &str, error: &Error, at: &At) {
+        self.report(&format!("the {what} `{name}` cannot be planned"), error, at);
+    }
+}

@@ -1,0 +1,60 @@
+//! A remote transform: a step whose key is a connector, and whose rows a user's service computes.
+
+use conveyor_model::transform::RemoteStep;
+use serde_json::Value as Json;
+
+use super::prelude::*;
+use crate::manifest::defs::ConnectorDef;
+
+/// As written. It is planned from its service's answer, in `compile/typing/services.rs`.
+#[derive(Debug)]
+pub(crate) struct Remote {
+    pub(crate) connector: ConnectorDef,
+    /// The output columns that the manifest declares.
+    pub(crate) declared: Vec<FieldRef>,
+    /// The settings that say which service it is. Others may change during a repair, after which dead letters must find the step.
+    pub(crate) service: String,
+}
+
+impl Definition for Remote {
+    /// It has no keyword to be read by: see `manifest/service.rs`.
+    fn read(_: &mut Checker<'_>, _: &Node) -> Option<Self> {
+        None
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        vec![&self.service]
+    }
+
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        if cx.described.is_none() {
+            cx.after = Rows::unknown();
+        }
+        cx.described.take().map(Op::from)
+    }
+
+    fn remote(&self) -> Option<&Remote> {
+        Some(self)
+    }
+}
+
+impl Operation for RemoteStep {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        for column in &self.reads {
+            input.field(column)?;
+        }
+        Ok(self.output.clone())
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, _: &SchemaRef) {
+        *columns = self.reads.iter().cloned().collect();
+    }
+
+    fn describe(&self) -> String {
+        let settings = self.config.as_object().into_iter().flatten().map(|(name, value)| match value {
+            Json::String(text) => format!("{name}: {text}"),
+            other => format!("{name}: {other}"),
+        });
+        format!("{} {{{}}}, sending {}", self.connector, list(settings), self.reads.join(", "))
+    }
+}

@@ -9,6 +9,7 @@ use conveyor_model::dead_letter::DeadLetterContext;
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Outlet};
 use conveyor_model::plan::{Node, NodeInput, NodeOutput, Partition, Plan, SourcePlan};
 use conveyor_model::source::{Source, SourceContext};
+use conveyor_model::step::Step;
 use conveyor_model::{Error, Result, TaskId, level};
 
 use crate::batch_size::BatchSizer;
@@ -23,6 +24,7 @@ use crate::member::Portion;
 use crate::metrics::{ChannelMetrics, Metrics};
 use crate::operator::{BuildContext, StepInfo};
 use crate::publish;
+use crate::remote::Remote;
 use crate::restore::{Run, StartState};
 use crate::staging::Rows;
 use crate::task::Shared;
@@ -177,7 +179,8 @@ impl Builder<'_> {
             NodeOutput::Edges => Output::Edges(self.fan_out(node, id, outlets)?),
             NodeOutput::Sink(_) => self.sink(node, id).await?,
         };
-        let (chain, mut runs) = self.chain(node, id).await?;
+        let remote = self.remote(node, id).await?;
+        let (chain, mut runs) = self.chain(node, &node.steps[usize::from(remote.is_some())..], id).await?;
         let opened = match &node.input {
             NodeInput::Source(source) => Some((source, self.source(node, source, id).await?)),
             NodeInput::Edges => None,
@@ -195,7 +198,7 @@ impl Builder<'_> {
                     let mut subtasks = 0..self.plan().node(from).parallelism;
                     subtasks.any(|subtask| !self.part.tasks.contains(&TaskId { node: from, subtask }))
                 });
-                Ok(Task::Stage(Box::new(StageTask { worker, inlets, whole: false, from_afar })))
+                Ok(Task::Stage(Box::new(StageTask { worker, inlets, remote, whole: false, from_afar })))
             }
             Some((source, mut opened)) => {
                 let restore = self.restored.positions(&node.name);
@@ -271,17 +274,26 @@ impl Builder<'_> {
         })
     }
 
+    /// Opens the remote transform that a node starts with, if any.
+    async fn remote(&self, node: &Node, id: TaskId) -> Result<Option<Remote>> {
+        let (NodeInput::Edges, Some(step)) = (&node.input, node.steps.first()) else { return Ok(None) };
+        let waiting = self.metrics.node(node.id).waits().place();
+        let opened = Remote::open(step, id.subtask, &self.components.registry, &self.shared, waiting);
+        opened.await.map_err(|e| e.at(&step.name))
+    }
+
     /// Builds a task's operator chain and restores its state; also returns the stored runs it resumes from.
-    async fn chain(&self, node: &Node, id: TaskId) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
+    async fn chain(&self, node: &Node, steps: &[Step], id: TaskId) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
+        let lookups = self.lookups.for_task(self.metrics.node(node.id).waits(), &self.shared.progress);
         let context = BuildContext {
             subtask: id.subtask,
             parallelism: node.parallelism,
-            lookups: self.lookups,
+            lookups: &lookups,
             secrets: self.components.secrets.as_ref(),
             clock: self.shared.clock.clone(),
             room: self.shared.config.room.clone(),
         };
-        let mut chain = Chain::new(operators::build_chain(&node.steps, &context)?);
+        let mut chain = Chain::new(operators::build_chain(steps, &context)?);
         let state = self.components.state.as_ref();
         let runs = self.restored.give(&mut chain, (id.subtask, node.parallelism), state).await?;
         Ok((chain, runs))

@@ -16,9 +16,12 @@ use arrow::compute::concat_batches;
 use conveyor_model::connector::Registry;
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::plan::LookupPlan;
+use conveyor_model::progress::Progress;
 use conveyor_model::step::LookupStep;
+use conveyor_model::waits::Waits;
 use conveyor_model::{Error, Result};
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::codes;
@@ -163,6 +166,12 @@ impl LookupTables {
         Ok(all)
     }
 
+    /// The same tables for one task, to which queries by key report their waits.
+    pub(crate) fn for_task(&self, waits: &Waits, progress: &watch::Receiver<Progress>) -> Self {
+        let keyed = self.keyed.iter().map(|(key, table)| (key.clone(), table.for_task(waits, progress)));
+        Self { tables: self.tables.clone(), keyed: keyed.collect() }
+    }
+
     /// Whether the table is loaded.
     pub fn has(&self, table: &str) -> bool {
         self.tables.contains_key(table) && !self.keyed.keys().any(|(name, _)| name == table)
@@ -272,7 +281,7 @@ async fn open_keyed(
         let table = connector.keyed(&request, &keys).await.map_err(|e| e.at(format!("lookup {name}")))?;
         let Some(table) = table else { return Ok(Vec::new()) };
         let refresh = lookup.refresh_ms.map(Duration::from_millis);
-        all.push((keys, Keyed::new(name, table, refresh)));
+        all.push((keys, Keyed::new(name, table, refresh, connector.service(&lookup.config).is_some())));
     }
     Ok(all)
 }

@@ -289,6 +289,7 @@ impl Member {
             uncommitted: AtomicU64::new(0),
             changed: AtomicBool::new(true),
             event_times: event_times(plan),
+            remote_calls: Arc::default(),
         }
     }
 

@@ -157,7 +157,7 @@ pub struct NodeSnapshot {
     pub idle: bool,
     /// Whether any of its subtasks runs in this process.
     pub here: bool,
-    /// Why a source or sink is stalled; the oldest reason if there are several.
+    /// Why it is stalled; the oldest reason if there are several.
     pub waits: Option<Wait>,
 }
 

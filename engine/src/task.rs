@@ -23,7 +23,7 @@ use conveyor_model::progress::{Progress, Report};
 use conveyor_model::state::StateStore;
 use conveyor_model::{Clock, Incarnation};
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{RwLock, mpsc, watch};
 
 use crate::config::Config;
 use crate::error_ratio::ErrorRatio;
@@ -50,6 +50,9 @@ pub(crate) struct Shared {
     pub(crate) changed: AtomicBool,
     /// Event-time column by source name.
     pub(crate) event_times: BTreeMap<String, String>,
+    /// Held shared by each call to a remote transform, and exclusively by one whose rows may have crashed a service. It covers all
+    /// subtasks and steps, since they may use the same service.
+    pub(crate) remote_calls: Arc<RwLock<()>>,
 }
 
 impl Shared {

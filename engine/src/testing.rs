@@ -4,6 +4,7 @@ pub(crate) mod connectors;
 pub(crate) mod feeds;
 pub(crate) mod paused;
 pub(crate) mod plans;
+pub(crate) mod service;
 pub(crate) mod stores;
 
 use std::ops::Range;

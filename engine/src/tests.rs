@@ -2,6 +2,7 @@
 
 mod faults;
 mod laws;
+mod remote;
 mod sinks;
 mod slow;
 mod staged;

@@ -1,15 +1,18 @@
 //! Tasks that take their rows from edges.
 
-use conveyor_model::{Result, RowCounters, Watermark};
+use conveyor_model::{Batch, Result, RowCounters, Watermark};
 use futures::FutureExt;
 
 use super::worker::{SourceProgress, Worker};
 use crate::edge::inlet_set::{Arrival, InletSet};
+use crate::remote::{Answered, Next, Remote};
 
 /// A task with inlets.
 pub(crate) struct StageTask {
     pub(crate) worker: Worker,
     pub(crate) inlets: InletSet,
+    /// The remote transform between the inlets and the chain.
+    pub(crate) remote: Option<Remote>,
     /// The inlets have reached the final watermark.
     pub(crate) whole: bool,
     /// Some of its rows come from another process.
@@ -37,22 +40,21 @@ impl StageTask {
             }
             self.pause().await?;
             match self.next().await? {
-                Some(arrival) => {
-                    self.take(arrival).await?;
-                    tokio::task::yield_now().await;
-                }
+                Some(Next::Arrival(arrival)) => self.take(arrival).await?,
+                Some(Next::Answered(answered)) => self.answered(*answered).await?,
                 None => continue,
             }
+            tokio::task::yield_now().await;
         }
     }
 
     /// The next arrival, or `None` on a control loop update. Flushes buffered rows before waiting.
-    async fn next(&mut self) -> Result<Option<Arrival>> {
-        if let Some(arrival) = self.inlets.next().now_or_never() {
+    async fn next(&mut self) -> Result<Option<Next>> {
+        if let Some(arrival) = input(&mut self.inlets, &mut self.remote).now_or_never() {
             return arrival.map(Some);
         }
         if let Some(until) = self.worker.linger()
-            && let Ok(arrival) = tokio::time::timeout_at(until, self.inlets.next()).await
+            && let Ok(arrival) = tokio::time::timeout_at(until, input(&mut self.inlets, &mut self.remote)).await
         {
             return arrival.map(Some);
         }
@@ -60,7 +62,7 @@ impl StageTask {
         // Both are cancel-safe: the set keeps what it took, and the newest progress is read again.
         tokio::select! {
             biased;
-            arrival = self.inlets.next() => arrival.map(Some),
+            arrival = input(&mut self.inlets, &mut self.remote) => arrival.map(Some),
             () = self.worker.progress_changed() => Ok(None),
         }
     }
@@ -73,13 +75,34 @@ impl StageTask {
         Ok(())
     }
 
+    fn count_input(&mut self, batch: &Batch) {
+        if self.from_afar {
+            self.worker.shared.ratio.arrived(batch.origin(), self.worker.shared.now_us());
+        }
+        self.worker.count(RowCounters { rows_in: batch.num_rows() as u64, ..RowCounters::default() });
+    }
+
+    /// Passes on the result of a call, and tells the transform how long all that follows it has taken.
+    async fn answered(&mut self, answered: Answered) -> Result<()> {
+        let Answered { input, flow, watermark } = answered;
+        let began_us = self.worker.shared.now_us();
+        self.count_input(&input);
+        self.worker.answer(flow).await?;
+        if let Some(watermark) = watermark {
+            self.worker.advance(watermark).await?;
+        }
+        self.worker.flush().await?;
+        self.pause().await?;
+        if let Some(remote) = &mut self.remote {
+            remote.passed_on(input.num_rows(), self.worker.shared.now_us().saturating_sub(began_us));
+        }
+        Ok(())
+    }
+
     async fn take(&mut self, arrival: Arrival) -> Result<()> {
         match arrival {
             Arrival::Data(batch) => {
-                if self.from_afar {
-                    self.worker.shared.ratio.arrived(batch.origin(), self.worker.shared.now_us());
-                }
-                self.worker.count(RowCounters { rows_in: batch.num_rows() as u64, ..RowCounters::default() });
+                self.count_input(&batch);
                 self.worker.rows(batch).await
             }
             Arrival::Barrier(epoch) => self.worker.barrier(epoch, SourceProgress::default()).await,
@@ -93,5 +116,13 @@ impl StageTask {
             Arrival::Awake => self.worker.set_idle(false).await,
             Arrival::End => self.worker.end(self.whole).await,
         }
+    }
+}
+
+/// What comes next from the inlets, through the remote transform if there is one. Cancel-safe.
+async fn input(inlets: &mut InletSet, remote: &mut Option<Remote>) -> Result<Next> {
+    match remote {
+        Some(remote) => remote.next(inlets).await,
+        None => inlets.next().await.map(Next::Arrival),
     }
 }

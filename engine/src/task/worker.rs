@@ -216,6 +216,19 @@ impl Worker {
         self.process_input(ready).await
     }
 
+    /// Takes the result of the remote transform before the chain.
+    ///
+    /// # Errors
+    /// As for `rows`.
+    pub(crate) async fn answer(&mut self, mut flow: Flow) -> Result<()> {
+        let batches = std::mem::take(&mut flow.batches);
+        self.carry(flow).await?;
+        for batch in batches {
+            self.rows(batch).await?;
+        }
+        Ok(())
+    }
+
     /// Processes rows that have left `input`, and the watermark that has waited for them.
     async fn process_input(&mut self, batches: Vec<Batch>) -> Result<()> {
         for batch in batches {

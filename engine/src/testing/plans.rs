@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use super::connectors::{NumberConnector, Numbers, Row, Target, TargetConnector};
 use super::feeds::{FeedConnector, Feeds};
+use super::service::{Service, ServiceConnector};
 use super::stores::{MemoryDlq, NoSecrets};
 use crate::{Config, EngineComponents, Metrics, PreviousPlan, Shutdown, Summary, SystemClock, run};
 
@@ -35,6 +36,8 @@ pub(crate) struct World {
     pub(crate) before: Option<PreviousPlan>,
     /// What sources of connector `feed` read.
     pub(crate) feeds: Feeds,
+    /// What transforms and lookups of connector `service` call.
+    pub(crate) service: Arc<Service>,
     numbers: Numbers,
 }
 
@@ -58,6 +61,7 @@ impl World {
             clock: Arc::new(SystemClock::new()),
             before: None,
             feeds: Feeds::default(),
+            service: Arc::default(),
             numbers,
         }
     }
@@ -69,6 +73,7 @@ impl World {
         registry.sources.insert("memory", Arc::new(source));
         registry.sources.insert("feed", Arc::new(FeedConnector(self.feeds.clone())));
         registry.sinks.insert("memory", Arc::new(TargetConnector(self.targets.clone())));
+        registry.lookups.insert("service", Arc::new(ServiceConnector(self.service.clone())));
         EngineComponents {
             registry,
             manifests: self.store.clone(),

@@ -283,7 +283,12 @@ impl Builder<'_> {
     }
 
     /// Builds a task's operator chain and restores its state; also returns the stored runs it resumes from.
-    async fn chain(&self, node: &Node, steps: &[Step], id: TaskId) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
+    async fn chain(
+        &self,
+        node: &Node,
+        steps: &[Step],
+        id: TaskId,
+    ) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
         let lookups = self.lookups.for_task(self.metrics.node(node.id).waits(), &self.shared.progress);
         let context = BuildContext {
             subtask: id.subtask,

@@ -72,7 +72,9 @@ struct Slot {
 
 enum State {
     /// Not sent yet. `alone` if no other call may be in flight with it.
-    Queued { alone: bool },
+    Queued {
+        alone: bool,
+    },
     /// In flight, under this number.
     Sent(u64),
     Answered(Answer),
@@ -116,10 +118,14 @@ impl Remote {
     ) -> Result<Option<Self>> {
         let Some(remote) = RemoteStep::of(&step.op)? else { return Ok(None) };
         let connector = registry.transform(&remote.connector).ok_or_else(|| {
-            Error::bad_input(codes::CONNECTOR_MISSING, format!("there is no transform connector {}", remote.connector))
+            Error::bad_input(
+                codes::CONNECTOR_MISSING,
+                format!("there is no transform connector {}", remote.connector),
+            )
         })?;
-        let lacking =
-            |e| Error::runtime(codes::PLAN_MISMATCH, "the step's input lacks a column that it reads").because(e);
+        let lacking = |e| {
+            Error::runtime(codes::PLAN_MISMATCH, "the step's input lacks a column that it reads").because(e)
+        };
         let reads = remote.reads.iter().map(|column| step.input.index_of(column).map_err(lacking));
         let reads = reads.collect::<Result<Vec<_>>>()?;
         let context = TransformContext {
@@ -217,7 +223,8 @@ impl Remote {
         loop {
             let is_queued = |slot: &Slot| matches!(slot.state, State::Queued { .. });
             let active = self.window.iter().filter(|&slot| !is_queued(slot));
-            let (calls, bytes) = active.fold((0, 0), |(calls, bytes), slot| (calls + 1, bytes + slot.input.bytes));
+            let (calls, bytes) =
+                active.fold((0, 0), |(calls, bytes), slot| (calls + 1, bytes + slot.input.bytes));
             let Some(at) = self.window.iter().position(is_queued) else {
                 // A few rows wait for more while a call is in flight, so that small batches do not use up the calls.
                 let is_due = self.has_full_call() || self.held.is_some() || self.window.is_empty();
@@ -254,7 +261,8 @@ impl Remote {
             if has > most_rows {
                 let share = first.bytes * most_rows as u64 / has as u64;
                 parts.push(first.rows.slice(0, most_rows));
-                (first.rows, first.bytes) = (first.rows.slice(most_rows, has - most_rows), first.bytes - share);
+                (first.rows, first.bytes) =
+                    (first.rows.slice(most_rows, has - most_rows), first.bytes - share);
                 (rows, bytes) = (most_rows, share);
                 break;
             }
@@ -273,8 +281,11 @@ impl Remote {
     /// Handles the end of a call.
     fn settle(&mut self, ended: Result<(u64, Result<Outcome>), JoinError>) -> Result<()> {
         let (number, outcome) = ended.map_err(|e| {
-            Error::runtime(codes::TASK_PANICKED, "a call to a service ended in a panic: this is a bug in Conveyor")
-                .because(e)
+            Error::runtime(
+                codes::TASK_PANICKED,
+                "a call to a service ended in a panic: this is a bug in Conveyor",
+            )
+            .because(e)
         })?;
         let at = self.window.iter().position(|slot| matches!(slot.state, State::Sent(n) if n == number));
         let at = at.expect("a call keeps its slot until it ends");
@@ -295,7 +306,8 @@ impl Remote {
             self.window[at].state = State::Answered(Answer { rows: Vec::new(), failed: vec![(0, error)] });
             return Ok(());
         }
-        let Input { rows: whole, mut watermark, .. } = self.window.remove(at).expect("it was just found").input;
+        let Input { rows: whole, mut watermark, .. } =
+            self.window.remove(at).expect("it was just found").input;
         let each = rows.div_ceil(PARTS);
         // From the last part, which gets the watermark.
         for from in (0..rows).step_by(each).rev() {

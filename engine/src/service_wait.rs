@@ -91,9 +91,9 @@ impl ServiceWait {
                 "the pipeline stops without a last commit, because a service has not answered for {} s",
                 DRAIN_LIMIT.as_secs()
             );
-            return Err(Error::new(Kind::Unavailable, codes::SERVICE_SILENT, what)
-                .because(why)
-                .help("check the service; the pipeline resumes from its committed epoch when it is started again"));
+            return Err(Error::new(Kind::Unavailable, codes::SERVICE_SILENT, what).because(why).help(
+                "check the service; the pipeline resumes from its committed epoch when it is started again",
+            ));
         }
         Ok(())
     }

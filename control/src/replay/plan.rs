@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use arrow::datatypes::{Schema, SchemaRef};
 use conveyor_model::connector::Registry;
+use conveyor_model::credit::MAX_WINDOW;
 use conveyor_model::plan::{
     BRANCH, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Retry, SourcePlan,
 };
 use conveyor_model::predicate::Predicate;
+use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, NodeId, PipelineId, Result};
 
 use super::source::{CONNECTOR, Config};
@@ -138,6 +140,11 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
         ..at.clone()
     };
     let mut derived = below(plan, first, entry.branch.as_ref());
+    if let Some(step) = at.steps.get(entry.skip)
+        && RemoteStep::of(&step.op)?.is_some()
+    {
+        detach_source(&mut derived, &entry.schema);
+    }
     derived.pipeline = id;
     derived.mode = Mode::Job;
     for node in &mut derived.nodes {
@@ -150,6 +157,36 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
     // All rows of a replay have failed before, so their failure ratio says nothing about the live data.
     derived.dlq.max_ratio = 1.0;
     Ok(derived)
+}
+
+/// Moves the source of the first node into a node of its own, since a remote transform takes its rows from edges.
+fn detach_source(plan: &mut Plan, schema: &SchemaRef) {
+    plan.nodes.iter_mut().for_each(|node| node.id.0 += 1);
+    for edge in &mut plan.edges {
+        (edge.from.0, edge.to.0) = (edge.from.0 + 1, edge.to.0 + 1);
+    }
+    let first = &mut plan.nodes[0];
+    let source = Node {
+        id: NodeId(0),
+        name: format!("{}.{CONNECTOR}", first.name),
+        parallelism: 1,
+        input: std::mem::replace(&mut first.input, NodeInput::Edges),
+        steps: Vec::new(),
+        output: NodeOutput::Edges,
+        schema: schema.clone(),
+    };
+    let edge = Edge {
+        name: format!("{}->{}", source.name, first.name),
+        from: source.id,
+        to: first.id,
+        partition: Partition::Forward,
+        when: None,
+        projection: None,
+        schema: schema.clone(),
+        window_bytes: plan.edges.first().map_or(MAX_WINDOW, |edge| edge.window_bytes),
+    };
+    plan.nodes.insert(0, source);
+    plan.edges.insert(0, edge);
 }
 
 /// The renumbered plan of `first` and all nodes downstream of it, through only `branch` if that is given.

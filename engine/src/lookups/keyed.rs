@@ -33,7 +33,12 @@ pub struct Keyed {
 impl Keyed {
     /// Wraps a table opened on the current runtime, which also runs its queries. Results are cached for
     /// `refresh`.
-    pub(super) fn new(name: &str, table: Arc<dyn KeyedTable>, refresh: Option<Duration>, is_service: bool) -> Self {
+    pub(super) fn new(
+        name: &str,
+        table: Arc<dyn KeyedTable>,
+        refresh: Option<Duration>,
+        is_service: bool,
+    ) -> Self {
         let wait = Arc::new(ServiceWait::new(Waiting::unseen(), None));
         Self { name: name.into(), table, refresh, control: Handle::current(), is_service, wait }
     }

@@ -14,7 +14,12 @@ use crate::operator::{Failed, StepInfo};
 ///
 /// # Errors
 /// If the answer breaks the rules of [`Answer`], which its connector should have checked.
-pub(super) fn flow(step: &StepInfo, input: &Batch, answer: Answer, numbering: &mut Numbering) -> Result<Flow> {
+pub(super) fn flow(
+    step: &StepInfo,
+    input: &Batch,
+    answer: Answer,
+    numbering: &mut Numbering,
+) -> Result<Flow> {
     let Answer { rows: parts, failed } = answer;
     let (bad, errors): (Vec<u32>, Vec<_>) = failed.into_iter().unzip();
     let indices: Vec<u32> = parts.iter().flat_map(|(_, from)| from.values().iter().copied()).collect();
@@ -65,7 +70,10 @@ impl Numbering {
         let mut next = Vec::with_capacity(counts.len());
         for (row, &count) in input.segments().iter().flat_map(rows).zip(counts) {
             let follows = |last: &RowRef| {
-                last.position == row.position && last.sub < row.sub && last.split == row.split && last.source == row.source
+                last.position == row.position
+                    && last.sub < row.sub
+                    && last.split == row.split
+                    && last.source == row.source
             };
             let free = self.carried.take().filter(|(last, _)| follows(last)).map_or(0, |(_, free)| free);
             let first = row.sub.max(free);
@@ -102,8 +110,11 @@ fn id(ids: &RowIds, row: usize) -> (u64, u32) {
 }
 
 fn invalid() -> Error {
-    Error::runtime(codes::TRANSFORM_ANSWER, "an answer names rows that were not sent, or that have also failed")
-        .help("this is a bug in the connector; report it with the manifest")
+    Error::runtime(
+        codes::TRANSFORM_ANSWER,
+        "an answer names rows that were not sent, or that have also failed",
+    )
+    .help("this is a bug in the connector; report it with the manifest")
 }
 
 pub(super) fn kernel(error: ArrowError) -> Error {
@@ -148,7 +159,8 @@ mod tests {
     fn an_answer_about_other_rows_is_an_error() {
         let input = numbers("s", "a", 0..2);
         for (indices, failed) in [(&[2][..], &[][..]), (&[0], &[0]), (&[0], &[2]), (&[0], &[1, 1])] {
-            let error = flow(&info("step"), &input, answer(&input, indices, failed), &mut Numbering::default());
+            let error =
+                flow(&info("step"), &input, answer(&input, indices, failed), &mut Numbering::default());
             assert_eq!(error.unwrap_err().code(), codes::TRANSFORM_ANSWER);
         }
     }

@@ -54,7 +54,8 @@ impl StageTask {
             return arrival.map(Some);
         }
         if let Some(until) = self.worker.linger()
-            && let Ok(arrival) = tokio::time::timeout_at(until, input(&mut self.inlets, &mut self.remote)).await
+            && let Ok(arrival) =
+                tokio::time::timeout_at(until, input(&mut self.inlets, &mut self.remote)).await
         {
             return arrival.map(Some);
         }

@@ -26,7 +26,8 @@ fn world(rows: i64, batch: i64) -> World {
 /// A source with event time, a node `step` with these steps, and a sink.
 fn pipeline(mode: Mode, parallelism: u32, ops: Vec<Op>) -> Plan {
     let mut plan = plan(mode);
-    let time = EventTime { column: "t".into(), allowed_lateness_ms: 0, idle_timeout_ms: None, late: Late::Keep };
+    let time =
+        EventTime { column: "t".into(), allowed_lateness_ms: 0, idle_timeout_ms: None, late: Late::Keep };
     let source = plan.source("src", 1, Some(time));
     let step = plan.stage("step", parallelism, ops);
     let sink = plan.sink("out", 1);
@@ -182,7 +183,10 @@ fn a_service_that_is_down_or_silent_is_waited_for_and_shown() {
             assert!(why.contains("connection refused") && seconds > 89.0, "{why} for {seconds} s");
             running.rest(50_000).await;
             let why = wait(&running).unwrap().why;
-            assert!(why.contains("no answer for") && why.contains("first error: connection refused"), "{why}");
+            assert!(
+                why.contains("no answer for") && why.contains("first error: connection refused"),
+                "{why}"
+            );
             let metrics = running.metrics.clone();
             finish(running).await;
             assert_eq!(metrics.snapshot().nodes[1].waits, None);

@@ -50,6 +50,13 @@ pub struct Loaded {
     pub objects: Objects,
 }
 
+impl Loaded {
+    /// The warnings about pipelines that were skipped because of `enabled: false`.
+    pub fn skipped(&self) -> Vec<Diagnostic> {
+        self.warnings.iter().filter(|warning| warning.code == codes::PIPELINE_DISABLED).cloned().collect()
+    }
+}
+
 /// Why manifests could not be compiled.
 #[derive(Debug)]
 pub enum Failure {
@@ -120,17 +127,16 @@ pub async fn compile(
 
 /// Refuses the manifests if a selected pipeline is disabled. A cluster cannot skip it: an earlier version may be running.
 pub(crate) fn refuse_disabled(loaded: &Loaded) -> Result<(), Failure> {
-    let disabled = loaded.warnings.iter().filter(|warning| warning.code == codes::PIPELINE_DISABLED);
-    let refuse = |warning: &Diagnostic| Diagnostic {
+    let refuse = |warning: Diagnostic| Diagnostic {
         severity: Severity::Error,
         message: "a cluster takes no pipeline with `enabled: false`; an earlier version stays as it is"
             .to_owned(),
         help: Some(
             "set `enabled: true` to run it, or stop an earlier version with `conveyorctl pause`".to_owned(),
         ),
-        ..warning.clone()
+        ..warning
     };
-    let errors: Vec<_> = disabled.map(refuse).collect();
+    let errors: Vec<_> = loaded.skipped().into_iter().map(refuse).collect();
     if errors.is_empty() { Ok(()) } else { Err(Failure::Diagnostics(errors)) }
 }
 

@@ -9,6 +9,7 @@ use crate::{output, probes};
 /// Tries all connections of the manifests. Nothing is left behind.
 pub(super) async fn run(args: &DoctorArgs, registry: &Registry) -> Result<(), Failure> {
     let loaded = manifests::load(&args.files, registry, true).await?;
+    manifests::show_warnings(&loaded.skipped());
     let tried = probes::try_all(&loaded, registry).await;
     match args.output {
         Format::Text => probes::show(&tried)?,

@@ -25,6 +25,7 @@ pub(super) async fn run(args: &GraphArgs, registry: &Registry) -> Result<(), Fai
             let named = named.map(PathBuf::from).into_iter().collect();
             let files = Files { parallelism: args.parallelism, ..args.files.files(named) };
             let loaded = manifests::load(&files, registry, true).await?;
+            manifests::show_warnings(&loaded.skipped());
             loaded.compiled.into_iter().map(|compiled| compiled.plan).collect()
         }
     };

@@ -30,6 +30,7 @@ pub(super) async fn run(
     registry: &Registry,
 ) -> Result<(), Failure> {
     let loaded = manifests::load_on(files, registry, true, Node::continued(data, registry).await).await?;
+    manifests::show_warnings(&loaded.skipped());
     let condition = Condition::new(wanted.filter)?;
     if let Some(target) = cluster_of(cluster, data)? {
         let client = Client::new(&target)?;

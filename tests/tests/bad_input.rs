@@ -151,3 +151,23 @@ fn hostile_manifests_are_answered_with_a_place() {
         assert!(outcome.stderr.contains("m.yaml:"), "no place in: {}", outcome.stderr);
     }
 }
+
+#[test]
+fn a_disabled_pipeline_is_skipped_although_its_input_is_missing() {
+    let case = Case::new();
+    let pipeline = |name: &str, rest: &str| {
+        format!(
+            "---\napiVersion: conveyor.etl/v1\nkind: Pipeline\nmetadata: {{name: {name}}}\n\
+             spec: {{mode: job, {rest}, sink: {{file: {{path: '{}'}}}}}}\n",
+            case.path(&format!("{name}.csv")).display()
+        )
+    };
+    let off = pipeline("first", "enabled: false, source: {file: {path: missing.csv}}");
+    let on = pipeline("second", "source: {generator: {rows: 3}}");
+    for (text, written) in [(off.clone(), false), (off + &on, true)] {
+        let outcome = case.run(&case.write("m.yaml", text.as_bytes()));
+        assert_eq!(outcome.code, Some(0), "{outcome:?}");
+        assert!(outcome.stderr.contains("default/first is skipped"), "{}", outcome.stderr);
+        assert_eq!((case.path("first.csv").exists(), case.path("second.csv").exists()), (false, written));
+    }
+}

@@ -6,5 +6,6 @@ mod hints;
 mod laws;
 mod plans;
 mod schema;
+mod services;
 mod slips;
 mod support;

@@ -3,7 +3,7 @@
 use conveyor_planner::json_schema;
 use serde_json::{Value, json};
 
-use crate::support::registry;
+use crate::services::registry;
 
 /// Whether `value` is valid; knows the keywords that the schema uses and panics on others.
 fn valid(root: &Value, schema: &Value, value: &Value) -> bool {
@@ -97,6 +97,20 @@ fn good_manifests_are_valid() {
     assert!(check(&manifest("Lookup", json!({ "file": { "path": "a.csv" }, "refresh": "5m" }))));
     assert!(check(&manifest("Sink", json!({ "console": null }))));
     assert!(check(&manifest("Transform", json!({ "steps": [{ "use": "other" }] }))));
+}
+
+#[test]
+fn a_connector_to_a_service_is_a_step_or_a_transform() {
+    let config = json!({ "n": 1, "key": { "secret": { "env": "K" } } });
+    let remote = json!({ "grpc": { "endpoint": "a" }, "config": config, "schema": { "id": "int64" }, "parallelism": 2 });
+    assert!(check(&manifest("Transform", json!({ "steps": [remote] }))));
+    let mut object = manifest("Transform", remote);
+    object["apiVersion"] = "conveyor.etl/v1".into();
+    assert!(check(&object));
+    assert!(check(&manifest("Sink", json!({ "grpc": { "endpoint": "a", "config": config } }))));
+    assert!(!check(&manifest("Sink", json!({ "grpc": { "endpoint": "a" }, "config": { "n": [1] } }))));
+    assert!(!check(&manifest("Transform", json!({ "grpc": { "endpoint": "a" }, "steps": ["b"] }))));
+    assert!(!check(&manifest("Transform", json!({}))));
 }
 
 #[test]

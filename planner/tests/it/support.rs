@@ -55,7 +55,7 @@ static CONSOLE: ConnectorSpec = ConnectorSpec {
 
 struct Fake(&'static ConnectorSpec, Delivery);
 
-fn not_here<T>() -> Result<T> {
+pub(crate) fn not_here<T>() -> Result<T> {
     Err(Error::runtime("fake", "this connector is a description only"))
 }
 

@@ -45,6 +45,10 @@ async fn manifests_are_planned_applied_and_changed_through_a_follower() {
 
     let planned = control.plan(&manifest("{filter: id > 1}"), &selection()).await.expect("planned");
     assert_eq!((planned[0].version, planned[0].diff.counts().0 > 0), (0, true));
+    let mut disabled = apply("{filter: id > 1}");
+    disabled.documents[0].text.push_str("  enabled: false\n");
+    let Err(Failure::Diagnostics(why)) = control.apply(disabled).await else { panic!("it is not refused") };
+    assert_eq!(why[0].code, "pipeline-disabled");
     let mut request = apply("{filter: id > 1}");
     request.validate_only = true;
     let checked = control.apply(request).await.expect("checked");

@@ -256,6 +256,12 @@ pub struct SidecarStatus {
     pub pipelines: Vec<String>,
     /// Services discovered on its host.
     pub services: Vec<ServiceStatus>,
+    /// Whether it runs only the stages of its own services.
+    #[serde(default)]
+    pub only_services: bool,
+    /// Whether it may start the processes of `python` stages.
+    #[serde(default)]
+    pub allow_python: bool,
 }
 
 /// A service on a sidecar's host.
@@ -268,6 +274,26 @@ pub struct ServiceStatus {
     pub protocol: String,
     /// Names of gRPC services, or of flights.
     pub names: Vec<String>,
+    /// What manifests call it in `grpc: {service: NAME}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// `source`, `transform`, `lookup`, `sink` or `effect`; absent if it is no Conveyor service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// The version that it reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+}
+
+/// A service, with the sidecar that reports it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceInstance {
+    /// The sidecar's id.
+    pub sidecar: String,
+    /// The service.
+    #[serde(flatten)]
+    pub service: ServiceStatus,
 }
 
 /// The routers.

@@ -5,7 +5,7 @@ use arrow_flight::{Criteria, FlightInfo};
 use tonic::Code;
 use tonic::transport::Channel;
 
-/// Up to `most` flight names (paths or commands) of a server; `None` if it is not an Arrow Flight service.
+/// Up to `most` flight names (paths or commands) of a server; `None` if nothing shows that it is an Arrow Flight service.
 /// Empty if the service does not list its flights, or not to anonymous clients.
 pub async fn flights(channel: Channel, most: usize) -> Option<Vec<String>> {
     let mut client = FlightServiceClient::new(channel);
@@ -13,9 +13,9 @@ pub async fn flights(channel: Channel, most: usize) -> Option<Vec<String>> {
         Ok(listed) => listed.into_inner(),
         Err(status) => {
             let speaks = matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied);
-            // An unknown service and a call that a Flight service does not offer have the same code; only the latter says so.
-            let lacks = status.code() == Code::Unimplemented && !status.message().is_empty();
-            return (speaks || lacks).then(Vec::new);
+            // Any gRPC server answers UNIMPLEMENTED. Arrow's C++ and Python servers add their own status to it.
+            let is_arrow = status.metadata().contains_key("x-arrow-status");
+            return (speaks || is_arrow).then(Vec::new);
         }
     };
     let mut names = Vec::new();

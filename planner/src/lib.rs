@@ -45,7 +45,7 @@ pub use manifest::check::is_name;
 pub use objects::{Discoveries, Document, ObjectId, Objects, Parsed, parse};
 pub use picture::{GraphFormat, graph};
 pub use pinned_types::{keep, keep_order, without_input};
-pub use place::{Placement, Site, Unplaced, place, place_grouped, window_bytes};
+pub use place::{Allowed, Placement, Site, Unplaced, place, place_among, place_grouped, window_bytes};
 pub use plan_format::{Newer, newer, unsupported};
 pub use reference::{Page, reference};
 pub use services::{Answers, Question, questions};

@@ -65,10 +65,28 @@ pub fn place_grouped(
     current: Option<&Placement>,
     grouped: &dyn Fn(&Node) -> bool,
 ) -> Result<Placement, Unplaced> {
+    place_among(plan, sites, current, grouped, &|_, sites| Ok(sites.iter().map(|s| s.id.clone()).collect()))
+}
+
+/// Of the sites that have a pipeline's labels, the ids of those that may run a node; or what the node needs that none has, as a
+/// continuation of "NODE needs ".
+pub type Allowed<'a> = &'a dyn Fn(&Node, &[&Site]) -> Result<BTreeSet<String>, String>;
+
+/// Like [`place_grouped`], but each node runs only where it is `allowed`.
+///
+/// # Errors
+/// As [`place`].
+pub fn place_among(
+    plan: &Plan,
+    sites: &[Site],
+    current: Option<&Placement>,
+    grouped: &dyn Fn(&Node) -> bool,
+    allowed: Allowed<'_>,
+) -> Result<Placement, Unplaced> {
     let wishes = &plan.placement;
     let mut sites: Vec<&Site> = sites.iter().collect();
     sites.sort_by(|a, b| a.id.cmp(&b.id));
-    let eligible = eligible(plan, &sites, wishes)?;
+    let eligible = eligible(plan, &sites, allowed)?;
     let mut work = Work { plan, wishes, current, placed: Placement::new(), by_site: BTreeMap::new() };
     for (node, mut sites) in plan.nodes.iter().zip(eligible) {
         for subtask in 0..node.parallelism {
@@ -95,7 +113,8 @@ pub fn window_bytes(plan: &Plan, node: NodeId) -> u64 {
 }
 
 /// The eligible sites for each node.
-fn eligible<'a>(plan: &Plan, sites: &[&'a Site], wishes: &Wishes) -> Result<Vec<Vec<&'a Site>>, Unplaced> {
+fn eligible<'a>(plan: &Plan, sites: &[&'a Site], allowed: Allowed<'_>) -> Result<Vec<Vec<&'a Site>>, Unplaced> {
+    let wishes = &plan.placement;
     if sites.is_empty() {
         return Err(Unplaced(vec!["no attached sidecar accepts tasks".to_owned()]));
     }
@@ -108,9 +127,16 @@ fn eligible<'a>(plan: &Plan, sites: &[&'a Site], wishes: &Wishes) -> Result<Vec<
     let mut reasons = Vec::new();
     let mut all = Vec::new();
     for node in &plan.nodes {
+        let allowed = match allowed(node, &labelled) {
+            Ok(allowed) => allowed,
+            Err(missing) => {
+                reasons.push(format!("{} needs {missing}", node.name));
+                continue;
+            }
+        };
         let needs = needs(plan, node);
-        let fits: Vec<&Site> =
-            labelled.iter().filter(|s| needs.iter().all(|n| n.is_met(s))).copied().collect();
+        let fits = |s: &&&Site| allowed.contains(&s.id) && needs.iter().all(|n| n.is_met(s));
+        let fits: Vec<&Site> = labelled.iter().filter(fits).copied().collect();
         if fits.is_empty() {
             let what: Vec<_> = needs.iter().map(ToString::to_string).collect();
             reasons.push(format!(

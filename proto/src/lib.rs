@@ -8,6 +8,7 @@ mod codes;
 mod control;
 mod convert;
 mod history;
+pub mod inquiry;
 mod wire;
 
 /// Generated from `proto/conveyor/v1/*.proto`.

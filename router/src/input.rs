@@ -17,6 +17,8 @@ pub(crate) enum Input {
     Said { session: SessionId, message: Box<v1::sidecar_message::Message> },
     /// The stream has ended.
     Detached { session: SessionId },
+    /// An inquiry for a sidecar. `reply` is dropped if the sidecar cannot be asked, or its stream ends.
+    Inquire { sidecar: String, inquiry: v1::Inquiry, reply: oneshot::Sender<v1::Reply> },
     /// A status query.
     Look(view::Question, oneshot::Sender<view::Answer>),
 }

@@ -26,6 +26,7 @@ pub mod rest;
 mod restarts;
 mod run;
 mod runner;
+mod services;
 mod sidecars;
 pub mod targets;
 #[cfg(any(test, feature = "testing"))]

@@ -25,7 +25,7 @@ use crate::hub::Hub;
 use crate::network::Net;
 use crate::sidecars::service::ControlService;
 use crate::transport::RaftService;
-use crate::{leadership, node};
+use crate::{leadership, node, services};
 
 /// Grace period for open connections at shutdown.
 const LET_GO: Duration = Duration::from_millis(500);
@@ -84,12 +84,14 @@ impl Router {
         let log = node::open(&config, net.clone(), &components.disk_name).await?;
         let hub = Arc::new(Hub::new(log.clone(), components.journal.clone()));
         let leader_client = Arc::new(LeaderClient::new(hub.clone(), net.clone()));
+        let registry = services::through_sidecars(components.registry, &leader_client);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let location = config.store.location.clone();
         let control = Control::new(Parts {
             leader_client: leader_client.clone(),
             store: store.clone(),
-            location: config.store.location.clone(),
-            registry: components.registry.clone(),
+            location: location.clone(),
+            registry: registry.clone(),
             clock: components.clock.clone(),
             background: Background { tasks: tasks.clone(), stop: stop.clone() },
             parallelism: config.settings.parallelism,
@@ -99,14 +101,14 @@ impl Router {
             None => None,
         };
         let http = rest.as_ref().map(Listener::local_address).transpose()?;
-        let service = ControlService::new(leader_client.clone(), net.guard.clone(), store.clone());
+        let service = ControlService::new(leader_client.clone(), net.guard.clone(), store.clone(), location);
         let world = LeaderContext {
             log: log.clone(),
             store,
             clock: components.clock.clone(),
             settings: config.settings.clone(),
             logs: hub.logs.clone(),
-            registry: components.registry.clone(),
+            registry,
         };
         tasks.spawn(serve(net.clone(), listener, service, leader_client, stop.clone()));
         if let Some(listener) = rest {

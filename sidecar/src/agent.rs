@@ -16,6 +16,7 @@ use conveyor_proto::v1::sidecar_message::Message as ToRouter;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -53,6 +54,8 @@ pub(crate) struct Agent {
     term: u64,
     /// Services discovered on this host.
     services: watch::Receiver<Vec<v1::FoundService>>,
+    /// The current session's inquiries that are being answered.
+    inquiries: JoinSet<v1::InquiryReply>,
 }
 
 impl Agent {
@@ -64,7 +67,7 @@ impl Agent {
         services: watch::Receiver<Vec<v1::FoundService>>,
     ) -> Self {
         let (members, news) = Members::new(host.clone(), compute);
-        Self { host, dialer, endpoint, members, news, term: 0, services }
+        Self { host, dialer, endpoint, members, news, term: 0, services, inquiries: JoinSet::new() }
     }
 
     /// Serves the routers until the process is drained, or until `stop`.
@@ -97,6 +100,7 @@ impl Agent {
             self.host.status.attach(true);
             let over = self.hold(session, drain).await;
             self.host.status.attach(false);
+            self.inquiries = JoinSet::new();
             match over {
                 SessionEnd::Drained => return,
                 SessionEnd::Lost(error) => {
@@ -161,7 +165,7 @@ impl Agent {
     }
 
     fn hello(&self) -> v1::SidecarHello {
-        let Host { config, components, .. } = self.host.as_ref();
+        let Host { config, policy, components, .. } = self.host.as_ref();
         let names = |all: Vec<&&'static str>| all.into_iter().map(|name| (*name).to_owned()).collect();
         v1::SidecarHello {
             sidecar: config.id.clone(),
@@ -179,6 +183,10 @@ impl Agent {
             term: self.term,
             store: None,
             level: config.level,
+            only_services: policy.only_services,
+            starts_processes: policy.allow_python,
+            discovery_ports: (config.discovery_ports.as_ref())
+                .map(|ports| v1::PortRange { first: (*ports.start()).into(), last: (*ports.end()).into() }),
         }
     }
 

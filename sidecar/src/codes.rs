@@ -2,10 +2,14 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+pub(crate) const CONNECTOR_NOT_ALLOWED: &str = "connector-not-allowed";
+pub(crate) const DESCRIBE_TIMEOUT: &str = "describe-timeout";
 pub(crate) const DRAIN_TIMEOUT: &str = "drain-timeout";
+pub(crate) const INQUIRY_MALFORMED: &str = "inquiry-malformed";
 pub(crate) const NO_ROUTER: &str = "no-router";
 pub(crate) const PLAN_FOREIGN: &str = "plan-foreign";
 pub(crate) const PREDICATE_TOO_LONG: &str = "predicate-too-long";
 pub(crate) const ROUTER_LOST: &str = "router-lost";
 pub(crate) const ROUTER_REFUSED: &str = "router-refused";
 pub(crate) const SERVER_ENDED: &str = "server-ended";
+pub(crate) const STORE_REQUIRED: &str = "store-required";

@@ -45,6 +45,15 @@ pub struct Config {
     pub edges: conveyor_flight::Settings,
 }
 
+/// What a sidecar does for users' services. By default it runs any stage and starts no process.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ServicePolicy {
+    /// Allows `python` stages, with which anyone who can apply a pipeline runs code here.
+    pub allow_python: bool,
+    /// Accepts only the stages of the services that it reports, and `python` stages if they are allowed.
+    pub only_services: bool,
+}
+
 /// The external dependencies of a sidecar.
 #[derive(Clone)]
 pub struct SidecarComponents {

@@ -216,6 +216,10 @@ mod tests {
             Err(Status::unimplemented("nobody attaches here"))
         }
 
+        async fn store(&self, _: Request<v1::Done>) -> Result<Response<v1::StoreReply>, Status> {
+            Err(Status::unimplemented("it has no store"))
+        }
+
         async fn running(
             &self,
             _: Request<v1::RunningRequest>,

@@ -14,12 +14,13 @@ use conveyor_store::{DeadLetterStore, Store};
 use tokio::sync::watch;
 
 use crate::codes;
-use crate::config::{Config, SidecarComponents};
+use crate::config::{Config, ServicePolicy, SidecarComponents};
 use crate::routers::Routers;
 use crate::status::ProcessStatus;
 
 pub(crate) struct Host {
     pub(crate) config: Config,
+    pub(crate) policy: ServicePolicy,
     pub(crate) components: SidecarComponents,
     pub(crate) store: Arc<Store>,
     pub(crate) exchange: Arc<FlightExchange>,

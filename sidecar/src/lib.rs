@@ -16,6 +16,7 @@ mod guard;
 mod heartbeat;
 mod host;
 mod http;
+mod inquiry;
 mod members;
 pub mod prometheus;
 mod routers;
@@ -25,7 +26,8 @@ mod status;
 mod sticky;
 
 pub use clients::{Clients, is_fed};
-pub use config::{Config, SidecarComponents};
+pub use config::{Config, ServicePolicy, SidecarComponents};
 pub use conveyor_flight::Settings as EdgeSettings;
-pub use run::{Shutdown, run};
+pub use routers::store_of;
+pub use run::{Shutdown, run, run_with};
 pub use service::Listen;

@@ -1,7 +1,57 @@
 //! The known routers: those configured and those since announced by the leader. All configured ones may be
 //! replaced while this process runs.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use conveyor_model::{Error, Result};
+use conveyor_net::{Dialer, Expect, Role, Tls, Traffic};
+use conveyor_proto::v1;
+use conveyor_proto::v1::control_client::ControlClient;
 use parking_lot::Mutex;
+use tonic::{Code, Status};
+
+use crate::codes;
+
+/// Time for a router to name its store.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// Pause between two rounds of asking.
+const ASK_AGAIN: Duration = Duration::from_millis(250);
+/// Rounds between two warnings.
+const WARN_EVERY: u64 = 240;
+
+/// The location of the routers' object store. Waits until one of them answers. Cancel-safe.
+///
+/// # Errors
+/// `store-required` if the routers are of a release that does not name it.
+pub async fn store_of(routers: &[String], tls: Option<Arc<Tls>>) -> Result<String> {
+    let dialer = Dialer::new(tls);
+    let mut round: u64 = 0;
+    loop {
+        for router in routers {
+            let ask = async {
+                let channel = dialer.connect(router, Expect::Role(Role::Router), Traffic::Control).await;
+                let channel = channel.map_err(|e| Status::unavailable(e.to_string()))?;
+                ControlClient::new(channel).store(v1::Done {}).await
+            };
+            let answer = tokio::time::timeout(ANSWER_WITHIN, ask).await;
+            match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
+                Ok(reply) => return Ok(reply.into_inner().location),
+                Err(status) if status.code() == Code::Unimplemented => {
+                    let why = format!("no store is given, and the router at {router} does not name its own");
+                    return Err(Error::bad_input(codes::STORE_REQUIRED, why).help("set CONVEYOR_STORE to the routers' store"));
+                }
+                Err(status) if round.is_multiple_of(WARN_EVERY) => {
+                    let why = status.message();
+                    tracing::warn!("waiting for a router at {router} ({why}); start one with `conveyorctl router`, or set CLUSTER_ENDPOINT");
+                }
+                Err(_) => {}
+            }
+        }
+        round += 1;
+        tokio::time::sleep(ASK_AGAIN).await;
+    }
+}
 
 /// `host:port` of the routers' gRPC services.
 #[derive(Debug)]

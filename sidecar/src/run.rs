@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
-use crate::config::{Config, SidecarComponents};
+use crate::config::{Config, ServicePolicy, SidecarComponents};
 use crate::directory::RouterDirectory;
 use crate::discover::scan_periodically;
 use crate::host::Host;
@@ -41,10 +41,25 @@ pub struct Shutdown {
 /// not name, or a store that cannot be opened. `drain-timeout` if the routers did not release it.
 pub async fn run(
     config: Config,
+    components: SidecarComponents,
+    shutdown: Shutdown,
+    ready: impl FnOnce(std::net::SocketAddr),
+) -> Result<()> {
+    run_with(config, ServicePolicy::default(), components, shutdown, ready).await
+}
+
+/// Like [`run`], with a policy for users' services.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_with(
+    config: Config,
+    policy: ServicePolicy,
     mut components: SidecarComponents,
     shutdown: Shutdown,
     ready: impl FnOnce(std::net::SocketAddr),
 ) -> Result<()> {
+    policy.restrict(&mut components.registry);
     if let Some(tls) = &components.tls {
         tls.belongs_to(Role::Sidecar, &config.id)?;
     }
@@ -72,7 +87,7 @@ pub async fn run(
     tracing::info!(%address, id = %config.id, compression = ?config.edges.compression, "listens");
     let compute = Compute::start(config.worker_threads)?;
     let room = conveyor_engine::state::MemoryBudget::new(config.memory_bytes / 4, std::env::temp_dir());
-    let host = Arc::new(Host { config, components, store, exchange, status, routers, room });
+    let host = Arc::new(Host { config, policy, components, store, exchange, status, routers, room });
     let (found, services) = watch::channel(Vec::new());
     if let Some(ports) = host.config.discovery_ports.clone() {
         tokio::spawn(scan_periodically(ports, address, found));

@@ -170,6 +170,11 @@ impl Client {
         self.list_of("/v1/sidecars").await
     }
 
+    /// The services that sidecars report.
+    pub async fn services(&self) -> Result<Vec<Typed<crate::status::ServiceInstance>>> {
+        self.list_of("/v1/services").await
+    }
+
     /// The routers and their leader.
     pub async fn cluster(&self) -> Result<Typed<ClusterStatus>> {
         Typed::parse(self.get("/v1/cluster").await?)

@@ -35,7 +35,7 @@ pub(crate) fn emit(
     let event_time = |s: usize| graph.sources[s].event_time.as_ref().map(|e| e.value.column.clone());
     let mut e = Emitter {
         needed: if graph.dlq.whole_rows { everything(&flow) } else { needed(&flow, event_time) },
-        starts: starts(&flow),
+        starts: starts(&flow, graph, catalog),
         flow: &flow,
         graph,
         catalog,
@@ -79,11 +79,11 @@ pub(crate) fn emit(
 }
 
 /// Whether each vertex starts a new node. The others are fused into their predecessor's task.
-fn starts(flow: &[Vertex]) -> Vec<bool> {
+fn starts(flow: &[Vertex], graph: &Graph, catalog: &Catalog) -> Vec<bool> {
     let count = consumers(flow);
     let alone = |vertex: &Vertex| match &vertex.kind {
         Kind::Source(_) | Kind::Sink(_) => true,
-        Kind::Op(op) => op.properties().starts_node(),
+        Kind::Op(op) => op.properties().starts_node() || asks_service(op, graph, catalog),
         Kind::Pass => false,
     };
     // A remote transform has its node to itself, since that node is placed next to the service.
@@ -99,6 +99,12 @@ fn starts(flow: &[Vertex]) -> Vec<bool> {
         _ => false,
     };
     flow.iter().map(|v| alone(v) || !fits(v)).collect()
+}
+
+/// Whether it is a lookup in a user's service. It must run next to that service, which the preceding step may not.
+fn asks_service(op: &Op, graph: &Graph, catalog: &Catalog) -> bool {
+    let connector = op.lookup_table().and_then(|table| graph.lookups.get(table)?.connector.as_ref());
+    connector.and_then(|c| catalog.registry.lookups.get(c.name.as_str())?.service(&c.config)).is_some()
 }
 
 struct Emitter<'a> {

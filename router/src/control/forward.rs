@@ -30,6 +30,7 @@ use crate::hub::{Hub, Leading};
 use crate::input::Input;
 use crate::logs::{LineFilter, LogLine};
 use crate::network::Net;
+use crate::services::{INQUIRY_WITHIN, Inquiry};
 
 /// How long a query waits for a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -53,6 +54,8 @@ pub(crate) enum Question {
     Logs(LineFilter),
     /// The status of a router's most recent restore; any router answers.
     Restore,
+    /// Has a sidecar contact a service.
+    Service(Box<Inquiry>),
     AddRouter {
         id: u64,
         address: String,
@@ -98,7 +101,8 @@ impl LeaderClient {
     /// Sends a query to the current leader.
     pub(crate) async fn ask<T: DeserializeOwned>(&self, question: &Question) -> Result<T> {
         self.check_membership().await?;
-        let deadline = Instant::now() + ANSWER_WITHIN;
+        let work = if matches!(question, Question::Service(_)) { INQUIRY_WITHIN } else { Duration::ZERO };
+        let deadline = Instant::now() + ANSWER_WITHIN + work;
         let bytes = loop {
             match self.ask_once(question, deadline).await {
                 Err(error) if question.may_retry(&error) && Instant::now() < deadline => {
@@ -232,6 +236,7 @@ impl LeaderClient {
             Question::Cluster => json(&cluster_status(log)),
             Question::Logs(wanted) => json(&self.hub.lines(wanted)),
             Question::Restore => json(&self.hub.restores.status()),
+            Question::Service(inquiry) => inquiry.answer(leading).await,
             Question::AddRouter { id, address, expect } => {
                 let _turn = self.turn(*expect).await?;
                 json(&log.add_learner(&NodeAddress { id: *id, address: address.clone() }).await?)
@@ -263,7 +268,7 @@ impl LeaderClient {
 }
 
 /// Queries the control loop's state.
-async fn look(leading: &Leading, question: view::Question) -> Result<serde_json::Value> {
+pub(crate) async fn look(leading: &Leading, question: view::Question) -> Result<serde_json::Value> {
     let (send, answer) = oneshot::channel();
     let sent = leading.inputs.send(Input::Look(question, send)).await;
     sent.map_err(|_| not_leader())?;

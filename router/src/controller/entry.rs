@@ -136,6 +136,8 @@ pub(crate) struct Run {
     pub(crate) heard: BTreeSet<String>,
     /// Its load on each sidecar.
     pub(crate) load: BTreeMap<String, Load>,
+    /// Since when one of its services has been only on other sidecars than the stage that uses it.
+    pub(crate) service_moved_us: Option<u64>,
 }
 
 impl Run {

@@ -14,9 +14,9 @@ use tracing::Instrument as _;
 use super::Controller;
 use super::entry::{Load, Run};
 use crate::assignment::{Assignee, Assignment};
-use crate::codes;
 use crate::reconcile::{Decision, Runner, Situation, decide, wants_run};
 use crate::runner::{Event, Job, StartMode};
+use crate::{codes, services};
 
 /// Timeout for loading a plan.
 const PLAN_WITHIN: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ impl Controller {
 
     fn evaluate(&mut self, id: &PipelineId) {
         match self.decision(id) {
-            Decision::Rest => {}
+            Decision::Rest => self.follow_services(id),
             Decision::Wait(at_us) => self.wake_at(id, at_us),
             Decision::Start => self.start(id),
             Decision::Adopt => self.adopt(id),
@@ -104,10 +104,9 @@ impl Controller {
         let Some(plan) = self.plan(id) else { return };
         let sites: Vec<Site> = self
             .fleet
-            .iter()
-            .filter(|(_, s)| s.session.is_some() && !s.draining)
-            .map(|(name, s)| {
-                let load = self.loads.get(name).copied().unwrap_or_default();
+            .available()
+            .map(|s| {
+                let load = self.loads.get(&s.hello.sidecar).copied().unwrap_or_default();
                 s.site(load.tasks, load.bytes)
             })
             .collect();
@@ -117,7 +116,11 @@ impl Controller {
             let connector = self.world.registry.sources.get(source.connector.as_str());
             connector.is_some_and(|connector| connector.needs_one_process(&source.config, plan.mode))
         };
-        let placed = conveyor_planner::place_grouped(&plan, &sites, current.as_ref(), &grouped);
+        let allowed = |node: &Node, sites: &[&Site]| {
+            let sidecars: Vec<_> = sites.iter().filter_map(|site| self.fleet.get(&site.id)).collect();
+            services::allowed(&services::needs(&plan, node, &self.world.registry), &sidecars)
+        };
+        let placed = conveyor_planner::place_among(&plan, &sites, current.as_ref(), &grouped, &allowed);
         let placement = match placed {
             Ok(placement) => placement,
             Err(why) => return self.wait_for_sidecars(id, why.to_string()),
@@ -204,6 +207,7 @@ impl Controller {
             lost: None,
             heard: Default::default(),
             load,
+            service_moved_us: None,
         });
         let job = Job {
             run: number,
@@ -229,7 +233,7 @@ impl Controller {
         self.spawn(job.run().instrument(span));
     }
 
-    fn stop(&mut self, id: &PipelineId, why: &str, lost: bool) {
+    pub(super) fn stop(&mut self, id: &PipelineId, why: &str, lost: bool) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(run) = entry.run.as_mut().filter(|run| !run.stop.is_cancelled()) else { return };
         tracing::info!(pipeline = %id, why, "stopping the incarnation");

@@ -7,6 +7,7 @@ mod entry;
 mod evaluate;
 mod outcome;
 mod restores;
+mod services;
 mod streams;
 pub(crate) mod view;
 
@@ -76,6 +77,7 @@ pub(crate) struct Controller {
     readers: SidecarLevels,
     /// When to check for abandoned restores.
     restores_us: Option<u64>,
+    inquiries: services::Inquiries,
 }
 
 impl Controller {
@@ -118,6 +120,7 @@ impl Controller {
             loads: BTreeMap::new(),
             next_run: 1,
             restores_us: None,
+            inquiries: services::Inquiries::default(),
         };
         new.restores_us = Some(new.restore_deadline_us());
         new.report_sidecar_level();

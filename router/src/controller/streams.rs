@@ -22,11 +22,13 @@ impl Controller {
             Input::Detached { session } => {
                 let sidecar = self.fleet.of_session(session).map(str::to_owned);
                 self.fleet.detach(self.now_us(), session);
+                self.inquiries.abandon(session);
                 if let Some(sidecar) = sidecar {
                     tracing::warn!(sidecar, "the stream of a sidecar has ended");
                     self.boxes.remove(&sidecar);
                 }
             }
+            Input::Inquire { sidecar, inquiry, reply } => self.inquire(&sidecar, inquiry, reply),
             Input::Look(question, answer) => {
                 // The caller may have stopped waiting.
                 drop(answer.send(self.look(&question)));
@@ -54,6 +56,9 @@ impl Controller {
         }
         tracing::info!(sidecar, boot = hello.boot, endpoint = hello.endpoint, "a sidecar has attached");
         let runs: Vec<IncarnationId> = hello.running.iter().filter_map(running).collect();
+        if !hello.services.is_empty() {
+            self.on_services_changed();
+        }
         let replaced = self.fleet.attach(now_us, session, hello);
         self.gathering.attached(now_us, &sidecar);
         self.report_sidecar_level();
@@ -113,6 +118,7 @@ impl Controller {
                 self.touch(&sidecar);
                 self.drained(&sidecar);
             }
+            Message::InquiryReply(reply) => self.inquiries.answered(session, reply),
             // Ignore a repeated hello.
             Message::Hello(_) => {}
         }
@@ -129,7 +135,9 @@ impl Controller {
             }
             self.world.logs.append(sidecar, &known.hello.boot, std::mem::take(&mut beat.lines));
         }
-        self.fleet.heartbeat(self.now_us(), session, &beat);
+        if self.fleet.heartbeat(self.now_us(), session, &beat) {
+            self.on_services_changed();
+        }
         if let Some(outbox) = self.boxes.get(sidecar) {
             outbox.pong(beat.sequence);
         }

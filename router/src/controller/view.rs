@@ -16,6 +16,7 @@ use crate::control::types::{
     DurationBucket, EdgeStatus, EpochStatus, Live, NodeStatus, ServiceStatus, SetAsideFile, SidecarStatus,
     WaitStatus,
 };
+use crate::services::Need;
 use crate::sidecars::{Sidecar, levels};
 
 /// A status query.
@@ -28,6 +29,8 @@ pub(crate) enum Question {
     Pipeline(PipelineId),
     /// All sidecars: `Vec<SidecarStatus>`.
     Sidecars,
+    /// The sidecars that can reach a service: `Result<BTreeSet<String>, String>`.
+    Hosts(Need),
 }
 
 /// A query's result, as the JSON that is sent to the caller.
@@ -59,6 +62,7 @@ impl Controller {
                 };
                 json(&self.fleet.iter().map(status).collect::<Vec<_>>())
             }
+            Question::Hosts(need) => json(&need.hosts(&self.fleet.available().collect::<Vec<_>>())),
         }
     }
 
@@ -170,10 +174,14 @@ fn edges<'a>(members: impl Iterator<Item = &'a v1::MemberMetrics>) -> Vec<EdgeSt
 
 fn status(sidecar: &Sidecar, tasks: u32, now_us: u64) -> SidecarStatus {
     let hello = &sidecar.hello;
+    let given = |text: &String| (!text.is_empty()).then(|| text.clone());
     let service = |s: &v1::FoundService| ServiceStatus {
         address: s.address.clone(),
         protocol: s.protocol.clone(),
         names: s.names.clone(),
+        name: given(&s.name),
+        kind: given(&s.kind),
+        version: given(&s.version),
     };
     SidecarStatus {
         id: hello.sidecar.clone(),
@@ -194,6 +202,8 @@ fn status(sidecar: &Sidecar, tasks: u32, now_us: u64) -> SidecarStatus {
         tasks,
         pipelines: sidecar.running.iter().map(|(id, _)| id.to_string()).collect(),
         services: sidecar.services.iter().map(service).collect(),
+        only_services: hello.only_services,
+        allow_python: hello.starts_processes,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sidecars, objects of plans, dry runs.
+//! Sidecars, services, objects of plans, dry runs.
 
 use axum::Json;
 use axum::extract::State;
@@ -13,7 +13,7 @@ use super::page::{Page, PageQuery};
 use super::problem::{PlanErrors, Problem, ReadErrors};
 use super::views::{DryRun, PlanBody, PlanObject};
 use crate::control::Control;
-use crate::control::types::SidecarStatus;
+use crate::control::types::{ServiceInstance, SidecarStatus};
 use crate::manifests::Selection;
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
@@ -23,6 +23,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
         .routes(routes!(lookups))
         .routes(routes!(sinks))
         .routes(routes!(sidecars))
+        .routes(routes!(services))
         .routes(routes!(plan))
 }
 
@@ -74,6 +75,24 @@ async fn sidecars(
     QueryParams(page): QueryParams<PageQuery>,
 ) -> Result<Json<Page<SidecarStatus>>, Problem> {
     page.of(control.sidecars().await?, |sidecar| sidecar.id.clone())
+}
+
+/// Lists the services that sidecars report.
+#[utoipa::path(get, path = "/v1/services", tag = "cluster", operation_id = "listServices", params(PageQuery),
+    security(("bearer" = [])), responses((status = 200, description = "Services", body = Page<ServiceInstance>), ReadErrors))]
+async fn services(
+    State(control): State<Control>,
+    QueryParams(page): QueryParams<PageQuery>,
+) -> Result<Json<Page<ServiceInstance>>, Problem> {
+    let mut all = Vec::new();
+    for SidecarStatus { id, services, .. } in control.sidecars().await? {
+        all.extend(services.into_iter().map(|service| ServiceInstance { sidecar: id.clone(), service }));
+    }
+    let key = |one: &ServiceInstance| {
+        [one.sidecar.as_str(), &one.service.address, one.service.name.as_deref().unwrap_or_default()].join("\0")
+    };
+    all.sort_by_key(key);
+    page.of(all, key)
 }
 
 /// Shows what applying a manifest would do, without changing anything.

@@ -116,15 +116,17 @@ impl Fleet {
         self.by_session.get(&session).map(String::as_str)
     }
 
-    /// A heartbeat renews the lease.
-    pub(crate) fn heartbeat(&mut self, now_us: u64, session: SessionId, beat: &v1::Heartbeat) {
+    /// A heartbeat renews the lease. Returns whether the sidecar's services have changed.
+    pub(crate) fn heartbeat(&mut self, now_us: u64, session: SessionId, beat: &v1::Heartbeat) -> bool {
         let until = now_us + self.lease.whole_us;
-        let Some(sidecar) = self.session_mut(session) else { return };
+        let Some(sidecar) = self.session_mut(session) else { return false };
         sidecar.expires_us = until;
         sidecar.resident_bytes = beat.resident_bytes;
-        if !beat.services.is_empty() {
+        let changed = sidecar.services != beat.services;
+        if changed {
             sidecar.services.clone_from(&beat.services);
         }
+        changed
     }
 
     /// Records a broken stream, leaving the sidecar a short time to reconnect.
@@ -198,6 +200,11 @@ impl Fleet {
         self.sidecars.iter()
     }
 
+    /// Those that accept tasks.
+    pub(crate) fn available(&self) -> impl Iterator<Item = &Sidecar> {
+        self.sidecars.values().filter(|s| s.session.is_some() && !s.draining)
+    }
+
     fn session_mut(&mut self, session: SessionId) -> Option<&mut Sidecar> {
         let id = self.by_session.get(&session)?;
         self.sidecars.get_mut(id)
@@ -235,6 +242,15 @@ mod tests {
         assert_eq!(fleet.next_expiry(), Some(5_000), "a broken stream waits for one second, not for three");
         assert_eq!(gone(&mut fleet, 5_000), ["a"]);
         assert_eq!(fleet.next_expiry(), None);
+    }
+
+    #[test]
+    fn the_last_service_that_goes_away_is_no_longer_listed() {
+        let mut fleet = Fleet::new(LEASE);
+        fleet.attach(0, 1, v1::SidecarHello { services: vec![v1::FoundService::default()], ..hello("a", "x") });
+        assert!(fleet.heartbeat(1, 1, &v1::Heartbeat::default()));
+        assert!(fleet.get("a").expect("alive").services.is_empty());
+        assert!(!fleet.heartbeat(2, 1, &v1::Heartbeat::default()));
     }
 
     #[test]

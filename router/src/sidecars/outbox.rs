@@ -25,6 +25,8 @@ struct Pending {
     words: BTreeMap<PipelineId, Instruction>,
     /// The pipelines with pending messages, in sending order.
     order: VecDeque<PipelineId>,
+    /// The control loop limits their number.
+    inquiries: VecDeque<v1::Inquiry>,
     drained: bool,
     closed: bool,
     refused: Option<String>,
@@ -48,6 +50,10 @@ impl Outbox {
 
     pub(crate) fn drained(&self) {
         self.change(|w| w.drained = true);
+    }
+
+    pub(crate) fn inquire(&self, inquiry: v1::Inquiry) {
+        self.change(|w| w.inquiries.push_back(inquiry));
     }
 
     /// Queues a deployment, replacing any pending message for the pipeline.
@@ -146,6 +152,9 @@ impl Pending {
         // Sent first, because the sidecar's lease depends on it.
         if let Some(sequence) = self.pong.take() {
             return Some(Message::Pong(v1::Pong { sequence, routers: Vec::new() }));
+        }
+        if let Some(inquiry) = self.inquiries.pop_front() {
+            return Some(Message::Inquiry(inquiry));
         }
         if let Some(id) = self.order.pop_front() {
             let word = self.words.remove(&id).expect("what has an order has a word");

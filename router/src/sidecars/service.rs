@@ -30,16 +30,18 @@ const HELLO_WITHIN: Duration = Duration::from_secs(10);
 /// Timeout for reading the store id while a sidecar waits.
 const STORE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Serves `Attach` and `Running`.
+/// Serves `Attach`, `Running` and `Store`.
 pub(crate) struct ControlService {
     leader_client: Arc<LeaderClient>,
     guard: Guard,
     store: Arc<Store>,
+    /// Where the store is.
+    location: String,
 }
 
 impl ControlService {
-    pub(crate) fn new(leader_client: Arc<LeaderClient>, guard: Guard, store: Arc<Store>) -> Self {
-        Self { leader_client, guard, store }
+    pub(crate) fn new(leader_client: Arc<LeaderClient>, guard: Guard, store: Arc<Store>, location: String) -> Self {
+        Self { leader_client, guard, store, location }
     }
 
     /// Rejects a sidecar that uses a different store. If either side cannot read its store now, the sidecar
@@ -119,6 +121,17 @@ impl Control for ControlService {
             Err(error) if error.kind() == Kind::BadInput => Err(Status::invalid_argument(error.to_string())),
             Err(error) => Err(Status::unavailable(error.to_string())),
         }
+    }
+
+    async fn store(&self, request: Request<v1::Done>) -> Result<Response<v1::StoreReply>, Status> {
+        self.guard.peer_of(request.extensions(), &[Role::Sidecar])?;
+        // The sidecar may have another working directory.
+        let location = if self.location.contains("://") {
+            self.location.clone()
+        } else {
+            std::path::absolute(&self.location)?.display().to_string()
+        };
+        Ok(Response::new(v1::StoreReply { location }))
     }
 }
 

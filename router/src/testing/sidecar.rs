@@ -333,7 +333,7 @@ fn listen(state: &mut State, message: v1::RouterMessage) -> Vec<Says> {
             state.drained = true;
             Vec::new()
         }
-        Told::Welcome(_) | Told::Pong(_) => Vec::new(),
+        Told::Welcome(_) | Told::Pong(_) | Told::Inquiry(_) => Vec::new(),
     }
 }
 

@@ -147,6 +147,7 @@ impl Agent {
                     }
                 }
                 news = self.news.recv() => news.and_then(|news| self.note(&news)),
+                Some(reply) = self.inquiries.join_next() => reply.ok().map(ToRouter::InquiryReply),
                 _ = beats.tick() => {
                     sequence += 1;
                     let lines = self.lines_after(told);
@@ -223,6 +224,11 @@ impl Agent {
             }
             Some(FromRouter::Pong(pong)) => {
                 self.host.routers.name(pong.routers);
+                Ok(None)
+            }
+            Some(FromRouter::Inquiry(inquiry)) => {
+                let registry = self.host.components.registry.clone();
+                self.inquiries.spawn(crate::inquiry::answer(registry, self.host.policy, inquiry));
                 Ok(None)
             }
             Some(FromRouter::Drained(_)) => Err(SessionEnd::Drained),

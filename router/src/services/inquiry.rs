@@ -1,0 +1,92 @@
+//! The leader's side of planning with a service: finds a sidecar that can reach the service, and has it ask.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use conveyor_model::{Error, Kind, Result};
+use conveyor_proto::inquiry::Request;
+use conveyor_proto::v1;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::Need;
+use crate::codes;
+use crate::control::forward::look;
+use crate::controller::view;
+use crate::hub::Leading;
+use crate::input::Input;
+
+/// Time for a whole inquiry. It must be well below the limit of a REST request.
+pub(crate) const INQUIRY_WITHIN: Duration = Duration::from_secs(20);
+/// Time for a service that has just started to be reported.
+const REPORTED_WITHIN: Duration = Duration::from_secs(5);
+/// Polling interval during [`REPORTED_WITHIN`].
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Sidecars that are tried, since not all may have the same files, secrets and network.
+const MAX_TRIED: usize = 3;
+
+/// What the planner needs to know from a service.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Inquiry {
+    pub(super) need: Need,
+    pub(super) request: Request,
+}
+
+impl Inquiry {
+    /// The connector's answer as JSON.
+    ///
+    /// # Errors
+    /// `no-sidecar-for-service`, or the error of the first sidecar if none succeeds.
+    pub(crate) async fn answer(&self, leading: &Leading) -> Result<Vec<u8>> {
+        let deadline = Instant::now() + INQUIRY_WITHIN;
+        let mut first = None;
+        for sidecar in self.hosts(leading).await?.into_iter().take(MAX_TRIED) {
+            let answer = timeout_at(deadline, self.ask(leading, &sidecar)).await;
+            match answer.unwrap_or_else(|_| Err(self.unanswered(&sidecar))) {
+                Ok(answer) => return Ok(answer),
+                Err(error) => first = first.or(Some(error)),
+            }
+            if Instant::now() >= deadline {
+                break;
+            }
+        }
+        Err(first.expect("a service has at least one host"))
+    }
+
+    async fn hosts(&self, leading: &Leading) -> Result<BTreeSet<String>> {
+        let deadline = Instant::now() + REPORTED_WITHIN;
+        loop {
+            let hosts = look(leading, view::Question::Hosts(self.need.clone())).await?;
+            let hosts: Result<_, String> = serde_json::from_value(hosts).expect("the control loop wrote this type");
+            match hosts {
+                Ok(hosts) => return Ok(hosts),
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(LOOK_EVERY).await,
+                Err(missing) => {
+                    let why = format!("planning needs {missing}");
+                    return Err(Error::new(Kind::Unavailable, codes::NO_SIDECAR_FOR_SERVICE, why)
+                        .help("apply the manifest again once a sidecar can reach the service"));
+                }
+            }
+        }
+    }
+
+    async fn ask(&self, leading: &Leading, sidecar: &str) -> Result<Vec<u8>> {
+        let request = serde_json::to_vec(&self.request).expect("requests are JSON with text keys");
+        let inquiry = v1::Inquiry { id: 0, connector: self.need.connector.clone(), request };
+        let (reply, replied) = oneshot::channel();
+        // If the term is over, `reply` is dropped with the input.
+        drop(leading.inputs.send(Input::Inquire { sidecar: sidecar.to_owned(), inquiry, reply }).await);
+        match replied.await.ok().and_then(|reply| reply.reply) {
+            Some(v1::reply::Reply::Answer(answer)) => Ok(answer),
+            Some(v1::reply::Reply::Error(error)) => Err(error.into()),
+            None => Err(self.unanswered(sidecar)),
+        }
+    }
+
+    fn unanswered(&self, sidecar: &str) -> Error {
+        let why = format!("sidecar {sidecar} gave no answer about {}", self.need);
+        Error::new(Kind::Unavailable, codes::SIDECAR_UNANSWERED, why)
+            .help("check that the service responds and that the sidecar is attached, then try again")
+    }
+}

@@ -1,0 +1,109 @@
+//! Contacts users' services on behalf of a router that is planning, and limits which processes may be started.
+
+use std::time::Duration;
+
+use conveyor_model::connector::Registry;
+use conveyor_model::service::ServiceRef;
+use conveyor_model::{Error, Kind, Result};
+use conveyor_proto::inquiry::{Request, SourceAnswer};
+use conveyor_proto::v1;
+
+use crate::codes;
+use crate::config::ServicePolicy;
+
+/// Time for a service to answer. It is below the routers' limit, so that this error reaches the user.
+const ANSWER_WITHIN: Duration = Duration::from_secs(18);
+
+impl ServicePolicy {
+    /// Removes the connectors that would start a process that is not allowed, so that no plan can open them.
+    pub(crate) fn restrict(self, registry: &mut Registry) {
+        let allowed = |name: &str| name != "command" && (name != "python" || self.allow_python);
+        registry.sources.retain(|name, _| allowed(name));
+        registry.sinks.retain(|name, _| allowed(name));
+        registry.lookups.retain(|name, _| allowed(name));
+    }
+
+    /// The connector, unless it is missing or its settings name a process that is not allowed.
+    fn permit<C>(self, name: &str, connector: Option<C>, service: impl Fn(&C) -> Option<ServiceRef>) -> Result<C> {
+        let allowed = |connector: &C| match service(connector) {
+            Some(ServiceRef::Process { arbitrary }) => self.allow_python && !arbitrary,
+            _ => true,
+        };
+        connector.filter(allowed).ok_or_else(|| {
+            Error::bad_input(codes::CONNECTOR_NOT_ALLOWED, format!("the sidecar lacks the connector `{name}`, or may not use it"))
+                .help("`python` needs a sidecar with --allow-python, and `command` works only under `conveyorctl run`")
+        })
+    }
+}
+
+/// Answers a router's inquiry.
+pub(crate) async fn answer(registry: Registry, policy: ServicePolicy, inquiry: v1::Inquiry) -> v1::InquiryReply {
+    let answer = tokio::time::timeout(ANSWER_WITHIN, ask(&registry, policy, &inquiry)).await.unwrap_or_else(|_| {
+        let why = format!("the service did not describe itself within {ANSWER_WITHIN:?}");
+        Err(Error::new(Kind::Unavailable, codes::DESCRIBE_TIMEOUT, why).help("check the service's log, then try again"))
+    });
+    let reply = match answer {
+        Ok(answer) => v1::reply::Reply::Answer(answer),
+        Err(error) => v1::reply::Reply::Error((&error).into()),
+    };
+    v1::InquiryReply { id: inquiry.id, reply: Some(v1::Reply { reply: Some(reply) }) }
+}
+
+async fn ask(registry: &Registry, policy: ServicePolicy, inquiry: &v1::Inquiry) -> Result<Vec<u8>> {
+    let request: Request = serde_json::from_slice(&inquiry.request).map_err(|e| {
+        Error::runtime(codes::INQUIRY_MALFORMED, "a router's inquiry about a service cannot be read")
+            .because(e)
+            .help("install the routers' release on the sidecars")
+    })?;
+    let name = inquiry.connector.as_str();
+    let answer = match request {
+        Request::Source(request) => {
+            let source = policy.permit(name, registry.sources.get(name), |c| c.service(&request.config))?;
+            serde_json::to_vec(&SourceAnswer(source.examine(&request).await?))
+        }
+        Request::Transform(request) => {
+            let transform = policy.permit(name, registry.transform(name), |c| c.service(&request.config))?;
+            serde_json::to_vec(&transform.describe(&request).await?)
+        }
+        Request::Lookup(request) => {
+            let lookup = policy.permit(name, registry.lookups.get(name), |c| c.service(&request.config))?;
+            serde_json::to_vec(&lookup.discover_with_warnings(&request).await?)
+        }
+        Request::Sink(request) => {
+            let sink = policy.permit(name, registry.sinks.get(name), |c| c.service(&request.config))?;
+            serde_json::to_vec(&sink.describe(&request).await?)
+        }
+    };
+    Ok(answer.expect("answers are JSON with text keys"))
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_model::lookup::LookupRequest;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn python_needs_the_flag_and_a_command_is_never_started() {
+        for allow_python in [false, true] {
+            let mut registry = conveyor_connectors::registry();
+            ServicePolicy { allow_python, only_services: false }.restrict(&mut registry);
+            let roles = |name: &str| {
+                let Registry { sources, sinks, lookups } = &registry;
+                [sources.contains_key(name), sinks.contains_key(name), lookups.contains_key(name), registry.transform(name).is_some()]
+            };
+            assert_eq!(["grpc", "python", "command"].map(roles), [[true; 4], [allow_python; 4], [false; 4]]);
+        }
+        // A connector of any name is refused by what its settings name.
+        let python = json!({"file": "none.py", "function": "f"});
+        for (connector, config, allow_python) in [("python", python, false), ("command", json!({"run": ["true"]}), true)] {
+            let request = LookupRequest { name: "l".into(), config, declared: Vec::new(), projection: Vec::new() };
+            let request = serde_json::to_vec(&Request::Lookup(request)).unwrap();
+            let inquiry = v1::Inquiry { id: 1, connector: connector.into(), request };
+            let policy = ServicePolicy { allow_python, only_services: false };
+            let refused = ask(&conveyor_connectors::registry(), policy, &inquiry).await.unwrap_err();
+            assert_eq!(refused.code(), "connector-not-allowed");
+        }
+    }
+}

@@ -261,7 +261,7 @@ pub struct RunArgs {
 /// `get`.
 #[derive(Debug, ClapArgs)]
 pub struct GetArgs {
-    /// A pipeline, `name` or `namespace/name`; or `pipelines`, `sources`, `transforms`, `lookups` or `sinks`,
+    /// A pipeline, `name` or `namespace/name`; or `pipelines`, `sources`, `transforms`, `lookups`, `sinks` or `services`,
     /// optionally followed by a name.
     #[arg(value_name = "KIND|PIPELINE", num_args = 0..=2)]
     pub what: Vec<String>,
@@ -293,6 +293,8 @@ pub enum Listed {
     Pipelines,
     /// The components of pipelines.
     Parts(conveyor_api::views::ObjectKind),
+    /// The services that sidecars have found.
+    Services,
 }
 
 impl GetArgs {
@@ -304,6 +306,7 @@ impl GetArgs {
             "sources" | "source" => Listed::Parts(Kind::Source),
             "transforms" | "transform" | "steps" => Listed::Parts(Kind::Step),
             "lookups" | "lookup" => Listed::Parts(Kind::Lookup),
+            "services" | "service" => Listed::Services,
             "sinks" | "sink" => Listed::Parts(Kind::Sink),
             _ => return None,
         })

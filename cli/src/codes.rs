@@ -25,6 +25,7 @@ pub(crate) const NO_END: &str = "no-end";
 pub(crate) const NO_HOME: &str = "no-home";
 pub(crate) const NO_MANIFESTS: &str = "no-manifests";
 pub(crate) const NO_SIDECARS: &str = "no-sidecars";
+pub(crate) const NO_STORE: &str = "no-store";
 pub(crate) const NOT_CONFIRMED: &str = "not-confirmed";
 pub(crate) const NOT_THERE_YET: &str = "not-there-yet";
 pub(crate) const OUTPUT_GONE: &str = "output-gone";

@@ -87,7 +87,7 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
 
 /// A client for the selected cluster.
 fn client(args: &ClusterArgs) -> Result<Client> {
-    let target = contexts::target(args)?.ok_or_else(|| {
+    let target = contexts::target(args)?.or_else(contexts::local).ok_or_else(|| {
         Error::bad_input(codes::NO_CLUSTER, "no cluster is specified")
             .help("give --endpoint or --context, or choose one with `conveyorctl context use`")
     })?;

@@ -65,7 +65,7 @@ pub fn cluster_of(cluster: &ClusterArgs, data: &DataDir) -> Result<Option<Target
     if data.flags.has("data_dir") && data.data_dir.join("log").is_dir() && !context::is_named(cluster) {
         return Ok(None);
     }
-    context::target(cluster)
+    Ok(context::target(cluster)?.or_else(|| context::local_unless(data)))
 }
 
 /// The dead-letter locations that the arguments select.

@@ -113,7 +113,11 @@ pub fn window_bytes(plan: &Plan, node: NodeId) -> u64 {
 }
 
 /// The eligible sites for each node.
-fn eligible<'a>(plan: &Plan, sites: &[&'a Site], allowed: Allowed<'_>) -> Result<Vec<Vec<&'a Site>>, Unplaced> {
+fn eligible<'a>(
+    plan: &Plan,
+    sites: &[&'a Site],
+    allowed: Allowed<'_>,
+) -> Result<Vec<Vec<&'a Site>>, Unplaced> {
     let wishes = &plan.placement;
     if sites.is_empty() {
         return Err(Unplaced(vec!["no attached sidecar accepts tasks".to_owned()]));

@@ -45,7 +45,10 @@ pub(crate) fn needs(plan: &Plan, node: &Node, registry: &Registry) -> Vec<Need> 
             let connector = registry.lookups.get(table.connector.as_str());
             add(&table.connector, connector.and_then(|c| c.service(&table.config)));
         } else if let Ok(Some(remote)) = RemoteStep::of(&step.op) {
-            add(&remote.connector, registry.transform(&remote.connector).and_then(|c| c.service(&remote.config)));
+            add(
+                &remote.connector,
+                registry.transform(&remote.connector).and_then(|c| c.service(&remote.config)),
+            );
         }
     }
     if let NodeOutput::Sink(sink) = &node.output {
@@ -73,14 +76,23 @@ pub(crate) fn allowed(needs: &[Need], sidecars: &[&Sidecar]) -> Result<BTreeSet<
 }
 
 /// Describes a service that a stage's sidecar does not report while another one does, if there is one.
-pub(crate) fn moved(plan: &Plan, assignment: &Assignment, fleet: &Fleet, registry: &Registry) -> Option<String> {
+pub(crate) fn moved(
+    plan: &Plan,
+    assignment: &Assignment,
+    fleet: &Fleet,
+    registry: &Registry,
+) -> Option<String> {
     let labelled = |s: &&Sidecar| plan.placement.labels.iter().all(|(k, v)| s.hello.labels.get(k) == Some(v));
     for (node, members) in plan.nodes.iter().zip(&assignment.tasks) {
         for need in needs(plan, node, registry) {
             let Some(there) = fleet.available().filter(labelled).find(|s| need.is_on(s)) else { continue };
-            let mut here = members.iter().filter_map(|m| fleet.get(&assignment.members.get(*m as usize)?.sidecar));
+            let mut here =
+                members.iter().filter_map(|m| fleet.get(&assignment.members.get(*m as usize)?.sidecar));
             if let Some(here) = here.find(|s| !need.is_on(s)) {
-                return Some(format!("{need} is on sidecar {}, not on {}", there.hello.sidecar, here.hello.sidecar));
+                return Some(format!(
+                    "{need} is on sidecar {}, not on {}",
+                    there.hello.sidecar, here.hello.sidecar
+                ));
             }
         }
     }
@@ -103,17 +115,24 @@ impl Need {
         };
         match &self.service {
             ServiceRef::Process { arbitrary: true } => Err(format!("{self}, which a cluster never starts")),
-            ServiceRef::Process { arbitrary: false } => non_empty_or(ids(&able, |s| s.hello.starts_processes), || {
-                format!("{self}, which no attached sidecar may start: start one with --allow-python")
-            }),
+            ServiceRef::Process { arbitrary: false } => {
+                non_empty_or(ids(&able, |s| s.hello.starts_processes), || {
+                    format!("{self}, which no attached sidecar may start: start one with --allow-python")
+                })
+            }
             ServiceRef::Named(_) => non_empty_or(reporting, missing),
             ServiceRef::Endpoints(_) if able.is_empty() => {
                 Err(format!("the connector {}, which no attached sidecar has", self.connector))
             }
             ServiceRef::Endpoints(endpoints) if reporting.is_empty() => {
                 // Where no sidecar searches for it, none will ever report it.
-                let is_searched = |e: &String| local_port(e).is_some_and(|port| able.iter().any(|s| searches(s, port)));
-                if !endpoints.is_empty() && endpoints.iter().all(is_searched) { Err(missing()) } else { unrestricted(&able) }
+                let is_searched =
+                    |e: &String| local_port(e).is_some_and(|port| able.iter().any(|s| searches(s, port)));
+                if !endpoints.is_empty() && endpoints.iter().all(is_searched) {
+                    Err(missing())
+                } else {
+                    unrestricted(&able)
+                }
             }
             ServiceRef::Endpoints(endpoints) => {
                 endpoints.iter().try_for_each(|endpoint| check_one_service(endpoint, &able))?;
@@ -166,9 +185,11 @@ fn unrestricted(sidecars: &[&Sidecar]) -> Result<BTreeSet<String>, String> {
 /// Each host has its own loopback, so one endpoint may be different services on different sidecars.
 fn check_one_service(endpoint: &str, sidecars: &[&Sidecar]) -> Result<(), String> {
     let there = sidecars.iter().flat_map(|s| &s.services).filter(|found| is_at(found, endpoint));
-    let names: BTreeSet<&str> = there.map(|found| found.name.as_str()).filter(|name| !name.is_empty()).collect();
+    let names: BTreeSet<&str> =
+        there.map(|found| found.name.as_str()).filter(|name| !name.is_empty()).collect();
     let each_has_all = |s: &&Sidecar| {
-        let own: Vec<_> = s.services.iter().filter(|found| is_at(found, endpoint) && !found.name.is_empty()).collect();
+        let own: Vec<_> =
+            s.services.iter().filter(|found| is_at(found, endpoint) && !found.name.is_empty()).collect();
         own.is_empty() || names.iter().all(|name| own.iter().any(|found| found.name == *name))
     };
     if sidecars.iter().all(each_has_all) {

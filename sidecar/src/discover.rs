@@ -76,8 +76,13 @@ pub(crate) async fn scan_periodically(
 }
 
 /// Scans this host's ports once.
-async fn scan(ports: RangeInclusive<u16>, own: SocketAddr, before: &BTreeMap<u16, Open>) -> BTreeMap<u16, Open> {
-    let tries = ports.filter(|port| *port != own.port()).map(|port| try_port(port, before.get(&port).cloned()));
+async fn scan(
+    ports: RangeInclusive<u16>,
+    own: SocketAddr,
+    before: &BTreeMap<u16, Open>,
+) -> BTreeMap<u16, Open> {
+    let tries =
+        ports.filter(|port| *port != own.port()).map(|port| try_port(port, before.get(&port).cloned()));
     let tried: Vec<_> = futures::stream::iter(tries).buffer_unordered(AT_A_TIME).collect().await;
     tried.into_iter().flatten().collect()
 }
@@ -113,7 +118,8 @@ async fn identify(address: SocketAddr) -> FoundService {
     let names = services.clone().unwrap_or_default();
     let has_flight = names.iter().any(|name| name == FLIGHT);
     if has_flight || names.is_empty() {
-        let flights = timeout(ANSWER_WITHIN, conveyor_flight::flights(channel, MAX_NAMES)).await.ok().flatten();
+        let flights =
+            timeout(ANSWER_WITHIN, conveyor_flight::flights(channel, MAX_NAMES)).await.ok().flatten();
         if has_flight || flights.is_some() {
             return found("arrow-flight", flights.unwrap_or_default());
         }
@@ -139,10 +145,14 @@ macro_rules! list_services {
             use tonic_reflection::pb::$version::server_reflection_response::MessageResponse;
 
             let message_request = Some(MessageRequest::ListServices(String::new()));
-            let request = tokio_stream::iter([ServerReflectionRequest { host: String::new(), message_request }]);
-            let mut answers = ServerReflectionClient::new(channel).server_reflection_info(request).await?.into_inner();
+            let request =
+                tokio_stream::iter([ServerReflectionRequest { host: String::new(), message_request }]);
+            let mut answers =
+                ServerReflectionClient::new(channel).server_reflection_info(request).await?.into_inner();
             Ok(match answers.message().await?.and_then(|answer| answer.message_response) {
-                Some(MessageResponse::ListServicesResponse(list)) => list.service.into_iter().map(|s| s.name).collect(),
+                Some(MessageResponse::ListServicesResponse(list)) => {
+                    list.service.into_iter().map(|s| s.name).collect()
+                }
                 _ => Vec::new(),
             })
         }
@@ -156,7 +166,9 @@ list_services!(list_v1alpha, v1alpha);
 async fn services(channel: &Channel) -> Option<Vec<String>> {
     match list_v1(channel.clone()).await {
         Ok(names) => Some(names),
-        Err(status) if status.code() == Code::Unimplemented => Some(list_v1alpha(channel.clone()).await.unwrap_or_default()),
+        Err(status) if status.code() == Code::Unimplemented => {
+            Some(list_v1alpha(channel.clone()).await.unwrap_or_default())
+        }
         Err(_) => None,
     }
 }
@@ -184,12 +196,19 @@ mod tests {
     async fn an_open_port_that_says_nothing_is_tcp_and_a_server_with_reflection_is_known_by_its_services() {
         let (silent, port) = listen().await;
         assert_eq!(scan_one(port, &BTreeMap::new()).await[&port].found.protocol, "tcp");
-        assert!(scan(port..=port, silent.local_addr().unwrap(), &BTreeMap::new()).await.is_empty(), "its own port");
+        assert!(
+            scan(port..=port, silent.local_addr().unwrap(), &BTreeMap::new()).await.is_empty(),
+            "its own port"
+        );
         let builder = tonic_reflection::server::Builder::configure;
-        for routes in [Routes::new(builder().build_v1().unwrap()), Routes::new(builder().build_v1alpha().unwrap())] {
+        for routes in
+            [Routes::new(builder().build_v1().unwrap()), Routes::new(builder().build_v1alpha().unwrap())]
+        {
             let (listener, port) = listen().await;
             let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
-            let serving = tokio::spawn(tonic::transport::Server::builder().add_routes(routes).serve_with_incoming(incoming));
+            let serving = tokio::spawn(
+                tonic::transport::Server::builder().add_routes(routes).serve_with_incoming(incoming),
+            );
             let found = scan_one(port, &BTreeMap::new()).await[&port].found.clone();
             assert_eq!(found.protocol, "grpc");
             assert!(found.names.iter().any(|n| n.contains("ServerReflection")), "{found:?}");
@@ -198,13 +217,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_implements_nothing_is_no_flight_service_and_a_known_one_is_not_forgotten_at_once() {
+    async fn a_server_that_implements_nothing_is_no_flight_service_and_a_known_one_is_not_forgotten_at_once()
+    {
         let (listener, port) = listen().await;
         let nothing = tower::service_fn(|_| async {
             Ok::<_, Infallible>(Status::unimplemented("Method not found!").into_http::<tonic::body::Body>())
         });
         let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
-        let serving = tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(nothing, incoming));
+        let serving =
+            tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(nothing, incoming));
         assert_eq!(scan_one(port, &BTreeMap::new()).await[&port].found.protocol, "grpc");
         for (misses, kind) in [(0, "sink"), (MAX_MISSES, "")] {
             let found = FoundService { kind: "sink".into(), ..FoundService::default() };

@@ -24,7 +24,12 @@ impl ServicePolicy {
     }
 
     /// The connector, unless it is missing or its settings name a process that is not allowed.
-    fn permit<C>(self, name: &str, connector: Option<C>, service: impl Fn(&C) -> Option<ServiceRef>) -> Result<C> {
+    fn permit<C>(
+        self,
+        name: &str,
+        connector: Option<C>,
+        service: impl Fn(&C) -> Option<ServiceRef>,
+    ) -> Result<C> {
         let allowed = |connector: &C| match service(connector) {
             Some(ServiceRef::Process { arbitrary }) => self.allow_python && !arbitrary,
             _ => true,
@@ -37,11 +42,17 @@ impl ServicePolicy {
 }
 
 /// Answers a router's inquiry.
-pub(crate) async fn answer(registry: Registry, policy: ServicePolicy, inquiry: v1::Inquiry) -> v1::InquiryReply {
-    let answer = tokio::time::timeout(ANSWER_WITHIN, ask(&registry, policy, &inquiry)).await.unwrap_or_else(|_| {
-        let why = format!("the service did not describe itself within {ANSWER_WITHIN:?}");
-        Err(Error::new(Kind::Unavailable, codes::DESCRIBE_TIMEOUT, why).help("check the service's log, then try again"))
-    });
+pub(crate) async fn answer(
+    registry: Registry,
+    policy: ServicePolicy,
+    inquiry: v1::Inquiry,
+) -> v1::InquiryReply {
+    let answer =
+        tokio::time::timeout(ANSWER_WITHIN, ask(&registry, policy, &inquiry)).await.unwrap_or_else(|_| {
+            let why = format!("the service did not describe itself within {ANSWER_WITHIN:?}");
+            Err(Error::new(Kind::Unavailable, codes::DESCRIBE_TIMEOUT, why)
+                .help("check the service's log, then try again"))
+        });
     let reply = match answer {
         Ok(answer) => v1::reply::Reply::Answer(answer),
         Err(error) => v1::reply::Reply::Error((&error).into()),
@@ -91,14 +102,22 @@ mod tests {
             ServicePolicy { allow_python, only_services: false }.restrict(&mut registry);
             let roles = |name: &str| {
                 let Registry { sources, sinks, lookups } = &registry;
-                [sources.contains_key(name), sinks.contains_key(name), lookups.contains_key(name), registry.transform(name).is_some()]
+                [
+                    sources.contains_key(name),
+                    sinks.contains_key(name),
+                    lookups.contains_key(name),
+                    registry.transform(name).is_some(),
+                ]
             };
             assert_eq!(["grpc", "python", "command"].map(roles), [[true; 4], [allow_python; 4], [false; 4]]);
         }
         // A connector of any name is refused by what its settings name.
         let python = json!({"file": "none.py", "function": "f"});
-        for (connector, config, allow_python) in [("python", python, false), ("command", json!({"run": ["true"]}), true)] {
-            let request = LookupRequest { name: "l".into(), config, declared: Vec::new(), projection: Vec::new() };
+        for (connector, config, allow_python) in
+            [("python", python, false), ("command", json!({"run": ["true"]}), true)]
+        {
+            let request =
+                LookupRequest { name: "l".into(), config, declared: Vec::new(), projection: Vec::new() };
             let request = serde_json::to_vec(&Request::Lookup(request)).unwrap();
             let inquiry = v1::Inquiry { id: 1, connector: connector.into(), request };
             let policy = ServicePolicy { allow_python, only_services: false };

@@ -39,11 +39,14 @@ pub async fn store_of(routers: &[String], tls: Option<Arc<Tls>>) -> Result<Strin
                 Ok(reply) => return Ok(reply.into_inner().location),
                 Err(status) if status.code() == Code::Unimplemented => {
                     let why = format!("no store is given, and the router at {router} does not name its own");
-                    return Err(Error::bad_input(codes::STORE_REQUIRED, why).help("set CONVEYOR_STORE to the routers' store"));
+                    return Err(Error::bad_input(codes::STORE_REQUIRED, why)
+                        .help("set CONVEYOR_STORE to the routers' store"));
                 }
                 Err(status) if round.is_multiple_of(WARN_EVERY) => {
                     let why = status.message();
-                    tracing::warn!("waiting for a router at {router} ({why}); start one with `conveyorctl router`, or set CLUSTER_ENDPOINT");
+                    tracing::warn!(
+                        "waiting for a router at {router} ({why}); start one with `conveyorctl router`, or set CLUSTER_ENDPOINT"
+                    );
                 }
                 Err(_) => {}
             }

@@ -46,7 +46,7 @@ class Cluster:
             self.routers.append(self.start("router", own))
         for n in range(1, PROCESSES + 1):
             own = {"SIDECAR_ID": f"sidecar-{n}", "CLUSTER_ENDPOINT": ",".join(addresses), "BIND_ADDRESS": f"127.77.1.{n}"}
-            self.sidecars.append(self.start("sidecar", own | {"WORKER_THREADS": "1"}))
+            self.sidecars.append(self.start("sidecar", own | {"WORKER_THREADS": "1", "DISCOVERY_PORTS": f"{GRPC}-{GRPC}"}))
         self.until("all sidecars", self.attached)
         return self
 

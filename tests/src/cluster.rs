@@ -113,7 +113,18 @@ impl Cluster {
                 ("WORKER_THREADS", "1"),
                 ("LABELS", &format!("name={name}")),
             ];
-            let sidecar = cluster.process(&name, "sidecar", &settings);
+            // A sidecar skips its own port, so it finds nothing unless a test names ports. Earlier releases do not accept `none`.
+            let own = format!("{port}-{port}");
+            let ports = options
+                .settings
+                .iter()
+                .find(|(name, _)| name == "DISCOVERY_PORTS")
+                .map_or(&own, |(_, ports)| ports);
+            let sidecar = cluster.process(
+                &name,
+                "sidecar",
+                &[&settings[..], &[("DISCOVERY_PORTS", ports.as_str())]].concat(),
+            );
             cluster.sidecars.push(sidecar);
         }
         for process in cluster.routers.iter_mut().chain(&mut cluster.sidecars) {

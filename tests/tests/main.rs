@@ -37,6 +37,7 @@ mod replay;
 mod rest;
 mod rotation;
 mod services;
+mod sidecar_services;
 mod simulation;
 mod startup;
 mod store_faults;

@@ -159,6 +159,7 @@ fn a_sidecar_that_reaches_no_router_says_so_and_ends_when_it_is_told() {
     let log = case.path("sidecar.log");
     let mut command = binary::command().expect("conveyorctl builds");
     command.args(["sidecar", "--id", "alone", "--routers", "127.0.0.1:1,127.0.0.1:2", "--grpc-port", "0"]);
+    command.args(["--discovery-ports", "none"]);
     command.arg("--store").arg(case.path("store")).stderr(std::fs::File::create(&log).expect("a log"));
     let mut child = command.spawn().expect("it starts");
     let said = || std::fs::read_to_string(&log).expect("a log");

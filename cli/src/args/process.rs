@@ -12,9 +12,9 @@ use super::{RouterArgs, SidecarArgs, TlsArgs};
 #[derive(Debug, Clone, ClapArgs)]
 pub struct ProcessArgs {
     /// Object store for plans, manifests and state, shared by the whole cluster: a directory or `s3://`,
-    /// `gs://`, `az://`.
+    /// `gs://`, `az://`. A router on loopback defaults to `.conveyor-store`, and a sidecar to its routers' store.
     #[arg(long, env = "CONVEYOR_STORE", value_name = "URL")]
-    pub store: String,
+    pub store: Option<String>,
     /// Object store settings, the same as in manifests: `KEY=VALUE`, separated by commas. Others are taken
     /// from the environment.
     #[arg(long, env = "CONVEYOR_STORE_SETTINGS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_store_setting)]

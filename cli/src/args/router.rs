@@ -19,13 +19,14 @@ pub struct RouterArgs {
     #[command(flatten)]
     pub file: SettingsFile,
     /// Id of this router, from 1. Never reuse it with another data directory: a router that lost its disk
-    /// needs a new id.
+    /// needs a new id. Defaults to the id of its own address in `--peers`, or to 1 without them.
     #[arg(long, env = "RAFT_NODE_ID", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    pub node_id: u64,
-    /// The cluster's initial routers, including this one: `1=host:port,2=host:port,3=host:port`. Leave it
-    /// empty for a router that joins with `cluster add`.
+    pub node_id: Option<u64>,
+    /// The cluster's initial routers, including this one: `1=host:port,2=host:port,3=host:port`. Plain addresses
+    /// are numbered from 1, so all routers must list them in the same order. Without it, a router that has `--node-id` waits for
+    /// `cluster add`, and one that has none is a cluster by itself.
     #[arg(long, env = "RAFT_PEERS", value_name = "ID=ADDR", value_delimiter = ',', value_parser = parse_peer)]
-    pub peers: Vec<(u64, String)>,
+    pub peers: Vec<(Option<u64>, String)>,
     /// Name of the cluster. Routers of different clusters reject each other.
     #[arg(long, env = "CLUSTER_NAME", value_name = "NAME", default_value = "conveyor")]
     pub cluster_name: String,
@@ -63,13 +64,15 @@ pub struct RouterArgs {
     pub parallelism: u32,
 }
 
-/// `1=host:port`.
-fn parse_peer(text: &str) -> Result<(u64, String), String> {
-    let malformed = || format!("`{text}` is not a router; write ID=host:port");
-    let (id, address) = text.split_once('=').ok_or_else(malformed)?;
-    let id: u64 = id.trim().parse().map_err(|_| malformed())?;
+/// `1=host:port` or `host:port`.
+fn parse_peer(text: &str) -> Result<(Option<u64>, String), String> {
+    let malformed = || format!("`{text}` is not a router; write host:port or ID=host:port");
+    let (id, address) = match text.split_once('=') {
+        Some((id, address)) => (Some(id.trim().parse::<u64>().map_err(|_| malformed())?), address),
+        None => (None, text),
+    };
     match parse_address(address.trim()) {
-        Ok(address) if id > 0 => Ok((id, address)),
+        Ok(address) if id != Some(0) => Ok((id, address)),
         _ => Err(malformed()),
     }
 }
@@ -79,9 +82,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peers_have_an_id_and_an_address() {
-        assert_eq!(parse_peer("1=127.0.0.1:7070"), Ok((1, "127.0.0.1:7070".into())));
-        assert_eq!(parse_peer(" 2 = [::1]:7070"), Ok((2, "[::1]:7070".into())));
+    fn peers_have_an_address_and_may_have_an_id() {
+        assert_eq!(parse_peer("1=127.0.0.1:7070"), Ok((Some(1), "127.0.0.1:7070".into())));
+        assert_eq!(parse_peer(" 2 = [::1]:7070"), Ok((Some(2), "[::1]:7070".into())));
+        assert_eq!(parse_peer("a:7070"), Ok((None, "a:7070".into())));
         for wrong in ["", "1", "1=", "x=a:1", "0=a:1", "1=a", "1=a:x", "1=:80", "1=https://a:1"] {
             assert!(parse_peer(wrong).is_err(), "{wrong}");
         }

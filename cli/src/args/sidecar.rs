@@ -20,16 +20,16 @@ pub struct SidecarArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,
-    /// Name in the cluster. It must match the certificate.
+    /// Name in the cluster. It must match the certificate. Defaults to the certificate's, or else to a random one.
     #[arg(long, env = "SIDECAR_ID", value_name = "NAME")]
-    pub id: String,
+    pub id: Option<String>,
     /// One or more routers, `host:port`, separated by commas.
-    #[arg(long, env = "CLUSTER_ENDPOINT", value_name = "HOST:PORT", value_delimiter = ',', required = true, value_parser = parse_address)]
+    #[arg(long, env = "CLUSTER_ENDPOINT", value_name = "HOST:PORT", value_delimiter = ',', default_value = "127.0.0.1:7070", value_parser = parse_address)]
     pub routers: Vec<String>,
     /// Address to listen on.
     #[arg(long, env = "BIND_ADDRESS", value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     pub bind: IpAddr,
-    /// Port of the Arrow Flight service; 0 picks a free one.
+    /// Port of the Arrow Flight service; 0 picks a free one. So does a port that one of `--routers` has at the same address.
     #[arg(long, env = "GRPC_PORT", value_name = "PORT", default_value_t = 7070)]
     pub grpc_port: u16,
     /// Port for metrics and health checks. They are disabled without it.
@@ -51,9 +51,15 @@ pub struct SidecarArgs {
     /// Threads for data tasks. Defaults to the number of processors.
     #[arg(long, env = "WORKER_THREADS", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub threads: Option<u16>,
-    /// Ports on this host that are searched for services, `first-last`.
-    #[arg(long, env = "DISCOVERY_PORTS", value_name = "RANGE", value_parser = parse_ports)]
-    pub discovery_ports: Option<RangeInclusive<u16>>,
+    /// Ports on this host that are searched for services, `first-last` or `none`.
+    #[arg(long, env = "DISCOVERY_PORTS", value_name = "RANGE", default_value = "50051-50060", value_parser = parse_ports)]
+    pub discovery_ports: Ports,
+    /// Runs only the stages of the services that it has found.
+    #[arg(long, env = "ONLY_SERVICES")]
+    pub only_services: bool,
+    /// Runs `python` stages. Anyone who can apply a pipeline can then run any program as this process's user.
+    #[arg(long, env = "ALLOW_PYTHON")]
+    pub allow_python: bool,
     /// How long a drain (SIGTERM) may take.
     #[arg(long, env = "DRAIN_WITHIN", default_value = "60s", value_name = "DURATION", value_parser = parse_duration)]
     pub drain_within: Duration,
@@ -62,6 +68,9 @@ pub struct SidecarArgs {
     #[arg(long, env = "EDGE_COMPRESSION", default_value = "none", value_name = "KIND", value_parser = parse_compression)]
     pub edge_compression: Compression,
 }
+
+/// A range of ports, or none. The alias keeps clap from treating the option as optional.
+pub type Ports = Option<RangeInclusive<u16>>;
 
 impl SidecarArgs {
     /// Labels by key; the last value of a key wins.
@@ -86,13 +95,16 @@ fn parse_compression(text: &str) -> Result<Compression, String> {
     }
 }
 
-fn parse_ports(text: &str) -> Result<RangeInclusive<u16>, String> {
+fn parse_ports(text: &str) -> Result<Ports, String> {
+    if text == "none" {
+        return Ok(None);
+    }
     let parsed = text.split_once('-').and_then(|(first, last)| {
         Some((first.trim().parse::<u16>().ok()?, last.trim().parse::<u16>().ok()?))
     });
     match parsed {
-        Some((first, last)) if 0 < first && first <= last => Ok(first..=last),
-        _ => Err(format!("`{text}` is not a range of ports; write first-last, such as 8000-8100")),
+        Some((first, last)) if 0 < first && first <= last => Ok(Some(first..=last)),
+        _ => Err(format!("`{text}` is not a range of ports; write first-last, such as 8000-8100, or none")),
     }
 }
 
@@ -104,7 +116,8 @@ mod tests {
     fn labels_and_ports_are_read() {
         assert_eq!(parse_label("zone = a").unwrap(), ("zone".into(), "a".into()));
         assert!(parse_label("zone").is_err() && parse_label("=a").is_err());
-        assert_eq!(parse_ports("8000-8010"), Ok(8000..=8010));
+        assert_eq!(parse_ports("8000-8010"), Ok(Some(8000..=8010)));
+        assert_eq!(parse_ports("none"), Ok(None));
         for bad in ["8000", "9-8", "0-5", "a-b", "1-70000"] {
             assert!(parse_ports(bad).is_err(), "{bad}");
         }

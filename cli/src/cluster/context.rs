@@ -1,8 +1,10 @@
 //! Selects the cluster: by flag, environment variable, or a named context from a file.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -11,6 +13,11 @@ use crate::args::{ClusterArgs, DataDir};
 use crate::codes;
 
 pub use conveyor_api::Target;
+
+/// The REST port of a router that was started without settings.
+const LOCAL_PORT: u16 = 8080;
+/// Time for it to accept a connection, and again to answer.
+const LOCAL_WITHIN: Duration = Duration::from_secs(2);
 
 /// A user's contexts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,6 +151,29 @@ pub fn target(args: &ClusterArgs) -> Result<Option<Target>> {
     Ok(found)
 }
 
+/// The router that runs on this machine without settings, if there is one. It is for commands that were given no cluster.
+pub fn local() -> Option<Target> {
+    router_at(SocketAddr::from((Ipv4Addr::LOCALHOST, LOCAL_PORT)))
+}
+
+/// Like [`local`], for commands that also read a data directory: only if none is given and the usual one does not exist.
+pub fn local_unless(data: &DataDir) -> Option<Target> {
+    let is_given = data.flags.has("data_dir") || data.data_dir != Path::new(DataDir::USUAL);
+    if is_given || data.data_dir.exists() { None } else { local() }
+}
+
+/// Many programs use this port, so it gets no request of the user's before it has shown to be a router.
+fn router_at(address: SocketAddr) -> Option<Target> {
+    let mut stream = TcpStream::connect_timeout(&address, LOCAL_WITHIN).ok()?;
+    stream.set_read_timeout(Some(LOCAL_WITHIN)).ok()?;
+    let request = format!("GET /openapi.json HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).ok()?;
+    let mut beginning = Vec::new();
+    stream.take(1024).read_to_end(&mut beginning).ok()?;
+    let is_router = String::from_utf8_lossy(&beginning).contains(r#""title":"Conveyor""#);
+    is_router.then(|| Target { endpoints: vec![format!("http://{address}")], ..Target::default() })
+}
+
 fn named(name: Option<&str>) -> Result<Option<Target>> {
     let mut all = Contexts::load()?;
     let Some(name) = name.map(str::to_owned).or(all.current.take()) else { return Ok(None) };
@@ -157,6 +187,30 @@ fn named(name: Option<&str>) -> Result<Option<Target>> {
             } else {
                 error.help(format!("there are: {}", known.join(", ")))
             })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::BufRead as _;
+
+    use super::*;
+
+    #[test]
+    fn only_a_router_is_taken_for_one() {
+        let ours = serde_json::to_string(&conveyor_router::rest::document()).unwrap();
+        for (body, is_router) in [(&ours[..2000], true), (r#"{"info":{"title":"Shop"}}"#, false)] {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = listener.local_addr().unwrap();
+            let answer = format!("HTTP/1.1 200 OK\r\n\r\n{body}");
+            let server = std::thread::spawn(move || {
+                let (mut stream, _) = listener.accept().unwrap();
+                std::io::BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+                stream.write_all(answer.as_bytes()).unwrap();
+            });
+            assert_eq!(router_at(address).is_some(), is_router);
+            server.join().unwrap();
         }
     }
 }

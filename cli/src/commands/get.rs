@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use conveyor_api::client::Typed;
 use conveyor_api::open::PipelineSummary;
+use conveyor_api::status::ServiceInstance;
 use conveyor_api::views::{ObjectKind, PlanObject};
 use conveyor_model::log::PipelineState;
 use conveyor_model::{Epoch, Error, PipelineId, Result, Watermark};
@@ -33,8 +34,12 @@ struct Row {
 
 /// Lists pipelines; with `--watch`, continues until interrupted.
 pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
-    let client =
-        context::target_unless(&args.data, &args.cluster)?.map(|target| Client::new(&target)).transpose()?;
+    if args.kind() == Some(Listed::Services) {
+        return services(args).await;
+    }
+    let target =
+        context::target_unless(&args.data, &args.cluster)?.or_else(|| context::local_unless(&args.data));
+    let client = target.map(|target| Client::new(&target)).transpose()?;
     if let Some(Listed::Parts(kind)) = args.kind() {
         return parts(args, kind, client.as_ref()).await;
     }
@@ -57,6 +62,20 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
         }
         before = now;
     }
+}
+
+/// Lists what the sidecars of a cluster have found.
+async fn services(args: &GetArgs) -> Result<(), Failure> {
+    let mut all = super::client(&args.cluster)?.services().await?;
+    all.retain(|one| args.name().is_none_or(|name| one.value.service.name.as_deref() == Some(name)));
+    if args.output != Format::Text {
+        return Ok(output::documents(all.into_iter().map(|one| one.json).collect(), args.output)?);
+    }
+    let rows = all.into_iter().map(|one| {
+        let ServiceInstance { sidecar, service: s } = one.value;
+        [or_dash(s.name), or_dash(s.kind), or_dash(s.version), s.protocol, s.address, sidecar]
+    });
+    Ok(Listing::new(["SERVICE", "KIND", "VERSION", "PROTOCOL", "ADDRESS", "SIDECAR"]).show(rows)?)
 }
 
 /// Lists the components of pipelines.

@@ -13,6 +13,9 @@ use crate::args::RouterArgs;
 use crate::manifests::Failure;
 use crate::{codes, signals};
 
+/// The default store of a cluster on one machine.
+const LOCAL_STORE: &str = ".conveyor-store";
+
 /// Runs until Ctrl-C or SIGTERM.
 pub(super) async fn run(args: &RouterArgs, registry: &Registry) -> Result<(), Failure> {
     let shutdown = signals::shutdown();
@@ -25,21 +28,62 @@ pub(super) async fn run(args: &RouterArgs, registry: &Registry) -> Result<(), Fa
     Ok(conveyor_router::run(config(args)?, components, shutdown).await?)
 }
 
-fn config(args: &RouterArgs) -> Result<Config> {
-    let grpc = SocketAddr::new(args.bind, args.grpc_port);
-    let own = args.peers.iter().find(|(id, _)| *id == args.node_id).map(|(_, address)| address.clone());
-    if own.is_none() && !args.peers.is_empty() {
-        let why = format!("--peers has no router {}", args.node_id);
-        return Err(Error::bad_input(codes::PEERS_WITHOUT_SELF, why).help(
+/// This router's id and the cluster's initial routers.
+fn members(args: &RouterArgs, grpc: SocketAddr) -> Result<(u64, Vec<NodeAddress>)> {
+    let address = args.advertise.clone().unwrap_or_else(|| grpc.to_string());
+    if args.node_id.is_none() && args.peers.is_empty() {
+        return Ok((1, vec![NodeAddress { id: 1, address }]));
+    }
+    let numbered = args.peers.iter().zip(1..);
+    let peers: Vec<_> = numbered
+        .map(|((id, address), n)| NodeAddress { id: id.unwrap_or(n), address: address.clone() })
+        .collect();
+    if let Some(twice) = peers.iter().enumerate().find_map(|(i, p)| peers[..i].iter().find(|q| q.id == p.id))
+    {
+        return Err(Error::bad_input(codes::PEERS_TWICE, format!("--peers names router {} twice", twice.id))
+            .help("give each router its own id"));
+    }
+    let Some(id) =
+        args.node_id.or_else(|| peers.iter().find(|p| is_same(&p.address, &address)).map(|p| p.id))
+    else {
+        return Err(Error::bad_input(
+            codes::PEERS_WITHOUT_SELF,
+            format!("--peers does not have this router's address, {address}"),
+        )
+        .help("list this router too, and say which one it is with --node-id or --advertise"));
+    };
+    if !peers.is_empty() && peers.iter().all(|p| p.id != id) {
+        return Err(Error::bad_input(codes::PEERS_WITHOUT_SELF, format!("--peers has no router {id}")).help(
             "list this router with its own address too, or omit --peers if it is to be added to a cluster",
         ));
     }
-    if let Some((id, _)) =
-        args.peers.iter().enumerate().find_map(|(i, p)| args.peers[..i].iter().find(|q| q.0 == p.0))
-    {
-        return Err(Error::bad_input(codes::PEERS_TWICE, format!("--peers names router {id} twice"))
-            .help("give each router its own id"));
+    Ok((id, peers))
+}
+
+/// Whether two `host:port` are equal, taking `localhost` for 127.0.0.1.
+pub(super) fn is_same(one: &str, other: &str) -> bool {
+    let plain = |address: &str| {
+        address.strip_prefix("localhost:").map_or(address.to_owned(), |port| format!("127.0.0.1:{port}"))
+    };
+    plain(one) == plain(other)
+}
+
+fn store(args: &RouterArgs) -> Result<String> {
+    match &args.store {
+        Some(store) => Ok(store.clone()),
+        None if args.bind.is_loopback() => Ok(LOCAL_STORE.to_owned()),
+        None => Err(Error::bad_input(
+            codes::NO_STORE,
+            "a router that other machines can reach has no default store",
+        )
+        .help("set CONVEYOR_STORE to a bucket or folder that all routers and sidecars share")),
     }
+}
+
+fn config(args: &RouterArgs) -> Result<Config> {
+    let grpc = SocketAddr::new(args.bind, args.grpc_port);
+    let (node, peers) = members(args, grpc)?;
+    let own = peers.iter().find(|peer| peer.id == node).map(|peer| peer.address.clone());
     let settings = Settings {
         heartbeat: args.heartbeat,
         lease: args.lease,
@@ -55,15 +99,11 @@ fn config(args: &RouterArgs) -> Result<Config> {
         grpc,
         http: Some(SocketAddr::new(args.bind, args.http_port)),
         cluster: args.cluster_name.clone(),
-        node: args.node_id,
+        node,
         advertise: args.advertise.clone().or(own).unwrap_or_else(|| grpc.to_string()),
-        peers: args
-            .peers
-            .iter()
-            .map(|(id, address)| NodeAddress { id: *id, address: address.clone() })
-            .collect(),
+        peers,
         data_dir: args.data_dir.clone(),
-        store: crate::args::place(args.store.clone(), &args.store_settings)?,
+        store: crate::args::place(store(args)?, &args.store_settings)?,
         tls: args.tls.settings()?,
         tokens: args.tokens.clone(),
         insecure: args.insecure,
@@ -92,6 +132,26 @@ mod tests {
         assert_eq!(config.grpc.to_string(), "127.0.0.1:9");
         let alone = config_of("conveyorctl router --node-id 4 --store s").expect("to be added");
         assert_eq!((alone.advertise.as_str(), alone.peers.len()), ("127.0.0.1:7070", 0));
+    }
+
+    #[test]
+    fn a_router_without_settings_is_a_cluster_and_plain_peers_are_numbered() {
+        let alone = config_of("conveyorctl router").expect("defaults");
+        assert_eq!((alone.node, alone.store.location.as_str()), (1, ".conveyor-store"));
+        assert_eq!(alone.peers, [NodeAddress { id: 1, address: "127.0.0.1:7070".into() }]);
+        for (own, id) in [("--grpc-port 2", 2), ("--advertise c:3", 3), ("--node-id 1", 1)] {
+            let config = config_of(&format!("conveyorctl router --peers a:1,localhost:2,c:3 {own}"))
+                .expect("one of them");
+            assert_eq!(
+                (config.node, config.peers.iter().map(|p| p.id).collect::<Vec<_>>()),
+                (id, vec![1, 2, 3])
+            );
+        }
+        assert_eq!(
+            config_of("conveyorctl router --peers a:1").expect_err("which?").code(),
+            "peers-without-self"
+        );
+        assert_eq!(config_of("conveyorctl router --bind 0.0.0.0").expect_err("not local").code(), "no-store");
     }
 
     #[test]

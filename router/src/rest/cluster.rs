@@ -89,7 +89,8 @@ async fn services(
         all.extend(services.into_iter().map(|service| ServiceInstance { sidecar: id.clone(), service }));
     }
     let key = |one: &ServiceInstance| {
-        [one.sidecar.as_str(), &one.service.address, one.service.name.as_deref().unwrap_or_default()].join("\0")
+        [one.sidecar.as_str(), &one.service.address, one.service.name.as_deref().unwrap_or_default()]
+            .join("\0")
     };
     all.sort_by_key(key);
     page.of(all, key)

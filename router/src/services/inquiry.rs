@@ -58,7 +58,8 @@ impl Inquiry {
         let deadline = Instant::now() + REPORTED_WITHIN;
         loop {
             let hosts = look(leading, view::Question::Hosts(self.need.clone())).await?;
-            let hosts: Result<_, String> = serde_json::from_value(hosts).expect("the control loop wrote this type");
+            let hosts: Result<_, String> =
+                serde_json::from_value(hosts).expect("the control loop wrote this type");
             match hosts {
                 Ok(hosts) => return Ok(hosts),
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(LOOK_EVERY).await,

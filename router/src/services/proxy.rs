@@ -17,7 +17,9 @@ use conveyor_model::sink::{Committer, Held, Product, SinkConnector, SinkContext,
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Examined, Source, SourceConnector, SourceContext, Survival,
 };
-use conveyor_model::transform::{Described, Transform, TransformConnector, TransformContext, TransformRequest};
+use conveyor_model::transform::{
+    Described, Transform, TransformConnector, TransformContext, TransformRequest,
+};
 use conveyor_model::{Epoch, Error, Result};
 use conveyor_proto::inquiry::{Request, SourceAnswer};
 use serde::de::DeserializeOwned;
@@ -30,7 +32,8 @@ use crate::control::forward::{LeaderClient, Question};
 /// The registry with a proxy for each service connector: one that is also a transform, or names a service whatever its settings.
 pub(crate) fn through_sidecars(mut registry: Registry, leader: &Arc<LeaderClient>) -> Registry {
     let (all, any) = (registry.clone(), json!({}));
-    let is_service = |name: &str, service: Option<ServiceRef>| service.is_some() || all.transform(name).is_some();
+    let is_service =
+        |name: &str, service: Option<ServiceRef>| service.is_some() || all.transform(name).is_some();
     for (name, source) in &mut registry.sources {
         if is_service(name, source.service(&any)) {
             *source = Arc::new(Proxy { inner: source.clone(), leader: leader.clone() });
@@ -108,7 +111,8 @@ impl SourceConnector for Proxy<dyn SourceConnector> {
 
     async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
         let service = self.inner.service(&request.config);
-        let SourceAnswer(examined) = ask(&self.leader, self.inner.spec(), service, Request::Source(request.clone())).await?;
+        let SourceAnswer(examined) =
+            ask(&self.leader, self.inner.spec(), service, Request::Source(request.clone())).await?;
         Ok(examined)
     }
 

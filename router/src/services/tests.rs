@@ -27,7 +27,8 @@ fn sidecar(id: &str, services: &[(&str, u16)]) -> Sidecar {
 
 /// The allowed sidecars, or what is missing.
 fn place(services: &[ServiceRef], sidecars: &[&Sidecar]) -> String {
-    let needs: Vec<_> = services.iter().map(|s| Need { connector: "svc".into(), service: s.clone() }).collect();
+    let needs: Vec<_> =
+        services.iter().map(|s| Need { connector: "svc".into(), service: s.clone() }).collect();
     allowed(&needs, sidecars).map_or_else(|why| why, |ids| Vec::from_iter(ids).join(" "))
 }
 
@@ -41,7 +42,8 @@ fn at(endpoint: &str) -> ServiceRef {
 
 #[test]
 fn a_stage_goes_to_the_sidecars_that_report_its_service() {
-    let (a, b, c) = (sidecar("a", &[("x", 10)]), sidecar("b", &[("x", 11), ("y", 10)]), sidecar("c", &[("z", 12)]));
+    let (a, b, c) =
+        (sidecar("a", &[("x", 10)]), sidecar("b", &[("x", 11), ("y", 10)]), sidecar("c", &[("z", 12)]));
     let all = [&a, &b, &c];
     assert_eq!(place(&[named("x")], &all), "a b");
     assert_eq!(place(&[named("x"), named("y")], &all), "b");

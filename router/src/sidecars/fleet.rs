@@ -247,7 +247,11 @@ mod tests {
     #[test]
     fn the_last_service_that_goes_away_is_no_longer_listed() {
         let mut fleet = Fleet::new(LEASE);
-        fleet.attach(0, 1, v1::SidecarHello { services: vec![v1::FoundService::default()], ..hello("a", "x") });
+        fleet.attach(
+            0,
+            1,
+            v1::SidecarHello { services: vec![v1::FoundService::default()], ..hello("a", "x") },
+        );
         assert!(fleet.heartbeat(1, 1, &v1::Heartbeat::default()));
         assert!(fleet.get("a").expect("alive").services.is_empty());
         assert!(!fleet.heartbeat(2, 1, &v1::Heartbeat::default()));

@@ -40,7 +40,12 @@ pub(crate) struct ControlService {
 }
 
 impl ControlService {
-    pub(crate) fn new(leader_client: Arc<LeaderClient>, guard: Guard, store: Arc<Store>, location: String) -> Self {
+    pub(crate) fn new(
+        leader_client: Arc<LeaderClient>,
+        guard: Guard,
+        store: Arc<Store>,
+        location: String,
+    ) -> Self {
         Self { leader_client, guard, store, location }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use arrow::datatypes::SchemaRef;
 use conveyor_epoch::Backoff;
 use conveyor_model::credit::{FIRST_WINDOW, MIN_COST, Window};
 use conveyor_model::dead_letter::DeadLetterContext;
@@ -15,6 +16,7 @@ use conveyor_model::{Error, Result, TaskId, level};
 use crate::batch_size::BatchSizer;
 use crate::chain::Chain;
 use crate::config::EngineComponents;
+use crate::dead_letter_rows::carries_dead_letters;
 use crate::edge::fan_out::{FanOut, OutChannel, OutEdge};
 use crate::edge::inlet_set::InletSet;
 use crate::edge::local::channel;
@@ -176,7 +178,7 @@ impl Builder<'_> {
         outlets: &mut BTreeMap<(usize, u32), Vec<OutChannel>>,
     ) -> Result<Task> {
         let output = match &node.output {
-            NodeOutput::Edges => Output::Edges(self.fan_out(node, id, outlets)?),
+            NodeOutput::Edges => Output::Edges(self.fan_out(node, id, outlets, false)?),
             NodeOutput::Sink(_) => self.sink(node, id).await?,
         };
         let remote = self.remote(node, id).await?;
@@ -189,7 +191,7 @@ impl Builder<'_> {
             let continued = self.restored.record_runs(&node.name, id.subtask);
             runs.extend(continued.map(|runs| (source_records::STEP.to_owned(), runs)));
         }
-        let worker = self.worker((node, id), output, chain, runs);
+        let worker = self.worker((node, id), (output, self.copies(node, id, outlets)?), chain, runs);
         match opened {
             None => {
                 let inlets = InletSet::new(inlets, self.restored.marks.task(id));
@@ -247,7 +249,7 @@ impl Builder<'_> {
     fn worker(
         &self,
         (node, id): (&Node, TaskId),
-        output: Output,
+        (output, copies): (Output, Option<(FanOut, SchemaRef)>),
         chain: Chain,
         runs: BTreeMap<String, Vec<Run>>,
     ) -> Worker {
@@ -265,7 +267,7 @@ impl Builder<'_> {
             id,
             name: node.name.as_str().into(),
             shared: self.shared.clone(),
-            dead: DeadLetterOutput::new(writer, self.shared.clone(), metrics.clone()),
+            dead: DeadLetterOutput::new(writer, self.shared.clone(), metrics.clone(), copies),
             metrics,
             chain,
             runs,
@@ -304,18 +306,35 @@ impl Builder<'_> {
         Ok((chain, runs))
     }
 
+    /// The edge on which a task's dead letters go to the sink of `dlq.sink`, with its columns.
+    fn copies(
+        &self,
+        node: &Node,
+        id: TaskId,
+        outlets: &mut BTreeMap<(usize, u32), Vec<OutChannel>>,
+    ) -> Result<Option<(FanOut, SchemaRef)>> {
+        let Some(edge) = self.plan().outputs(node.id).find(|edge| carries_dead_letters(edge)) else {
+            return Ok(None);
+        };
+        Ok(Some((self.fan_out(node, id, outlets, true)?, edge.schema.clone())))
+    }
+
+    /// The edges for a task's output, or for its dead letters.
     fn fan_out(
         &self,
         node: &Node,
         id: TaskId,
         outlets: &mut BTreeMap<(usize, u32), Vec<OutChannel>>,
+        dead_letters: bool,
     ) -> Result<FanOut> {
         let mut edges = Vec::new();
-        for (index, edge) in self.plan().edges.iter().enumerate().filter(|(_, e)| e.from == node.id) {
+        let all = self.plan().edges.iter().enumerate();
+        for (index, edge) in all.filter(|(_, e)| e.from == node.id && carries_dead_letters(e) == dead_letters) {
+            let sent = if dead_letters { &edge.schema } else { &node.schema };
             let channels = outlets.remove(&(index, id.subtask)).unwrap_or_default();
             let exchange = self.components.exchange.as_ref();
             let watchers = exchange.and_then(|x| x.watchers(&self.plan().pipeline, &edge.name, &edge.schema));
-            edges.push(OutEdge::new(index, edge, &node.schema, channels)?.watched_by(watchers));
+            edges.push(OutEdge::new(index, edge, sent, channels)?.watched_by(watchers));
         }
         Ok(FanOut::new(edges))
     }

@@ -12,6 +12,7 @@ pub(crate) const DOCUMENT_TOO_LARGE: &str = "document-too-large";
 pub(crate) const DUPLICATE_KEY: &str = "duplicate-key";
 pub(crate) const DUPLICATE_NAME: &str = "duplicate-name";
 pub(crate) const DUPLICATE_OBJECT: &str = "duplicate-object";
+pub(crate) const EFFECT_MISPLACED: &str = "effect-misplaced";
 pub(crate) const EMPTY_TRANSFORM: &str = "empty-transform";
 pub(crate) const LOSSY_CAST: &str = "lossy-cast";
 pub(crate) const LOSSY_UNION: &str = "lossy-union";

@@ -1,6 +1,7 @@
 //! Compiles parsed objects and discovery results into a plan.
 
 mod data_warnings;
+pub(crate) mod dlq_sink;
 pub(crate) mod emit;
 pub(crate) mod flow;
 pub(crate) mod lower;

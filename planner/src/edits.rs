@@ -8,6 +8,7 @@ use conveyor_model::plan::{Node, NodeInput, NodeOutput, Plan, SinkPlan};
 use conveyor_model::step::Step;
 use serde_json::Value as Json;
 
+use crate::compile::dlq_sink;
 use crate::explain::describe;
 use crate::types::type_name;
 
@@ -109,7 +110,7 @@ fn sinks(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
     let all = |plan: &Plan| -> BTreeMap<String, Sink> {
         let of = |node: &Node| match &node.output {
             NodeOutput::Sink(sink) => {
-                let when = plan.inputs(node.id).map(|edge| edge.when.clone()).collect();
+                let when = plan.inputs(node.id).filter(|edge| !dlq_sink::is_edge(edge)).map(|edge| edge.when.clone()).collect();
                 Some((sink.name.clone(), (when, sink.as_ref().clone())))
             }
             NodeOutput::Edges => None,

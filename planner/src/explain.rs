@@ -113,6 +113,9 @@ fn write_plan(out: &mut String, plan: &Plan, schemas: Schemas) -> std::fmt::Resu
 fn write_node(out: &mut String, plan: &Plan, node: &Node, schemas: Schemas) -> std::fmt::Result {
     writeln!(out, "{} ({} subtask(s))", node.name, node.parallelism)?;
     if let NodeInput::Source(source) = &node.input {
+        if plan.outputs(node.id).next().is_none() {
+            return writeln!(out, "  effect {}", source.connector);
+        }
         if schemas == Schemas::Whole {
             writeln!(out, "  source {}: {}", source.connector, schema_names(&source.full_schema))?;
         } else {
@@ -214,9 +217,11 @@ fn dead_letters(plan: &Plan) -> String {
     }
     let place =
         plan.dlq.path.as_ref().map_or("next to the state of the pipeline".into(), |p| format!("to {p}"));
+    let sink = plan.edges.iter().find(|edge| crate::compile::dlq_sink::is_edge(edge));
+    let also = sink.map_or_else(String::new, |edge| format!(", and to the sink {}", plan.node(edge.to).name));
     let percent = plan.dlq.max_ratio * 100.0;
     format!(
-        "dead letters: {place}; the pipeline stops if more than {percent} % of the rows fail within a minute"
+        "dead letters: {place}{also}; the pipeline stops if more than {percent} % of the rows fail within a minute"
     )
 }
 

@@ -1,6 +1,7 @@
 //! Name resolution: expands Transforms and links every step to the steps or sources that it reads from.
 
 mod count;
+mod extra_stages;
 mod order;
 mod otherwise;
 mod references;
@@ -34,11 +35,16 @@ pub(crate) struct Graph {
     pub(crate) parallelism: Option<u32>,
     pub(crate) dlq: DlqPlan,
     pub(crate) placement: Wishes,
+    /// Followed by the side effects, which are sources without rows.
     pub(crate) sources: Vec<SourceDef>,
+    /// Index in `sources` of the first side effect.
+    pub(crate) first_effect: usize,
     /// By the name that lookup steps use.
     pub(crate) lookups: BTreeMap<String, LookupDef>,
     pub(crate) steps: Vec<GraphStep>,
     pub(crate) sinks: Vec<GraphSink>,
+    /// Index of the sink of `dlq.sink`, which is the last and has no inputs.
+    pub(crate) dlq_sink: Option<usize>,
     /// Objects that are named somewhere in it.
     pub(crate) used: BTreeSet<ObjectId>,
     /// Indices of `steps`, inputs before those that use them.
@@ -122,12 +128,15 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnost
         lookups: BTreeMap::new(),
         used: BTreeSet::new(),
     };
-    let sources = r.sources(def);
+    let mut sources = r.sources(def);
     let all: Vec<Ref> = (0..sources.len()).map(|i| to(From::Source(i))).collect();
     let start = r.merge(def, &sources, all);
     let fits = r.fits(def);
     let end = if fits { r.steps(&def.steps, "", start) } else { start };
-    let sinks = r.sinks(def, &end);
+    let mut sinks = r.sinks(def, &end);
+    let dlq_sink = r.dlq_sink(def, &mut sinks);
+    let first_effect = sources.len();
+    sources.extend(r.effects(def));
     let (lookups, used) = (std::mem::take(&mut r.lookups), std::mem::take(&mut r.used));
     let (steps, mut sinks) = r.finish(sinks);
     otherwise::expand(&mut sinks, &steps, diags);
@@ -141,9 +150,11 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnost
         dlq: def.dlq.clone(),
         placement: def.placement.clone(),
         sources,
+        first_effect,
         lookups,
         steps,
         sinks,
+        dlq_sink,
         order: Vec::new(),
         used,
         broken: def.broken,

@@ -81,6 +81,9 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
             add("lookup", name, connector.settings_needing_upgrade(&lookup.config), third);
         }
     }
+    if plan.edges.iter().any(crate::compile::dlq_sink::is_edge) {
+        add("pipeline", &plan.pipeline.name, Vec::new(), vec!["dlq.sink".to_owned()]);
+    }
     if plan.dlq.store.is_some() {
         add("pipeline", &plan.pipeline.name, vec!["dlq.store".to_owned()], Vec::new());
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use arrow::datatypes::{Schema, SchemaRef};
+use conveyor_engine::carries_dead_letters;
 use conveyor_model::connector::Registry;
 use conveyor_model::credit::MAX_WINDOW;
 use conveyor_model::plan::{
@@ -193,7 +194,7 @@ fn detach_source(plan: &mut Plan, schema: &SchemaRef) {
 fn below(plan: &Plan, first: Node, branch: Option<&(usize, String)>) -> Plan {
     let start = first.id;
     let takes =
-        |(index, edge): &(usize, &Edge)| edge.from != start || branch.is_none_or(|(only, _)| only == index);
+        |(index, edge): &(usize, &Edge)| edge.from != start || carries_dead_letters(edge) || branch.is_none_or(|(only, _)| only == index);
     let mut taken: Vec<Edge> =
         plan.edges.iter().enumerate().filter(takes).map(|(_, edge)| edge.clone()).collect();
     if let (Some((_, kept_as)), Some(edge)) = (branch, taken.iter_mut().find(|edge| edge.from == start)) {

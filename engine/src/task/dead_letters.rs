@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use arrow::datatypes::SchemaRef;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use conveyor_model::dead_letter::{DeadLetters, DeadRows, Rejected, RowError};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::progress::Report;
-use conveyor_model::{Batch, Epoch, Error, Result};
+use conveyor_model::{Batch, Epoch, Error, Frame, Result};
 
 use super::Shared;
 use super::uncommitted::add_codes;
-use crate::codes;
+use crate::edge::fan_out::FanOut;
+use crate::{codes, dead_letter_rows};
 use crate::error_ratio::{FailureCount, Record, record, records};
 use crate::event_time::times;
 use crate::metrics::NodeMetrics;
@@ -27,11 +29,36 @@ pub(crate) struct DeadLetterOutput {
     metrics: Arc<NodeMetrics>,
     /// Rows since the last barrier, by code.
     codes: BTreeMap<String, u64>,
+    /// The edge to the sink of `dlq.sink`, with its columns.
+    copies: Option<(FanOut, SchemaRef)>,
 }
 
 impl DeadLetterOutput {
-    pub(crate) fn new(writer: Box<dyn DeadLetters>, shared: Arc<Shared>, metrics: Arc<NodeMetrics>) -> Self {
-        Self { writer, shared, metrics, codes: BTreeMap::new() }
+    pub(crate) fn new(writer: Box<dyn DeadLetters>, shared: Arc<Shared>, metrics: Arc<NodeMetrics>, copies: Option<(FanOut, SchemaRef)>) -> Self {
+        Self { writer, shared, metrics, codes: BTreeMap::new(), copies }
+    }
+
+    /// Sends a barrier, a watermark or the end to the sink of `dlq.sink`.
+    ///
+    /// # Errors
+    /// If a receiver is gone.
+    pub(crate) async fn control(&mut self, frame: &Frame) -> Result<()> {
+        let Some((edge, _)) = &mut self.copies else { return Ok(()) };
+        edge.control(frame.clone()).await
+    }
+
+    /// As [`FanOut::set_idle`], for the same sink.
+    ///
+    /// # Errors
+    /// If a receiver is gone.
+    pub(crate) async fn set_idle(&mut self, idle: bool) -> Result<()> {
+        let Some((edge, _)) = &mut self.copies else { return Ok(()) };
+        edge.set_idle(idle).await
+    }
+
+    /// As [`FanOut::take_sent`], for the same sink.
+    pub(crate) fn take_sent(&mut self) -> Vec<(usize, u64)> {
+        self.copies.as_mut().map_or_else(Vec::new, |(edge, _)| edge.take_sent())
     }
 
     /// Takes rows that failed in a step; returns how many.
@@ -87,6 +114,10 @@ impl DeadLetterOutput {
         event_times: Option<Vec<Option<i64>>>,
     ) -> Result<u64> {
         let n = rows.len() as u64;
+        if let Some((edge, schema)) = &mut self.copies {
+            let of = (&self.shared.plan.pipeline, step);
+            edge.send(dead_letter_rows::rows(&rows, of, self.shared.clock.wall_us(), schema)?).await?;
+        }
         self.writer.write(&step.id, &step.name, rows, event_times).await.map_err(|e| e.at(&step.name))?;
         Ok(n)
     }

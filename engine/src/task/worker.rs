@@ -288,6 +288,7 @@ impl Worker {
         if idle {
             self.flush().await?;
         }
+        self.dead.set_idle(idle).await?;
         self.output.set_idle(idle).await
     }
 
@@ -326,10 +327,10 @@ impl Worker {
         self.carry(rest).await?;
         self.flush().await?;
         if whole {
-            self.output.control(Frame::Watermark(Watermark::MAX)).await?;
+            self.control(Frame::Watermark(Watermark::MAX)).await?;
         }
         self.ended = true;
-        self.output.control(Frame::End).await
+        self.control(Frame::End).await
     }
 
     fn notify_drain(&mut self) {
@@ -377,9 +378,14 @@ impl Worker {
         Ok(())
     }
 
+    async fn control(&mut self, frame: Frame) -> Result<()> {
+        self.dead.control(&frame).await?;
+        self.output.control(frame).await
+    }
+
     async fn send_watermark(&mut self) -> Result<()> {
         match self.held_mark.take() {
-            Some(watermark) => self.output.control(Frame::Watermark(watermark)).await,
+            Some(watermark) => self.control(Frame::Watermark(watermark)).await,
             None => Ok(()),
         }
     }
@@ -400,7 +406,7 @@ impl Worker {
         self.forget(&progress);
         self.flush().await?;
         if !self.ended {
-            self.output.control(Frame::Barrier(epoch)).await?;
+            self.control(Frame::Barrier(epoch)).await?;
         }
         if let Err(Failure { error, fatal }) = self.stage(epoch).await {
             if fatal || self.refusals.record(self.shared.now_us()) {
@@ -455,10 +461,9 @@ impl Worker {
         add_codes(&mut self.shares.open.codes, &self.dead.take_codes());
         pass(failpoints::DEAD_LETTERS_STAGED)?;
         if let Output::Edges(edges) = &mut self.output {
-            for (edge, rows) in edges.take_sent() {
-                self.shares.open.sent.push((edge, rows));
-            }
+            self.shares.open.sent.extend(edges.take_sent());
         }
+        self.shares.open.sent.extend(self.dead.take_sent());
         Ok(())
     }
 }

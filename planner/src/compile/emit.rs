@@ -11,6 +11,7 @@ use conveyor_model::step::{Op, Partitioning, Step};
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Columns, NodeId};
 
+use super::dlq_sink;
 use super::flow::{Kind, Vertex, consumers};
 use super::needs::{before, everything, needed};
 use super::omitted::omitted;
@@ -253,7 +254,17 @@ impl Emitter<'_> {
                 window_bytes: self.options.window_bytes,
             });
         }
+        let takes_dead_letters = self.graph.dlq_sink.is_some_and(|sink| vertex.kind == Kind::Sink(sink));
+        if takes_dead_letters {
+            input = dlq_sink::schema();
+        }
         self.node(v, NodeInput::Edges, output, input.clone());
+        if takes_dead_letters {
+            let edge = |from| dlq_sink::edge(from, &self.nodes[index], keys.clone(), self.options.window_bytes);
+            // A side effect has no rows that could fail.
+            let senders = self.nodes[..index].iter().filter(|node| !node.schema.fields().is_empty());
+            self.edges.extend(senders.map(edge));
+        }
         input
     }
 

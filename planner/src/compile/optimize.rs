@@ -66,11 +66,12 @@ fn merge_equal(mut flow: Vec<Vertex>) -> Vec<Vertex> {
     flow
 }
 
-/// Keeps the vertices whose rows reach a sink, and renumbers them.
+/// Keeps side effects (sources without columns) and the vertices whose rows reach a sink, and renumbers them.
 fn remove_unused(flow: Vec<Vertex>) -> Vec<Vertex> {
     let mut used = vec![false; flow.len()];
     for v in (0..flow.len()).rev() {
         used[v] |= matches!(flow[v].kind, Kind::Sink(_));
+        used[v] |= matches!(flow[v].kind, Kind::Source(_)) && flow[v].schema.fields().is_empty();
         if used[v] {
             flow[v].inputs.iter().for_each(|p| used[p.from] = true);
         }

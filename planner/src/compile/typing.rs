@@ -15,7 +15,7 @@ use super::lower::{Context, lower};
 use super::output::{normal, output};
 use super::rows::Rows;
 use super::union::{Origin, unite};
-use super::{Catalog, Options, data_warnings};
+use super::{Catalog, Options, data_warnings, dlq_sink};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located};
 use crate::graph::{From, Graph, GraphSink, GraphStep, Input};
@@ -168,6 +168,7 @@ impl Typing<'_> {
         };
         if let Some(found) = self.catalog.sources.get(&name) {
             self.notes.extend(found.notes.iter().map(|n| format!("{name}: {n}")));
+            self.check_effect(i, &found.schema);
             self.check_duplicates(&found.schema, "source", &name, &def.declared_at);
             self.check_depth(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
         }
@@ -191,6 +192,22 @@ impl Typing<'_> {
         let vertex = self.push(name, Kind::Source(i), Vec::new(), rows.schema.clone(), parallelism);
         let event_times = vec![def.event_time.as_ref().map(|e| e.value.column.clone())];
         self.at.insert(From::Source(i), Typed { vertex, rows, event_times, ordered: false });
+    }
+
+    /// Rejects an entry of `effects` that has rows, and a service among the sources that has none.
+    fn check_effect(&mut self, i: usize, schema: &SchemaRef) {
+        let def = &self.graph.sources[i];
+        let Some(connector) = &def.connector else { return };
+        let source = self.catalog.registry.sources.get(connector.name.as_str());
+        let is_service = source.is_some_and(|source| source.service(&connector.config).is_some());
+        let is_effect = is_service && schema.fields().is_empty();
+        let (what, help) = match (i >= self.graph.first_effect, is_effect) {
+            (true, false) => ("is not a service of the kind `effect`", "list it under `sources`"),
+            (false, true) => ("is a side effect, which has no rows", "list it under `effects`"),
+            _ => return,
+        };
+        let message = format!("`{}` {what}", def.name.value);
+        self.diags.error_help(codes::EFFECT_MISPLACED, &connector.at, message, help.to_owned());
     }
 
     /// Rejects a column nested too deeply for its stored form to be read back.
@@ -303,6 +320,7 @@ impl Typing<'_> {
         let def = &sink.def;
         self.otherwise(sink);
         let Union { mut ports, rows, ordered, .. } = self.unite(&sink.inputs, &def.name.at, &def.name.value);
+        let rows = if self.graph.dlq_sink == Some(i) { Rows::of(dlq_sink::schema()) } else { rows };
         if let Some(when) = &def.when {
             rows.condition(when, self.diags);
             for port in &mut ports {

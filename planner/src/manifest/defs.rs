@@ -81,7 +81,10 @@ pub(crate) struct PipelineDef {
     pub(crate) merge: Option<Located<MergeDef>>,
     pub(crate) steps: Vec<StepDef>,
     pub(crate) sinks: Vec<Named<SinkDef>>,
+    pub(crate) effects: Vec<SourceDef>,
     pub(crate) dlq: DlqPlan,
+    /// The Sink object that also gets the dead letters.
+    pub(crate) dlq_sink: Option<Located<String>>,
     pub(crate) placement: Wishes,
     /// It has errors: it is type-checked as far as possible, but never yields a plan.
     pub(crate) broken: bool,

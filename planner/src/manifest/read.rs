@@ -254,10 +254,18 @@ pub(crate) fn pipeline(
         merge,
         steps: steps(cx, node.get("steps")),
         sinks,
+        effects: effects(cx, node.get("effects")),
         dlq: dlq(cx, node.get("dlq")),
+        dlq_sink: node.get("dlq").and_then(|dlq| text(dlq, "sink")),
         placement: placement(node.get("placement")),
         broken: false,
     }
+}
+
+/// Side effects, as sources with one subtask.
+fn effects(cx: &mut Checker<'_>, node: Option<&Node>) -> Vec<SourceDef> {
+    let all = node.map(Node::items).unwrap_or_default().iter();
+    all.filter_map(|n| Some(SourceDef { parallelism: Some(1), ..source(cx, text(n, "name")?, n) })).collect()
 }
 
 /// The elements under the singular and the plural key; one of the two must be there, with at least one element.

@@ -93,6 +93,13 @@ pub(crate) static SOURCE_ALL: Table = Table {
         "Name, used in `from` and to keep the source's positions across edits."
     )),
 };
+static EFFECT: Table = Table {
+    connector: Some(Role::Source),
+    fields: &[
+        required("name", Shape::Name, "Name, different from those of sources and steps."),
+        key("retry", Shape::Object(&RETRY), "Retry policy for when the service is unavailable."),
+    ],
+};
 pub(crate) static SINK: Table = Table { connector: Some(Role::Sink), fields: sink_keys!() };
 pub(crate) static SINK_ALL: Table = Table {
     connector: Some(Role::Sink),
@@ -153,6 +160,7 @@ static DLQ: Table = Table {
             Shape::Text,
             "Local folder or object store URL; next to the pipeline's state by default.",
         ),
+        key("sink", Shape::Name, "Name of a Sink object that also gets a row for each dead letter."),
         key("maxRetries", RETRIES, "Number of failed replays after which a row is skipped; 3 by default."),
         key(
             "maxRatio",
@@ -239,6 +247,11 @@ pub(crate) static PIPELINE: Table = Table {
             "sinks",
             Shape::List(&SINK_FORM),
             "Several sinks; a row goes to every sink whose condition is true.",
+        ),
+        key(
+            "effects",
+            Shape::List(&Shape::Object(&EFFECT)),
+            "Services of the kind `effect`, which run with the pipeline and have no rows in or out.",
         ),
         key("dlq", Shape::Object(&DLQ), "Dead-letter queue."),
         key("placement", Shape::Object(&PLACEMENT), "Which sidecars of a cluster run the pipeline."),

@@ -1,0 +1,49 @@
+//! `dlq.sink`: a sink node with an edge from every other node, on which that node sends its dead letters.
+
+use std::sync::Arc;
+
+use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use conveyor_model::plan::{Edge, Node, Partition};
+
+/// Ends the name of such an edge; the engine recognizes it by that.
+const MARK: &str = "#dead-letters";
+/// The largest window of such an edge. Dead letters are few, and every subtask has a channel for them.
+const WINDOW_BYTES: u64 = 1 << 20;
+
+/// The columns that the sink gets, in the order in which the engine fills them.
+pub(crate) fn schema() -> SchemaRef {
+    let text = |name| Field::new(name, DataType::Utf8View, true);
+    let int = |name| Field::new(name, DataType::Int64, true);
+    Arc::new(Schema::new(vec![
+        text("pipeline_id"),
+        text("operator_id"),
+        text("source"),
+        text("split"),
+        int("position"),
+        int("row_index"),
+        text("code"),
+        text("message"),
+        text("column_name"),
+        text("record"),
+        Field::new("failed_at", DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())), true),
+    ]))
+}
+
+/// The edge from a node to the sink, which needs its rows partitioned by `keys`, if any.
+pub(crate) fn edge(from: &Node, sink: &Node, keys: Option<Vec<String>>, window_bytes: u64) -> Edge {
+    Edge {
+        name: format!("{}->{}{MARK}", from.name, sink.name),
+        from: from.id,
+        to: sink.id,
+        partition: keys.map_or(Partition::RoundRobin, Partition::Hash),
+        when: None,
+        projection: None,
+        schema: schema(),
+        window_bytes: window_bytes.min(WINDOW_BYTES),
+    }
+}
+
+/// Whether an edge carries dead letters.
+pub(crate) fn is_edge(edge: &Edge) -> bool {
+    edge.name.ends_with(MARK)
+}

@@ -329,7 +329,8 @@ impl Builder<'_> {
     ) -> Result<FanOut> {
         let mut edges = Vec::new();
         let all = self.plan().edges.iter().enumerate();
-        for (index, edge) in all.filter(|(_, e)| e.from == node.id && carries_dead_letters(e) == dead_letters) {
+        for (index, edge) in all.filter(|(_, e)| e.from == node.id && carries_dead_letters(e) == dead_letters)
+        {
             let sent = if dead_letters { &edge.schema } else { &node.schema };
             let channels = outlets.remove(&(index, id.subtask)).unwrap_or_default();
             let exchange = self.components.exchange.as_ref();

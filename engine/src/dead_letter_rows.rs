@@ -31,7 +31,9 @@ pub(crate) fn rows(
     schema: &SchemaRef,
 ) -> Result<Batch> {
     let (origin, errors, records): (Origin, Vec<&RowError>, StringViewArray) = match letters {
-        DeadRows::Typed { rows, errors } => (rows.origin().clone(), errors.iter().collect(), json(rows.rows())),
+        DeadRows::Typed { rows, errors } => {
+            (rows.origin().clone(), errors.iter().collect(), json(rows.rows()))
+        }
         DeadRows::Raw(all) => (
             Origin::concat(&all.iter().map(|rejected| origin_of(&rejected.row)).collect::<Vec<_>>()),
             all.iter().map(|rejected| &rejected.error).collect(),
@@ -48,7 +50,9 @@ pub(crate) fn rows(
         same(&step.id),
         texts(places.iter().map(|row| Some(&*row.source))),
         texts(places.iter().map(|row| Some(&*row.split))),
-        Arc::new(Int64Array::from_iter_values(places.iter().map(|row| row.position.try_into().unwrap_or(i64::MAX)))),
+        Arc::new(Int64Array::from_iter_values(
+            places.iter().map(|row| row.position.try_into().unwrap_or(i64::MAX)),
+        )),
         Arc::new(Int64Array::from_iter_values(places.iter().map(|row| i64::from(row.sub)))),
         texts(errors.iter().map(|error| Some(&*error.code))),
         texts(errors.iter().map(|error| Some(error.message.as_str()))),

@@ -110,7 +110,11 @@ fn sinks(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
     let all = |plan: &Plan| -> BTreeMap<String, Sink> {
         let of = |node: &Node| match &node.output {
             NodeOutput::Sink(sink) => {
-                let when = plan.inputs(node.id).filter(|edge| !dlq_sink::is_edge(edge)).map(|edge| edge.when.clone()).collect();
+                let when = plan
+                    .inputs(node.id)
+                    .filter(|edge| !dlq_sink::is_edge(edge))
+                    .map(|edge| edge.when.clone())
+                    .collect();
                 Some((sink.name.clone(), (when, sink.as_ref().clone())))
             }
             NodeOutput::Edges => None,

@@ -193,8 +193,9 @@ fn detach_source(plan: &mut Plan, schema: &SchemaRef) {
 /// The renumbered plan of `first` and all nodes downstream of it, through only `branch` if that is given.
 fn below(plan: &Plan, first: Node, branch: Option<&(usize, String)>) -> Plan {
     let start = first.id;
-    let takes =
-        |(index, edge): &(usize, &Edge)| edge.from != start || carries_dead_letters(edge) || branch.is_none_or(|(only, _)| only == index);
+    let takes = |(index, edge): &(usize, &Edge)| {
+        edge.from != start || carries_dead_letters(edge) || branch.is_none_or(|(only, _)| only == index)
+    };
     let mut taken: Vec<Edge> =
         plan.edges.iter().enumerate().filter(takes).map(|(_, edge)| edge.clone()).collect();
     if let (Some((_, kept_as)), Some(edge)) = (branch, taken.iter_mut().find(|edge| edge.from == start)) {

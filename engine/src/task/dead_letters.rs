@@ -13,11 +13,11 @@ use conveyor_model::{Batch, Epoch, Error, Frame, Result};
 use super::Shared;
 use super::uncommitted::add_codes;
 use crate::edge::fan_out::FanOut;
-use crate::{codes, dead_letter_rows};
 use crate::error_ratio::{FailureCount, Record, record, records};
 use crate::event_time::times;
 use crate::metrics::NodeMetrics;
 use crate::operator::{Failed, StepInfo};
+use crate::{codes, dead_letter_rows};
 
 /// Characters of a row that an error shows.
 const SHOWN: usize = 500;
@@ -34,7 +34,12 @@ pub(crate) struct DeadLetterOutput {
 }
 
 impl DeadLetterOutput {
-    pub(crate) fn new(writer: Box<dyn DeadLetters>, shared: Arc<Shared>, metrics: Arc<NodeMetrics>, copies: Option<(FanOut, SchemaRef)>) -> Self {
+    pub(crate) fn new(
+        writer: Box<dyn DeadLetters>,
+        shared: Arc<Shared>,
+        metrics: Arc<NodeMetrics>,
+        copies: Option<(FanOut, SchemaRef)>,
+    ) -> Self {
         Self { writer, shared, metrics, codes: BTreeMap::new(), copies }
     }
 

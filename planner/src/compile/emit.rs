@@ -260,7 +260,8 @@ impl Emitter<'_> {
         }
         self.node(v, NodeInput::Edges, output, input.clone());
         if takes_dead_letters {
-            let edge = |from| dlq_sink::edge(from, &self.nodes[index], keys.clone(), self.options.window_bytes);
+            let edge =
+                |from| dlq_sink::edge(from, &self.nodes[index], keys.clone(), self.options.window_bytes);
             // A side effect has no rows that could fail.
             let senders = self.nodes[..index].iter().filter(|node| !node.schema.fields().is_empty());
             self.edges.extend(senders.map(edge));

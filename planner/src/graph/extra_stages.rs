@@ -8,13 +8,18 @@ impl Resolver<'_> {
     /// The side effects whose names are free. Nothing can read from them.
     pub(super) fn effects(&mut self, def: &PipelineDef) -> Vec<SourceDef> {
         let names = self.names.clone();
-        let all = def.effects.iter().filter(|effect| self.define("", &effect.name, Vec::new())).cloned().collect();
+        let all =
+            def.effects.iter().filter(|effect| self.define("", &effect.name, Vec::new())).cloned().collect();
         self.names = names;
         all
     }
 
     /// Appends the sink of `dlq.sink`, and returns its index.
-    pub(super) fn dlq_sink(&mut self, def: &PipelineDef, sinks: &mut Vec<(GraphSink, Vec<Ref>)>) -> Option<usize> {
+    pub(super) fn dlq_sink(
+        &mut self,
+        def: &PipelineDef,
+        sinks: &mut Vec<(GraphSink, Vec<Ref>)>,
+    ) -> Option<usize> {
         let name = def.dlq_sink.as_ref()?;
         let mut sink = self.sink_object(name).filter(|_| def.dlq.enabled)?;
         let problem = if sinks.iter().any(|(other, _)| other.def.name.value == name.value) {

@@ -61,7 +61,11 @@ pub(super) fn unused(graph: &Graph, diags: &mut Diagnostics) {
         return;
     }
     let help = "let a sink or a step take them with `from`, or leave it out".to_owned();
-    for (i, source) in graph.sources[..graph.first_effect].iter().enumerate().filter(|(i, _)| !used.contains(&From::Source(*i))) {
+    for (i, source) in graph.sources[..graph.first_effect]
+        .iter()
+        .enumerate()
+        .filter(|(i, _)| !used.contains(&From::Source(*i)))
+    {
         let message = format!("no sink gets the rows of the source `{}`", graph.sources[i].name.value);
         diags.warning(codes::UNUSED_SOURCE, &source.name.at, message, help.clone());
     }

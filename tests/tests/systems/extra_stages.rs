@@ -68,7 +68,10 @@ fn a_sink_gets_each_dead_letter_once() {
         rig.start();
         rig.finish();
         let columns = ["operator_id", "position", "record", "pipeline_id"];
-        let (raw, typed) = (json!(["in", 9, "not JSON", "default/test"]), json!(["small", 18, "{\"id\":7}", "default/test"]));
+        let (raw, typed) = (
+            json!(["in", 9, "not JSON", "default/test"]),
+            json!(["small", 18, "{\"id\":7}", "default/test"]),
+        );
         assert_eq!(rows(&rig, "rejects", &columns), json!([raw, typed]));
         assert_eq!(rows(&rig, "out", &["id"]), json!([[1]]));
         assert_eq!(rig.letters().len(), 2, "the queue has them too");
@@ -76,7 +79,11 @@ fn a_sink_gets_each_dead_letter_once() {
             continue;
         }
         rig.replay();
-        assert_eq!(rows(&rig, "rejects", &columns), json!([raw, raw, typed, typed]), "both have failed again");
+        assert_eq!(
+            rows(&rig, "rejects", &columns),
+            json!([raw, raw, typed, typed]),
+            "both have failed again"
+        );
         let plan = rig.ok(&["plan", MANIFEST]).stdout;
         assert!(plan.contains("and to the sink rejects"), "{plan}");
         for (from, to, said) in [

@@ -54,6 +54,7 @@ connectors! {
     http if "http",
     kafka if "kafka",
     postgres if "postgres",
+    service if "service",
     stdio if "stdio",
 }
 

@@ -1,0 +1,99 @@
+//! Why a call failed, and whether its rows can be the cause.
+
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::transform::CallError;
+use conveyor_model::{Error, Kind};
+
+use crate::codes;
+
+/// The longest text of a service that an error or a dead letter quotes.
+const QUOTED_BYTES: usize = 8 << 10;
+
+/// The variants are those of [`CallError`], but each has a whole error.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// An exception, or an answer that breaks the contract.
+    Raised(Error),
+    /// The service died or missed its deadline. The kind is `Unavailable`.
+    Lost(Error),
+    /// The rows are not the cause.
+    Failed(Error),
+}
+
+impl Failure {
+    /// Whether the service does not have the method.
+    pub(crate) fn is_unimplemented(&self) -> bool {
+        matches!(self, Self::Failed(error) if error.code() == codes::SERVICE_UNIMPLEMENTED)
+    }
+
+    /// An answer that breaks the contract. `why` continues "the service's answer is not valid: ".
+    pub(crate) fn invalid(why: impl std::fmt::Display) -> Self {
+        Self::Raised(
+            Error::runtime(
+                codes::SERVICE_ANSWER_INVALID,
+                format!("the service's answer is not valid: {why}"),
+            )
+            .help("check the service with `conveyorctl test-service`"),
+        )
+    }
+
+    /// An answer over `maxAnswerBytes`.
+    pub(crate) fn too_large(limit: usize) -> Self {
+        Self::Raised(
+            Error::new(
+                Kind::Exhausted,
+                codes::SERVICE_ANSWER_TOO_LARGE,
+                format!("the service's answer is larger than {limit} bytes"),
+            )
+            .help("return less, or raise `maxAnswerBytes`"),
+        )
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        let (Failure::Raised(error) | Failure::Lost(error) | Failure::Failed(error)) = failure;
+        error
+    }
+}
+
+impl From<Failure> for CallError {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Raised(error) => Self::Raised(row_error(&error)),
+            Failure::Lost(error) => Self::Lost(row_error(&error)),
+            Failure::Failed(error) => Self::Failed(error),
+        }
+    }
+}
+
+/// The error as the reason of a dead letter.
+pub(crate) fn row_error(error: &Error) -> RowError {
+    let message = match (error.cause_text(), error.help_text()) {
+        (Some(cause), _) => format!("{}: {cause}", error.message()),
+        (None, Some(help)) => format!("{}; {help}", error.message()),
+        (None, None) => error.message().to_owned(),
+    };
+    RowError::new(error.code(), message)
+}
+
+/// An error after which the same call may succeed.
+pub(crate) fn unavailable(message: impl Into<String>) -> Error {
+    Error::new(Kind::Unavailable, codes::SERVICE_UNAVAILABLE, message)
+}
+
+/// Shortens a service's text in the middle: tracebacks have their point at one end or the other.
+pub(crate) fn quoted(text: &str) -> String {
+    let text = text.trim();
+    if text.len() <= QUOTED_BYTES {
+        return text.to_owned();
+    }
+    let (head, tail) = (QUOTED_BYTES / 2, text.len() - QUOTED_BYTES / 2);
+    format!("{} … {}", &text[..text.floor_char_boundary(head)], &text[text.ceil_char_boundary(tail)..])
+}

@@ -1,0 +1,96 @@
+//! Turns rows into Flight messages of a limited size.
+
+use std::sync::Arc;
+
+use arrow::array::{RecordBatch, RecordBatchOptions};
+use arrow::compute::cast;
+use arrow::datatypes::{FieldRef, Schema, SchemaRef};
+use arrow::error::ArrowError;
+use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions};
+use arrow_flight::{FlightData, FlightDescriptor};
+use conveyor_model::types::without_views;
+use conveyor_model::{Error, Kind};
+use prost::Message as _;
+
+use crate::codes;
+use crate::contract::{Call, to_json};
+use crate::failure::Failure;
+
+/// The schema in which rows are sent. Older Arrow libraries lack the engine's view types.
+pub(super) fn wire_schema(schema: &Schema) -> SchemaRef {
+    let plain = |field: &FieldRef| field.as_ref().clone().with_data_type(without_views(field.data_type()));
+    Arc::new(Schema::new(schema.fields().iter().map(plain).collect::<Vec<_>>()))
+}
+
+/// Encodes the request of one exchange.
+pub(super) struct Encoder {
+    schema: SchemaRef,
+    limit: usize,
+    dictionaries: DictionaryTracker,
+    options: IpcWriteOptions,
+}
+
+impl Encoder {
+    /// Also returns the first message, which has the call and the schema.
+    pub(super) fn new(call: &Call, schema: &Schema, limit: usize) -> (Self, FlightData) {
+        let (schema, options) = (wire_schema(schema), IpcWriteOptions::default());
+        let mut dictionaries = DictionaryTracker::new(false);
+        let header = IpcDataGenerator::default().schema_to_bytes_with_dictionary_tracker(
+            &schema,
+            &mut dictionaries,
+            &options,
+        );
+        let first = FlightData::from(header).with_descriptor(FlightDescriptor::new_cmd(to_json(call)));
+        (Self { schema, limit, dictionaries, options }, first)
+    }
+
+    /// Appends the messages for these rows.
+    ///
+    /// # Errors
+    /// `Raised` if a single row is over the limit.
+    pub(super) fn encode(
+        &mut self,
+        rows: &RecordBatch,
+        messages: &mut Vec<FlightData>,
+    ) -> Result<(), Failure> {
+        let columns = rows
+            .columns()
+            .iter()
+            .zip(self.schema.fields())
+            .map(|(column, field)| cast(column, field.data_type()));
+        let columns = columns.collect::<Result<Vec<_>, _>>().map_err(not_encoded)?;
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+        let mut pending = vec![
+            RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(not_encoded)?,
+        ];
+        while let Some(rows) = pending.pop() {
+            let (dictionaries, message) = IpcDataGenerator::default()
+                .encode(&rows, &mut self.dictionaries, &self.options, &mut IpcWriteContext::default())
+                .map_err(not_encoded)?;
+            messages.extend(dictionaries.into_iter().map(FlightData::from));
+            let (message, count) = (FlightData::from(message), rows.num_rows());
+            if message.encoded_len() <= self.limit {
+                messages.push(message);
+            } else if count > 1 {
+                pending.extend([rows.slice(count / 2, count - count / 2), rows.slice(0, count / 2)]);
+            } else {
+                let message = format!(
+                    "the row takes {} bytes, and the service takes at most {}",
+                    message.encoded_len(),
+                    self.limit
+                );
+                return Err(Failure::Raised(
+                    Error::new(Kind::Exhausted, codes::SERVICE_ROW_TOO_LARGE, message)
+                        .help("raise the service's limit and the `maxMessageBytes` of its description"),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn not_encoded(cause: ArrowError) -> Error {
+    Error::bad_input(codes::TYPE_UNSUPPORTED, "the rows cannot be sent to the service")
+        .because(cause)
+        .help("cast or drop the column before this stage")
+}

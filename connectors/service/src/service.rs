@@ -1,0 +1,110 @@
+//! A service as one subtask uses it: its settings and its instances.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conveyor_model::retry::RetryPolicy;
+use conveyor_model::secret::Secrets as _;
+use conveyor_model::transform::Limits;
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Error, Kind, Result};
+use conveyor_objects::EnvSecrets;
+
+use crate::codes;
+use crate::contract::Stage;
+use crate::pool::Pool;
+use crate::settings::{Config, ConfigValue};
+
+/// Input bytes that one subtask of a transform has in flight.
+const WINDOW_BYTES: u64 = 32 << 20;
+
+/// Pauses between attempts while a service is down.
+pub(crate) const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(50), Duration::from_secs(1));
+
+/// Clones share their connections, and their process if Conveyor starts one. It is displayed like "the service at HOST:PORT".
+#[derive(Clone)]
+pub(crate) struct Service {
+    pub(crate) settings: Arc<Config>,
+    pub(crate) pool: Pool,
+}
+
+impl Service {
+    /// Connects to nothing and starts nothing yet.
+    pub(crate) fn new(settings: Config) -> Self {
+        let settings = Arc::new(settings);
+        Self { pool: Pool::new(settings.clone()), settings }
+    }
+
+    /// `config`, with secrets resolved.
+    pub(crate) fn config(&self) -> Result<BTreeMap<String, String>> {
+        let text = |name: &str, value: &ConfigValue| match value {
+            ConfigValue::Text(text) => Ok(text.clone()),
+            ConfigValue::Secret(secret) => String::from_utf8(EnvSecrets.resolve(secret)?).map_err(|_| {
+                Error::bad_input(codes::BAD_SECRET, format!("the secret of `config.{name}` is not UTF-8"))
+                    .help("store it as text, for example in base64")
+            }),
+        };
+        self.settings
+            .calls
+            .config
+            .iter()
+            .map(|(name, value)| Ok((name.clone(), text(name, value)?)))
+            .collect()
+    }
+
+    /// Its place in a pipeline. `pipeline` is empty where it is not known.
+    pub(crate) fn stage(&self, pipeline: impl ToString, name: &str) -> Result<Stage> {
+        Ok(Stage { pipeline: pipeline.to_string(), name: name.to_owned(), config: self.config()? })
+    }
+
+    /// What the settings allow a transform.
+    pub(crate) fn limits(&self) -> Limits {
+        let calls = &self.settings.calls;
+        Limits { calls: calls.max_in_flight, bytes: WINDOW_BYTES, rows: calls.max_batch_rows }
+    }
+}
+
+impl std::fmt::Display for Service {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.settings.target.fmt(f)
+    }
+}
+
+/// Repeats a call for as long as it fails with `Unavailable`, and reports the first error as the reason of the wait.
+pub(crate) async fn until_available<T, F: Future<Output = Result<T>>>(
+    waiting: &Waiting,
+    mut call: impl FnMut() -> F,
+) -> Result<T> {
+    let mut outage = Outage::new(waiting);
+    loop {
+        match call().await {
+            Err(error) if error.kind() == Kind::Unavailable => outage.pause(error).await,
+            result => return result,
+        }
+    }
+}
+
+/// Consecutive failures of a service, shown as a wait until this is dropped.
+pub(crate) struct Outage {
+    waiting: Waiting,
+    failures: u32,
+}
+
+impl Outage {
+    pub(crate) fn new(waiting: &Waiting) -> Self {
+        Self { waiting: waiting.another(), failures: 0 }
+    }
+
+    /// Waits before the next attempt. The first error stays the reason: later ones only say that nothing listens.
+    pub(crate) async fn pause(&mut self, error: Error) {
+        if self.failures == 0 {
+            tracing::warn!(%error, "waiting for a service");
+            self.waiting.begin(&error);
+        }
+        // The call is being retried, so it does not hang.
+        self.waiting.answered();
+        tokio::time::sleep(RETRY.delay(self.failures)).await;
+        self.failures = self.failures.saturating_add(1);
+    }
+}

@@ -6,10 +6,7 @@ replace conveyor/service => ../../../sdk/go
 
 go 1.26.0
 
-require (
-	github.com/apache/arrow-go/v18 v18.9.0
-	google.golang.org/grpc v1.86.0
-)
+require github.com/apache/arrow-go/v18 v18.9.0
 
 require (
 	github.com/goccy/go-json v0.12.0 // indirect
@@ -23,5 +20,6 @@ require (
 	golang.org/x/sys v0.49.0 // indirect
 	golang.org/x/text v0.43.0 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260921155816-b14227669459 // indirect
+	google.golang.org/grpc v1.86.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )

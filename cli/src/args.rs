@@ -34,7 +34,7 @@ pub use self::process::ProcessArgs;
 pub use self::router::RouterArgs;
 pub use self::security::TlsArgs;
 pub use self::settings::SettingsFile;
-pub use self::sidecar::SidecarArgs;
+pub use self::sidecar::{Ports, SidecarArgs};
 use self::store::parse_store_setting;
 pub use self::store::{StoreSetting, place};
 

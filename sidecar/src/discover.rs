@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use conveyor_connectors::service::local;
 use conveyor_proto::v1::FoundService;
 use futures::StreamExt;
 use tokio::net::TcpStream;
@@ -70,9 +71,20 @@ pub(crate) async fn scan_periodically(
         open = scan(ports.clone(), own, &open).await;
         let now: Vec<FoundService> = open.values().map(|open| open.found.clone()).collect();
         if *found.borrow() != now {
+            // Connectors must find a service by the time that the routers assign its stage.
+            publish(&now);
             found.send_replace(now);
         }
     }
+}
+
+/// Tells this process's connectors where the named services are.
+pub(crate) fn publish(services: &[FoundService]) {
+    let mut by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for service in services.iter().filter(|service| !service.name.is_empty()) {
+        by_name.entry(service.name.clone()).or_default().push(service.address.clone());
+    }
+    local::publish(by_name);
 }
 
 /// Scans this host's ports once.
@@ -118,8 +130,20 @@ async fn identify(address: SocketAddr) -> FoundService {
     let names = services.clone().unwrap_or_default();
     let has_flight = names.iter().any(|name| name == FLIGHT);
     if has_flight || names.is_empty() {
-        let flights =
-            timeout(ANSWER_WITHIN, conveyor_flight::flights(channel, MAX_NAMES)).await.ok().flatten();
+        let target = address.to_string();
+        let flights = timeout(ANSWER_WITHIN, conveyor_flight::flights(channel, MAX_NAMES));
+        let (described, flights) = tokio::join!(local::identify(&target), flights);
+        let flights = flights.ok().flatten();
+        if let Some(described) = described {
+            let (name, kind, version) =
+                (short(&described.name), short(&described.kind), short(&described.version));
+            return FoundService {
+                name,
+                kind,
+                version,
+                ..found("arrow-flight", flights.unwrap_or_default())
+            };
+        }
         if has_flight || flights.is_some() {
             return found("arrow-flight", flights.unwrap_or_default());
         }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::agent::Agent;
 use crate::config::{Config, ServicePolicy, SidecarComponents};
 use crate::directory::RouterDirectory;
-use crate::discover::scan_periodically;
+use crate::discover::{self, scan_periodically};
 use crate::host::Host;
 use crate::http::{Endpoints, Parts};
 use crate::routers::Routers;
@@ -60,6 +60,8 @@ pub async fn run_with(
     ready: impl FnOnce(std::net::SocketAddr),
 ) -> Result<()> {
     policy.restrict(&mut components.registry);
+    // From now on connectors do not scan ports themselves.
+    discover::publish(&[]);
     if let Some(tls) = &components.tls {
         tls.belongs_to(Role::Sidecar, &config.id)?;
     }

@@ -13,6 +13,7 @@ mod security;
 mod settings;
 mod sidecar;
 mod store;
+mod test_service;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -37,6 +38,7 @@ pub use self::settings::SettingsFile;
 pub use self::sidecar::{Ports, SidecarArgs};
 use self::store::parse_store_setting;
 pub use self::store::{StoreSetting, place};
+pub use self::test_service::TestServiceArgs;
 
 /// Moves rows between files and object stores: exactly once, in bounded memory, with every failing row kept.
 #[derive(Debug, Parser)]
@@ -137,6 +139,8 @@ pub enum Command {
     /// Tests the connection of every source, lookup and sink, and leaves nothing behind.
     #[command(override_usage = "conveyorctl doctor -f <FILE|DIR|->... [OPTIONS]")]
     Doctor(DoctorArgs),
+    /// Checks that a running service keeps the contract with Conveyor.
+    TestService(TestServiceArgs),
     /// Draws a pipeline.
     #[command(
         override_usage = "conveyorctl graph -f <FILE|DIR|->... [OPTIONS]\n       conveyorctl graph <MANIFEST|PIPELINE> [OPTIONS]"

@@ -39,6 +39,7 @@ pub(crate) const PLAN_UNREADABLE: &str = "plan-unreadable";
 pub(crate) const REPLAY_FOLDER: &str = "replay-folder";
 pub(crate) const RESET_REFUSED: &str = "reset-refused";
 pub(crate) const RESTORE_REFUSED: &str = "restore-refused";
+pub(crate) const SERVICE_CHECK_FAILED: &str = "service-check-failed";
 pub(crate) const SETTINGS_FILE: &str = "settings-file";
 pub(crate) const SHOW_ROWS: &str = "show-rows";
 pub(crate) const SIGNALS: &str = "signals";

@@ -22,6 +22,7 @@ mod router;
 mod run;
 mod sidecar;
 mod tap;
+mod test_service;
 #[cfg(test)]
 mod testing;
 mod top;
@@ -53,6 +54,7 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
         Command::Validate(args) => validate::run(global, &args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, registry).await,
         Command::Doctor(args) => doctor::run(&args, registry).await,
+        Command::TestService(args) => test_service::run(args).await.map_err(Failure::from),
         Command::Graph(args) => graph::run(&args, registry).await,
         Command::Schema { pages } => schema(registry, pages.as_deref()),
         Command::Dlq(command) => dlq::run(global, command, registry).await,

@@ -12,7 +12,7 @@ pub const WIDTH: usize = 80;
 
 /// The command groups that `--help` lists.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("On this machine", &["new", "run", "validate", "plan", "doctor", "graph", "get", "schema"]),
+    ("On this machine", &["new", "run", "validate", "plan", "doctor", "graph", "get", "schema", "test-service"]),
     (
         "In a cluster",
         &[
@@ -64,7 +64,7 @@ pub fn command() -> Command {
             let about = command.find_subcommand(name).and_then(Command::get_about);
             let about = about.map(ToString::to_string).unwrap_or_default();
             let literal = command.get_styles().get_literal();
-            verbs.push_str(&format!("  {literal}{name:<10}{literal:#}  {about}\n"));
+            verbs.push_str(&format!("  {literal}{name:<12}{literal:#}  {about}\n"));
         }
         verbs.push('\n');
     }

@@ -2,13 +2,13 @@
 
 pub(crate) mod client;
 pub(crate) mod decode;
-mod encode;
+pub(crate) mod encode;
 mod ledger;
 mod lookup;
 mod sink;
 mod source;
 mod split;
-mod transform;
+pub(crate) mod transform;
 
 use std::sync::Arc;
 

@@ -6,6 +6,7 @@
 mod adapter;
 mod by_key;
 mod codes;
+pub mod conformance;
 mod connector;
 pub mod contract;
 mod failure;

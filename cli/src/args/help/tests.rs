@@ -34,7 +34,7 @@ fn every_verb_stands_in_one_group() {
     for verb in Args::command().get_subcommands().filter(|verb| !verb.is_hide_set()) {
         let of = GROUPS.iter().filter(|(_, names)| names.contains(&verb.get_name()));
         assert_eq!(of.count(), 1, "{}", verb.get_name());
-        assert!(help.contains(&format!("\n  {:<10}  ", verb.get_name())), "{help}");
+        assert!(help.contains(&format!("\n  {:<12}  ", verb.get_name())), "{help}");
     }
     assert!(help.contains("\nIn a cluster:\n"), "{help}");
 }

@@ -189,7 +189,7 @@ impl Client {
     }
 }
 
-pub(super) fn stub(lease: &Lease) -> FlightServiceClient<Channel> {
+pub(crate) fn stub(lease: &Lease) -> FlightServiceClient<Channel> {
     FlightServiceClient::new(lease.channel())
         .max_decoding_message_size(lease.settings().calls.max_answer_bytes)
 }
@@ -233,7 +233,7 @@ pub(super) async fn exchange(
 }
 
 /// Runs a `DoAction` to its end, and returns its first result. The caller sets the deadline.
-pub(super) async fn run_action(
+pub(crate) async fn run_action(
     lease: &Lease,
     request: tonic::Request<Action>,
 ) -> Result<Option<Bytes>, Failure> {
@@ -245,12 +245,12 @@ pub(super) async fn run_action(
     Ok(first)
 }
 
-pub(super) fn action_of(name: &str, request: &impl Serialize) -> Action {
+pub(crate) fn action_of(name: &str, request: &impl Serialize) -> Action {
     Action { r#type: name.to_owned(), body: contract::to_json(request) }
 }
 
 /// Runs an action that has a result, within the deadline.
-pub(super) async fn ask<T: DeserializeOwned + Default>(lease: &Lease, action: Action) -> Result<T, Failure> {
+pub(crate) async fn ask<T: DeserializeOwned + Default>(lease: &Lease, action: Action) -> Result<T, Failure> {
     let name = action.r#type.clone();
     let body = lease.within(run_action(lease, lease.request(action))).await?;
     let body = body.ok_or_else(|| Failure::invalid(format!("`{name}` has no result")))?;

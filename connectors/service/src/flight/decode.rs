@@ -21,7 +21,7 @@ const ROW_BYTES: u64 = 4;
 
 /// Decodes one response.
 #[derive(Default)]
-pub(super) struct Decoder {
+pub(crate) struct Decoder {
     schema: Option<SchemaRef>,
     dictionaries: HashMap<i64, ArrayRef>,
     limit: usize,
@@ -29,7 +29,7 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self { limit, ..Self::default() }
     }
 
@@ -43,7 +43,7 @@ impl Decoder {
     }
 
     /// The rows of a message, unless it has none, and its metadata.
-    pub(super) fn decode<T: DeserializeOwned + Default>(
+    pub(crate) fn decode<T: DeserializeOwned + Default>(
         &mut self,
         data: FlightData,
     ) -> Result<(Option<RecordBatch>, T), Failure> {
@@ -80,7 +80,7 @@ impl Decoder {
     }
 
     /// Converts rows to the planned columns, if no value changes.
-    pub(super) fn fit(&mut self, planned: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch, Failure> {
+    pub(crate) fn fit(&mut self, planned: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch, Failure> {
         let mistyped = |why: &str| {
             Failure::Raised(
                 Error::bad_input(

@@ -17,13 +17,13 @@ use crate::contract::{Call, to_json};
 use crate::failure::Failure;
 
 /// The schema in which rows are sent. Older Arrow libraries lack the engine's view types.
-pub(super) fn wire_schema(schema: &Schema) -> SchemaRef {
+pub(crate) fn wire_schema(schema: &Schema) -> SchemaRef {
     let plain = |field: &FieldRef| field.as_ref().clone().with_data_type(without_views(field.data_type()));
     Arc::new(Schema::new(schema.fields().iter().map(plain).collect::<Vec<_>>()))
 }
 
 /// Encodes the request of one exchange.
-pub(super) struct Encoder {
+pub(crate) struct Encoder {
     schema: SchemaRef,
     limit: usize,
     dictionaries: DictionaryTracker,
@@ -32,7 +32,7 @@ pub(super) struct Encoder {
 
 impl Encoder {
     /// Also returns the first message, which has the call and the schema.
-    pub(super) fn new(call: &Call, schema: &Schema, limit: usize) -> (Self, FlightData) {
+    pub(crate) fn new(call: &Call, schema: &Schema, limit: usize) -> (Self, FlightData) {
         let (schema, options) = (wire_schema(schema), IpcWriteOptions::default());
         let mut dictionaries = DictionaryTracker::new(false);
         let header = IpcDataGenerator::default().schema_to_bytes_with_dictionary_tracker(
@@ -48,7 +48,7 @@ impl Encoder {
     ///
     /// # Errors
     /// `Raised` if a single row is over the limit.
-    pub(super) fn encode(
+    pub(crate) fn encode(
         &mut self,
         rows: &RecordBatch,
         messages: &mut Vec<FlightData>,

@@ -63,7 +63,7 @@ impl Transform for Remote {
 }
 
 /// Appends the column `_row`.
-fn indexed(rows: &RecordBatch) -> RecordBatch {
+pub(crate) fn indexed(rows: &RecordBatch) -> RecordBatch {
     let (mut fields, mut columns) = (rows.schema_ref().fields().to_vec(), rows.columns().to_vec());
     fields.push(Arc::new(Field::new(ROW, DataType::UInt32, false)));
     columns.push(Arc::new(UInt32Array::from_iter_values(0..rows.num_rows() as u32)));

@@ -56,18 +56,18 @@ def discard(batch: pa.RecordBatch) -> None:
 
 
 class Book(conveyor.LedgerSink):
-    last = conveyor.Ledger()
+    ledgers: dict[tuple[str, str], conveyor.Ledger] = {}
 
     def check(self, batch: pa.RecordBatch, stage: conveyor.Stage) -> None:
         reject_negative(batch)
 
     def ledger(self, stage: conveyor.Stage) -> conveyor.Ledger:
-        return self.last
+        return self.ledgers.get((stage.pipeline, stage.name), conveyor.Ledger())
 
     def commit(self, batches: Iterator[pa.RecordBatch], ledger: conveyor.Ledger, stage: conveyor.Stage) -> None:
         for _ in batches:
             pass
-        self.last = ledger
+        self.ledgers[stage.pipeline, stage.name] = ledger
 
 
 @conveyor.effect

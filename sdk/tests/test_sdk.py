@@ -134,15 +134,15 @@ class Sdk(unittest.TestCase):
     def test_ledger(self) -> None:
         self.start("Book")
         self.assertTrue(self.action("describe")["ledger"])
-        self.assertEqual(self.action("ledger"), {"epoch": 0, "owner": ""})
+        self.assertEqual(self.action("ledger", pipeline="a/b", name="c"), {"epoch": 0, "owner": ""})
         self.assertEqual(self.exchange("check", rows([1, -1])), ([], [1]))
         self.exchange("commit", rows([1, 2]), ledger={"epoch": 2, "owner": "first"}, rows=2)
         self.exchange("commit", rows([1, 2]), ledger={"epoch": "2", "owner": "repeated"}, rows="2")
         with self.assertRaisesRegex(flight.FlightUnavailableError, "2 rows instead of 3"):
             self.exchange("commit", rows([1, 2]), ledger={"epoch": 3, "owner": "cut short"}, rows=3)
-        self.assertEqual(self.action("ledger"), {"epoch": 2, "owner": "first"})
+        self.assertEqual(self.action("ledger", pipeline="a/b", name="c"), {"epoch": 2, "owner": "first"})
         self.exchange("commit", rows([]), ledger={"epoch": 4, "owner": "empty"})
-        self.assertEqual(self.action("ledger"), {"epoch": 4, "owner": "empty"})
+        self.assertEqual(self.action("ledger", pipeline="a/b", name="c"), {"epoch": 4, "owner": "empty"})
 
     def test_effect(self) -> None:
         self.start("chore")

@@ -10,3 +10,4 @@ mod outages;
 mod postgres;
 mod rig;
 mod sdks;
+pub(crate) mod stock;

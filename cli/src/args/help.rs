@@ -12,7 +12,10 @@ pub const WIDTH: usize = 80;
 
 /// The command groups that `--help` lists.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("On this machine", &["new", "run", "validate", "plan", "doctor", "graph", "get", "schema", "test-service"]),
+    (
+        "On this machine",
+        &["new", "run", "validate", "plan", "doctor", "graph", "get", "schema", "test-service"],
+    ),
     (
         "In a cluster",
         &[

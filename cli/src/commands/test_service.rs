@@ -34,8 +34,11 @@ pub(super) async fn run(args: TestServiceArgs) -> Result<()> {
     }
     let failed = report.checks.iter().filter(|check| check.result == Verdict::Failed);
     let failed = failed.map(|check| check.name).collect::<Vec<_>>().join(", ");
-    Err(Error::runtime(codes::SERVICE_CHECK_FAILED, format!("the service at {} fails: {failed}", report.address))
-        .help("correct what the failed checks report; docs/services.md describes the contract"))
+    Err(Error::runtime(
+        codes::SERVICE_CHECK_FAILED,
+        format!("the service at {} fails: {failed}", report.address),
+    )
+    .help("correct what the failed checks report; docs/services.md describes the contract"))
 }
 
 fn show(report: &Report) -> Result<()> {

@@ -245,9 +245,9 @@ impl Suite {
     /// Adds that a failure may only mean that the built-in rows do not suit the service.
     fn with_input_hint<T>(&self, seen: Seen<T>) -> Seen<T> {
         match seen {
-            Err(Miss::Failed(why)) if self.sample.is_none() => {
-                fail(format!("{why}\nThe rows were made up. If the service needs others, give them with --input FILE."))
-            }
+            Err(Miss::Failed(why)) if self.sample.is_none() => fail(format!(
+                "{why}\nThe rows were made up. If the service needs others, give them with --input FILE."
+            )),
             other => other,
         }
     }
@@ -278,7 +278,9 @@ impl Suite {
 
     async fn describe_plain(&mut self) -> Seen {
         let Some(kind) = plain::kind(self).await? else {
-            return fail("it implements neither the Flight action `conveyor.describe` nor one of the plain gRPC services");
+            return fail(
+                "it implements neither the Flight action `conveyor.describe` nor one of the plain gRPC services",
+            );
         };
         self.protocol = Protocol::Plain;
         self.description.kind = kind.to_owned();
@@ -330,7 +332,10 @@ fn check_description(description: &Description) -> Seen {
     const KINDS: [&str; 5] = ["source", "transform", "lookup", "sink", "effect"];
     let Description { contract: version, name, kind, splits, .. } = description;
     if *version != contract::VERSION {
-        return fail(format!("`contract` is {version}, but this program speaks version {}", contract::VERSION));
+        return fail(format!(
+            "`contract` is {version}, but this program speaks version {}",
+            contract::VERSION
+        ));
     }
     if !KINDS.contains(&kind.as_str()) {
         return fail(format!("`kind` is `{kind}`; it must be one of {}", KINDS.join(", ")));
@@ -355,5 +360,10 @@ fn output_schema(description: &Description) -> Seen<Option<SchemaRef>> {
 
 /// A service's columns as a manifest would declare them.
 fn declared(schema: &Schema) -> Seen<Vec<FieldRef>> {
-    Ok(canonical_schema(schema)?.fields().iter().filter(|field| field.name() != contract::ROW).cloned().collect())
+    Ok(canonical_schema(schema)?
+        .fields()
+        .iter()
+        .filter(|field| field.name() != contract::ROW)
+        .cloned()
+        .collect())
 }

@@ -20,7 +20,7 @@ fn script(name: &str) -> Command {
     command
 }
 
-fn build_go(package: &str, binary: &Path) {
+pub(super) fn build_go(package: &str, binary: &Path) {
     succeed(Command::new("go").args(["build", "-o"]).arg(binary).current_dir(root().join(package)))
         .expect("the tests need `go`, and its module proxy the first time");
 }

@@ -19,13 +19,15 @@ pub(super) fn lines(rows: &RecordBatch) -> Seen<Vec<String>> {
     let options = FormatOptions::new().with_null("null").with_display_error(true);
     let columns = rows.columns().iter().map(|column| ArrayFormatter::try_new(column, &options));
     let columns = columns.collect::<Result<Vec<_>, _>>()?;
-    let line = |row| columns.iter().map(|column| column.value(row).to_string()).collect::<Vec<_>>().join(", ");
+    let line =
+        |row| columns.iter().map(|column| column.value(row).to_string()).collect::<Vec<_>>().join(", ");
     Ok((0..rows.num_rows()).map(|row| format!("({})", line(row))).collect())
 }
 
 /// `id int64, name string`.
 pub(super) fn columns(schema: &Schema) -> String {
-    let all = schema.fields().iter().map(|field| format!("{} {}", field.name(), type_name(field.data_type())));
+    let all =
+        schema.fields().iter().map(|field| format!("{} {}", field.name(), type_name(field.data_type())));
     all.collect::<Vec<_>>().join(", ")
 }
 
@@ -64,9 +66,12 @@ pub(super) async fn check<F: Future<Output = Seen<Results>>>(
     let concurrent = async {
         let count = rows.num_rows();
         let starts = (0..AT_ONCE).map(|index| index % count);
-        let answers = try_join_all(starts.clone().map(|start| call(rows.slice(start, count - start)))).await?;
+        let answers =
+            try_join_all(starts.clone().map(|start| call(rows.slice(start, count - start)))).await?;
         if starts.zip(answers).any(|(start, answer)| answer != expected[start..]) {
-            return fail("concurrent calls give other results than the same calls in turn. Keep no rows in shared variables");
+            return fail(
+                "concurrent calls give other results than the same calls in turn. Keep no rows in shared variables",
+            );
         }
         Ok(format!("{AT_ONCE} calls at once give the same results"))
     };

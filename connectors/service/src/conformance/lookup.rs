@@ -29,7 +29,12 @@ pub(super) async fn check(suite: &Suite) -> Option<()> {
 
 async fn open(suite: &Suite) -> Seen<((Arc<dyn KeyedTable>, RecordBatch), String)> {
     let declared = undeclared_columns(suite).await?;
-    let request = LookupRequest { name: STAGE.into(), config: suite.settings.clone(), declared, projection: Vec::new() };
+    let request = LookupRequest {
+        name: STAGE.into(),
+        config: suite.settings.clone(),
+        declared,
+        projection: Vec::new(),
+    };
     let schema = suite.adapter().discover_lookup(&suite.service, &request).await?;
     let keys = keys(suite, &schema)?;
     let names: Vec<_> = keys.schema().fields().iter().map(|field| field.name().clone()).collect();
@@ -56,15 +61,19 @@ async fn undeclared_columns(suite: &Suite) -> Seen<Vec<FieldRef>> {
 fn keys(suite: &Suite, table: &Schema) -> Seen<RecordBatch> {
     let given = match (&suite.sample, table.fields().first()) {
         (Some(sample), _) => sample.clone(),
-        (None, Some(first)) => {
-            RecordBatch::try_from_iter([(first.name(), Arc::new(Int64Array::from_iter_values(1..=8)) as ArrayRef)])?
-        }
+        (None, Some(first)) => RecordBatch::try_from_iter([(
+            first.name(),
+            Arc::new(Int64Array::from_iter_values(1..=8)) as ArrayRef,
+        )])?,
         (None, None) => return fail("`outputSchema` has no columns"),
     };
     let mut columns = Vec::new();
     for (field, column) in given.schema().fields().iter().zip(given.columns()) {
         let exact = CastOptions { safe: false, ..CastOptions::default() };
-        match table.field_with_name(field.name()).and_then(|own| cast_with_options(column, own.data_type(), &exact)) {
+        match table
+            .field_with_name(field.name())
+            .and_then(|own| cast_with_options(column, own.data_type(), &exact))
+        {
             Ok(column) => columns.push((field.name().clone(), column, true)),
             Err(_) => {
                 return skip(format!(
@@ -90,7 +99,9 @@ async fn results(table: &dyn KeyedTable, keys: RecordBatch) -> Seen<Results> {
         for (key, line) in found.into_iter().zip(lines(&batch)?) {
             let Some(index) = asked.iter().position(|asked| *asked == key) else {
                 let key = shown(&[key]);
-                return fail(format!("it returned a row with the key {key}, which was not asked for. Return the keys unchanged"));
+                return fail(format!(
+                    "it returned a row with the key {key}, which was not asked for. Return the keys unchanged"
+                ));
             };
             results[index].push(line);
         }
@@ -104,7 +115,9 @@ async fn split_request(suite: &Suite, keys: &RecordBatch, expected: &Results) ->
     let found = wire::exchange(suite, wire::call(suite, "lookup"), &halves).await?.rows();
     let expected: usize = expected.iter().map(Vec::len).sum();
     if found != expected {
-        return fail(format!("keys in two batches give {found} rows, but {expected} in one. Read all batches of a call"));
+        return fail(format!(
+            "keys in two batches give {found} rows, but {expected} in one. Read all batches of a call"
+        ));
     }
     Ok("keys in two batches give the same rows".to_owned())
 }

@@ -17,7 +17,8 @@ pub(super) async fn kind(suite: &Suite) -> Seen<Option<&'static str>> {
     let (config, input) = (suite.settings.clone(), rows.schema());
     let keys: Vec<_> = input.fields().iter().map(|field| field.name().clone()).collect();
     let declared = input.fields().to_vec();
-    let lookup = LookupRequest { name: STAGE.into(), config: config.clone(), declared, projection: Vec::new() };
+    let lookup =
+        LookupRequest { name: STAGE.into(), config: config.clone(), declared, projection: Vec::new() };
     let transform = TransformRequest { name: STAGE.into(), config, input, declared: Vec::new() };
     for kind in ["lookup", "transform", "sink", "source"] {
         let planned = match kind {
@@ -36,7 +37,12 @@ pub(super) async fn kind(suite: &Suite) -> Seen<Option<&'static str>> {
 }
 
 fn source_request(suite: &Suite) -> DiscoverRequest {
-    DiscoverRequest { name: STAGE.into(), config: suite.settings.clone(), declared: Vec::new(), mode: Mode::Job }
+    DiscoverRequest {
+        name: STAGE.into(),
+        config: suite.settings.clone(),
+        declared: Vec::new(),
+        mode: Mode::Job,
+    }
 }
 
 /// Reads one batch, and acknowledges nothing.
@@ -69,5 +75,7 @@ pub(super) async fn read(suite: &Suite) -> Seen {
         }
     };
     let timeout = suite.service.settings.calls.timeout;
-    tokio::time::timeout(timeout, reading).await.unwrap_or_else(|_| skip("it sent no rows; give it some, or raise --timeout"))
+    tokio::time::timeout(timeout, reading)
+        .await
+        .unwrap_or_else(|_| skip("it sent no rows; give it some, or raise --timeout"))
 }

@@ -45,7 +45,8 @@ pub(super) fn read(path: &Path) -> Result<RecordBatch> {
     let full_schema = format.infer(&bytes, complete, &[]).map_err(|e| unusable(e.message()))?.schema;
     let projection = full_schema.fields().iter().map(|field| field.name().clone()).collect();
     let predicate = Predicate::default();
-    let options = DecodeOptions { full_schema, projection, predicate, batch_rows: ROWS, max_record_bytes: BYTES };
+    let options =
+        DecodeOptions { full_schema, projection, predicate, batch_rows: ROWS, max_record_bytes: BYTES };
     let decoded = format.decoder(options)?.decode(&bytes.into(), 0, complete)?;
     match (decoded.rejected.first(), decoded.rows.num_rows()) {
         (Some(record), _) => Err(unusable(&record.error.message)),

@@ -39,7 +39,8 @@ pub(super) fn request(suite: &Suite, rows: &RecordBatch) -> SinkRequest {
 
 /// Whether it keeps a ledger.
 async fn describe(suite: &Suite, rows: &RecordBatch) -> Seen<(bool, String)> {
-    let has_ledger = suite.adapter().describe_sink(&suite.service, &request(suite, rows)).await?["ledger"] == true;
+    let has_ledger =
+        suite.adapter().describe_sink(&suite.service, &request(suite, rows)).await?["ledger"] == true;
     let guarantee = if has_ledger { "exactly once" } else { "at least once" };
     Ok((has_ledger, format!("takes {}, {guarantee}", super::compare::columns(&rows.schema()))))
 }
@@ -72,7 +73,9 @@ async fn write(suite: &Suite, rows: &RecordBatch) -> Seen {
     };
     let refused = refused?;
     match refused.first() {
-        Some((_, error)) if refused.len() == sent => fail(format!("all rows failed; the first error is: {}", error.message)),
+        Some((_, error)) if refused.len() == sent => {
+            fail(format!("all rows failed; the first error is: {}", error.message))
+        }
         _ => Ok(format!("{sent} rows sent, {} failed", refused.len())),
     }
 }
@@ -97,7 +100,10 @@ fn shown(ledger: &Ledger) -> String {
 async fn empty_ledger(suite: &Suite) -> Seen {
     match ledger(suite, &suite.stage).await? {
         found if found == Ledger::default() => Ok("a new pipeline has an empty ledger".to_owned()),
-        found => fail(format!("a new pipeline has {}. Keep one ledger for each pipeline and sink name", shown(&found))),
+        found => fail(format!(
+            "a new pipeline has {}. Keep one ledger for each pipeline and sink name",
+            shown(&found)
+        )),
     }
 }
 
@@ -107,18 +113,25 @@ async fn accepted(suite: &Suite, rows: &RecordBatch) -> Seen<(RecordBatch, Strin
     suite.about_to(&format!("write {sent} rows to the sink twice, and an entry to its ledger"))?;
     let errors = wire::exchange(suite, wire::call(suite, "check"), &wire::halves(rows)).await?.errors;
     if let Some(error) = errors.iter().find(|error| error.row as usize >= sent) {
-        return fail(format!("an error names row {} of {sent} rows. Rows count from 0, across all batches of a call", error.row));
+        return fail(format!(
+            "an error names row {} of {sent} rows. Rows count from 0, across all batches of a call",
+            error.row
+        ));
     }
-    let keep: BooleanArray = (0..sent).map(|row| Some(errors.iter().all(|error| error.row as usize != row))).collect();
+    let keep: BooleanArray =
+        (0..sent).map(|row| Some(errors.iter().all(|error| error.row as usize != row))).collect();
     match errors.first() {
-        Some(error) if keep.true_count() == 0 => fail(format!("all rows failed; the first error is: {}", error.message)),
+        Some(error) if keep.true_count() == 0 => {
+            fail(format!("all rows failed; the first error is: {}", error.message))
+        }
         _ => Ok((filter_record_batch(rows, &keep)?, format!("{sent} rows sent, {} failed", errors.len()))),
     }
 }
 
 /// Sends the rows, and announces `missing` more.
 async fn commit(suite: &Suite, rows: &RecordBatch, ledger: Ledger, missing: u64) -> Result<(), Failure> {
-    let call = Call { ledger: Some(ledger), rows: rows.num_rows() as u64 + missing, ..wire::call(suite, "commit") };
+    let call =
+        Call { ledger: Some(ledger), rows: rows.num_rows() as u64 + missing, ..wire::call(suite, "commit") };
     if wire::exchange(suite, call, &wire::halves(rows)).await?.errors.is_empty() {
         return Ok(());
     }
@@ -146,7 +159,9 @@ async fn separate_ledgers(suite: &Suite) -> Seen {
     let other_sink = Stage { name: "other".to_owned(), ..suite.stage.clone() };
     for (what, stage) in [("pipeline", other_pipeline), ("sink name", other_sink)] {
         if ledger(suite, &stage).await? != Ledger::default() {
-            return fail(format!("another {what} has the same ledger. Keep one ledger for each pipeline and sink name"));
+            return fail(format!(
+                "another {what} has the same ledger. Keep one ledger for each pipeline and sink name"
+            ));
         }
     }
     Ok("other pipelines and sink names have their own".to_owned())

@@ -49,7 +49,8 @@ async fn describe(suite: &Suite) -> Seen<((Option<SchemaRef>, Vec<String>), Stri
         Some(schema) => format!("returns {}", compare::columns(schema)),
         None => "it declares no columns, so manifests must list them in `schema`".to_owned(),
     };
-    let splits = if description.splits.is_empty() { vec![DEFAULT_SPLIT.to_owned()] } else { description.splits };
+    let splits =
+        if description.splits.is_empty() { vec![DEFAULT_SPLIT.to_owned()] } else { description.splits };
     Ok(((schema, splits), seen))
 }
 
@@ -107,7 +108,8 @@ impl Reader<'_> {
         }
         let rows: usize = parts.iter().map(|(_, part)| part.rows(0).len()).sum();
         let done = parts.iter().filter(|(_, part)| part.done).count();
-        let seen = format!("{rows} rows from {} of {} splits, of which {done} ended", parts.len(), splits.len());
+        let seen =
+            format!("{rows} rows from {} of {} splits, of which {done} ended", parts.len(), splits.len());
         match parts.into_iter().max_by_key(|(_, part)| part.rows(0).len()) {
             Some(longest) if rows > 0 => Ok((longest, seen)),
             _ => skip("it sent no rows; give it some, or raise --timeout"),
@@ -126,7 +128,8 @@ impl Reader<'_> {
             let same = expected.iter().zip(&found).take_while(|(one, other)| one == other).count();
             let (expected, found) = (&expected[same..], &found[same..]);
             // A read that stopped early says nothing about later rows.
-            if (!expected.is_empty() && (!found.is_empty() || again.done)) || (!found.is_empty() && part.done) {
+            if (!expected.is_empty() && (!found.is_empty() || again.done)) || (!found.is_empty() && part.done)
+            {
                 return fail(format!(
                     "a read from the position {position} gives {} where the first read gave {}, so a restart would lose or \
                      repeat rows. Continue exactly after the batch that had the position",
@@ -152,7 +155,9 @@ impl Reader<'_> {
 
 async fn ack(suite: &Suite, split: &str, part: &Part) -> Seen {
     let position = part.chunks[0].1.clone();
-    suite.about_to(&format!("acknowledge the position {position} of `{split}`, which lets the source discard rows"))?;
+    suite.about_to(&format!(
+        "acknowledge the position {position} of `{split}`, which lets the source discard rows"
+    ))?;
     let ack = Ack { stage: suite.stage.clone(), split: split.to_owned(), position };
     for _ in 0..2 {
         match wire::act(&suite.lease, action::ACK, &ack).await {

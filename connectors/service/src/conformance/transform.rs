@@ -33,9 +33,14 @@ pub(super) async fn check(suite: &Suite) -> Option<()> {
 async fn open(suite: &Suite) -> Seen<((Arc<dyn Transform>, RecordBatch), String)> {
     let rows = suite.rows();
     let declared = if suite.is_flight() { undeclared_columns(suite, &rows).await? } else { Vec::new() };
-    let note = if declared.is_empty() { "" } else { "; it declares none, so manifests must list them in `schema`" };
-    let request =
-        TransformRequest { name: STAGE.into(), config: suite.settings.clone(), input: rows.schema(), declared };
+    let note =
+        if declared.is_empty() { "" } else { "; it declares none, so manifests must list them in `schema`" };
+    let request = TransformRequest {
+        name: STAGE.into(),
+        config: suite.settings.clone(),
+        input: rows.schema(),
+        declared,
+    };
     let described = suite.adapter().describe_transform(&suite.service, &request).await?;
     let rows = select(&rows, &described.reads)?;
     let seen = format!("returns {}{note}", compare::columns(&described.output));
@@ -57,7 +62,11 @@ async fn undeclared_columns(suite: &Suite, rows: &RecordBatch) -> Seen<Vec<Field
     if output_schema(&description)?.is_some() {
         return Ok(Vec::new());
     }
-    let rows = if description.input_columns.is_empty() { rows.clone() } else { select(rows, &description.input_columns)? };
+    let rows = if description.input_columns.is_empty() {
+        rows.clone()
+    } else {
+        select(rows, &description.input_columns)?
+    };
     let answer = wire::exchange(suite, wire::call(suite, "transform"), &[indexed(&rows)]).await?;
     let Some(batch) = answer.batches.first() else {
         return fail("it declares no `outputSchema`, and its answer has no rows to take the columns from");
@@ -102,7 +111,9 @@ async fn first_answer(transform: &dyn Transform, rows: &RecordBatch) -> Seen<(Re
     let (answer, sent) = (answer(transform, rows).await?, rows.num_rows());
     let returned: usize = answer.rows.iter().map(|(batch, _)| batch.num_rows()).sum();
     match answer.failed.first() {
-        Some((_, error)) if returned == 0 => fail(format!("no row came back; the first error is: {}", error.message)),
+        Some((_, error)) if returned == 0 => {
+            fail(format!("no row came back; the first error is: {}", error.message))
+        }
         None if returned == 0 => skip("all rows were filtered out; give some that are not with --input FILE"),
         _ => {
             let seen = format!("{sent} rows sent, {returned} returned, {} failed", answer.failed.len());
@@ -113,7 +124,8 @@ async fn first_answer(transform: &dyn Transform, rows: &RecordBatch) -> Seen<(Re
 
 async fn split_request(suite: &Suite, rows: &RecordBatch, expected: &Results) -> Seen {
     let answer = wire::exchange(suite, wire::call(suite, "transform"), &wire::halves(&indexed(rows))).await?;
-    let (found, expected) = (answer.rows() + answer.errors.len(), expected.iter().map(Vec::len).sum::<usize>());
+    let (found, expected) =
+        (answer.rows() + answer.errors.len(), expected.iter().map(Vec::len).sum::<usize>());
     if found != expected {
         return fail(format!(
             "a request in two batches gives {found} rows and errors, but {expected} in one. Read all batches of a call"

@@ -53,11 +53,18 @@ pub(super) struct Messages<'a> {
 
 impl<'a> Messages<'a> {
     fn new(lease: &'a Lease, stream: Streaming<FlightData>) -> Self {
-        Self { lease, stream, decoder: Decoder::new(lease.settings().calls.max_answer_bytes), sizes: Sizes::default() }
+        Self {
+            lease,
+            stream,
+            decoder: Decoder::new(lease.settings().calls.max_answer_bytes),
+            sizes: Sizes::default(),
+        }
     }
 
     /// The rows and metadata of the next message.
-    pub(super) async fn next<T: DeserializeOwned + Default>(&mut self) -> Result<Option<(Option<RecordBatch>, T)>, Failure> {
+    pub(super) async fn next<T: DeserializeOwned + Default>(
+        &mut self,
+    ) -> Result<Option<(Option<RecordBatch>, T)>, Failure> {
         let Some(message) = self.lease.step(self.stream.message()).await? else { return Ok(None) };
         let bytes = message.encoded_len();
         let (rows, metadata) = self.decoder.decode(message)?;
@@ -96,15 +103,23 @@ pub(super) fn call(suite: &Suite, op: &str) -> Call {
 /// The rows as two batches, unless there is only one.
 pub(super) fn halves(rows: &RecordBatch) -> Vec<RecordBatch> {
     let (count, half) = (rows.num_rows(), rows.num_rows() / 2);
-    [rows.slice(0, half), rows.slice(half, count - half)].into_iter().filter(|rows| rows.num_rows() > 0).collect()
+    [rows.slice(0, half), rows.slice(half, count - half)]
+        .into_iter()
+        .filter(|rows| rows.num_rows() > 0)
+        .collect()
 }
 
 /// Sends at least one batch in one call. Unless the call has a number of `rows`, it gets theirs.
-pub(super) async fn exchange(suite: &Suite, mut call: Call, batches: &[RecordBatch]) -> Result<Response, Failure> {
+pub(super) async fn exchange(
+    suite: &Suite,
+    mut call: Call,
+    batches: &[RecordBatch],
+) -> Result<Response, Failure> {
     if call.rows == 0 {
         call.rows = batches.iter().map(|rows| rows.num_rows() as u64).sum();
     }
-    let (mut encoder, first) = Encoder::new(&call, batches[0].schema_ref(), suite.description.message_bytes());
+    let (mut encoder, first) =
+        Encoder::new(&call, batches[0].schema_ref(), suite.description.message_bytes());
     let mut request = vec![first];
     for rows in batches {
         encoder.encode(rows, &mut request)?;
@@ -121,7 +136,11 @@ pub(super) async fn exchange(suite: &Suite, mut call: Call, batches: &[RecordBat
             done |= outcome.done;
         }
         response.sizes = messages.sizes;
-        if done { Ok(response) } else { Err(Failure::invalid("it ends without the metadata `{\"done\": true}`")) }
+        if done {
+            Ok(response)
+        } else {
+            Err(Failure::invalid("it ends without the metadata `{\"done\": true}`"))
+        }
     };
     lease.within(receive).await
 }
@@ -134,7 +153,11 @@ pub(super) async fn get<'a>(lease: &'a Lease, request: &ReadRequest) -> Result<M
 }
 
 /// Runs an action that has a result.
-pub(super) async fn query<T: DeserializeOwned + Default>(lease: &Lease, name: &str, request: &impl Serialize) -> Result<T, Failure> {
+pub(super) async fn query<T: DeserializeOwned + Default>(
+    lease: &Lease,
+    name: &str,
+    request: &impl Serialize,
+) -> Result<T, Failure> {
     ask(lease, action_of(name, request)).await
 }
 

@@ -15,9 +15,10 @@ impl Resolver<'_> {
         scope: &str,
         refs: Vec<Ref>,
     ) -> Vec<Ref> {
-        self.uses("Transform", name);
-        let known = &self.objects.transforms;
-        let Some(transform) = known.get(&(self.namespace.to_owned(), name.value.clone())) else {
+        let (known, key) = (&self.objects.transforms, (self.namespace.to_owned(), name.value.clone()));
+        let lookup = self.objects.lookups.get(&key).and_then(|lookup| lookup.as_step.as_ref());
+        self.uses(if lookup.is_some() && !known.contains_key(&key) { "Lookup" } else { "Transform" }, name);
+        let Some(transform) = known.get(&key).or(lookup) else {
             self.unknown("Transform", name, known.keys());
             return Vec::new();
         };

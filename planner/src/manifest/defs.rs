@@ -48,6 +48,8 @@ pub(crate) struct LookupDef {
     pub(crate) connector: Option<ConnectorDef>,
     pub(crate) declared: Vec<FieldRef>,
     pub(crate) refresh_ms: Option<u64>,
+    /// For a service without a `schema`: the step that its name stands for, which sends it whole rows.
+    pub(crate) as_step: Option<TransformDef>,
 }
 
 #[derive(Debug, Clone)]

@@ -200,9 +200,12 @@ pub(crate) fn sink(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -> 
 }
 
 pub(crate) fn lookup(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -> LookupDef {
+    let connector = connector(cx, node, &tables::LOOKUP, Role::Lookup);
+    let as_step = connector.clone().and_then(|connector| super::steps::lookup_as_step(cx, connector, node));
     LookupDef {
         name,
-        connector: connector(cx, node, &tables::LOOKUP, Role::Lookup),
+        connector,
+        as_step,
         declared: fields(node.get("schema")),
         refresh_ms: duration(node, "refresh"),
     }

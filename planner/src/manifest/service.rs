@@ -110,9 +110,16 @@ impl Checker<'_> {
         if self.diags.errors() > before {
             return None;
         }
-        let required: Vec<_> = spec.fields.iter().filter(|f| f.required).map(|f| &config[f.name]).collect();
-        let service = serde_json::json!([transform.service(&config), required]).to_string();
         let connector = ConnectorDef { name: spec.name.to_owned(), config, at: entry.at.clone() };
+        self.remote_of(connector, node)
+    }
+
+    /// Like [`Self::remote`], for a connector that has been read. `None` if it is not one to a service.
+    pub(super) fn remote_of(&self, connector: ConnectorDef, node: &Node) -> Option<(&'static str, Remote)> {
+        let transform = self.registry.transform(&connector.name)?;
+        let (spec, config) = (transform.spec(), &connector.config);
+        let required: Vec<_> = spec.fields.iter().filter(|f| f.required).map(|f| &config[f.name]).collect();
+        let service = serde_json::json!([transform.service(config), required]).to_string();
         Some((spec.name, Remote { connector, declared: fields(node.get(SCHEMA)), service }))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use conveyor_model::step::Op;
 
 use super::check::{Checker, specs};
-use super::defs::{StepDef, TransformDef};
+use super::defs::{ConnectorDef, StepDef, TransformDef};
 use super::read::{names, parallelism, text};
 use super::service::is_service;
 use super::shape::Role;
@@ -48,6 +48,14 @@ pub(crate) fn transform(cx: &mut Checker<'_>, node: &Node) -> TransformDef {
     }
     let step = remote(cx, node, entry, unreadable(&entry.at));
     TransformDef { steps: vec![step], is_remote: true, parallelism }
+}
+
+/// The remote step that a Lookup can be used as, unless it declares the columns of a table.
+pub(super) fn lookup_as_step(cx: &Checker<'_>, connector: ConnectorDef, node: &Node) -> Option<TransformDef> {
+    let def = unreadable(&connector.at);
+    let (kind, body) = cx.remote_of(connector, node).filter(|(_, body)| body.declared.is_empty())?;
+    let step = StepDef { kind, body: Arc::new(body), ..def };
+    Some(TransformDef { steps: vec![step], is_remote: true, parallelism: None })
 }
 
 fn own_parallelism(node: &Node) -> Option<Located<u32>> {

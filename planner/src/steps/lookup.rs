@@ -69,6 +69,7 @@ impl Definition for Written {
             None => {
                 let name = Located { value: String::new(), at: node.at.clone() };
                 Named::Inline(LookupDef {
+                    as_step: None,
                     name,
                     connector: Some(connector(cx, node, &LOOKUP_STEP, Role::InlineLookup)?),
                     declared: fields(node.get("schema")),

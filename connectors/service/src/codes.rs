@@ -12,6 +12,7 @@ pub(crate) const SERVICE_EXCEPTION: &str = "service-exception";
 pub(crate) const SERVICE_KIND: &str = "service-kind";
 pub(crate) const SERVICE_LEDGER: &str = "service-ledger";
 pub(crate) const SERVICE_NOT_STARTED: &str = "service-not-started";
+pub(crate) const SERVICE_RECORD_INVALID: &str = "service-record-invalid";
 pub(crate) const SERVICE_ROW_FAILED: &str = "service-row-failed";
 pub(crate) const SERVICE_ROW_TOO_LARGE: &str = "service-row-too-large";
 pub(crate) const SERVICE_TEST_INPUT: &str = "service-test-input";

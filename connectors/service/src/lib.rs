@@ -12,7 +12,7 @@ pub mod contract;
 mod failure;
 mod flight;
 pub mod local;
-mod plain;
+pub mod plain;
 mod pool;
 mod process;
 mod service;

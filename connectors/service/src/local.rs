@@ -48,6 +48,11 @@ pub(crate) fn published(name: &str) -> Option<Result<Vec<String>>> {
 
 /// The addresses at which a service of this name listens now.
 pub(crate) async fn scan(name: &str) -> Result<Vec<String>> {
+    let registered = crate::plain::registered().into_iter().filter(|service| service.name == name);
+    let registered: Vec<_> = registered.map(|service| service.address.to_string()).collect();
+    if !registered.is_empty() {
+        return Ok(registered);
+    }
     let ports = std::env::var("DISCOVERY_PORTS").map_or(Ok(DEFAULT_PORTS), |text| ports(&text))?;
     let ask = |port: u16| async move {
         let address = format!("127.0.0.1:{port}");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use conveyor_connectors::flight::{FlightSource, NAME as FLIGHT};
+use conveyor_connectors::service::plain::is_pushed;
 use conveyor_engine::EngineComponents;
 use conveyor_flight::{Directory, Flight, FlightExchange, Settings};
 use conveyor_model::plan::{NodeInput, Plan};
@@ -18,7 +19,7 @@ const CLOSE_GRACE: Duration = Duration::from_secs(2);
 
 /// Whether clients have to feed a source of the plan.
 pub fn is_fed(plan: &Plan) -> bool {
-    let fed = |input: &NodeInput| matches!(input, NodeInput::Source(source) if source.connector == FLIGHT);
+    let fed = |input: &NodeInput| matches!(input, NodeInput::Source(source) if source.connector == FLIGHT || is_pushed(&source.config));
     plan.nodes.iter().any(|node| fed(&node.input))
 }
 

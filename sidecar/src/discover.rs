@@ -69,7 +69,7 @@ pub(crate) async fn scan_periodically(
             () = found.closed() => return,
         }
         open = scan(ports.clone(), own, &open).await;
-        let now: Vec<FoundService> = open.values().map(|open| open.found.clone()).collect();
+        let now = crate::registered::with_registered(open.values().map(|open| open.found.clone()).collect());
         if *found.borrow() != now {
             // Connectors must find a service by the time that the routers assign its stage.
             publish(&now);

@@ -76,7 +76,8 @@ impl<S> Guarded<S> {
             let info = request.extensions().get::<PeerInfo>();
             return self.guard.peer(info, &[Role::Sidecar]).map(|_| Credential::Certificate);
         }
-        let needed = if method == "DoPut" { Access::Operator } else { Access::Viewer };
+        let writes = ["DoPut", "PushRecords", "Register", "Deregister", "Heartbeat"].contains(&method);
+        let needed = if writes { Access::Operator } else { Access::Viewer };
         let text = |_| Denied::Unauthenticated("the authorization is not text");
         let header = request.headers().get(AUTHORIZATION).map(|value| value.to_str().map_err(text));
         let header = header.transpose()?.map(str::to_owned);
@@ -223,6 +224,11 @@ mod tests {
         };
         for (method, token) in [("DoGet", "alice"), ("DoPut", "alice"), ("DoGet", "carol")] {
             assert_eq!(end(open(method, token).await).await, None, "it goes on");
+        }
+        for method in ["PushRecords", "Register", "Deregister", "Heartbeat"] {
+            let answer = layer.layer(service_fn(silent)).call(call(method, "carol")).await.unwrap();
+            let status = Status::from_header_map(answer.headers()).map(|status| status.code());
+            assert_eq!(status, Some(Code::PermissionDenied), "a viewer may not call {method}");
         }
         let before = [open("DoGet", "alice").await, open("DoPut", "alice").await];
         let (demoted, others) =

@@ -19,6 +19,7 @@ mod http;
 mod inquiry;
 mod members;
 pub mod prometheus;
+mod registered;
 mod routers;
 mod run;
 mod service;

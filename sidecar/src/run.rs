@@ -91,9 +91,9 @@ pub async fn run_with(
     let room = conveyor_engine::state::MemoryBudget::new(config.memory_bytes / 4, std::env::temp_dir());
     let host = Arc::new(Host { config, policy, components, store, exchange, status, routers, room });
     let (found, services) = watch::channel(Vec::new());
-    if let Some(ports) = host.config.discovery_ports.clone() {
-        tokio::spawn(scan_periodically(ports, address, found));
-    }
+    // Without ports to scan, there are still the services that register.
+    let ports = host.config.discovery_ports.clone().unwrap_or(std::ops::RangeInclusive::new(1, 0));
+    tokio::spawn(scan_periodically(ports, address, found));
     let mut agent = Agent::new(host, dialer, endpoint, compute, services);
     // Cancel-safe: the process ends after either.
     let ended = tokio::select! {

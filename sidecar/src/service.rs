@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use conveyor_connectors::flight::{FlightSource, Intake};
+use conveyor_connectors::service::plain::wire::registry::service_registry_server::ServiceRegistryServer;
+use conveyor_connectors::service::plain::wire::source::source_router_server::SourceRouterServer;
+use conveyor_connectors::service::plain::{Pushes, Registrations};
 use conveyor_flight::{Dial, Directory, FlightExchange, Lane, Public, Settings, Wire};
 use conveyor_model::{Clock, Error, Result};
 use conveyor_net::{
@@ -120,6 +123,8 @@ impl Service {
             .server(limits::server(Traffic::Data))
             .layer(GuardLayer(self.guard))
             .add_service(self.exchange.service_with(public))
+            .add_service(SourceRouterServer::new(Pushes))
+            .add_service(ServiceRegistryServer::new(Registrations))
             .serve_with_incoming_shutdown(self.listener, over.clone().cancelled_owned());
         let served = tokio::spawn(server);
         let reloading = tokio::spawn(keep_fresh(self.reloads, RELOAD_PERIOD, over.clone()));

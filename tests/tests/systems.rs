@@ -7,6 +7,7 @@ mod extra_stages;
 mod http;
 mod kafka;
 mod outages;
+mod plain_grpc;
 mod postgres;
 mod rig;
 mod sdks;

@@ -1,0 +1,190 @@
+//! Services of the plain gRPC contract, written with stock grpcio alone, in `run`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use conveyor_tests::servers::free_address;
+use conveyor_tests::{bounded, python, workspace};
+use serde_json::{Value, json};
+
+use super::rig::{Form, MANIFEST, PATIENCE, Rig};
+
+/// The packages of the Kafka tests, which include grpcio and its tools.
+const PACKAGES: &str = "confluent-kafka==2.16.2 fastavro==1.14.0 grpcio-tools==1.86.0";
+
+/// Named objects under each `apiVersion`, with nothing but their endpoints.
+const USER_ANALYTICS: &str = "
+apiVersion: etl.router/v1
+kind: Source
+metadata: {name: kafka-users, namespace: default}
+spec: {grpc: {endpoint: '<users>'}}
+---
+apiVersion: etl.router/v1
+kind: Pipeline
+metadata: {name: user-analytics}
+spec:
+  source: kafka-users
+  steps: [filter-active, enrich-geo]
+  sink: clickhouse-analytics
+  dlq: {enabled: true, maxRetries: 3}
+---
+apiVersion: conveyor.router/v1
+kind: Transform
+metadata: {name: filter-active, namespace: default}
+spec: {grpc: {endpoint: '<filter>'}}
+---
+apiVersion: conveyor.etl/v1
+kind: Lookup
+metadata: {name: enrich-geo, namespace: default}
+spec: {grpc: {endpoint: '<geo>'}}
+---
+apiVersion: etl.router/v1
+kind: Sink
+metadata: {name: clickhouse-analytics, namespace: default}
+spec: {grpc: {endpoint: '<analytics>'}}
+";
+
+const WITH_SCHEMAS: &str = "
+source:
+  name: users
+  grpc: {endpoint: '<users>', proto: etl.source.SourceService}
+steps:
+  - filter: metadata['region'] = 'eu'
+  - grpc: {endpoint: '<copies>'}
+    config: {copies: 2}
+    schema: {id: int64, age: int64}
+  - lookup: {grpc: {endpoint: '<geo>'}, schema: {id: int64, city: string}, on: id}
+sink:
+  name: analytics
+  grpc: {endpoint: '<analytics>'}
+  config: {table: users}
+";
+
+fn script() -> Command {
+    let mut command = Command::new(python::with(PACKAGES).expect("grpcio is installed"));
+    command.arg(workspace::root().join("tests/servers/plain_services.py"));
+    command
+}
+
+/// The process of the services, which is killed on drop.
+struct Services {
+    process: Child,
+    addresses: BTreeMap<String, String>,
+}
+
+impl Services {
+    fn start(rig: &Rig) -> Self {
+        let mut command = script();
+        command.arg("serve").arg(rig.path("")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut services = Self { process: command.spawn().expect("Python starts"), addresses: BTreeMap::new() };
+        let mut line = String::new();
+        BufReader::new(services.process.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        services.addresses = serde_json::from_str(&line).expect("the addresses");
+        services
+    }
+
+    /// Replaces `<name>` by that service's address.
+    fn fill(&self, text: &str) -> String {
+        self.addresses.iter().fold(text.to_owned(), |text, (name, at)| text.replace(&format!("<{name}>"), at))
+    }
+}
+
+impl Drop for Services {
+    fn drop(&mut self) {
+        drop(self.process.kill());
+        drop(self.process.wait());
+    }
+}
+
+fn written(rig: &Rig) -> Vec<Value> {
+    let text = std::fs::read_to_string(rig.path("written.ndjson")).expect("the sink has written");
+    let mut rows: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    rows.sort_by_key(|row| row["id"].as_u64());
+    rows
+}
+
+fn ids(rows: &[Value]) -> Vec<u64> {
+    rows.iter().map(|row| row["id"].as_u64().unwrap()).collect()
+}
+
+/// Each dead letter as `code: message`, sorted.
+fn letters(rig: &Rig) -> Vec<String> {
+    let text = |letter: &Value| format!("{}: {}", letter["code"].as_str().unwrap(), letter["message"].as_str().unwrap());
+    let mut letters: Vec<_> = rig.letters().iter().map(text).collect();
+    letters.sort();
+    letters
+}
+
+#[test]
+fn four_services_without_schemas_form_a_pipeline() {
+    let mut rig = Rig::new(Form::Run, &[]);
+    let services = Services::start(&rig);
+    std::fs::write(rig.path(MANIFEST), services.fill(USER_ANALYTICS)).unwrap();
+    rig.start();
+    rig.finish();
+
+    let rows = written(&rig);
+    assert_eq!(ids(&rows), (0..40).filter(|id| id % 4 != 0 && ![1, 2, 6].contains(id)).collect::<Vec<u64>>());
+    assert_eq!(rows[0]["city"], Value::Null, "user 3 is not found");
+    let expected = json!({
+        "id": 5, "active": true, "age": "old", "city": "city 5",
+        "type": "user", "key": "ff05", "time": 1_700_000_005, "region": "eu", "identity": "kafka-users/records/5/0",
+    });
+    assert_eq!(rows[1], expected);
+    let letters = letters(&rig);
+    assert!(letters[0].starts_with("service-exception") && letters[0].contains("user 2 is malformed"), "{letters:?}");
+    assert_eq!(letters[1..], ["service-row-failed: user 1 is unknown", "service-row-failed: user 6 is too large"]);
+    assert_eq!(std::fs::read_to_string(rig.path("acknowledged")).unwrap(), "40");
+
+    rig.manifest(&services.fill("source: {name: in, grpc: {endpoint: '<geo>'}}\nsink: {name: out, blackhole: {}}"));
+    assert!(rig.refused(&["plan", MANIFEST]).contains("conveyor_etl.source.SourceService"));
+}
+
+#[test]
+fn conditions_test_metadata_and_a_schema_reads_payloads() {
+    let mut rig = Rig::new(Form::Run, &[]);
+    let services = Services::start(&rig);
+    rig.manifest(&services.fill(WITH_SCHEMAS));
+    rig.start();
+    rig.finish();
+
+    let rows = written(&rig);
+    assert_eq!(ids(&rows), (0..30).filter(|id| ![5, 6].contains(id)).flat_map(|id| [id, id]).collect::<Vec<u64>>());
+    let identities: BTreeSet<_> = rows.iter().map(|row| row["identity"].as_str()).collect();
+    assert_eq!(identities.len(), rows.len());
+    let row = |at: usize| json!([rows[at]["age"], rows[at]["city"], rows[at]["type"], rows[at]["table"]]);
+    assert_eq!([row(2), row(6)], [json!([21, "city 1", "json", "users"]), json!([23, null, "json", "users"])]);
+    let letters = letters(&rig);
+    assert!(letters.len() == 3 && letters[0].starts_with("service-answer-type"), "{letters:?}");
+}
+
+#[test]
+fn a_source_registers_and_pushes_and_its_dead_letters_are_replayed() {
+    let address = free_address().unwrap().to_string();
+    let mut rig = Rig::new(Form::Run, &[("FLIGHT_ADDRESS", &address)]);
+    let manifest = |age: &str| {
+        format!(
+            "mode: streaming
+source: {{name: users, grpc: {{service: pusher, proto: SourceRouter}}, schema: {{id: int64, age: {age}}}}}
+sink: {{name: out, file: {{path: out, format: ndjson}}}}"
+        )
+    };
+    rig.manifest(&manifest("int64"));
+    rig.start();
+    rig.wait("a running pipeline", || rig.metric("conveyor_rows_in_total"));
+    let pushed = bounded::run(script().args(["push", &address]), PATIENCE).unwrap();
+    let answers: Value = serde_json::from_str(&pushed.stdout).expect(&pushed.stderr);
+    assert_eq!(answers, json!({"listed": ["pusher"], "credits": 10, "acks": [["first", 6], ["second", 4]]}));
+    rig.drain();
+
+    let published = || {
+        let files = std::fs::read_dir(rig.path("out")).unwrap().map(|entry| entry.unwrap().path());
+        let files = files.filter(|path| path.extension().is_some_and(|extension| extension == "ndjson"));
+        files.map(|path| std::fs::read_to_string(path).unwrap().lines().count()).sum::<usize>()
+    };
+    assert_eq!((published(), rig.letters().len()), (9, 1));
+    rig.manifest(&manifest("string"));
+    rig.replay();
+    assert_eq!(published(), 10);
+}

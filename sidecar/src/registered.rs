@@ -27,7 +27,8 @@ mod tests {
 
     #[test]
     fn a_registration_names_the_service_at_its_address() {
-        let scanned = |port: u16| FoundService { address: format!("127.0.0.1:{port}"), ..FoundService::default() };
+        let scanned =
+            |port: u16| FoundService { address: format!("127.0.0.1:{port}"), ..FoundService::default() };
         let geo = |port: u16| Registered {
             name: "geo".into(),
             kind: "lookup",

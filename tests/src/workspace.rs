@@ -72,7 +72,8 @@ pub fn files(extensions: &[&str]) -> Result<Vec<PathBuf>> {
         {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let skipped = name.starts_with('.') || ["target", "out", "__pycache__"].contains(&name.as_str());
+            let skipped = name.starts_with('.')
+                || ["target", "out", "__pycache__", "node_modules"].contains(&name.as_str());
             if path.is_dir() && !path.is_symlink() {
                 if !skipped {
                     folders.push(path);

@@ -6,17 +6,19 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::HELD_BYTES;
-use conveyor_model::{Error, Result};
 use conveyor_model::connector::{ConnectorSpec, Probe};
 use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::service::ServiceRef;
 use conveyor_model::settings::{Role, Table};
 use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
-use conveyor_model::source::{DiscoverRequest, Discovered, Examined, Rereader, Source, SourceConnector, SourceContext};
+use conveyor_model::source::{
+    DiscoverRequest, Discovered, Examined, Rereader, Source, SourceConnector, SourceContext,
+};
 use conveyor_model::transform::{
     Described, Transform, TransformConnector, TransformContext, TransformRequest,
 };
+use conveyor_model::{Error, Result};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
@@ -144,9 +146,12 @@ impl SourceConnector for Connector {
         if (self.parse)(&context.config)?.protocol == Some(Protocol::Plain) {
             return crate::plain::rereader(context);
         }
-        Err(Error::bad_input(crate::codes::NO_REREADER, "only the service can parse the records that it has rejected")
-            .at(&context.name)
-            .help("correct them at their origin, so that they are read again"))
+        Err(Error::bad_input(
+            crate::codes::NO_REREADER,
+            "only the service can parse the records that it has rejected",
+        )
+        .at(&context.name)
+        .help("correct them at their origin, so that they are read again"))
     }
 
     async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {

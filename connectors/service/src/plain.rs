@@ -55,7 +55,11 @@ impl Adapter for Plain {
         transform::describe(service, request).await
     }
 
-    async fn open_transform(&self, service: Service, context: TransformContext) -> Result<Arc<dyn Transform>> {
+    async fn open_transform(
+        &self,
+        service: Service,
+        context: TransformContext,
+    ) -> Result<Arc<dyn Transform>> {
         Ok(transform::open(service, context))
     }
 
@@ -66,16 +70,24 @@ impl Adapter for Plain {
         if !is_pushed(&request.config) {
             pull::examine(service).await?;
         } else if request.mode == Mode::Job {
-            return Err(Error::bad_input(codes::ENDLESS_SOURCE, "pushed records are unbounded, but a job needs bounded input")
-                .help("set `mode: streaming`"));
+            return Err(Error::bad_input(
+                codes::ENDLESS_SOURCE,
+                "pushed records are unbounded, but a job needs bounded input",
+            )
+            .help("set `mode: streaming`"));
         } else {
-            notes.push("the service pushes its records; a batch that it sends again is read again".to_owned());
+            notes
+                .push("the service pushes its records; a batch that it sends again is read again".to_owned());
         }
         Ok(Examined::new(request, schema, notes))
     }
 
     async fn open_source(&self, service: Service, context: SourceContext) -> Result<Box<dyn Source>> {
-        if is_pushed(&context.config) { push::open(&service, &context) } else { pull::open(service, &context) }
+        if is_pushed(&context.config) {
+            push::open(&service, &context)
+        } else {
+            pull::open(service, &context)
+        }
     }
 
     async fn discover_lookup(&self, service: &Service, request: &LookupRequest) -> Result<SchemaRef> {
@@ -83,7 +95,12 @@ impl Adapter for Plain {
         lookup::schema(request)
     }
 
-    async fn open_lookup(&self, service: Service, request: &LookupRequest, keys: &[String]) -> Result<Arc<dyn KeyedTable>> {
+    async fn open_lookup(
+        &self,
+        service: Service,
+        request: &LookupRequest,
+        keys: &[String],
+    ) -> Result<Arc<dyn KeyedTable>> {
         lookup::open(&service, request, keys).await
     }
 
@@ -92,7 +109,12 @@ impl Adapter for Plain {
         Ok(request.config.clone())
     }
 
-    async fn open_sink(&self, service: Service, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+    async fn open_sink(
+        &self,
+        service: Service,
+        context: SinkContext,
+        _: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Sink>> {
         Ok(sink::open(service, context.name))
     }
 }

@@ -77,7 +77,8 @@ impl Services {
     fn start(rig: &Rig) -> Self {
         let mut command = script();
         command.arg("serve").arg(rig.path("")).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut services = Self { process: command.spawn().expect("Python starts"), addresses: BTreeMap::new() };
+        let mut services =
+            Self { process: command.spawn().expect("Python starts"), addresses: BTreeMap::new() };
         let mut line = String::new();
         BufReader::new(services.process.stdout.take().unwrap()).read_line(&mut line).unwrap();
         services.addresses = serde_json::from_str(&line).expect("the addresses");
@@ -110,7 +111,9 @@ fn ids(rows: &[Value]) -> Vec<u64> {
 
 /// Each dead letter as `code: message`, sorted.
 fn letters(rig: &Rig) -> Vec<String> {
-    let text = |letter: &Value| format!("{}: {}", letter["code"].as_str().unwrap(), letter["message"].as_str().unwrap());
+    let text = |letter: &Value| {
+        format!("{}: {}", letter["code"].as_str().unwrap(), letter["message"].as_str().unwrap())
+    };
     let mut letters: Vec<_> = rig.letters().iter().map(text).collect();
     letters.sort();
     letters
@@ -133,11 +136,19 @@ fn four_services_without_schemas_form_a_pipeline() {
     });
     assert_eq!(rows[1], expected);
     let letters = letters(&rig);
-    assert!(letters[0].starts_with("service-exception") && letters[0].contains("user 2 is malformed"), "{letters:?}");
-    assert_eq!(letters[1..], ["service-row-failed: user 1 is unknown", "service-row-failed: user 6 is too large"]);
+    assert!(
+        letters[0].starts_with("service-exception") && letters[0].contains("user 2 is malformed"),
+        "{letters:?}"
+    );
+    assert_eq!(
+        letters[1..],
+        ["service-row-failed: user 1 is unknown", "service-row-failed: user 6 is too large"]
+    );
     assert_eq!(std::fs::read_to_string(rig.path("acknowledged")).unwrap(), "40");
 
-    rig.manifest(&services.fill("source: {name: in, grpc: {endpoint: '<geo>'}}\nsink: {name: out, blackhole: {}}"));
+    rig.manifest(
+        &services.fill("source: {name: in, grpc: {endpoint: '<geo>'}}\nsink: {name: out, blackhole: {}}"),
+    );
     assert!(rig.refused(&["plan", MANIFEST]).contains("conveyor_etl.source.SourceService"));
 }
 
@@ -150,11 +161,17 @@ fn conditions_test_metadata_and_a_schema_reads_payloads() {
     rig.finish();
 
     let rows = written(&rig);
-    assert_eq!(ids(&rows), (0..30).filter(|id| ![5, 6].contains(id)).flat_map(|id| [id, id]).collect::<Vec<u64>>());
+    assert_eq!(
+        ids(&rows),
+        (0..30).filter(|id| ![5, 6].contains(id)).flat_map(|id| [id, id]).collect::<Vec<u64>>()
+    );
     let identities: BTreeSet<_> = rows.iter().map(|row| row["identity"].as_str()).collect();
     assert_eq!(identities.len(), rows.len());
     let row = |at: usize| json!([rows[at]["age"], rows[at]["city"], rows[at]["type"], rows[at]["table"]]);
-    assert_eq!([row(2), row(6)], [json!([21, "city 1", "json", "users"]), json!([23, null, "json", "users"])]);
+    assert_eq!(
+        [row(2), row(6)],
+        [json!([21, "city 1", "json", "users"]), json!([23, null, "json", "users"])]
+    );
     let letters = letters(&rig);
     assert!(letters.len() == 3 && letters[0].starts_with("service-answer-type"), "{letters:?}");
 }

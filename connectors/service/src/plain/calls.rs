@@ -67,7 +67,8 @@ pub(super) fn matched<T>(
         (&id.source_id, id.partition, id.sequence_number)
     }
     let sent = || part.iter().map(|(_, record)| record.id.as_ref().map(key));
-    let in_order = sent().zip(&results).all(|(sent, result)| id(result).is_none_or(|id| Some(key(id)) == sent));
+    let in_order =
+        sent().zip(&results).all(|(sent, result)| id(result).is_none_or(|id| Some(key(id)) == sent));
     if in_order && results.len() == part.len() {
         return Ok(results.into_iter().map(Some).collect());
     }
@@ -81,7 +82,9 @@ pub(super) fn matched<T>(
     for result in results {
         let named = id(&result).map(|id| (id.source_id.clone(), id.partition, id.sequence_number));
         let at = places.get_mut(&named).and_then(VecDeque::pop_front);
-        let at = at.ok_or_else(|| Failure::invalid("a result has no id, an id that was not sent, or the id of another result"))?;
+        let at = at.ok_or_else(|| {
+            Failure::invalid("a result has no id, an id that was not sent, or the id of another result")
+        })?;
         matched[at] = Some(result);
     }
     Ok(matched)
@@ -89,7 +92,8 @@ pub(super) fn matched<T>(
 
 /// The error of a record for which the service reports a failure.
 pub(super) fn row_failed(message: &str) -> RowError {
-    let message = if message.is_empty() { "the service reports a failure without a message" } else { message };
+    let message =
+        if message.is_empty() { "the service reports a failure without a message" } else { message };
     RowError::new(codes::SERVICE_ROW_FAILED, quoted(message))
 }
 
@@ -145,7 +149,8 @@ mod tests {
 
     #[test]
     fn results_are_matched_by_id_or_else_by_position() {
-        let part: Part = [1, 2, 2].into_iter().map(|n| Record { id: id(n), ..Record::default() }).enumerate().collect();
+        let part: Part =
+            [1, 2, 2].into_iter().map(|n| Record { id: id(n), ..Record::default() }).enumerate().collect();
         let places = |ids: &[Option<RecordId>]| {
             let results: Vec<_> = ids.iter().cloned().enumerate().collect();
             let matched = matched(&part, results, |result| result.1.as_ref()).ok()?;

@@ -74,7 +74,8 @@ impl Builder {
     /// Adds a row, unless the record is invalid.
     pub(super) fn push(&mut self, record: &Record) -> Result<(), RowError> {
         let micros = |time: Timestamp| {
-            let micros = time.seconds.checked_mul(MICROS).and_then(|us| us.checked_add(i64::from(time.nanos / 1000)));
+            let micros =
+                time.seconds.checked_mul(MICROS).and_then(|us| us.checked_add(i64::from(time.nanos / 1000)));
             micros.ok_or_else(|| RowError::new(codes::SERVICE_RECORD_INVALID, "`event_time` is out of range"))
         };
         self.times.append_option(record.event_time.map(micros).transpose()?);
@@ -82,8 +83,10 @@ impl Builder {
         if !["", JSON].contains(&record.record_type.as_str()) {
             notes.push((RECORD_TYPE, record.record_type.as_str()));
         }
-        let texts =
-            [(&mut self.payloads, &record.payload, PAYLOAD_ENCODING), (&mut self.keys, &record.key, KEY_ENCODING)];
+        let texts = [
+            (&mut self.payloads, &record.payload, PAYLOAD_ENCODING),
+            (&mut self.keys, &record.key, KEY_ENCODING),
+        ];
         for (column, bytes, note) in texts {
             if let Ok(text) = str::from_utf8(bytes) {
                 column.append_option((!text.is_empty()).then_some(text));
@@ -93,7 +96,9 @@ impl Builder {
             }
         }
         let own = record.metadata.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        for (name, value) in own.filter(|(name, _)| ![RECORD_TYPE, PAYLOAD_ENCODING, KEY_ENCODING].contains(name)).chain(notes) {
+        for (name, value) in
+            own.filter(|(name, _)| ![RECORD_TYPE, PAYLOAD_ENCODING, KEY_ENCODING].contains(name)).chain(notes)
+        {
             self.metadata.keys().append_value(name);
             self.metadata.values().append_value(value);
         }
@@ -113,11 +118,16 @@ impl Builder {
 }
 
 /// The record of each row. `at` is from [`columns`].
-pub(super) fn records(rows: &RecordBatch, at: [usize; 4]) -> Result<Vec<Result<Record, RowError>>, ArrowError> {
+pub(super) fn records(
+    rows: &RecordBatch,
+    at: [usize; 4],
+) -> Result<Vec<Result<Record, RowError>>, ArrowError> {
     let [payloads, keys, maps, times] = at.map(|at| rows.column(at));
     let (maps, times) = (maps.as_map(), times.as_primitive::<TimestampMicrosecondType>());
-    let texts = |column: &ArrayRef| cast(column, &DataType::Utf8View).map(|texts| texts.as_string_view().clone());
-    let (payloads, keys, names, values) = (texts(payloads)?, texts(keys)?, texts(maps.keys())?, texts(maps.values())?);
+    let texts =
+        |column: &ArrayRef| cast(column, &DataType::Utf8View).map(|texts| texts.as_string_view().clone());
+    let (payloads, keys, names, values) =
+        (texts(payloads)?, texts(keys)?, texts(maps.keys())?, texts(maps.values())?);
     let record = |row: usize| -> Result<Record, RowError> {
         let entries = maps.value_offsets()[row] as usize..maps.value_offsets()[row + 1] as usize;
         let mut metadata: BTreeMap<String, String> = entries
@@ -129,7 +139,10 @@ pub(super) fn records(rows: &RecordBatch, at: [usize; 4]) -> Result<Vec<Result<R
             record_type: metadata.remove(RECORD_TYPE).unwrap_or_else(|| JSON.to_owned()),
             payload: bytes(&payloads, row, PAYLOAD_ENCODING, &mut metadata)?,
             key: bytes(&keys, row, KEY_ENCODING, &mut metadata)?,
-            event_time: time.map(|us| Timestamp { seconds: us.div_euclid(MICROS), nanos: us.rem_euclid(MICROS) as i32 * 1000 }),
+            event_time: time.map(|us| Timestamp {
+                seconds: us.div_euclid(MICROS),
+                nanos: us.rem_euclid(MICROS) as i32 * 1000,
+            }),
             metadata,
             ..Record::default()
         })
@@ -148,6 +161,9 @@ fn bytes(
         return Ok(text.into());
     }
     BASE64_STANDARD.decode(text).map_err(|_| {
-        RowError::new(codes::SERVICE_RECORD_INVALID, format!("the metadata has `{note}`, but the value is not base64"))
+        RowError::new(
+            codes::SERVICE_RECORD_INVALID,
+            format!("the metadata has `{note}`, but the value is not base64"),
+        )
     })
 }

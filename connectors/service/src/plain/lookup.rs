@@ -37,11 +37,19 @@ pub(super) struct Client {
 
 impl Client {
     /// `None` if the server has no such service.
-    pub(super) async fn connect(service: &Service, name: &str, key_fields: Vec<String>) -> Result<Option<Self>> {
+    pub(super) async fn connect(
+        service: &Service,
+        name: &str,
+        key_fields: Vec<String>,
+    ) -> Result<Option<Self>> {
         let lease = service.pool.pick().await?;
         let mut client = LookupServiceClient::new(lease.channel());
         let stated = calls::implemented(lease.call(client.get_capabilities(lease.request(Empty {}))).await)?;
-        let empty = BatchLookupRequest { lookup_id: name.to_owned(), records: Vec::new(), key_fields: key_fields.clone() };
+        let empty = BatchLookupRequest {
+            lookup_id: name.to_owned(),
+            records: Vec::new(),
+            key_fields: key_fields.clone(),
+        };
         let request = calls::configured(service, &lease, empty)?;
         let has_batches = calls::implemented(lease.call(client.batch_lookup(request)).await)?.is_some();
         if stated.is_none() && !has_batches {
@@ -50,7 +58,8 @@ impl Client {
                 return Ok(None);
             }
         }
-        let most = calls::limit(stated.unwrap_or_default().max_batch_size, service.settings.calls.max_batch_rows);
+        let most =
+            calls::limit(stated.unwrap_or_default().max_batch_size, service.settings.calls.max_batch_rows);
         Ok(Some(Self { service: service.clone(), name: name.to_owned(), key_fields, has_batches, most }))
     }
 
@@ -74,10 +83,14 @@ impl Client {
                 }
                 LookupStatus::NotFound => Ok(None),
                 LookupStatus::Error => Err(calls::row_failed(&result.error_message)),
-                LookupStatus::Unspecified => Err(RowError::new(codes::SERVICE_ANSWER_INVALID, "the result has no status")),
+                LookupStatus::Unspecified => {
+                    Err(RowError::new(codes::SERVICE_ANSWER_INVALID, "the result has no status"))
+                }
                 LookupStatus::Timeout => {
                     let message = format!("{} reports that a lookup timed out", self.service);
-                    return Err(unavailable(message).because(calls::row_failed(&result.error_message).message).into());
+                    return Err(unavailable(message)
+                        .because(calls::row_failed(&result.error_message).message)
+                        .into());
                 }
             });
         }
@@ -90,7 +103,8 @@ impl Client {
         let mut client = LookupServiceClient::new(lease.channel()).max_decoding_message_size(limit);
         let (lookup_id, key_fields) = (self.name.clone(), self.key_fields.clone());
         let request = BatchLookupRequest { lookup_id, records: calls::batch(part).records, key_fields };
-        let response = lease.call(client.batch_lookup(calls::configured(&self.service, &lease, request)?)).await?;
+        let response =
+            lease.call(client.batch_lookup(calls::configured(&self.service, &lease, request)?)).await?;
         calls::matched(part, response.into_inner().results, |result| result.original_id.as_ref())
     }
 
@@ -126,10 +140,13 @@ fn members(data: &BTreeMap<String, Vec<u8>>, schema: &Schema) -> Result<Members,
             to_raw_value(&BASE64_STANDARD.encode(bytes)).ok()
         } else {
             let text = str::from_utf8(bytes).ok();
-            text.and_then(|text| serde_json::from_str::<Box<RawValue>>(text).or_else(|_| to_raw_value(text)).ok())
+            text.and_then(|text| {
+                serde_json::from_str::<Box<RawValue>>(text).or_else(|_| to_raw_value(text)).ok()
+            })
         };
         let invalid = || {
-            let message = format!("`{name}` of `lookup_data` is not UTF-8; declare it as `binary` under `schema`");
+            let message =
+                format!("`{name}` of `lookup_data` is not UTF-8; declare it as `binary` under `schema`");
             RowError::new(codes::SERVICE_RECORD_INVALID, message)
         };
         value.map(|value| (name.clone(), value)).ok_or_else(invalid)
@@ -146,10 +163,18 @@ pub(super) fn schema(request: &LookupRequest) -> Result<SchemaRef> {
     Ok(rows::planned(&request.declared)?.0)
 }
 
-pub(super) async fn open(service: &Service, request: &LookupRequest, keys: &[String]) -> Result<Arc<dyn KeyedTable>> {
+pub(super) async fn open(
+    service: &Service,
+    request: &LookupRequest,
+    keys: &[String],
+) -> Result<Arc<dyn KeyedTable>> {
     calls::check_proto(service, &[NAME])?;
     let full = schema(request)?;
-    let wanted = if request.projection.is_empty() { full.clone() } else { rows::projected(&full, &request.projection)? };
+    let wanted = if request.projection.is_empty() {
+        full.clone()
+    } else {
+        rows::projected(&full, &request.projection)?
+    };
     let client = Client::connect(service, &request.name, keys.to_vec()).await?;
     let client = client.ok_or_else(|| calls::wrong_kind(service, "lookup.LookupService"))?;
     Ok(Arc::new(Table { client, full, wanted }))
@@ -166,12 +191,18 @@ impl Table {
     fn records(&self, keys: &RecordBatch) -> Result<Part> {
         let record = |(row, record): (usize, Result<Record, RowError>)| {
             let record = record.ok()?;
-            let text = |value: &RawValue| serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned());
+            let text = |value: &RawValue| {
+                serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned())
+            };
             let key = match rows::members(&record.payload).ok()?.first_key_value() {
                 Some((_, value)) if keys.num_columns() == 1 => String::into_bytes(text(value)),
                 _ => record.payload.clone(),
             };
-            let id = RecordId { source_id: self.client.name.clone(), sequence_number: row as u64, ..RecordId::default() };
+            let id = RecordId {
+                source_id: self.client.name.clone(),
+                sequence_number: row as u64,
+                ..RecordId::default()
+            };
             Some((row, Record { id: Some(id), key, ..record }))
         };
         Ok(rows::objects(keys)?.into_iter().enumerate().filter_map(record).collect())
@@ -207,6 +238,10 @@ impl KeyedTable for Table {
     }
 
     fn concurrency(&self) -> usize {
-        if self.client.has_batches { self.client.most } else { self.client.service.settings.calls.max_in_flight }
+        if self.client.has_batches {
+            self.client.most
+        } else {
+            self.client.service.settings.calls.max_in_flight
+        }
     }
 }

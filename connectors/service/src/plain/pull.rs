@@ -67,7 +67,12 @@ struct Puller {
 }
 
 /// Pulls once, waiting while the service is unavailable.
-async fn pull(service: Service, request: PullRequest, pause: Duration, waiting: Arc<Waiting>) -> Result<PullResponse> {
+async fn pull(
+    service: Service,
+    request: PullRequest,
+    pause: Duration,
+    waiting: Arc<Waiting>,
+) -> Result<PullResponse> {
     if !pause.is_zero() {
         sleep(pause).await;
     }

@@ -18,8 +18,8 @@ use super::split::{Split, State};
 use super::wire::common::{Record, RecordBatch};
 use super::wire::source::source_router_server::SourceRouter;
 use super::wire::source::{
-    AckStatus, BackpressureLevel, BatchAck, CreditGrant, CreditRequest, CreditResponse, PushRequest, PushResponse,
-    RecordAck,
+    AckStatus, BackpressureLevel, BatchAck, CreditGrant, CreditRequest, CreditResponse, PushRequest,
+    PushResponse, RecordAck,
 };
 use super::{IDLE, registry};
 use crate::Service;
@@ -59,7 +59,9 @@ fn queue(source_id: &str) -> Result<mpsc::Sender<Pushed>, Status> {
     let service = registry::name_of(source_id).unwrap_or_else(|| source_id.to_owned());
     let mut open = OPEN.lock();
     open.retain(|open| !open.queue.is_closed());
-    let is_meant = |open: &&Open| open.name == source_id || open.name == service || open.service.as_ref() == Some(&service);
+    let is_meant = |open: &&Open| {
+        open.name == source_id || open.name == service || open.service.as_ref() == Some(&service)
+    };
     let mut meant = open.iter().rev().filter(is_meant);
     let Some(newest) = meant.next() else {
         return Err(Status::unavailable(format!(
@@ -78,21 +80,29 @@ fn queue(source_id: &str) -> Result<mpsc::Sender<Pushed>, Status> {
 
 /// Queues a batch. The returned future waits for its commit.
 async fn accept(batch: RecordBatch) -> Result<BoxFuture<'static, Result<PushResponse, Status>>, Status> {
-    let ack = |record: &Record| RecordAck { record_id: record.id.clone(), status: AckStatus::Accepted.into(), error_message: String::new() };
+    let ack = |record: &Record| RecordAck {
+        record_id: record.id.clone(),
+        status: AckStatus::Accepted.into(),
+        error_message: String::new(),
+    };
     let ack = BatchAck { batch_id: batch.batch_id, record_acks: batch.records.iter().map(ack).collect() };
     let response = PushResponse { ack: Some(ack), ..PushResponse::default() };
     if batch.records.is_empty() {
         return Ok(ready(Ok(response)).boxed());
     }
     let ids = batch.records.iter().filter_map(|record| Some(record.id.as_ref()?.source_id.as_str()));
-    let mut ids: Vec<&str> = ids.chain(batch.watermark.as_ref().map(|mark| mark.source_id.as_str())).collect();
+    let mut ids: Vec<&str> =
+        ids.chain(batch.watermark.as_ref().map(|mark| mark.source_id.as_str())).collect();
     ids.retain(|id| !id.is_empty());
     ids.dedup();
     let [source_id] = ids[..] else {
-        return Err(Status::invalid_argument("the records of a batch must name one source in `id.source_id`"));
+        return Err(Status::invalid_argument(
+            "the records of a batch must name one source in `id.source_id`",
+        ));
     };
     let queue = queue(source_id)?;
-    let stopped = || Status::unavailable("the source has stopped; send the batches again that were not acknowledged");
+    let stopped =
+        || Status::unavailable("the source has stopped; send the batches again that were not acknowledged");
     let (committed, commit) = oneshot::channel();
     queue.send(Pushed { records: batch.records, committed }).await.map_err(|_| stopped())?;
     Ok(async move { commit.await.map(|()| response).map_err(|_| stopped()) }.boxed())
@@ -114,11 +124,17 @@ async fn take(request: Result<PushRequest, Status>) -> BoxFuture<'static, Result
 impl SourceRouter for Pushes {
     type PushRecordsStream = BoxStream<'static, Result<PushResponse, Status>>;
 
-    async fn push_records(&self, request: Request<Streaming<PushRequest>>) -> Result<Response<Self::PushRecordsStream>, Status> {
+    async fn push_records(
+        &self,
+        request: Request<Streaming<PushRequest>>,
+    ) -> Result<Response<Self::PushRecordsStream>, Status> {
         Ok(Response::new(request.into_inner().then(take).buffered(UNACKNOWLEDGED).boxed()))
     }
 
-    async fn request_credits(&self, request: Request<CreditRequest>) -> Result<Response<CreditResponse>, Status> {
+    async fn request_credits(
+        &self,
+        request: Request<CreditRequest>,
+    ) -> Result<Response<CreditResponse>, Status> {
         let request = request.into_inner();
         let free = queue(&request.source_id).map_or(0, |queue| queue.capacity());
         let total_available = CREDITS * free as u64 / QUEUED as u64;
@@ -140,10 +156,16 @@ pub(super) fn open(service: &Service, context: &SourceContext) -> Result<Box<dyn
     let split = Split::new(context)?;
     let (queue, pushed) = mpsc::channel(QUEUED);
     if split.is_ours {
-        let service = if let Target::Named(name) = &service.settings.target { Some(name.clone()) } else { None };
+        let service =
+            if let Target::Named(name) = &service.settings.target { Some(name.clone()) } else { None };
         let mut open = OPEN.lock();
         open.retain(|open| !open.queue.is_closed());
-        open.push(Open { pipeline: context.pipeline.to_string(), name: context.name.to_string(), service, queue });
+        open.push(Open {
+            pipeline: context.pipeline.to_string(),
+            name: context.name.to_string(),
+            service,
+            queue,
+        });
     }
     Ok(Box::new(Reader { split, pushed, uncommitted: VecDeque::new() }))
 }

@@ -16,10 +16,10 @@ use super::push::CREDITS;
 use super::wire::common::{Endpoint, HealthStatus, ServiceIdentity, ServiceType};
 use super::wire::registry::service_registry_server::ServiceRegistry;
 use super::wire::registry::{
-    DeregisterRequest, DeregisterResponse, EndpointInfo, GetServiceEndpointsRequest, GetServiceEndpointsResponse,
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
-    ListServicesRequest, ListServicesResponse, RegisterRequest, RegisterResponse, RegisteredService, ServiceEvent,
-    ServiceHealth, ServiceMetadata, WatchServicesRequest,
+    DeregisterRequest, DeregisterResponse, EndpointInfo, GetServiceEndpointsRequest,
+    GetServiceEndpointsResponse, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
+    LeaveGroupRequest, LeaveGroupResponse, ListServicesRequest, ListServicesResponse, RegisterRequest,
+    RegisterResponse, RegisteredService, ServiceEvent, ServiceHealth, ServiceMetadata, WatchServicesRequest,
 };
 
 /// The most registrations, and the largest one. More are refused.
@@ -96,7 +96,11 @@ impl Entry {
     }
 
     fn endpoint(&self) -> Option<Endpoint> {
-        Some(Endpoint { host: self.address.ip().to_string(), port: self.address.port().into(), use_tls: false })
+        Some(Endpoint {
+            host: self.address.ip().to_string(),
+            port: self.address.port().into(),
+            use_tls: false,
+        })
     }
 }
 
@@ -123,7 +127,11 @@ fn renew(request: &HeartbeatRequest) -> HeartbeatResponse {
     let Some(entry) = services.get_mut(id) else { return HeartbeatResponse::default() };
     entry.renewed = Instant::now();
     entry.health = request.health.as_ref().map_or(entry.health, ServiceHealth::status);
-    HeartbeatResponse { acknowledged: true, next_heartbeat_deadline: entry.lease.try_into().ok(), commands: Vec::new() }
+    HeartbeatResponse {
+        acknowledged: true,
+        next_heartbeat_deadline: entry.lease.try_into().ok(),
+        commands: Vec::new(),
+    }
 }
 
 fn no_groups() -> Status {
@@ -135,10 +143,15 @@ impl ServiceRegistry for Registrations {
     type HeartbeatStream = BoxStream<'static, Result<HeartbeatResponse, Status>>;
     type WatchServicesStream = BoxStream<'static, Result<ServiceEvent, Status>>;
 
-    async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
+    async fn register(
+        &self,
+        request: Request<RegisterRequest>,
+    ) -> Result<Response<RegisterResponse>, Status> {
         let request = request.into_inner();
         if request.encoded_len() > MAX_BYTES {
-            return Err(Status::invalid_argument(format!("a registration may have at most {MAX_BYTES} bytes")));
+            return Err(Status::invalid_argument(format!(
+                "a registration may have at most {MAX_BYTES} bytes"
+            )));
         }
         let identity = request.identity.filter(|identity| !identity.name.is_empty());
         let identity = identity.ok_or_else(|| Status::invalid_argument("`identity.name` is missing"))?;
@@ -151,10 +164,15 @@ impl ServiceRegistry for Registrations {
         };
         let mut services = current();
         if services.len() >= MAX_SERVICES && !services.contains_key(&id) {
-            return Err(Status::resource_exhausted(format!("{MAX_SERVICES} services are registered already")));
+            return Err(Status::resource_exhausted(format!(
+                "{MAX_SERVICES} services are registered already"
+            )));
         }
         let (metadata, health) = (request.metadata.unwrap_or_default(), HealthStatus::Healthy);
-        services.insert(id.clone(), Entry { identity, address, metadata, health, lease, renewed: Instant::now() });
+        services.insert(
+            id.clone(),
+            Entry { identity, address, metadata, health, lease, renewed: Instant::now() },
+        );
         Ok(Response::new(RegisterResponse {
             success: true,
             registration_id: id.clone(),
@@ -164,22 +182,34 @@ impl ServiceRegistry for Registrations {
         }))
     }
 
-    async fn deregister(&self, request: Request<DeregisterRequest>) -> Result<Response<DeregisterResponse>, Status> {
+    async fn deregister(
+        &self,
+        request: Request<DeregisterRequest>,
+    ) -> Result<Response<DeregisterResponse>, Status> {
         let request = request.into_inner();
         let id = if request.service_id.is_empty() { request.registration_id } else { request.service_id };
         Ok(Response::new(DeregisterResponse { success: current().remove(&id).is_some(), pending_records: 0 }))
     }
 
-    async fn heartbeat(&self, request: Request<Streaming<HeartbeatRequest>>) -> Result<Response<Self::HeartbeatStream>, Status> {
+    async fn heartbeat(
+        &self,
+        request: Request<Streaming<HeartbeatRequest>>,
+    ) -> Result<Response<Self::HeartbeatStream>, Status> {
         Ok(Response::new(request.into_inner().map_ok(|request| renew(&request)).boxed()))
     }
 
-    async fn list_services(&self, request: Request<ListServicesRequest>) -> Result<Response<ListServicesResponse>, Status> {
+    async fn list_services(
+        &self,
+        request: Request<ListServicesRequest>,
+    ) -> Result<Response<ListServicesResponse>, Status> {
         let request = request.into_inner();
         let is_wanted = |entry: &&Entry| {
             entry.is_of(request.type_filter())
                 && (request.include_unhealthy || entry.is_usable())
-                && request.label_selector.iter().all(|(name, value)| entry.metadata.labels.get(name) == Some(value))
+                && request
+                    .label_selector
+                    .iter()
+                    .all(|(name, value)| entry.metadata.labels.get(name) == Some(value))
         };
         let listed = |entry: &Entry| RegisteredService {
             identity: Some(entry.identity.clone()),
@@ -188,7 +218,9 @@ impl ServiceRegistry for Registrations {
             health: Some(ServiceHealth { status: entry.health.into(), ..ServiceHealth::default() }),
             ..RegisteredService::default()
         };
-        Ok(Response::new(ListServicesResponse { services: current().values().filter(is_wanted).map(listed).collect() }))
+        Ok(Response::new(ListServicesResponse {
+            services: current().values().filter(is_wanted).map(listed).collect(),
+        }))
     }
 
     async fn get_service_endpoints(
@@ -208,10 +240,15 @@ impl ServiceRegistry for Registrations {
             health: entry.health.into(),
             assigned_partitions: Vec::new(),
         };
-        Ok(Response::new(GetServiceEndpointsResponse { endpoints: current().iter().filter(is_wanted).map(listed).collect() }))
+        Ok(Response::new(GetServiceEndpointsResponse {
+            endpoints: current().iter().filter(is_wanted).map(listed).collect(),
+        }))
     }
 
-    async fn watch_services(&self, _: Request<WatchServicesRequest>) -> Result<Response<Self::WatchServicesStream>, Status> {
+    async fn watch_services(
+        &self,
+        _: Request<WatchServicesRequest>,
+    ) -> Result<Response<Self::WatchServicesStream>, Status> {
         Err(Status::unimplemented("poll ListServices instead"))
     }
 
@@ -219,7 +256,10 @@ impl ServiceRegistry for Registrations {
         Err(no_groups())
     }
 
-    async fn leave_group(&self, _: Request<LeaveGroupRequest>) -> Result<Response<LeaveGroupResponse>, Status> {
+    async fn leave_group(
+        &self,
+        _: Request<LeaveGroupRequest>,
+    ) -> Result<Response<LeaveGroupResponse>, Status> {
         Err(no_groups())
     }
 }
@@ -229,9 +269,14 @@ mod tests {
     use super::*;
 
     fn register(host: &str) -> Request<RegisterRequest> {
-        let identity = ServiceIdentity { service_id: "geo-1".into(), name: "geo".into(), ..ServiceIdentity::default() };
+        let identity =
+            ServiceIdentity { service_id: "geo-1".into(), name: "geo".into(), ..ServiceIdentity::default() };
         let endpoint = Endpoint { host: host.into(), port: 1, use_tls: false };
-        Request::new(RegisterRequest { identity: Some(identity), endpoint: Some(endpoint), ..RegisterRequest::default() })
+        Request::new(RegisterRequest {
+            identity: Some(identity),
+            endpoint: Some(endpoint),
+            ..RegisterRequest::default()
+        })
     }
 
     /// Time is paused.
@@ -239,7 +284,8 @@ mod tests {
     async fn a_local_service_is_listed_while_it_is_healthy_and_renews_its_lease() {
         let beat = |status: HealthStatus| {
             let health = Some(ServiceHealth { status: status.into(), ..ServiceHealth::default() });
-            renew(&HeartbeatRequest { service_id: "geo-1".into(), health, ..HeartbeatRequest::default() }).acknowledged
+            renew(&HeartbeatRequest { service_id: "geo-1".into(), health, ..HeartbeatRequest::default() })
+                .acknowledged
         };
         let refused = Registrations.register(register("geo.example")).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::InvalidArgument);

@@ -71,7 +71,8 @@ pub(super) fn encode(batch: &Batch) -> Result<Outgoing> {
                 RowIds::Range { start, .. } => (start + at as u64, 0),
                 RowIds::Listed { at: listed, sub } => (listed[at], sub.as_ref().map_or(0, |sub| sub[at])),
             };
-            let id = id(&RowRef { source: segment.source.clone(), split: segment.split.clone(), position, sub });
+            let id =
+                id(&RowRef { source: segment.source.clone(), split: segment.split.clone(), position, sub });
             match record {
                 Ok(record) => outgoing.records.push((row, Record { id: Some(id), ..record })),
                 Err(error) => outgoing.refused.push((row, error)),
@@ -99,7 +100,11 @@ fn records(rows: &RecordBatch) -> Result<Vec<Result<Record, RowError>>> {
         let other = other?;
         record.and_then(|record| with_members(record, members(&other.payload)?))
     };
-    Ok(records.into_iter().zip(objects(&rows.project(&others).map_err(unconvertible)?)?).map(extend).collect())
+    Ok(records
+        .into_iter()
+        .zip(objects(&rows.project(&others).map_err(unconvertible)?)?)
+        .map(extend)
+        .collect())
 }
 
 /// For each row, a record whose payload is its JSON object.
@@ -237,7 +242,8 @@ mod tests {
 
         let names = envelope::COLUMNS.into_iter().chain(["a"]);
         let added: ArrayRef = Arc::new(Int64Array::from(vec![7, 8, 9]));
-        let wider = RecordBatch::try_from_iter(names.zip(rows.columns().iter().cloned().chain([added]))).unwrap();
+        let wider =
+            RecordBatch::try_from_iter(names.zip(rows.columns().iter().cloned().chain([added]))).unwrap();
         let merged = records(&wider).unwrap();
         assert_eq!(merged[0], Ok(record(br#"{"a":7,"b":1.10}"#)));
         assert_eq!(merged[1].as_ref().unwrap_err().code, "service-record-invalid");
@@ -246,7 +252,8 @@ mod tests {
     #[test]
     fn each_payload_becomes_one_row_or_is_rejected() {
         let schema = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, true)]));
-        let payloads = ["{\n  \"n\": 1\n}\n", "", "{\"n\": \"x\"}", "{\"n\": 2}\n{\"n\": 3}", "[]", "{\"n\": 4}"];
+        let payloads =
+            ["{\n  \"n\": 1\n}\n", "", "{\"n\": \"x\"}", "{\"n\": 2}\n{\"n\": 3}", "[]", "{\"n\": 4}"];
         let sent = payloads.map(|payload| record(payload.as_bytes()));
         let Incoming { rows, from, rejected, .. } = decode(&sent, &schema, &schema).unwrap();
         assert_eq!(rows.column(0).as_primitive::<Int64Type>().values().to_vec(), [1, 4]);

@@ -76,7 +76,9 @@ impl Writer {
         let response = lease.call(client.write_batch(request)).await?.into_inner();
         let status = response.status();
         if status == WriteStatus::Failed && response.results.is_empty() {
-            return Err(unavailable(format!("{service} reports that a write failed, and names no record")).into());
+            return Err(
+                unavailable(format!("{service} reports that a write failed, and names no record")).into()
+            );
         }
         let flush = FlushRequest { sink_id: self.name.to_string(), wait_for_completion: true };
         match lease.call(client.flush(calls::configured(service, &lease, flush)?)).await {
@@ -151,7 +153,9 @@ impl Sink for Writer {
                     open.extend((!again.is_empty()).then_some((again, retries + 1)));
                 }
                 Err(Failure::Failed(error)) => return Err(error),
-                Err(Failure::Lost(_)) if part.len() == 1 && retries < RETRIES => open.push((part, retries + 1)),
+                Err(Failure::Lost(_)) if part.len() == 1 && retries < RETRIES => {
+                    open.push((part, retries + 1))
+                }
                 Err(Failure::Raised(error) | Failure::Lost(error)) if part.len() == 1 => {
                     refused.push((part[0].0, row_error(&error)));
                 }

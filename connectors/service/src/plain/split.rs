@@ -60,7 +60,8 @@ impl Split {
     }
 
     pub(super) fn positions(&self) -> Positions {
-        let state = SplitState { position: Position(json!(self.state)), done: false, event_time_max_us: None };
+        let state =
+            SplitState { position: Position(json!(self.state)), done: false, event_time_max_us: None };
         self.is_ours.then(|| (SPLIT.to_owned(), state)).into_iter().collect()
     }
 
@@ -70,12 +71,18 @@ impl Split {
         let (split, first): (Arc<str>, _) = (SPLIT.into(), self.state.records);
         self.state.records += records.len() as u64;
         let rejected = incoming.rejected.into_iter().map(|(at, error)| Rejected {
-            row: RowRef { source: self.source.clone(), split: split.clone(), position: first + at as u64, sub: 0 },
+            row: RowRef {
+                source: self.source.clone(),
+                split: split.clone(),
+                position: first + at as u64,
+                sub: 0,
+            },
             error,
             bytes: records[at].payload.clone(),
         });
         let rejected = rejected.collect();
-        let ids = RowIds::Listed { at: incoming.from.iter().map(|at| first + *at as u64).collect(), sub: None };
+        let ids =
+            RowIds::Listed { at: incoming.from.iter().map(|at| first + *at as u64).collect(), sub: None };
         let batch = Batch::new(incoming.rows, Origin::new(self.source.clone(), split.clone(), ids));
         let bytes = records.iter().map(|record| record.payload.len() as u64).sum();
         Ok(SourceRows { batch: batch.with_unplanned(incoming.unplanned), split, rejected, pruned: 0, bytes })

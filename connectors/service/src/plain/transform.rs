@@ -8,7 +8,9 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::transform::{Answer, CallError, Described, Limits, Transform, TransformContext, TransformRequest};
+use conveyor_model::transform::{
+    Answer, CallError, Described, Limits, Transform, TransformContext, TransformRequest,
+};
 use conveyor_model::{Batch, Result};
 use prost::Message as _;
 use tokio::sync::{OnceCell, Semaphore};
@@ -67,7 +69,10 @@ async fn detect(service: &Service, name: &str) -> Result<Kind> {
     {
         return Ok(Kind::Lookup(client));
     }
-    Err(calls::wrong_kind(service, if allows(NAME) { "transform.TransformService" } else { "lookup.LookupService" }))
+    Err(calls::wrong_kind(
+        service,
+        if allows(NAME) { "transform.TransformService" } else { "lookup.LookupService" },
+    ))
 }
 
 /// `None` if the server is no transform.
@@ -84,7 +89,11 @@ async fn capabilities(service: &Service, name: &str) -> Result<Option<Capabiliti
 
 fn request(service: &Service, name: &str, part: &Part) -> Result<ProcessBatchRequest> {
     let input_batch = Some(calls::batch(part));
-    Ok(ProcessBatchRequest { transform_id: name.to_owned(), input_batch, transform_config: service.config()? })
+    Ok(ProcessBatchRequest {
+        transform_id: name.to_owned(),
+        input_batch,
+        transform_config: service.config()?,
+    })
 }
 
 struct Remote {
@@ -100,7 +109,8 @@ impl Remote {
             Kind::Transform(_, permits) => permits,
             Kind::Lookup(client) => {
                 let found = client.enrich(part, &self.output).await?.into_iter().zip(part);
-                let outputs = found.map(|(found, (_, sent))| found.map(|found| vec![found.unwrap_or_else(|| sent.clone())]));
+                let outputs = found
+                    .map(|(found, (_, sent))| found.map(|found| vec![found.unwrap_or_else(|| sent.clone())]));
                 return Ok(outputs.collect());
             }
         };
@@ -110,7 +120,10 @@ impl Remote {
         let mut client = TransformServiceClient::new(lease.channel()).max_decoding_message_size(limit);
         let request = lease.request(request(&self.service, &self.name, part)?);
         let results = lease.call(client.process_batch(request)).await?.into_inner().results;
-        Ok(calls::matched(part, results, |result| result.original_id.as_ref())?.into_iter().map(outputs).collect())
+        Ok(calls::matched(part, results, |result| result.original_id.as_ref())?
+            .into_iter()
+            .map(outputs)
+            .collect())
     }
 
     async fn answer(&self, batch: &Batch) -> Result<Answer, Failure> {
@@ -148,9 +161,14 @@ impl Remote {
         // A row that fails has no output, so that a replay adds none twice.
         let inputs = incoming.from.iter().map(|at| inputs[*at]);
         let keep: BooleanArray = inputs.clone().map(|row| Some(!failed.contains_key(&row))).collect();
-        let kept = UInt32Array::from_iter_values(inputs.filter(|row| !failed.contains_key(row)).map(|row| row as u32));
+        let kept = UInt32Array::from_iter_values(
+            inputs.filter(|row| !failed.contains_key(row)).map(|row| row as u32),
+        );
         let rows = filter_record_batch(&incoming.rows, &keep).map_err(rows::unconvertible)?;
-        Ok(Answer { rows: vec![(rows, kept)], failed: failed.into_iter().map(|(row, error)| (row as u32, error)).collect() })
+        Ok(Answer {
+            rows: vec![(rows, kept)],
+            failed: failed.into_iter().map(|(row, error)| (row as u32, error)).collect(),
+        })
     }
 }
 
@@ -158,9 +176,9 @@ fn outputs(result: Option<TransformResult>) -> Outputs {
     let result = result.ok_or_else(calls::no_result)?;
     let invalid = |why: &str| Err(RowError::new(codes::SERVICE_ANSWER_INVALID, why));
     match result.status() {
-        TransformStatus::Success if result.output_records.is_empty() => {
-            invalid("the result is a success without an output record; TRANSFORM_STATUS_FILTERED drops a record")
-        }
+        TransformStatus::Success if result.output_records.is_empty() => invalid(
+            "the result is a success without an output record; TRANSFORM_STATUS_FILTERED drops a record",
+        ),
         TransformStatus::Success | TransformStatus::Split => Ok(result.output_records),
         TransformStatus::Filtered => Ok(Vec::new()),
         TransformStatus::Error => Err(calls::row_failed(&result.error_message)),

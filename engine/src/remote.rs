@@ -215,7 +215,7 @@ impl Remote {
 
     fn has_full_call(&self) -> bool {
         let (rows, bytes) = self.call_limit();
-        self.gathered_rows * 2 >= rows || self.gathered_bytes * 2 >= bytes
+        self.gathered_rows >= rows || self.gathered_bytes >= bytes
     }
 
     /// Starts calls in the order of their rows, as far as the limits allow. An answer counts until it is passed on.

@@ -176,7 +176,7 @@ fn a_service_that_is_down_or_silent_is_waited_for_and_shown() {
         paused(async {
             let world = world(10, 10);
             world.service.0.lock().down_until = Some(Instant::now() + Duration::from_secs(100));
-            world.service.0.lock().latency_ms = |call| if call == 1 { 50_000 } else { 1 };
+            world.service.0.lock().latency_ms = |_| 50_000;
             let running = world.start(&plan).await;
             running.rest(90_000).await;
             let Wait { why, seconds } = wait(&running).unwrap();
@@ -187,6 +187,7 @@ fn a_service_that_is_down_or_silent_is_waited_for_and_shown() {
                 why.contains("no answer for") && why.contains("first error: connection refused"),
                 "{why}"
             );
+            world.service.0.lock().latency_ms = |_| 1;
             let metrics = running.metrics.clone();
             finish(running).await;
             assert_eq!(metrics.snapshot().nodes[1].waits, None);

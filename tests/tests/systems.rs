@@ -9,6 +9,7 @@ mod kafka;
 mod outages;
 mod plain_grpc;
 mod postgres;
+mod processes;
 mod rig;
 mod sdks;
 pub(crate) mod stock;

@@ -17,6 +17,8 @@ mod pool;
 mod process;
 mod service;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 use conveyor_model::connector::Registry;
 

@@ -37,7 +37,7 @@ impl Decoder {
         self.schema.clone()
     }
 
-    /// Starts counting anew, once the rows so far are handed on.
+    /// Restarts the count, once the rows so far are handed on.
     pub(super) fn reset(&mut self) {
         self.used = 0;
     }

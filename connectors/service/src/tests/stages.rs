@@ -1,0 +1,223 @@
+//! Sources, side effects, lookups and sinks.
+
+use std::sync::Arc;
+
+use arrow::array::{AsArray as _, RecordBatch};
+use arrow::datatypes::Int64Type;
+use conveyor_connector_sdk::conformance::fixtures::{self, rows};
+use conveyor_connector_sdk::conformance::{SinkCase, SourceCase, TestClock, check_sink, check_source, show};
+use conveyor_model::lookup::{LookupConnector, LookupRequest};
+use conveyor_model::origin::RowIds;
+use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::sink::{SinkConnector, SinkContext, SinkRequest};
+use conveyor_model::source::{DiscoverRequest, Read, Source, SourceConnector, SourceContext};
+use conveyor_model::{Batch, Epoch, Incarnation, Origin, PipelineId, Positions};
+use futures::FutureExt as _;
+use serde_json::{Value, json};
+use tonic::Status;
+
+use super::fake::{Fake, Messages, State, batches, only_metadata};
+use super::grpc;
+use crate::contract::{Call, ReadRequest};
+
+/// Each split has three chunks of two batches and one rejected record. The first read fails in the middle of a chunk.
+fn read(state: &mut State, request: &ReadRequest) -> Messages {
+    let base = request.split.parse::<i64>().unwrap_or(0) * 1000;
+    let from = request.position.as_ref().map_or(0, |position| position.as_i64().unwrap());
+    let chunk = |n: i64| {
+        let rejected = json!({"rejected": [{"record": "eA==", "message": "bad"}]});
+        [(rows(base + n * 20, 10), rejected), (rows(base + n * 20 + 10, 10), json!({"position": n + 1}))]
+    };
+    let mut messages =
+        batches((from..3).flat_map(chunk).chain([(rows(0, 0), json!({"done": true}))]).collect());
+    state.reads += 1;
+    if state.reads == 1 {
+        messages.truncate(4);
+    }
+    messages
+}
+
+async fn open_source(endpoint: &str, restore: Positions) -> Box<dyn Source> {
+    let config = json!({"endpoint": endpoint});
+    let request = DiscoverRequest { name: "in".into(), config, declared: Vec::new(), mode: Mode::Job };
+    let examined = grpc().examine(&request).await.unwrap();
+    let schema = examined.discovered.schema;
+    let context = SourceContext {
+        pipeline: PipelineId::new("default", "test"),
+        name: request.name,
+        config: examined.config,
+        projection: schema.fields().iter().map(|field| field.name().clone()).collect(),
+        full_schema: schema,
+        predicate: Default::default(),
+        mode: Mode::Job,
+        ordered: false,
+        subtask: 0,
+        parallelism: 1,
+        batch_rows: 100,
+        restore,
+        clock: Arc::new(TestClock::default()),
+    };
+    SourceConnector::open(&*grpc(), context).await.unwrap()
+}
+
+async fn read_all(source: &mut dyn Source) -> Vec<String> {
+    let mut all = Vec::new();
+    loop {
+        match source.read().await.unwrap() {
+            Read::Rows(read) => all.extend(show(read.batch.rows())),
+            Read::Idle => {}
+            Read::End => return all,
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_source_conforms() {
+    let mut fake = Fake { read, ..Fake::new("source", &rows(0, 0)) };
+    fake.description.splits = (1..=5).map(|split| split.to_string()).collect();
+    let case = SourceCase::new(grpc(), json!({"endpoint": fake.serve().await}));
+    check_source(&case.expect_rows(300).expect_rejected(15).job_only()).await;
+}
+
+#[tokio::test]
+async fn a_source_resumes_after_a_broken_read_and_acknowledges_once_after_the_commit() {
+    let fake = Fake { read, ..Fake::new("source", &rows(0, 0)) };
+    let endpoint = fake.serve().await;
+    let mut source = open_source(&endpoint, Positions::new()).await;
+    assert_eq!(read_all(&mut *source).await, show(&rows(0, 60)));
+    assert_eq!(fake.state.lock().acks, []);
+    let positions = source.positions();
+    for epoch in [1, 2] {
+        source.committed(Epoch(epoch), &positions).await.unwrap();
+    }
+    assert_eq!(fake.state.lock().acks, [("default".to_owned(), json!(3))]);
+    let stored = r#"{"default": {"position": {"at": 2, "rows": 40, "rejected": 2}}}"#;
+    let mut resumed = open_source(&endpoint, serde_json::from_str(stored).unwrap()).await;
+    assert_eq!(read_all(&mut *resumed).await, show(&rows(40, 20)));
+    assert_eq!(resumed.positions(), positions);
+}
+
+#[tokio::test]
+async fn a_side_effect_that_has_ended_does_not_run_again() {
+    let fake = Fake::new("effect", &rows(0, 0));
+    let (endpoint, mut positions) = (fake.serve().await, Positions::new());
+    for _ in 0..2 {
+        let mut effect = open_source(&endpoint, positions).await;
+        assert!(read_all(&mut *effect).await.is_empty() && effect.schema().fields().is_empty());
+        positions = effect.positions();
+        assert_eq!(fake.state.lock().runs, 1);
+    }
+}
+
+fn ids(rows: &RecordBatch) -> &[i64] {
+    rows.column(0).as_primitive::<Int64Type>().values()
+}
+
+#[tokio::test]
+async fn a_lookup_asks_for_a_limited_number_of_keys_at_a_time() {
+    let exchange = |state: &mut State, _: &Call, keys: RecordBatch| {
+        state.rows.push(keys.clone());
+        batches(vec![(rows(ids(&keys)[0], 1), json!({"done": true}))])
+    };
+    let fake = Fake { exchange, ..Fake::new("lookup", &rows(0, 0)) };
+    let config = json!({"endpoint": fake.serve().await, "maxBatchRows": 2});
+    let request =
+        LookupRequest { name: "table".into(), config, declared: Vec::new(), projection: Vec::new() };
+    assert_eq!(LookupConnector::discover(&*grpc(), &request).await.unwrap(), rows(0, 0).schema());
+    let table = grpc().keyed(&request, &["id".to_owned()]).await.unwrap().unwrap();
+    assert_eq!(table.find(&rows(5, 3).project(&[0]).unwrap()).await.unwrap(), [rows(5, 1), rows(7, 1)]);
+    assert_eq!(fake.state.lock().rows.iter().map(RecordBatch::num_rows).collect::<Vec<_>>(), [2, 1]);
+}
+
+/// Raises for the id -3, refuses the id -5, and forgets the ledger if `config.forgets` is set.
+fn write(state: &mut State, call: &Call, rows: RecordBatch) -> Messages {
+    assert_eq!(call.rows, rows.num_rows() as u64);
+    if ids(&rows).contains(&-3) {
+        return vec![Err(Status::unknown("Traceback"))];
+    }
+    let refused = ids(&rows).iter().position(|id| *id == -5).map(|row| json!({"row": row, "message": "bad"}));
+    if let Some(ledger) = call.ledger.clone().filter(|_| !call.stage.config.contains_key("forgets")) {
+        state.ledger = ledger;
+    }
+    if call.op != "check" {
+        state.rows.push(rows);
+    }
+    only_metadata(json!({"done": true, "errors": Vec::from_iter(refused)}))
+}
+
+async fn planned_sink(ledger: bool) -> (Fake, SinkContext) {
+    let mut fake = Fake { exchange: write, ..Fake::new("sink", &rows(0, 0)) };
+    fake.description.ledger = ledger;
+    let request = SinkRequest {
+        pipeline: PipelineId::new("default", "test"),
+        name: "out".into(),
+        config: json!({"endpoint": fake.serve().await}),
+        schema: rows(0, 0).schema(),
+        mode: Mode::Streaming,
+        delivery: Delivery::ExactlyOnce,
+    };
+    let config = SinkConnector::describe(&*grpc(), &request).await.unwrap();
+    let context = SinkContext {
+        pipeline: request.pipeline,
+        name: request.name,
+        delivery: grpc().delivery_with(&config),
+        config,
+        schema: request.schema,
+        incarnation: Incarnation(1),
+        mode: request.mode,
+        subtask: 0,
+        parallelism: 1,
+        forgotten: None,
+        clock: Arc::new(TestClock::default()),
+    };
+    (fake, context)
+}
+
+#[tokio::test]
+async fn a_sink_with_a_ledger_conforms() {
+    let (fake, context) = planned_sink(true).await;
+    assert_eq!(context.delivery, Delivery::ExactlyOnce);
+    let read_back =
+        move || std::future::ready(fake.state.lock().rows.iter().flat_map(show).collect::<Vec<_>>()).boxed();
+    check_sink(&SinkCase::new(
+        grpc(),
+        context.config,
+        Mode::Streaming,
+        fixtures::batches(),
+        Arc::new(read_back),
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn a_sink_that_breaks_the_promise_of_its_ledger_is_noticed() {
+    let (_fake, mut context) = planned_sink(true).await;
+    context.config["config"] = json!({"forgets": true});
+    let (_other, unledgered) = planned_sink(false).await;
+    let mut replaced = context.clone();
+    replaced.config["endpoint"] = unledgered.config["endpoint"].clone();
+    for (context, why) in [(context, "its ledger does not say so"), (replaced, "keeps no ledger")] {
+        let mut committer =
+            grpc().committer_staged(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
+        let error = committer.commit(Epoch(1), &[], false).await.unwrap_err();
+        assert!(error.code() == "service-ledger" && error.message().contains(why), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_sinks_exception_costs_only_the_row_that_causes_it() {
+    let (fake, context) = planned_sink(false).await;
+    assert_eq!(context.delivery, Delivery::AtLeastOnce);
+    let mut moved = context.config.clone();
+    moved["endpoint"] = Value::from("elsewhere:1");
+    assert_eq!(grpc().target(&moved), grpc().target(&context.config));
+    let mut sink = grpc().open_staged(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
+    let origin = Origin::new("in".into(), "split".into(), RowIds::Range { start: 0, len: 8 });
+    let refused = sink.write(Batch::new(rows(-8, 8), origin)).await.unwrap();
+    let refused: Vec<_> = refused.iter().map(|(row, error)| (*row, &*error.code)).collect();
+    assert_eq!(refused, [(3, "service-row-failed"), (5, "service-exception")]);
+    assert_eq!(
+        fake.state.lock().rows.iter().flat_map(ids).copied().collect::<Vec<_>>(),
+        [-8, -7, -6, -5, -4, -2, -1]
+    );
+}

@@ -1,0 +1,60 @@
+//! The processes that `python:` starts: one for each subtask, restarted when they die, and never left behind.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use conveyor_tests::failure::succeed;
+use conveyor_tests::python;
+
+use crate::systems::rig::{Form, Rig};
+
+/// Records its own id and that of a child that ignores SIGTERM, once it gets rows. It filters out every row.
+const FUNCTION: &str = r#"
+import os, pathlib, subprocess, threading
+import pyarrow as pa
+
+first = threading.Lock()
+
+def note(rows: pa.RecordBatch) -> pa.RecordBatch:
+    if rows.num_rows and first.acquire(blocking=False):
+        child = subprocess.Popen(["sh", "-c", "trap '' TERM; exec sleep 600"])
+        pathlib.Path("pids", f"{os.getpid()} {child.pid}").touch()
+        print("hello from the function")
+    return rows.slice(0, 0)
+"#;
+
+fn is_running(id: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{id}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+#[test]
+fn a_python_step_is_restarted_and_does_not_outlive_conveyor() {
+    let interpreter = python::with("pyarrow==26.0.1").expect("Python");
+    let mut rig = Rig::new(Form::Run, &[("CONVEYOR_PYTHON", &interpreter.to_string_lossy())]);
+    let folder = rig.path("pids");
+    std::fs::create_dir(&folder).expect("a folder");
+    std::fs::write(rig.path("note.py"), FUNCTION).expect("a file");
+    rig.manifest(
+        "source: {name: in, generator: {rows: 100000000, rowsPerSecond: 200}}
+steps: [{python: {file: note.py, function: note}, parallelism: 2}]
+sink: {name: out, blackhole: {}}",
+    );
+    let at_least = |count: usize| {
+        let entries = std::fs::read_dir(&folder).expect("a folder");
+        let names = entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned());
+        Some(names.collect::<BTreeSet<_>>()).filter(|names| names.len() >= count)
+    };
+    let are_gone =
+        |ids: &BTreeSet<String>| (!ids.iter().flat_map(|both| both.split(' ')).any(is_running)).then_some(());
+    rig.start();
+    let first = rig.wait("a process for each subtask", || at_least(2));
+    let victim = first.first().and_then(|both| both.split(' ').next()).expect("an id");
+    succeed(Command::new("kill").args(["-KILL", victim])).expect("the signal is sent");
+    let before = rig.wait("a process in its place", || at_least(3));
+    rig.kill(0);
+    rig.wait("the end of the killed run's processes", || are_gone(&before));
+    rig.wait("the processes of the next run", || at_least(5));
+    rig.drain();
+    assert!(rig.said().contains("hello from the function"), "{}", rig.said());
+    assert_eq!(rig.letters(), Vec::<serde_json::Value>::new());
+}

@@ -1,5 +1,5 @@
 # The report of examples/flights, with a Python lookup, a Go transform and a Python sink that writes to SQLite exactly once.
-# Run it from the root of the repository. It needs Go, and a `python3` that has pyarrow.
+# From the root of the repository: `conveyorctl run examples/services/pipeline.yaml`. It needs Go, and a `python3` that has pyarrow.
 apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: service-flights}
@@ -36,7 +36,7 @@ spec:
       select: [time_hour, origin, dest, dest_name, dest_zone, carrier, airline, flight, tailnum, plane_model, built, seats,
                dep_delay, delay_class, air_time, distance, speed_mph, temp, wind_speed, visib]
   sink:
-    name: flights_report
+    name: delays
     python: {file: examples/services/sqlite_sink.py, function: Sqlite}
     config: {path: out/services/flights.db}
   dlq: {path: out/services/dlq, maxRatio: 0.25}

@@ -11,5 +11,5 @@ def add_gross(batch: pa.RecordBatch, stage: Stage) -> pa.RecordBatch:
 
     An exception makes dead letters of the rows that cause it.
     """
-    gross = pc.multiply(batch["amount"], 1 + float(stage.config["tax"]))
-    return batch.append_column("gross", pc.round(gross, 2))
+    cents = pc.round(pc.multiply(batch["amount"], 100 * (1 + float(stage.config["tax"]))))
+    return batch.append_column("gross", pc.divide(cents, 100))

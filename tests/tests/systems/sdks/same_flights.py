@@ -19,7 +19,7 @@ def dead_letters(folder: Path) -> Counter[str]:
 report = parquet.read_table(built_in / "report")
 columns = [column.cast(pa.string()) if pa.types.is_temporal(column.type) else column for column in report.columns]
 expected = Counter(zip(*(column.to_pylist() for column in columns)))
-written = Counter(sqlite3.connect(services / "flights.db").execute("SELECT * FROM flights_report"))
+written = Counter(sqlite3.connect(services / "flights.db").execute("SELECT * FROM delays"))
 missing, extra = expected - written, written - expected
 assert expected.total() > 4000, expected.total()
 assert not missing and not extra, f"{missing.total()} missing: {list(missing)[:3]}; {extra.total()} extra: {list(extra)[:3]}"

@@ -2,7 +2,8 @@
 //!
 //! A page's `sh` blocks form one shell session, and `python` blocks with none between them one program. A
 //! `yaml` block starts with `# NAME.yaml` and is saved there; manifests are also validated. `output` blocks
-//! list lines that must be printed, in any order. `tests/docs-not-run.txt` lists what cannot run, and why.
+//! list lines that must be printed, in any order. A `python` block that starts with `# NAME.py` is only saved.
+//! `tests/docs-not-run.txt` lists what cannot run, and why.
 //!
 //! A page that mentions Kafka, a schema registry, PostgreSQL or the examples' bucket gets its own servers;
 //! its calls to `tests/services` are skipped.
@@ -186,6 +187,10 @@ impl Checkout {
                     let commands = commands(&block.text);
                     commands.iter().filter(|c| !left_out(c)).try_for_each(|c| writeln!(session, "{c}"))?;
                 }
+                "python" if head.starts_with("# ") && head.ends_with(".py") => {
+                    // Written at this point of the session, since a page may replace the file later.
+                    writeln!(session, "cat > '{}' <<'END_OF_FILE'\n{}END_OF_FILE", &head[2..], block.text)?;
+                }
                 "python" => {
                     program.push_str(&block.text);
                     if all.get(place + 1).is_none_or(|next| next.language != "python") {
@@ -237,7 +242,10 @@ impl Checkout {
         let mut shell = Command::new("timeout");
         self.servers.reach(&mut shell);
         shell.args([PATIENCE, "bash", "-c", session]).current_dir(self.folder.path()).stdin(Stdio::null());
-        shell.env("PATH", format!("{}:{path}", bin.display())).env("HOME", self.folder.path());
+        // As in a virtual environment that has pyarrow and the SDK for services.
+        let venv = self.python.parent().context("the folder of the interpreter")?;
+        shell.env("PATH", format!("{}:{}:{path}", bin.display(), venv.display()));
+        shell.env("PYTHONPATH", root().join("sdk/python")).env("HOME", self.folder.path());
         shell.env("CONVEYORCTL", bin.join("conveyorctl")).env("NO_COLOR", "1");
         shell.env("CONVEYOR_PORT", format!("{}7100", self.ports));
         shell.env("FLIGHT_ADDRESS", format!("127.0.0.1:{}7070", self.ports));

@@ -7,7 +7,7 @@ use arrow::array::{
 };
 use arrow::datatypes::{Field, SchemaRef};
 use arrow::json::writer::{EncoderOptions, make_encoder};
-use conveyor_model::dead_letter::{DeadRows, RowError};
+use conveyor_model::dead_letter::{DeadRows, REPLAY, RowError};
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Edge;
 use conveyor_model::{Batch, Error, Origin, PipelineId, Result, RowRef};
@@ -44,9 +44,11 @@ pub(crate) fn rows(
         DeadRows::Typed { .. } => (0..errors.len()).map(|row| origin.get(row)).collect(),
         DeadRows::Raw(all) => all.iter().map(|rejected| rejected.row.clone()).collect(),
     };
+    // The letters of a replay belong to the pipeline that it replays.
+    let name = pipeline.name.split_once(REPLAY).map_or(&*pipeline.name, |(name, _)| name);
     let same = |text: &str| texts(errors.iter().map(|_| Some(text)));
     let columns: Vec<ArrayRef> = vec![
-        same(&pipeline.to_string()),
+        same(&format!("{}/{name}", pipeline.namespace)),
         same(&step.id),
         texts(places.iter().map(|row| Some(&*row.source))),
         texts(places.iter().map(|row| Some(&*row.split))),

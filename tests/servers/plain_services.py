@@ -23,7 +23,7 @@ lookup, lookup_grpc = grpc.protos_and_services("conveyor_etl/lookup.proto")
 sink, sink_grpc = grpc.protos_and_services("conveyor_etl/sink.proto")
 registry, registry_grpc = grpc.protos_and_services("conveyor_etl/registry.proto")
 
-USERS = 40
+USERS = 100
 
 
 def user(number: int, source_id: str = "") -> Any:

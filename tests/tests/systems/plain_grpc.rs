@@ -128,7 +128,10 @@ fn four_services_without_schemas_form_a_pipeline() {
     rig.finish();
 
     let rows = written(&rig);
-    assert_eq!(ids(&rows), (0..40).filter(|id| id % 4 != 0 && ![1, 2, 6].contains(id)).collect::<Vec<u64>>());
+    assert_eq!(
+        ids(&rows),
+        (0..100).filter(|id| id % 4 != 0 && ![1, 2, 6].contains(id)).collect::<Vec<u64>>()
+    );
     assert_eq!(rows[0]["city"], Value::Null, "user 3 is not found");
     let expected = json!({
         "id": 5, "active": true, "age": "old", "city": "city 5",
@@ -144,7 +147,7 @@ fn four_services_without_schemas_form_a_pipeline() {
         letters[1..],
         ["service-row-failed: user 1 is unknown", "service-row-failed: user 6 is too large"]
     );
-    assert_eq!(std::fs::read_to_string(rig.path("acknowledged")).unwrap(), "40");
+    assert_eq!(std::fs::read_to_string(rig.path("acknowledged")).unwrap(), "100");
 
     rig.manifest(
         &services.fill("source: {name: in, grpc: {endpoint: '<geo>'}}\nsink: {name: out, blackhole: {}}"),

@@ -92,7 +92,9 @@ fn a_stage_follows_its_service_and_only_a_sidecar_with_the_flag_starts_a_process
 
     let serve = |port: u16| {
         let mut command = Command::new(&python);
-        command.args(["-B", "-m", "conveyor_service", "function.py", "same", "--port", &port.to_string()]);
+        command
+            .args(["-B", "-m", "conveyor_service", "function.py", "same"])
+            .env("CONVEYOR_SERVICE_PORT", port.to_string());
         Started(
             command.env("PYTHONPATH", root().join("sdk/python")).current_dir(at).spawn().expect("it starts"),
         )
@@ -164,7 +166,14 @@ fn a_router_and_a_sidecar_need_no_ids_peers_or_store() {
     let [grpc, http] = [(); 2].map(|()| free_address().expect("a port"));
     let start = |folder: &Path, line: String| {
         let mut command = binary::command().expect("conveyorctl builds");
-        Started(command.args(line.split(' ')).current_dir(folder).spawn().expect("it starts"))
+        Started(
+            command
+                .args(line.split(' '))
+                .current_dir(folder)
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("it starts"),
+        )
     };
     let port = grpc.port();
     let mut sidecar = start(

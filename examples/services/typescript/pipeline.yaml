@@ -7,5 +7,5 @@ spec:
   source: {name: users, file: {path: users.ndjson}}
   steps:
     - command: {run: [node, dist/server.js]}
-      schema: {id: int64, domain: string}
+      schema: {id: int64, active: bool, email: string, domain: string}
   sink: {name: out, console: {}}

@@ -105,7 +105,7 @@ pub(crate) fn registry() -> Registry {
 /// What a transform answers. Its endpoint says which one it is.
 fn describe(request: &TransformRequest) -> Result<Described> {
     let all = request.input.fields().iter().map(|field| field.name().clone()).collect();
-    let (reads, output) = match request.config["endpoint"].as_str().unwrap() {
+    let (reads, output) = match request.config["endpoint"].as_str().expect("text") {
         "same" => (all, request.input.clone()),
         "score" => (vec!["carrier".into(), "distance".into()], schema("carrier: string, score: float64")),
         "undeclared" => (all, Arc::new(Schema::new(request.declared.clone()))),
@@ -152,7 +152,7 @@ fn plan(text: &str) -> Plan {
 }
 
 fn remote(plan: &Plan, node: usize) -> RemoteStep {
-    RemoteStep::of(&plan.nodes[node].steps[0].op).unwrap().unwrap()
+    RemoteStep::of(&plan.nodes[node].steps[0].op).expect("it can be read").expect("a remote step")
 }
 
 fn nodes(plan: &Plan) -> Vec<(&str, u32)> {

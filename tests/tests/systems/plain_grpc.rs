@@ -80,7 +80,9 @@ impl Services {
         let mut services =
             Self { process: command.spawn().expect("Python starts"), addresses: BTreeMap::new() };
         let mut line = String::new();
-        BufReader::new(services.process.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        BufReader::new(services.process.stdout.take().expect("it is piped"))
+            .read_line(&mut line)
+            .expect("a line");
         services.addresses = serde_json::from_str(&line).expect("the addresses");
         services
     }
@@ -100,19 +102,19 @@ impl Drop for Services {
 
 fn written(rig: &Rig) -> Vec<Value> {
     let text = std::fs::read_to_string(rig.path("written.ndjson")).expect("the sink has written");
-    let mut rows: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let mut rows: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     rows.sort_by_key(|row| row["id"].as_u64());
     rows
 }
 
 fn ids(rows: &[Value]) -> Vec<u64> {
-    rows.iter().map(|row| row["id"].as_u64().unwrap()).collect()
+    rows.iter().map(|row| row["id"].as_u64().expect("an id")).collect()
 }
 
 /// Each dead letter as `code: message`, sorted.
 fn letters(rig: &Rig) -> Vec<String> {
     let text = |letter: &Value| {
-        format!("{}: {}", letter["code"].as_str().unwrap(), letter["message"].as_str().unwrap())
+        format!("{}: {}", letter["code"].as_str().expect("text"), letter["message"].as_str().expect("text"))
     };
     let mut letters: Vec<_> = rig.letters().iter().map(text).collect();
     letters.sort();

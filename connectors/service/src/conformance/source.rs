@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::compare::{self, lines, shown};
 use super::wire::{self, Sizes};
-use super::{STAGE, Seen, Suite, fail, output_schema, skip};
+use super::{Seen, Suite, fail, output_schema, skip};
 use crate::contract::{Ack, DEFAULT_SPLIT, Progress, ReadRequest, action};
 
 /// Splits that are read.

@@ -100,9 +100,10 @@ func (t Transform) respond(ctx context.Context, stage Stage, batch arrow.RecordB
 		schema = result.Schema()
 	}
 	result, err = conform(result, arrow.NewSchema(append(withoutRow(schema), rowField), nil))
-	if err != nil || result.NumRows() == 0 {
+	if err != nil {
 		return err
 	}
+	// Also without rows: only the column `_row` tells Conveyor that they were filtered out.
 	return out.write(result, nil)
 }
 

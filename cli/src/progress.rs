@@ -143,6 +143,12 @@ impl View {
         if epoch.failures > 0 {
             line.push_str(&format!(", epochs aborted {}", epoch.failures));
         }
+        // Stages have no line of their own.
+        for node in now.nodes.iter().filter(|node| node.kind == "stage") {
+            if let Some(wait) = &node.waits {
+                line.push_str(&format!(", {} waiting for {:.0} s: {}", node.name, wait.seconds, wait.why));
+            }
+        }
         if let Some((edge, share)) = slowest_edge(now, before, seconds) {
             line.push_str(&format!(", held up by {edge} ({:.0} % of the time)", share * 100.0));
         }

@@ -158,6 +158,24 @@ fn four_services_without_schemas_form_a_pipeline() {
 }
 
 #[test]
+fn test_service_recognises_each_kind() {
+    let rig = Rig::new(Form::Run, &[]);
+    let services = Services::start(&rig);
+    std::fs::write(rig.path("rows.csv"), "id,active\n5,true\n7,true\n").unwrap();
+    for (name, kind, last) in [
+        ("users", "source", "read"),
+        ("filter", "transform", "concurrent-calls"),
+        ("geo", "lookup", "concurrent-calls"),
+        ("analytics", "sink", "write"),
+    ] {
+        let said =
+            rig.ok(&["test-service", &services.addresses[name], "--write", "--input", "rows.csv"]).stdout;
+        assert!(said.contains(&format!("a plain gRPC {kind}")), "{said}");
+        assert!(said.contains(&format!("ok      {last}: ")), "{said}");
+    }
+}
+
+#[test]
 fn conditions_test_metadata_and_a_schema_reads_payloads() {
     let mut rig = Rig::new(Form::Run, &[]);
     let services = Services::start(&rig);

@@ -74,7 +74,8 @@ class Sdk(unittest.TestCase):
 
         batches, failed = self.exchange("transform", rows([1, -1, 2, 3, -2, 4], True))
         self.assertEqual((column(batches, "n"), column(batches, "_row"), failed), ([2, 4], [2, 5], [1, 4]))
-        self.assertEqual(self.exchange("transform", rows([1], True)), ([], []))
+        batches, failed = self.exchange("transform", rows([1], True))
+        self.assertEqual((column(batches, "_row"), failed), ([], []))
         # Both rows and errors exceed one message.
         batches, failed = self.exchange("transform", rows(range(-3000, 30_000), True))
         self.assertEqual((column(batches, "n"), failed), (list(range(0, 30_000, 2)), list(range(3000))))

@@ -201,6 +201,7 @@ fn groups_of_the_file_connector_import_from_lower_groups_only() {
 
 /// Connector names or settings that mean something else in a file: the file, the word, and its meaning there.
 const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
+    ("planner/src/compile/dlq_sink.rs", "message", "a column of dead letters"),
     ("api/src/client.rs", "grpc", "the scheme of a URL"),
     ("api/src/client.rs", "http", "the scheme of a URL"),
     ("api/src/metrics.rs", "kind", "of a node"),

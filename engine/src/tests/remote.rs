@@ -109,19 +109,21 @@ fn exceptions_and_crashes_cost_only_the_rows_that_cause_them() {
 #[test]
 fn kills_of_the_service_and_of_the_pipeline_lose_nothing() {
     paused(async {
-        let world = world(60_000, 500);
+        let world = world(30_000, 500);
+        world.target("out", |out| out.row_takes = Duration::from_millis(1));
         world.service.0.lock().latency_ms = |_| 200;
         let plan = transform(Mode::Job, 1);
         let mut running = world.start(&plan).await;
         for kill in 0..20 {
-            running.rest(150 + kill * 137 % 600).await;
+            // Kills come in pairs. A third before the service has answered would count against the row.
+            running.rest(if kill % 2 == 0 { 2000 } else { 150 } + kill * 137 % 300).await;
             world.service.kill();
             if kill == 12 {
                 running.kill().await;
                 running = world.start(&plan).await;
             }
         }
-        assert!(world.rows("out").len() < 60_000, "all kills came before the end");
+        assert!(world.rows("out").len() < 30_000, "all kills came before the end");
         finish(running).await;
         assert_eq!(world.dlq.letters(), []);
         assert_eq!(world.rows("out"), world.expected(|_| true));

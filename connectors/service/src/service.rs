@@ -102,8 +102,6 @@ impl Outage {
             tracing::warn!(%error, "waiting for a service");
             self.waiting.begin(&error);
         }
-        // The call is being retried, so it does not hang.
-        self.waiting.answered();
         tokio::time::sleep(RETRY.delay(self.failures)).await;
         self.failures = self.failures.saturating_add(1);
     }

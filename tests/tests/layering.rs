@@ -240,7 +240,6 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("control/src/codes.rs", "query", "a cargo feature"),
     ("control/src/letters/sql.rs", "query", "a cargo feature"),
     ("engine/src/source_records.rs", "key", "a column of the state"),
-    ("planner/src/compile/dlq_sink.rs", "message", "a column of dead letters"),
     ("planner/src/diagnostic.rs", "http", "the scheme of a URL"),
     ("planner/src/diff.rs", "config", "all settings of a source"),
     ("planner/src/types.rs", "key", "the member of a map's entries"),

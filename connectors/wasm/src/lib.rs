@@ -1,0 +1,1 @@
+//! The `wasm` step: a function of a WebAssembly module over Arrow batches.

@@ -218,8 +218,9 @@ fn a_run_that_is_stopped_at_once_says_so() {
     };
     let told = until("metrics at http://");
     let address = told.trim().rsplit_once("http://").expect("an address").1.trim_end_matches("/metrics");
-    // More than the sink accepts at once, so that a drain does not finish.
-    while read_so_far(address) < 300.0 {}
+    // The first write is free, and the second waits a second for each byte of it, so that a drain does not finish.
+    wait_until(&mut child, now() + PATIENCE, || sink_waits(address)).expect("it can be waited for");
+    let waits = sink_waits(address);
     interrupt();
     until("draining");
     // A signal right after the first counts as the same one.
@@ -232,18 +233,23 @@ fn a_run_that_is_stopped_at_once_says_so() {
     };
     let mut rest = String::new();
     stderr.read_to_string(&mut rest).expect("it says something");
+    assert!(waits, "the sink never began a second write: {rest}");
     assert_eq!(ended.code(), Some(1), "{rest}");
     assert!(rest.contains("slow stopped in") && rest.contains("last committed epoch"), "{rest}");
 }
 
-/// Rows that a run's sources have read, according to its metrics.
-fn read_so_far(address: &str) -> f64 {
+/// Whether a run's sink has finished one write and is in another, according to its metrics.
+fn sink_waits(address: &str) -> bool {
     let mut stream = TcpStream::connect(address).expect("metrics are served");
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: here\r\n\r\n").expect("they can be asked for");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("an answer");
-    let rows = text.lines().filter(|l| l.starts_with("conveyor_rows_out_total") && l.contains("source"));
-    rows.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    let rows = |metric: &str| -> f64 {
+        let lines = text.lines().filter(|l| l.starts_with(metric) && l.contains("kind=\"sink\""));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    };
+    let written = rows("conveyor_rows_out_total");
+    written > 0.0 && rows("conveyor_rows_in_total") > written
 }
 
 /// An endless pipeline.

@@ -13,12 +13,13 @@ use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext, Staging};
 use conveyor_model::waits::Waits;
 use conveyor_model::{Batch, Epoch, Incarnation, Kind, Origin, PipelineId, Result, level};
+use conveyor_tests::kill::now;
 use conveyor_tests::servers::service::Service;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::{NUMBERS, Peer, assert_says, broker, cases, codes, copy, job, record, rig, run_cases, runtime};
-use crate::systems::rig::{MANIFEST, assert_each_once};
+use crate::systems::rig::{MANIFEST, PATIENCE, assert_each_once};
 
 #[test]
 fn topics_are_written() {
@@ -346,11 +347,9 @@ fn a_frozen_broker_is_named_before_its_request_times_out(peer: &Peer, broker: &S
         committer.set_waiting(waits.place());
         signal("-STOP");
         let first_reason = async {
-            while waits.longest().is_none() {
-                tokio::task::yield_now().await;
-            }
+            let why = reason(&waits, "").await;
             signal("-CONT");
-            Ok(waits.longest().unwrap().why)
+            Ok(why)
         };
         let ((), why) = tokio::try_join!(committer.commit(Epoch(1), &staged, false), first_reason).unwrap();
         assert_says(&why, "is not responding");
@@ -366,6 +365,18 @@ fn a_frozen_broker_is_named_before_its_request_times_out(peer: &Peer, broker: &S
     assert!(!said.contains("no-answer"), "{said}");
 }
 
+/// Waits until the sink gives a reason for waiting that contains `words`.
+async fn reason(waits: &Waits, words: &str) -> String {
+    let began = now();
+    loop {
+        if let Some(wait) = waits.longest().filter(|wait| wait.why.contains(words)) {
+            return wait.why;
+        }
+        assert!(began.elapsed() < PATIENCE, "the sink gives no such reason: {:?}", waits.longest());
+        tokio::task::yield_now().await;
+    }
+}
+
 fn a_transaction_outlasts_a_killed_broker(peer: &Peer, broker: &mut Service) {
     let (sink, waits) = (Driven::new(peer, "outage"), Waits::default());
     runtime().block_on(async {
@@ -376,9 +387,7 @@ fn a_transaction_outlasts_a_killed_broker(peer: &Peer, broker: &mut Service) {
             sink.stopped.notified().await;
             broker.kill().unwrap();
             sink.resumed.notify_one();
-            while !waits.longest().is_some_and(|wait| wait.why.contains("does not answer")) {
-                tokio::task::yield_now().await;
-            }
+            reason(&waits, "does not answer").await;
             broker.resume().unwrap();
             Ok(())
         };

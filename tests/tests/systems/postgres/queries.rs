@@ -1,10 +1,11 @@
 //! The source of a query's rows, and lookups.
 
+use conveyor_tests::kill::now;
 use serde_json::json;
 
 use super::database::{Database, QUICK};
 use super::reading::Reading;
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::systems::rig::{Form, MANIFEST, PATIENCE, Rig};
 
 #[test]
 fn ties_and_late_commits_are_read_once() {
@@ -23,7 +24,9 @@ fn ties_and_late_commits_are_read_once() {
     let slow = db.session();
     slow.sql("BEGIN");
     db.sql("INSERT INTO t VALUES (4)");
+    let began = now();
     while reading.waits.longest().is_none_or(|wait| !wait.why.contains("open transactions")) {
+        assert!(began.elapsed() < PATIENCE, "the source does not wait for the open transaction");
         assert_eq!(reading.read().unwrap(), Some(Vec::new()));
     }
     slow.sql("INSERT INTO t VALUES (3); COMMIT");

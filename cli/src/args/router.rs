@@ -9,24 +9,25 @@ use clap::Args as ClapArgs;
 
 use super::cluster::parse_address;
 use super::parse_duration;
-use super::process::ProcessArgs;
+use super::security::TlsArgs;
 use super::settings::SettingsFile;
+use super::store::{StoreSetting, parse_store_setting};
 
-/// `router`.
+/// `router`. An id that was not given is 0, and a store that was not given is empty.
 #[derive(Debug, Clone, ClapArgs)]
 pub struct RouterArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,
     /// Id of this router, from 1. Never reuse it with another data directory: a router that lost its disk
-    /// needs a new id. Defaults to the id of its own address in `--peers`, or to 1 without them.
-    #[arg(long, env = "RAFT_NODE_ID", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    pub node_id: Option<u64>,
+    /// needs a new id. `auto` is the id of its own address in `--peers`, or 1 without them.
+    #[arg(long, env = "RAFT_NODE_ID", value_name = "N", default_value = "auto", value_parser = parse_node_id)]
+    pub node_id: u64,
     /// The cluster's initial routers, including this one: `1=host:port,2=host:port,3=host:port`. Plain addresses
     /// are numbered from 1, so all routers must list them in the same order. Without it, a router that has `--node-id` waits for
     /// `cluster add`, and one that has none is a cluster by itself.
     #[arg(long, env = "RAFT_PEERS", value_name = "ID=ADDR", value_delimiter = ',', value_parser = parse_peer)]
-    pub peers: Vec<(Option<u64>, String)>,
+    pub peers: Vec<(u64, String)>,
     /// Name of the cluster. Routers of different clusters reject each other.
     #[arg(long, env = "CLUSTER_NAME", value_name = "NAME", default_value = "conveyor")]
     pub cluster_name: String,
@@ -46,9 +47,23 @@ pub struct RouterArgs {
     /// Directory of this router's log.
     #[arg(long, env = "DATA_DIR", value_name = "DIR", default_value = ".conveyor-router")]
     pub data_dir: PathBuf,
-    /// Store, certificates and tokens.
+    /// Object store for plans, manifests and state, shared by the whole cluster: a directory or `s3://`,
+    /// `gs://`, `az://`. On loopback it defaults to `.conveyor-store`.
+    #[arg(long, env = "CONVEYOR_STORE", value_name = "URL", default_value = "", hide_default_value = true)]
+    pub store: String,
+    /// Object store settings, the same as in manifests: `KEY=VALUE`, separated by commas. Others are taken
+    /// from the environment.
+    #[arg(long, env = "CONVEYOR_STORE_SETTINGS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_store_setting)]
+    pub store_settings: Vec<StoreSetting>,
+    /// Certificates.
     #[command(flatten)]
-    pub process: ProcessArgs,
+    pub tls: TlsArgs,
+    /// File with the hashes of the tokens that clients use.
+    #[arg(long, env = "TOKENS_FILE", value_name = "FILE")]
+    pub tokens: Option<PathBuf>,
+    /// Allows non-loopback addresses without TLS and tokens.
+    #[arg(long, env = "INSECURE")]
+    pub insecure: bool,
     /// Time between two heartbeats of a sidecar.
     #[arg(long, env = "SIDECAR_HEARTBEAT", value_name = "DURATION", default_value = "500ms", value_parser = parse_duration)]
     pub heartbeat: Duration,
@@ -64,15 +79,31 @@ pub struct RouterArgs {
     pub parallelism: u32,
 }
 
-/// `1=host:port` or `host:port`.
-fn parse_peer(text: &str) -> Result<(Option<u64>, String), String> {
+impl RouterArgs {
+    /// The id, if one was given.
+    pub(crate) fn given_id(&self) -> Option<u64> {
+        Some(self.node_id).filter(|id| *id != 0)
+    }
+}
+
+/// A number from 1, or `auto`, which gives 0.
+fn parse_node_id(text: &str) -> Result<u64, String> {
+    match text.parse::<u64>() {
+        Ok(id @ 1..) => Ok(id),
+        _ if text == "auto" => Ok(0),
+        _ => Err(format!("`{text}` is not the id of a router; write a number from 1, or auto")),
+    }
+}
+
+/// `1=host:port`, or `host:port`, which gives the id 0.
+fn parse_peer(text: &str) -> Result<(u64, String), String> {
     let malformed = || format!("`{text}` is not a router; write host:port or ID=host:port");
     let (id, address) = match text.split_once('=') {
         Some((id, address)) => (Some(id.trim().parse::<u64>().map_err(|_| malformed())?), address),
         None => (None, text),
     };
     match parse_address(address.trim()) {
-        Ok(address) if id != Some(0) => Ok((id, address)),
+        Ok(address) if id != Some(0) => Ok((id.unwrap_or(0), address)),
         _ => Err(malformed()),
     }
 }
@@ -83,11 +114,12 @@ mod tests {
 
     #[test]
     fn peers_have_an_address_and_may_have_an_id() {
-        assert_eq!(parse_peer("1=127.0.0.1:7070"), Ok((Some(1), "127.0.0.1:7070".into())));
-        assert_eq!(parse_peer(" 2 = [::1]:7070"), Ok((Some(2), "[::1]:7070".into())));
-        assert_eq!(parse_peer("a:7070"), Ok((None, "a:7070".into())));
+        assert_eq!(parse_peer("1=127.0.0.1:7070"), Ok((1, "127.0.0.1:7070".into())));
+        assert_eq!(parse_peer(" 2 = [::1]:7070"), Ok((2, "[::1]:7070".into())));
+        assert_eq!(parse_peer("a:7070"), Ok((0, "a:7070".into())));
         for wrong in ["", "1", "1=", "x=a:1", "0=a:1", "1=a", "1=a:x", "1=:80", "1=https://a:1"] {
             assert!(parse_peer(wrong).is_err(), "{wrong}");
         }
+        assert_eq!(["2", "auto", "0", "x"].map(|id| parse_node_id(id).ok()), [Some(2), Some(0), None, None]);
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
@@ -11,18 +12,19 @@ use conveyor_flight::Compression;
 
 use super::cluster::parse_address;
 use super::parse_duration;
-use super::process::ProcessArgs;
+use super::security::TlsArgs;
 use super::settings::SettingsFile;
+use super::store::{StoreSetting, parse_store_setting};
 
-/// `sidecar`.
+/// `sidecar`. An id or a store that was not given is empty.
 #[derive(Debug, ClapArgs)]
 pub struct SidecarArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,
     /// Name in the cluster. It must match the certificate. Defaults to the certificate's, or else to a random one.
-    #[arg(long, env = "SIDECAR_ID", value_name = "NAME")]
-    pub id: Option<String>,
+    #[arg(long, env = "SIDECAR_ID", value_name = "NAME", default_value = "", hide_default_value = true)]
+    pub id: String,
     /// One or more routers, `host:port`, separated by commas.
     #[arg(long, env = "CLUSTER_ENDPOINT", value_name = "HOST:PORT", value_delimiter = ',', default_value = "127.0.0.1:7070", value_parser = parse_address)]
     pub routers: Vec<String>,
@@ -39,9 +41,23 @@ pub struct SidecarArgs {
     /// address.
     #[arg(long, env = "ADVERTISE_ADDRESS", value_name = "ADDR")]
     pub advertise: Option<String>,
-    /// Store, certificates and tokens.
+    /// Object store for plans, manifests and state, shared by the whole cluster: a directory or `s3://`,
+    /// `gs://`, `az://`. Defaults to the routers' store.
+    #[arg(long, env = "CONVEYOR_STORE", value_name = "URL", default_value = "", hide_default_value = true)]
+    pub store: String,
+    /// Object store settings, the same as in manifests: `KEY=VALUE`, separated by commas. Others are taken
+    /// from the environment.
+    #[arg(long, env = "CONVEYOR_STORE_SETTINGS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_store_setting)]
+    pub store_settings: Vec<StoreSetting>,
+    /// Certificates.
     #[command(flatten)]
-    pub process: ProcessArgs,
+    pub tls: TlsArgs,
+    /// File with the hashes of the tokens that clients use.
+    #[arg(long, env = "TOKENS_FILE", value_name = "FILE")]
+    pub tokens: Option<PathBuf>,
+    /// Allows non-loopback addresses without TLS and tokens.
+    #[arg(long, env = "INSECURE")]
+    pub insecure: bool,
     /// Labels for placement, `key=value`, separated by commas.
     #[arg(long = "label", env = "LABELS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_label)]
     pub labels: Vec<(String, String)>,

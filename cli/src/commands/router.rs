@@ -31,12 +31,12 @@ pub(super) async fn run(args: &RouterArgs, registry: &Registry) -> Result<(), Fa
 /// This router's id and the cluster's initial routers.
 fn members(args: &RouterArgs, grpc: SocketAddr) -> Result<(u64, Vec<NodeAddress>)> {
     let address = args.advertise.clone().unwrap_or_else(|| grpc.to_string());
-    if args.node_id.is_none() && args.peers.is_empty() {
+    if args.given_id().is_none() && args.peers.is_empty() {
         return Ok((1, vec![NodeAddress { id: 1, address }]));
     }
     let numbered = args.peers.iter().zip(1..);
     let peers: Vec<_> = numbered
-        .map(|((id, address), n)| NodeAddress { id: id.unwrap_or(n), address: address.clone() })
+        .map(|((id, address), n)| NodeAddress { id: if *id == 0 { n } else { *id }, address: address.clone() })
         .collect();
     if let Some(twice) = peers.iter().enumerate().find_map(|(i, p)| peers[..i].iter().find(|q| q.id == p.id))
     {
@@ -44,7 +44,7 @@ fn members(args: &RouterArgs, grpc: SocketAddr) -> Result<(u64, Vec<NodeAddress>
             .help("give each router its own id"));
     }
     let Some(id) =
-        args.node_id.or_else(|| peers.iter().find(|p| is_same(&p.address, &address)).map(|p| p.id))
+        args.given_id().or_else(|| peers.iter().find(|p| is_same(&p.address, &address)).map(|p| p.id))
     else {
         return Err(Error::bad_input(
             codes::PEERS_WITHOUT_SELF,
@@ -69,14 +69,14 @@ pub(super) fn is_same(one: &str, other: &str) -> bool {
 }
 
 fn store(args: &RouterArgs) -> Result<String> {
-    match &args.store {
-        Some(store) => Ok(store.clone()),
-        None if args.bind.is_loopback() => Ok(LOCAL_STORE.to_owned()),
-        None => Err(Error::bad_input(
+    match args.store.as_str() {
+        "" if args.bind.is_loopback() => Ok(LOCAL_STORE.to_owned()),
+        "" => Err(Error::bad_input(
             codes::NO_STORE,
             "a router that other machines can reach has no default store",
         )
         .help("set CONVEYOR_STORE to a bucket or folder that all routers and sidecars share")),
+        store => Ok(store.to_owned()),
     }
 }
 

@@ -24,16 +24,17 @@ pub(super) async fn run(args: &SidecarArgs, registry: &Registry) -> Result<(), F
     let boot = uuid::Uuid::new_v4().simple().to_string();
     let certified = tls.as_ref().and_then(|tls| tls.name()).map(|name| name.id().to_owned());
     let (drain, stop) = process::drain_then_stop()?;
-    let store = match &args.store {
-        Some(store) => store.clone(),
-        None => match drain.run_until_cancelled(conveyor_sidecar::store_of(&args.routers, tls.clone())).await
+    let store = match args.store.as_str() {
+        "" => match drain.run_until_cancelled(conveyor_sidecar::store_of(&args.routers, tls.clone())).await
         {
             Some(store) => store?,
             None => return Ok(()),
         },
+        store => store.to_owned(),
     };
+    let given = Some(args.id.clone()).filter(|id| !id.is_empty());
     let config = Config {
-        id: args.id.clone().or(certified).unwrap_or_else(|| format!("sidecar-{}", &boot[..8])),
+        id: given.or(certified).unwrap_or_else(|| format!("sidecar-{}", &boot[..8])),
         listen: listen(args),
         http: args.http_port.map(|port| SocketAddr::new(args.bind, port)),
         advertise: args.advertise.clone(),

@@ -21,8 +21,8 @@ pub fn table() -> String {
     let mut text =
         String::from("| flag | variable | in the file | of | default | what |\n|---|---|---|---|---|---|\n");
     for row in rows() {
-        let default: Vec<_> = row.option.get_default_values().iter().map(|v| v.to_string_lossy()).collect();
-        let default = if default.is_empty() { String::new() } else { format!("`{}`", default.join(",")) };
+        let default = default_of(&row.option);
+        let default = if default.is_empty() { default } else { format!("`{default}`") };
         let help = row.option.get_help().map(ToString::to_string).unwrap_or_default();
         let what = help.split_once(". ").map_or(help.trim_end_matches('.'), |(first, _)| first);
         text.push_str(&format!(
@@ -38,6 +38,12 @@ pub fn table() -> String {
     text
 }
 
+/// The default as it is typed, or an empty string.
+fn default_of(option: &Arg) -> String {
+    let values: Vec<_> = option.get_default_values().iter().map(|v| v.to_string_lossy()).collect();
+    values.join(",")
+}
+
 fn rows() -> Vec<Row> {
     let command = Args::command();
     let mut rows: Vec<Row> = Vec::new();
@@ -49,7 +55,7 @@ fn rows() -> Vec<Row> {
             let same = |row: &&mut Row| row.option.get_env() == option.get_env();
             match rows.iter_mut().find(same) {
                 // Commands share a row as long as the default is the same.
-                Some(row) if row.option.get_default_values() == option.get_default_values() => {
+                Some(row) if default_of(&row.option) == default_of(&option) => {
                     row.of.push(verb)
                 }
                 _ => rows.push(Row { option, key, of: vec![verb] }),

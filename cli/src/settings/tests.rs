@@ -29,11 +29,11 @@ fn router(text: &str, more: &[&str]) -> Result<crate::args::RouterArgs, String> 
 fn a_file_gives_what_must_be_there_and_a_flag_wins() {
     let text = "nodeId: 2\nstore: s\npeers: {1: 'a:1', 2: 'b:2'}\nhttpPort: 81\nlease: 5s\ninsecure: true\n";
     let args = router(text, &["--http-port", "82"]).expect("settings");
-    assert_eq!((args.node_id, args.http_port, args.insecure), (Some(2), 82, true));
-    assert_eq!(args.peers, [(Some(1), "a:1".to_owned()), (Some(2), "b:2".to_owned())]);
+    assert_eq!((args.node_id, args.http_port, args.insecure), (2, 82, true));
+    assert_eq!(args.peers, [(1, "a:1".to_owned()), (2, "b:2".to_owned())]);
     assert_eq!(args.lease, std::time::Duration::from_secs(5));
     let args = router("nodeId: 2\nstore: s\npeers: 1=a:1,2=b:2\n", &["--peers", "2=c:3"]).expect("settings");
-    assert_eq!(args.peers, [(Some(2), "c:3".to_owned())]);
+    assert_eq!(args.peers, [(2, "c:3".to_owned())]);
     let none = router("# nothing\n", &["--node-id", "1", "--store", "s"]).expect("settings");
     assert_eq!(none.http_port, 8080);
 }
@@ -54,7 +54,7 @@ fn what_a_file_gets_wrong_is_said_with_its_place() {
         assert!(said.contains(part), "{part}\n{said}");
     }
     let missing = router("httpPort: 1\n", &[]).expect("all else has a default");
-    assert_eq!((missing.node_id, &missing.store), (None, &None));
+    assert_eq!((missing.node_id, missing.store.as_str()), (0, ""));
     let line = ["conveyorctl", "router", "--config", "/nowhere.yaml"].map(OsString::from);
     assert!(
         matches!(resolve(&line), Err(EarlyExit::Settings(Failure::Error(e))) if e.code() == "settings-file")

@@ -315,6 +315,9 @@ pub struct Edge {
 /// The suffix that [`Edge::branch`] appends to an edge's name.
 pub const BRANCH: &str = ".when";
 
+/// Ends the name of an edge that carries its sender's dead letters to the sink of `dlq.sink`.
+pub const DEAD_LETTERS: &str = "#dead-letters";
+
 impl Edge {
     /// The dead-letter name for rows whose edge condition raised an error; they still take all other matching
     /// edges. Older dead letters use the plain edge name, and their rows took no edge at all.

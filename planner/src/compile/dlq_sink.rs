@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
-use conveyor_model::plan::{Edge, Node, Partition};
+use conveyor_model::plan::{DEAD_LETTERS, Edge, Node, Partition};
 
-/// Ends the name of such an edge; the engine recognizes it by that.
-const MARK: &str = "#dead-letters";
 /// The largest window of such an edge. Dead letters are few, and every subtask has a channel for them.
 const WINDOW_BYTES: u64 = 1 << 20;
 
@@ -32,7 +30,7 @@ pub(crate) fn schema() -> SchemaRef {
 /// The edge from a node to the sink, which needs its rows partitioned by `keys`, if any.
 pub(crate) fn edge(from: &Node, sink: &Node, keys: Option<Vec<String>>, window_bytes: u64) -> Edge {
     Edge {
-        name: format!("{}->{}{MARK}", from.name, sink.name),
+        name: format!("{}->{}{DEAD_LETTERS}", from.name, sink.name),
         from: from.id,
         to: sink.id,
         partition: keys.map_or(Partition::RoundRobin, Partition::Hash),
@@ -45,5 +43,5 @@ pub(crate) fn edge(from: &Node, sink: &Node, keys: Option<Vec<String>>, window_b
 
 /// Whether an edge carries dead letters.
 pub(crate) fn is_edge(edge: &Edge) -> bool {
-    edge.name.ends_with(MARK)
+    edge.name.ends_with(DEAD_LETTERS)
 }

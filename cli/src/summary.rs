@@ -61,8 +61,8 @@ fn show_command(PipelineId { namespace, name }: &PipelineId) -> String {
 pub fn notices(counters: &RowCounters) -> impl Iterator<Item = String> + use<> {
     let late = "rows came too late for `dedupe` to check them, and may be duplicates; remove its `within` to \
                 compare by key alone, or raise `allowedLateness` in the source's `eventTime`";
-    let dropped = "values were dropped because their keys or columns are not in the inferred schema; the log \
-                   names them. Add them to the source's `schema`";
+    let dropped = "values were dropped because their keys or columns are not in the plan; the log \
+                   names them. Add them to the `schema` of the source or step";
     let all = [(counters.unchecked, late), (counters.dropped_values, dropped)];
     all.into_iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}"))
 }

@@ -32,12 +32,12 @@ impl UnplannedWarner {
 
     /// Warns about an unplanned column.
     pub(crate) fn column(self, name: &str) {
-        self.warn_once(name, "name it with its type under the source's `schema`");
+        self.warn_once(name, "name it with its type under the `schema` of the source or step");
     }
 
     /// Warns about an unplanned member of a nested column.
     pub(crate) fn member(self, path: &str) {
-        self.warn_once(path, "give its column's whole type under the source's `schema`");
+        self.warn_once(path, "give its column's whole type under the `schema` of the source or step");
     }
 
     fn warn_once(self, name: &str, cure: &str) {

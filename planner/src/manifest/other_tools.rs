@@ -13,12 +13,21 @@ pub(super) fn suggest_connector(name: &str, known: &[&ConnectorSpec]) -> Option<
         Some("use the `file` connector with a URL: `file: {path: 's3://bucket/folder/*.csv'}`".to_owned())
     } else if is(FORMATS) {
         Some("formats are a setting of `file`: `file: {path: …, format: csv}`".to_owned())
-    } else if name == "grpc" {
-        Some(
-            "a service sends its rows to the source `flight` or `http`, and gets rows from the sink `http`"
-                .to_owned(),
-        )
+    } else if name == "grpc" && longer.is_none() {
+        Some("this build has no services; enable the cargo feature `service` of `conveyor-connectors`".to_owned())
     } else {
         longer.map(|spec| format!("did you mean `{}`?", spec.name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grpc_is_misspelt_or_not_in_the_build() {
+        let grpc = ConnectorSpec { name: "grpc", doc: "", fields: &[] };
+        assert_eq!(suggest_connector("gRPC", &[&grpc]).unwrap(), "did you mean `grpc`?");
+        assert!(suggest_connector("grpc", &[]).unwrap().contains("feature `service`"));
     }
 }

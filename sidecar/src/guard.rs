@@ -76,7 +76,7 @@ impl<S> Guarded<S> {
             let info = request.extensions().get::<PeerInfo>();
             return self.guard.peer(info, &[Role::Sidecar]).map(|_| Credential::Certificate);
         }
-        let writes = ["DoPut", "PushRecords", "Register", "Deregister", "Heartbeat"].contains(&method);
+        let writes = ["DoPut", "PushRecords", "Register", "Deregister", "Heartbeat", "JoinGroup", "LeaveGroup"].contains(&method);
         let needed = if writes { Access::Operator } else { Access::Viewer };
         let text = |_| Denied::Unauthenticated("the authorization is not text");
         let header = request.headers().get(AUTHORIZATION).map(|value| value.to_str().map_err(text));
@@ -225,7 +225,7 @@ mod tests {
         for (method, token) in [("DoGet", "alice"), ("DoPut", "alice"), ("DoGet", "carol")] {
             assert_eq!(end(open(method, token).await).await, None, "it goes on");
         }
-        for method in ["PushRecords", "Register", "Deregister", "Heartbeat"] {
+        for method in ["PushRecords", "Register", "Deregister", "Heartbeat", "JoinGroup", "LeaveGroup"] {
             let answer = layer.layer(service_fn(silent)).call(call(method, "carol")).await.unwrap();
             let status = Status::from_header_map(answer.headers()).map(|status| status.code());
             assert_eq!(status, Some(Code::PermissionDenied), "a viewer may not call {method}");

@@ -160,6 +160,12 @@ def push(address: str) -> None:
     registrations, router = registry_grpc.ServiceRegistryStub(channel), source_grpc.SourceRouterStub(channel)
     registrations.Register(registry.RegisterRequest(identity=identity))
     listed = registrations.ListServices(registry.ListServicesRequest()).services
+    watch = registrations.WatchServices(registry.WatchServicesRequest(), timeout=120)
+    assert next(watch).service.identity.name == "pusher"
+    watch.cancel()
+    member = {"service_id": "pusher-1", "group_id": "pushers"}
+    assert registrations.JoinGroup(registry.JoinGroupRequest(**member, partition_preferences=[3])).assigned_partitions == [3]
+    assert registrations.LeaveGroup(registry.LeaveGroupRequest(**member)).success
     credits = router.RequestCredits(source.CreditRequest(source_id="pusher-1", requested_credits=10)).granted_credits
 
     def requests() -> Iterator[Any]:

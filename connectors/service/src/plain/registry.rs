@@ -1,5 +1,8 @@
 //! `ServiceRegistry`: services on this machine announce their name and port, and keep a lease by heartbeats.
 
+mod groups;
+mod watch;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -19,7 +22,7 @@ use super::wire::registry::{
     DeregisterRequest, DeregisterResponse, EndpointInfo, GetServiceEndpointsRequest,
     GetServiceEndpointsResponse, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
     LeaveGroupRequest, LeaveGroupResponse, ListServicesRequest, ListServicesResponse, RegisterRequest,
-    RegisterResponse, RegisteredService, ServiceEvent, ServiceHealth, ServiceMetadata, WatchServicesRequest,
+    RegisterResponse, RegisteredService, RouterCommand, ServiceEvent, ServiceHealth, ServiceMetadata, WatchServicesRequest,
 };
 
 /// The most registrations, and the largest one. More are refused.
@@ -38,6 +41,7 @@ struct Entry {
     health: HealthStatus,
     lease: Duration,
     renewed: Instant,
+    member: Option<groups::Member>,
 }
 
 /// A registered service that is not unhealthy.
@@ -95,6 +99,31 @@ impl Entry {
         [ServiceType::Unspecified, self.identity.service_type()].contains(&wanted)
     }
 
+    fn has_labels(&self, wanted: &BTreeMap<String, String>) -> bool {
+        wanted.iter().all(|(name, value)| self.metadata.labels.get(name) == Some(value))
+    }
+
+    /// The group that it has joined, or else the one that it has registered with.
+    fn group(&self) -> &str {
+        self.member.as_ref().map_or(&self.identity.group_id, |member| &member.group)
+    }
+
+    /// In ascending order.
+    fn partitions(&self) -> Vec<u32> {
+        self.member.iter().flat_map(|member| &member.held).copied().collect()
+    }
+
+    fn listed(&self) -> RegisteredService {
+        RegisteredService {
+            identity: Some(ServiceIdentity { group_id: self.group().to_owned(), ..self.identity.clone() }),
+            endpoint: self.endpoint(),
+            metadata: Some(self.metadata.clone()),
+            health: Some(ServiceHealth { status: self.health.into(), ..ServiceHealth::default() }),
+            assigned_partitions: self.partitions(),
+            ..RegisteredService::default()
+        }
+    }
+
     fn endpoint(&self) -> Option<Endpoint> {
         Some(Endpoint {
             host: self.address.ip().to_string(),
@@ -121,21 +150,21 @@ fn local_address(endpoint: &Endpoint) -> Result<SocketAddr, Status> {
     }
 }
 
-fn renew(request: &HeartbeatRequest) -> HeartbeatResponse {
+/// `told` is the generation of the last assignment that was sent on this stream.
+fn renew(request: &HeartbeatRequest, told: &mut u64) -> HeartbeatResponse {
     let id = if request.service_id.is_empty() { &request.registration_id } else { &request.service_id };
     let mut services = current();
     let Some(entry) = services.get_mut(id) else { return HeartbeatResponse::default() };
     entry.renewed = Instant::now();
     entry.health = request.health.as_ref().map_or(entry.health, ServiceHealth::status);
-    HeartbeatResponse {
-        acknowledged: true,
-        next_heartbeat_deadline: entry.lease.try_into().ok(),
-        commands: Vec::new(),
+    let next_heartbeat_deadline = entry.lease.try_into().ok();
+    let assign = groups::claim(&mut services, id).filter(|assign| assign.generation != *told && !assign.partitions.is_empty());
+    let mut commands = Vec::new();
+    if let Some(assign) = assign {
+        *told = assign.generation;
+        commands.push(RouterCommand { assign: Some(assign), ..RouterCommand::default() });
     }
-}
-
-fn no_groups() -> Status {
-    Status::unimplemented("there are no groups: register each instance under the same name")
+    HeartbeatResponse { acknowledged: true, next_heartbeat_deadline, commands }
 }
 
 #[async_trait]
@@ -169,9 +198,11 @@ impl ServiceRegistry for Registrations {
             )));
         }
         let (metadata, health) = (request.metadata.unwrap_or_default(), HealthStatus::Healthy);
+        // A service that registers again may still be reading its partitions.
+        let member = services.remove(&id).and_then(|entry| entry.member);
         services.insert(
             id.clone(),
-            Entry { identity, address, metadata, health, lease, renewed: Instant::now() },
+            Entry { identity, address, metadata, health, lease, renewed: Instant::now(), member },
         );
         Ok(Response::new(RegisterResponse {
             success: true,
@@ -195,7 +226,8 @@ impl ServiceRegistry for Registrations {
         &self,
         request: Request<Streaming<HeartbeatRequest>>,
     ) -> Result<Response<Self::HeartbeatStream>, Status> {
-        Ok(Response::new(request.into_inner().map_ok(|request| renew(&request)).boxed()))
+        let mut told = 0;
+        Ok(Response::new(request.into_inner().map_ok(move |request| renew(&request, &mut told)).boxed()))
     }
 
     async fn list_services(
@@ -206,20 +238,10 @@ impl ServiceRegistry for Registrations {
         let is_wanted = |entry: &&Entry| {
             entry.is_of(request.type_filter())
                 && (request.include_unhealthy || entry.is_usable())
-                && request
-                    .label_selector
-                    .iter()
-                    .all(|(name, value)| entry.metadata.labels.get(name) == Some(value))
-        };
-        let listed = |entry: &Entry| RegisteredService {
-            identity: Some(entry.identity.clone()),
-            endpoint: entry.endpoint(),
-            metadata: Some(entry.metadata.clone()),
-            health: Some(ServiceHealth { status: entry.health.into(), ..ServiceHealth::default() }),
-            ..RegisteredService::default()
+                && entry.has_labels(&request.label_selector)
         };
         Ok(Response::new(ListServicesResponse {
-            services: current().values().filter(is_wanted).map(listed).collect(),
+            services: current().values().filter(is_wanted).map(Entry::listed).collect(),
         }))
     }
 
@@ -231,14 +253,14 @@ impl ServiceRegistry for Registrations {
         let is_wanted = |(_, entry): &(&String, &Entry)| {
             entry.identity.name == request.service_name
                 && entry.is_of(request.service_type())
-                && (request.group_id.is_empty() || request.group_id == entry.identity.group_id)
+                && (request.group_id.is_empty() || request.group_id == entry.group())
         };
         let listed = |(id, entry): (&String, &Entry)| EndpointInfo {
             service_id: id.clone(),
             endpoint: entry.endpoint(),
             weight: entry.metadata.weight,
             health: entry.health.into(),
-            assigned_partitions: Vec::new(),
+            assigned_partitions: entry.partitions(),
         };
         Ok(Response::new(GetServiceEndpointsResponse {
             endpoints: current().iter().filter(is_wanted).map(listed).collect(),
@@ -247,25 +269,26 @@ impl ServiceRegistry for Registrations {
 
     async fn watch_services(
         &self,
-        _: Request<WatchServicesRequest>,
+        request: Request<WatchServicesRequest>,
     ) -> Result<Response<Self::WatchServicesStream>, Status> {
-        Err(Status::unimplemented("poll ListServices instead"))
+        Ok(Response::new(watch::events(request.into_inner())))
     }
 
-    async fn join_group(&self, _: Request<JoinGroupRequest>) -> Result<Response<JoinGroupResponse>, Status> {
-        Err(no_groups())
+    async fn join_group(&self, request: Request<JoinGroupRequest>) -> Result<Response<JoinGroupResponse>, Status> {
+        groups::join(request.into_inner()).map(Response::new)
     }
 
     async fn leave_group(
         &self,
-        _: Request<LeaveGroupRequest>,
+        request: Request<LeaveGroupRequest>,
     ) -> Result<Response<LeaveGroupResponse>, Status> {
-        Err(no_groups())
+        Ok(Response::new(groups::leave(request.get_ref())))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::wire::registry::EventType;
     use super::*;
 
     fn register(host: &str) -> Request<RegisterRequest> {
@@ -284,7 +307,7 @@ mod tests {
     async fn a_local_service_is_listed_while_it_is_healthy_and_renews_its_lease() {
         let beat = |status: HealthStatus| {
             let health = Some(ServiceHealth { status: status.into(), ..ServiceHealth::default() });
-            renew(&HeartbeatRequest { service_id: "geo-1".into(), health, ..HeartbeatRequest::default() })
+            renew(&HeartbeatRequest { service_id: "geo-1".into(), health, ..HeartbeatRequest::default() }, &mut 0)
                 .acknowledged
         };
         let refused = Registrations.register(register("geo.example")).await.unwrap_err();
@@ -299,5 +322,54 @@ mod tests {
         assert_eq!(name_of("geo-1").as_deref(), Some("geo"));
         tokio::time::advance(LEASE.0).await;
         assert!(registered().is_empty() && !beat(HealthStatus::Healthy));
+        // In the same test, because the registrations are global.
+        a_watcher_sees_partitions_pass_from_one_member_to_the_next().await;
+    }
+
+    async fn a_watcher_sees_partitions_pass_from_one_member_to_the_next() {
+        let add = async |id: &str| {
+            let mut request = register("");
+            request.get_mut().identity.as_mut().unwrap().service_id = id.into();
+            Registrations.register(request).await.unwrap();
+        };
+        let join = |id: &str, group: &str, wanted: &[u32]| {
+            let (service_id, group_id, partition_preferences) = (id.into(), group.into(), wanted.to_vec());
+            let request = JoinGroupRequest { service_id, group_id, partition_preferences, stage_id: String::new() };
+            groups::join(request).map(|joined| joined.assigned_partitions).map_err(|status| status.code())
+        };
+        let mut told = 0;
+        let mut beat = |status: HealthStatus| -> Vec<Vec<u32>> {
+            let health = Some(ServiceHealth { status: status.into(), ..ServiceHealth::default() });
+            let request = HeartbeatRequest { service_id: "b".into(), health, ..HeartbeatRequest::default() };
+            renew(&request, &mut told).commands.into_iter().map(|command| command.assign.unwrap().partitions).collect()
+        };
+        let mut events = watch::events(WatchServicesRequest::default());
+        let mut expect = async |kind: EventType, id: &str| {
+            let event = tokio::time::timeout(LEASE.1, events.next()).await.unwrap().unwrap().unwrap();
+            assert_eq!(event.event_type(), kind);
+            assert_eq!(event.service.unwrap().identity.unwrap().service_id, id);
+        };
+        assert_eq!(join("a", "g", &[0]), Err(tonic::Code::NotFound));
+        add("a").await;
+        add("b").await;
+        assert_eq!((join("a", "g", &[1, 0]), join("b", "g", &[1, 2])), (Ok(vec![0, 1]), Ok(vec![2])));
+        assert_eq!(join("a", "other", &[]), Err(tonic::Code::FailedPrecondition));
+        expect(EventType::Added, "a").await;
+        expect(EventType::Added, "b").await;
+        add("a").await;
+        assert_eq!(beat(HealthStatus::Healthy), [[2]]);
+        assert!(beat(HealthStatus::Degraded).is_empty());
+        expect(EventType::HealthChanged, "b").await;
+
+        let leave = LeaveGroupRequest { service_id: "a".into(), group_id: "g".into(), graceful: true };
+        assert!(groups::leave(&leave).success && !groups::leave(&leave).success);
+        expect(EventType::Modified, "a").await;
+        expect(EventType::PartitionsRevoked, "a").await;
+        assert_eq!(beat(HealthStatus::Degraded), [[1, 2]]);
+        expect(EventType::PartitionsAssigned, "b").await;
+        let sinks = WatchServicesRequest { type_filter: ServiceType::Sink.into(), ..WatchServicesRequest::default() };
+        assert!(tokio::time::timeout(LEASE.0, watch::events(sinks).next()).await.is_err());
+        expect(EventType::Removed, "a").await;
+        expect(EventType::Removed, "b").await;
     }
 }

@@ -76,7 +76,9 @@ impl<S> Guarded<S> {
             let info = request.extensions().get::<PeerInfo>();
             return self.guard.peer(info, &[Role::Sidecar]).map(|_| Credential::Certificate);
         }
-        let writes = ["DoPut", "PushRecords", "Register", "Deregister", "Heartbeat", "JoinGroup", "LeaveGroup"].contains(&method);
+        let writes =
+            ["DoPut", "PushRecords", "Register", "Deregister", "Heartbeat", "JoinGroup", "LeaveGroup"]
+                .contains(&method);
         let needed = if writes { Access::Operator } else { Access::Viewer };
         let text = |_| Denied::Unauthenticated("the authorization is not text");
         let header = request.headers().get(AUTHORIZATION).map(|value| value.to_str().map_err(text));

@@ -7,6 +7,7 @@ use conveyor_engine::{Metrics, Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
 use conveyor_model::{Clock, Epoch, Error, Life, PipelineId, Result};
+use conveyor_planner::Severity;
 use conveyor_router::folders::relative_outputs;
 use conveyor_router::targets::Targets;
 use conveyor_store::dlq::Era;
@@ -29,7 +30,11 @@ pub(super) async fn run(
     wanted: &LetterChoice<'_>,
     registry: &Registry,
 ) -> Result<(), Failure> {
-    let loaded = manifests::load_on(files, registry, true, Node::continued(data, registry).await).await?;
+    let loaded = manifests::load_on(files, registry, true, Node::continued(data, registry).await).await;
+    let loaded = loaded.map_err(|failure| match cluster_of(cluster, data) {
+        Ok(Some(_)) => explain_unreachable(failure),
+        _ => failure,
+    })?;
     manifests::show_warnings(&loaded.skipped());
     let condition = Condition::new(wanted.filter)?;
     if let Some(target) = cluster_of(cluster, data)? {
@@ -86,6 +91,19 @@ async fn in_cluster(
     let checkpoint = Checkpoint::Latest(client);
     let replay = Replay { observer: global, node: &node, plan, registry, checkpoint, own };
     replay.run(condition, wanted).await
+}
+
+/// The cluster may reach a system that this process cannot, such as a service on a sidecar's loopback.
+fn explain_unreachable(mut failure: Failure) -> Failure {
+    if let Failure::Unreachable(all) = &mut failure {
+        for found in all.iter_mut().filter(|found| found.severity == Severity::Error) {
+            let here = "a replay runs in this process, not in the cluster: run it on a machine that reaches this \
+                        system, or give it a manifest with an address that works here";
+            found.help =
+                Some(found.help.take().map_or_else(|| here.to_owned(), |help| format!("{help}; {here}")));
+        }
+    }
+    failure
 }
 
 /// From a different folder than the cluster's, rows would go to another target but count as replayed.

@@ -36,7 +36,10 @@ fn members(args: &RouterArgs, grpc: SocketAddr) -> Result<(u64, Vec<NodeAddress>
     }
     let numbered = args.peers.iter().zip(1..);
     let peers: Vec<_> = numbered
-        .map(|((id, address), n)| NodeAddress { id: if *id == 0 { n } else { *id }, address: address.clone() })
+        .map(|((id, address), n)| NodeAddress {
+            id: if *id == 0 { n } else { *id },
+            address: address.clone(),
+        })
         .collect();
     if let Some(twice) = peers.iter().enumerate().find_map(|(i, p)| peers[..i].iter().find(|q| q.id == p.id))
     {

@@ -25,8 +25,7 @@ pub(super) async fn run(args: &SidecarArgs, registry: &Registry) -> Result<(), F
     let certified = tls.as_ref().and_then(|tls| tls.name()).map(|name| name.id().to_owned());
     let (drain, stop) = process::drain_then_stop()?;
     let store = match args.store.as_str() {
-        "" => match drain.run_until_cancelled(conveyor_sidecar::store_of(&args.routers, tls.clone())).await
-        {
+        "" => match drain.run_until_cancelled(conveyor_sidecar::store_of(&args.routers, tls.clone())).await {
             Some(store) => store?,
             None => return Ok(()),
         },

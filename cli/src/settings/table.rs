@@ -55,9 +55,7 @@ fn rows() -> Vec<Row> {
             let same = |row: &&mut Row| row.option.get_env() == option.get_env();
             match rows.iter_mut().find(same) {
                 // Commands share a row as long as the default is the same.
-                Some(row) if default_of(&row.option) == default_of(&option) => {
-                    row.of.push(verb)
-                }
+                Some(row) if default_of(&row.option) == default_of(&option) => row.of.push(verb),
                 _ => rows.push(Row { option, key, of: vec![verb] }),
             }
         }

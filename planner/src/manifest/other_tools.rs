@@ -14,7 +14,10 @@ pub(super) fn suggest_connector(name: &str, known: &[&ConnectorSpec]) -> Option<
     } else if is(FORMATS) {
         Some("formats are a setting of `file`: `file: {path: …, format: csv}`".to_owned())
     } else if name == "grpc" && longer.is_none() {
-        Some("this build has no services; enable the cargo feature `service` of `conveyor-connectors`".to_owned())
+        Some(
+            "this build has no services; enable the cargo feature `service` of `conveyor-connectors`"
+                .to_owned(),
+        )
     } else {
         longer.map(|spec| format!("did you mean `{}`?", spec.name))
     }

@@ -5,7 +5,7 @@ use std::fs;
 use conveyor_tests::python;
 use serde_json::{Value, json};
 
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::systems::rig::{Form, MANIFEST, Rig, Sizes, assert_each_once};
 
 /// A Sink `rejects`, to be appended to a manifest.
 const REJECTS: &str = "\n---\napiVersion: etl.router/v1\nkind: Sink\nmetadata: {name: rejects}\n\
@@ -98,6 +98,32 @@ fn a_sink_gets_each_dead_letter_once() {
             let refused = rig.refused(&["plan", MANIFEST]);
             assert!(refused.contains(said), "{refused}");
         }
+    }
+}
+
+#[test]
+fn kills_neither_lose_nor_repeat_a_row_of_the_dead_letter_sink() {
+    for form in [Form::Run, Form::Cluster] {
+        let sizes = Sizes::from_env();
+        let mut rig = Rig::new(form, &[]);
+        rig.manifest(&format!(
+            "mode: job\nparallelism: 2\nplacement: {{spread: true}}\ncheckpoint: {{interval: 200ms}}\n\
+             dlq: {{sink: rejects, maxRatio: 1.0}}\nsource: {{name: in, generator: {{rows: {}, rowsPerSecond: 2000}}}}\n\
+             steps: [{{select: [id]}}, {{validate: {{rules: {{most: id % 10 > 0}}, onFail: dlq}}}}]\n\
+             sink: {{name: out, file: {{path: out, format: ndjson}}}}",
+            sizes.rows
+        ));
+        edit(&rig, |text| text + REJECTS);
+        rig.start();
+        rig.storm(sizes, drop);
+        rig.finish();
+        let (good, bad) = (rows(&rig, "out", &["id"]), rows(&rig, "rejects", &["record"]));
+        let good = good.as_array().expect("rows").iter().map(|row| row[0].as_u64().expect("an id"));
+        let bad = bad.as_array().expect("rows").iter().map(|row| {
+            let record: Value = serde_json::from_str(row[0].as_str().expect("a record")).expect("JSON");
+            record["id"].as_u64().filter(|id| id % 10 == 0).expect("an id that fails")
+        });
+        assert_each_once(good.chain(bad), sizes.rows);
     }
 }
 

@@ -22,7 +22,8 @@ use super::wire::registry::{
     DeregisterRequest, DeregisterResponse, EndpointInfo, GetServiceEndpointsRequest,
     GetServiceEndpointsResponse, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
     LeaveGroupRequest, LeaveGroupResponse, ListServicesRequest, ListServicesResponse, RegisterRequest,
-    RegisterResponse, RegisteredService, RouterCommand, ServiceEvent, ServiceHealth, ServiceMetadata, WatchServicesRequest,
+    RegisterResponse, RegisteredService, RouterCommand, ServiceEvent, ServiceHealth, ServiceMetadata,
+    WatchServicesRequest,
 };
 
 /// The most registrations, and the largest one. More are refused.
@@ -158,7 +159,8 @@ fn renew(request: &HeartbeatRequest, told: &mut u64) -> HeartbeatResponse {
     entry.renewed = Instant::now();
     entry.health = request.health.as_ref().map_or(entry.health, ServiceHealth::status);
     let next_heartbeat_deadline = entry.lease.try_into().ok();
-    let assign = groups::claim(&mut services, id).filter(|assign| assign.generation != *told && !assign.partitions.is_empty());
+    let assign = groups::claim(&mut services, id)
+        .filter(|assign| assign.generation != *told && !assign.partitions.is_empty());
     let mut commands = Vec::new();
     if let Some(assign) = assign {
         *told = assign.generation;
@@ -274,7 +276,10 @@ impl ServiceRegistry for Registrations {
         Ok(Response::new(watch::events(request.into_inner())))
     }
 
-    async fn join_group(&self, request: Request<JoinGroupRequest>) -> Result<Response<JoinGroupResponse>, Status> {
+    async fn join_group(
+        &self,
+        request: Request<JoinGroupRequest>,
+    ) -> Result<Response<JoinGroupResponse>, Status> {
         groups::join(request.into_inner()).map(Response::new)
     }
 
@@ -307,8 +312,11 @@ mod tests {
     async fn a_local_service_is_listed_while_it_is_healthy_and_renews_its_lease() {
         let beat = |status: HealthStatus| {
             let health = Some(ServiceHealth { status: status.into(), ..ServiceHealth::default() });
-            renew(&HeartbeatRequest { service_id: "geo-1".into(), health, ..HeartbeatRequest::default() }, &mut 0)
-                .acknowledged
+            renew(
+                &HeartbeatRequest { service_id: "geo-1".into(), health, ..HeartbeatRequest::default() },
+                &mut 0,
+            )
+            .acknowledged
         };
         let refused = Registrations.register(register("geo.example")).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::InvalidArgument);
@@ -334,14 +342,19 @@ mod tests {
         };
         let join = |id: &str, group: &str, wanted: &[u32]| {
             let (service_id, group_id, partition_preferences) = (id.into(), group.into(), wanted.to_vec());
-            let request = JoinGroupRequest { service_id, group_id, partition_preferences, stage_id: String::new() };
+            let request =
+                JoinGroupRequest { service_id, group_id, partition_preferences, stage_id: String::new() };
             groups::join(request).map(|joined| joined.assigned_partitions).map_err(|status| status.code())
         };
         let mut told = 0;
         let mut beat = |status: HealthStatus| -> Vec<Vec<u32>> {
             let health = Some(ServiceHealth { status: status.into(), ..ServiceHealth::default() });
             let request = HeartbeatRequest { service_id: "b".into(), health, ..HeartbeatRequest::default() };
-            renew(&request, &mut told).commands.into_iter().map(|command| command.assign.unwrap().partitions).collect()
+            renew(&request, &mut told)
+                .commands
+                .into_iter()
+                .map(|command| command.assign.unwrap().partitions)
+                .collect()
         };
         let mut events = watch::events(WatchServicesRequest::default());
         let mut expect = async |kind: EventType, id: &str| {
@@ -367,7 +380,8 @@ mod tests {
         expect(EventType::PartitionsRevoked, "a").await;
         assert_eq!(beat(HealthStatus::Degraded), [[1, 2]]);
         expect(EventType::PartitionsAssigned, "b").await;
-        let sinks = WatchServicesRequest { type_filter: ServiceType::Sink.into(), ..WatchServicesRequest::default() };
+        let sinks =
+            WatchServicesRequest { type_filter: ServiceType::Sink.into(), ..WatchServicesRequest::default() };
         assert!(tokio::time::timeout(LEASE.0, watch::events(sinks).next()).await.is_err());
         expect(EventType::Removed, "a").await;
         expect(EventType::Removed, "b").await;

@@ -134,6 +134,26 @@ fn a_sink_is_written_to_only_on_request_and_usage_errors_are_no_verdict() {
     assert_eq!(passed(&rig, transform, &["--set", "factor=2"]), TRANSFORM);
 }
 
+#[test]
+fn a_service_is_tested_over_tls_with_a_token() {
+    let rig = Rig::new(Form::Run, &[]);
+    let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("a certificate");
+    let (cert, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    for (name, text) in [("cert.pem", cert.as_str()), ("key.pem", key.as_str()), ("token", "sesame\n")] {
+        std::fs::write(rig.path(name), text).expect("a file");
+    }
+    let services = Services::start(&rig, ["transform:tls"]);
+    let address = &services.addresses[0];
+    assert_eq!(passed(&rig, address, &["--service-ca", "cert.pem", "--service-token", "token"]), TRANSFORM);
+    for (flags, reason) in [
+        (&["--service-ca", "cert.pem"][..], "no valid token"),
+        (&["--tls", "--service-token", "token"], "certificate"),
+    ] {
+        let said = rig.refused(&[&["test-service", address.as_str(), "--timeout", "60s"], flags].concat());
+        assert!(said.contains(reason), "{said}");
+    }
+}
+
 /// Tests each kind of service in an SDK's fixture. `program` takes its name as the last argument.
 fn check_sdk(program: impl Fn() -> Command) {
     let rig = Rig::new(Form::Run, &[]);

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::process::Command;
 
 use conveyor_tests::python;
+use conveyor_tests::servers::free_address;
 use serde_json::{Value, json};
 
 use super::{Services, interpreter, script, sunk};
@@ -167,4 +168,36 @@ fn every_kind_of_service_works_without_an_sdk() {
         assert_eq!(sunk(&rig), [1, 5, 11, 13, 17, 19, 23, 25, 29].map(|id| [id; 2]).concat());
         assert!(only_letter(&rig, "service-row-failed").contains("seven is refused"));
     }
+}
+
+#[test]
+fn a_cluster_runs_every_kind_of_stage_and_a_replay_has_to_reach_the_services() {
+    let mut rig = Rig::new(Form::Cluster, &[]);
+    let services = Services::start(
+        &rig,
+        ["source:right", "transform:raises", "sink:right", "effect:right", "transform:right"],
+    );
+    let [source, raises, sink, effect, repaired] =
+        [0, 1, 2, 3, 4].map(|index| format!("grpc: {{endpoint: '{}'}}", services.addresses[index]));
+    let with_step = |step: &str| {
+        format!(
+            "mode: job\ndlq: {{maxRatio: 1.0}}\nplacement: {{spread: true}}\nsource: {{name: in, {source}}}\n\
+             steps: [{{name: double, {step}}}]\nsink: {{name: out, {sink}}}\neffects: [{{name: cleaner, {effect}}}]"
+        )
+    };
+    rig.manifest(&with_step(&raises));
+    rig.start();
+    rig.finish();
+    assert_eq!(sunk(&rig), (0..30).filter(|id| *id != 7).collect::<Vec<_>>());
+    assert!(rig.path("effect-ran").exists());
+
+    let unused = free_address().expect("a port");
+    rig.manifest(&with_step(&format!("grpc: {{endpoint: '{unused}'}}")));
+    let said = rig.refused(&["dlq", "replay", "-f", MANIFEST]);
+    assert!(said.contains("service-unavailable") && said.contains("not in the cluster"), "{said}");
+    only_letter(&rig, "service-exception");
+
+    rig.manifest(&with_step(&repaired));
+    rig.replay();
+    assert_each_once(sunk(&rig), 30);
 }

@@ -10,6 +10,7 @@ import os
 import sys
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -29,13 +30,23 @@ def hang(context: flight.ServerCallContext) -> None:
         threading.Event().wait(0.05)
 
 
+class NeedsToken(flight.ServerMiddlewareFactory):
+    def start_call(self, info: Any, headers: dict[str, list[str]]) -> None:
+        if headers.get("authorization") != ["Bearer sesame"]:
+            raise flight.FlightUnauthenticatedError("no valid token")
+
+
 class Service(flight.FlightServerBase):
     kind = ""
     schema: pa.Schema | None = None
 
     def __init__(self, variant: str, port: int) -> None:
         self.variant = variant
-        super().__init__(f"grpc://127.0.0.1:{port}")
+        if variant == "tls":
+            pair = (Path("cert.pem").read_bytes(), Path("key.pem").read_bytes())
+            super().__init__(f"grpc+tls://127.0.0.1:{port}", tls_certificates=[pair], middleware={"token": NeedsToken()})
+        else:
+            super().__init__(f"grpc://127.0.0.1:{port}")
 
     def describe(self) -> Json:
         description: Json = {
@@ -194,7 +205,10 @@ class Effect(Service):
     kind = "effect"
 
     def act(self, name: str, request: Json) -> Json | None:
-        return None if name == "conveyor.run" and self.variant == "right" else super().act(name, request)
+        if name != "conveyor.run" or self.variant != "right":
+            return super().act(name, request)
+        Path("effect-ran").touch()
+        return None
 
 
 def main() -> None:

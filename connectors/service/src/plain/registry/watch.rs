@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::stream::{self, BoxStream};
 use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use tonic::Status;
 
 use super::current;
@@ -52,9 +52,12 @@ fn changes(before: &Listing, after: &Listing) -> Vec<ServiceEvent> {
             continue;
         };
         let exceeds = |one: &RegisteredService, other: &RegisteredService| {
-            one.assigned_partitions.iter().any(|partition| other.assigned_partitions.binary_search(partition).is_err())
+            one.assigned_partitions
+                .iter()
+                .any(|partition| other.assigned_partitions.binary_search(partition).is_err())
         };
-        let is_modified = old.identity != new.identity || old.endpoint != new.endpoint || old.metadata != new.metadata;
+        let is_modified =
+            old.identity != new.identity || old.endpoint != new.endpoint || old.metadata != new.metadata;
         let kinds = [
             (EventType::Modified, is_modified),
             (EventType::HealthChanged, old.health != new.health),

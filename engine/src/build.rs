@@ -291,7 +291,7 @@ impl Builder<'_> {
         steps: &[Step],
         id: TaskId,
     ) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
-        let lookups = self.lookups.for_task(self.metrics.node(node.id).waits(), &self.shared.progress);
+        let lookups = self.lookups.for_task(self.metrics.node(node.id).waits(), &self.shared);
         let context = BuildContext {
             subtask: id.subtask,
             parallelism: node.parallelism,

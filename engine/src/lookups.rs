@@ -16,15 +16,14 @@ use arrow::compute::concat_batches;
 use conveyor_model::connector::Registry;
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::plan::LookupPlan;
-use conveyor_model::progress::Progress;
 use conveyor_model::step::LookupStep;
 use conveyor_model::waits::Waits;
 use conveyor_model::{Error, Result};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::codes;
+use crate::task::Shared;
 
 pub use keyed::Keyed;
 
@@ -167,8 +166,8 @@ impl LookupTables {
     }
 
     /// The same tables for one task, to which queries by key report their waits.
-    pub(crate) fn for_task(&self, waits: &Waits, progress: &watch::Receiver<Progress>) -> Self {
-        let keyed = self.keyed.iter().map(|(key, table)| (key.clone(), table.for_task(waits, progress)));
+    pub(crate) fn for_task(&self, waits: &Waits, shared: &Shared) -> Self {
+        let keyed = self.keyed.iter().map(|(key, table)| (key.clone(), table.for_task(waits, shared)));
         Self { tables: self.tables.clone(), keyed: keyed.collect() }
     }
 

@@ -4,23 +4,24 @@
 //! watermark leaves with the answer to the last rows before it; a barrier, idleness and the end wait until the window is empty.
 
 mod answer;
-mod call;
+pub(crate) mod call;
 mod call_size;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use conveyor_model::connector::Registry;
 use conveyor_model::credit::cost;
 use conveyor_model::step::Step;
-use conveyor_model::transform::{Answer, Limits, RemoteStep, TransformContext};
+use conveyor_model::transform::{Answer, CallError, Limits, RemoteStep, Transform, TransformContext};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Error, Result, Watermark};
 use tokio::task::{JoinError, JoinSet};
 use tracing::Instrument as _;
 
 use self::answer::Numbering;
-use self::call::{Caller, Outcome};
+use self::call::{Callee, Caller, Outcome};
 use self::call_size::CallSize;
 use crate::batch_size::BatchSizer;
 use crate::chain::Flow;
@@ -29,9 +30,6 @@ use crate::edge::inlet_set::{Arrival, InletSet};
 use crate::operator::StepInfo;
 use crate::service_wait::ServiceWait;
 use crate::task::Shared;
-
-/// Rows that fail together are split into this many calls. More than two, since each round may cost a restart of the service.
-const PARTS: usize = 8;
 
 /// What a task handles next.
 pub(crate) enum Next {
@@ -80,12 +78,32 @@ enum State {
     Answered(Answer),
 }
 
+struct Opened(Arc<dyn Transform>);
+
+#[async_trait]
+impl Callee for Opened {
+    type Rows = Batch;
+    type Answer = Answer;
+
+    fn count(rows: &Batch) -> usize {
+        rows.num_rows()
+    }
+
+    fn head(rows: &Batch, count: usize) -> Batch {
+        rows.slice(0, count)
+    }
+
+    async fn call(&self, rows: &Batch) -> Result<Answer, CallError> {
+        self.0.call(rows).await
+    }
+}
+
 /// One subtask of a remote transform.
 pub(crate) struct Remote {
     step: StepInfo,
     /// The input columns that are sent.
     reads: Vec<usize>,
-    caller: Arc<Caller>,
+    caller: Arc<Caller<Opened>>,
     limits: Limits,
     /// Sizes calls by the time that the service takes.
     call_size: CallSize,
@@ -97,7 +115,7 @@ pub(crate) struct Remote {
     gathered_bytes: u64,
     window: VecDeque<Slot>,
     /// Calls are tasks, so that they proceed while this one waits for credit. Dropping the set cancels them.
-    calls: JoinSet<(u64, Result<Outcome>)>,
+    calls: JoinSet<(u64, Result<Outcome<Answer>>)>,
     sent: u64,
     /// Passed on once all rows before it are. No input is taken meanwhile.
     held: Option<Arrival>,
@@ -144,7 +162,7 @@ impl Remote {
         Ok(Some(Self {
             step: StepInfo { id: step.id.as_str().into(), name: step.name.as_str().into() },
             reads,
-            caller: Arc::new(Caller { transform, wait, exclusive: shared.remote_calls.clone() }),
+            caller: Arc::new(Caller::new(Opened(transform), wait, shared.remote_calls.clone())),
             limits,
             call_size: CallSize::default(),
             output_size: BatchSizer::new(limits.rows, shared.drain_time).starting_small(shared.starts_small),
@@ -279,7 +297,7 @@ impl Remote {
     }
 
     /// Handles the end of a call.
-    fn settle(&mut self, ended: Result<(u64, Result<Outcome>), JoinError>) -> Result<()> {
+    fn settle(&mut self, ended: Result<(u64, Result<Outcome<Answer>>), JoinError>) -> Result<()> {
         let (number, outcome) = ended.map_err(|e| {
             Error::runtime(
                 codes::TASK_PANICKED,
@@ -308,10 +326,9 @@ impl Remote {
         }
         let Input { rows: whole, mut watermark, .. } =
             self.window.remove(at).expect("it was just found").input;
-        let each = rows.div_ceil(PARTS);
-        // From the last part, which gets the watermark.
-        for from in (0..rows).step_by(each).rev() {
-            let input = Input::new(whole.slice(from, each.min(rows - from)), watermark.take());
+        // The last part gets the watermark.
+        for (from, length) in call::parts(rows) {
+            let input = Input::new(whole.slice(from, length), watermark.take());
             self.window.insert(at, Slot { input, state: State::Queued { alone } });
         }
         Ok(())

@@ -50,8 +50,8 @@ pub(crate) struct Shared {
     pub(crate) changed: AtomicBool,
     /// Event-time column by source name.
     pub(crate) event_times: BTreeMap<String, String>,
-    /// Held shared by each call to a remote transform, and exclusively by one whose rows may have crashed a service. It covers all
-    /// subtasks and steps, since they may use the same service.
+    /// Held shared by each call to a transform or lookup service, and exclusively by one whose rows may have crashed it. It covers
+    /// all subtasks and steps, since they may use the same service.
     pub(crate) remote_calls: Arc<RwLock<()>>,
 }
 

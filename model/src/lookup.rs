@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use crate::Result;
 use crate::connector::{ConnectorSpec, Probe};
 use crate::service::ServiceRef;
-use crate::transform::TransformConnector;
+use crate::transform::{CallError, TransformConnector};
 
 /// What to load.
 #[derive(Debug, Clone)]
@@ -34,6 +34,15 @@ pub trait KeyedTable: Send + Sync {
     /// # Errors
     /// As for [`LookupConnector::load`].
     async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>>;
+
+    /// Like [`Self::find`], but says whether the keys can be the cause of a failure. The engine calls it for the table of a
+    /// [service](LookupConnector::service), and turns the rows with a key that fails into dead letters.
+    ///
+    /// # Errors
+    /// See [`CallError`]. By default no key is at fault.
+    async fn call(&self, keys: &RecordBatch) -> std::result::Result<Vec<RecordBatch>, CallError> {
+        self.find(keys).await.map_err(CallError::Failed)
+    }
 
     /// How many keys take hardly longer than one. The engine keeps batches large enough to ask for that many.
     fn concurrency(&self) -> usize {

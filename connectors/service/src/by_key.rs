@@ -55,23 +55,13 @@ pub(crate) fn sink(service: &Service, mut parts: Vec<Box<dyn Sink>>) -> Box<dyn 
     }
 }
 
-/// Queries the tables opened for the [`parts`].
-pub(crate) async fn find(
-    key: &[String],
-    parts: &[Arc<dyn KeyedTable>],
-    keys: &RecordBatch,
-) -> Result<Vec<RecordBatch>> {
-    if let [only] = parts {
-        return only.find(keys).await;
+/// One table from those opened for the [`parts`].
+pub(crate) fn table(service: &Service, mut parts: Vec<Arc<dyn KeyedTable>>) -> Arc<dyn KeyedTable> {
+    if parts.len() == 1 {
+        parts.remove(0)
+    } else {
+        Arc::new(ByKey { key: service.settings.key.clone(), parts })
     }
-    let mut queries = Vec::new();
-    for (part, share) in parts.iter().zip(shares(key, keys, parts.len())?) {
-        if !share.is_empty() {
-            let keys = take_record_batch(keys, &share).map_err(not_divided)?;
-            queries.push(async move { part.find(&keys).await });
-        }
-    }
-    Ok(try_join_all(queries).await?.concat())
 }
 
 /// The ascending row indices for each of `count` instances.
@@ -96,6 +86,32 @@ fn not_divided(cause: ArrowError) -> Error {
 struct ByKey<P> {
     key: Vec<String>,
     parts: Vec<P>,
+}
+
+impl ByKey<Arc<dyn KeyedTable>> {
+    /// The index of each table that gets keys, with these keys.
+    fn divided(&self, keys: &RecordBatch) -> Result<Vec<(usize, RecordBatch)>> {
+        let shares = shares(&self.key, keys, self.parts.len())?.into_iter().enumerate();
+        shares
+            .filter(|(_, share)| !share.is_empty())
+            .map(|(part, share)| Ok((part, take_record_batch(keys, &share).map_err(not_divided)?)))
+            .collect()
+    }
+}
+
+#[async_trait]
+impl KeyedTable for ByKey<Arc<dyn KeyedTable>> {
+    async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
+        let divided = self.divided(keys)?;
+        let queries: Vec<_> = divided.iter().map(|(part, keys)| self.parts[*part].find(keys)).collect();
+        Ok(try_join_all(queries).await?.concat())
+    }
+
+    async fn call(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>, CallError> {
+        let divided = self.divided(keys).map_err(CallError::Failed)?;
+        let queries: Vec<_> = divided.iter().map(|(part, keys)| self.parts[*part].call(keys)).collect();
+        Ok(try_join_all(queries).await?.concat())
+    }
 }
 
 #[async_trait]

@@ -16,7 +16,7 @@ use conveyor_model::source::{
     DiscoverRequest, Discovered, Examined, Rereader, Source, SourceConnector, SourceContext,
 };
 use conveyor_model::transform::{
-    Described, Transform, TransformConnector, TransformContext, TransformRequest,
+    CallError, Described, Transform, TransformConnector, TransformContext, TransformRequest,
 };
 use conveyor_model::{Error, Result};
 use futures::future::try_join_all;
@@ -265,7 +265,7 @@ impl LookupConnector for Connector {
             service,
             request: request.clone(),
             keys: keys.to_vec(),
-            parts: OnceCell::new(),
+            table: OnceCell::new(),
         })))
     }
 }
@@ -275,22 +275,26 @@ struct Lookup {
     service: Service,
     request: LookupRequest,
     keys: Vec<String>,
-    parts: OnceCell<Vec<Arc<dyn KeyedTable>>>,
+    table: OnceCell<Arc<dyn KeyedTable>>,
 }
 
 impl Lookup {
-    async fn open(&self) -> Result<Vec<Arc<dyn KeyedTable>>> {
+    async fn open(&self) -> Result<Arc<dyn KeyedTable>> {
         let adapter = protocol(&self.service).await?.adapter();
         let open = |part| adapter.open_lookup(part, &self.request, &self.keys);
-        try_join_all(by_key::parts(&self.service).into_iter().map(open)).await
+        let parts = try_join_all(by_key::parts(&self.service).into_iter().map(open)).await?;
+        Ok(by_key::table(&self.service, parts))
     }
 }
 
 #[async_trait]
 impl KeyedTable for Lookup {
     async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
-        let parts = self.parts.get_or_try_init(|| self.open()).await?;
-        by_key::find(&self.service.settings.key, parts, keys).await
+        self.table.get_or_try_init(|| self.open()).await?.find(keys).await
+    }
+
+    async fn call(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>, CallError> {
+        self.table.get_or_try_init(|| self.open()).await.map_err(CallError::Failed)?.call(keys).await
     }
 
     fn concurrency(&self) -> usize {

@@ -4,18 +4,49 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use async_trait::async_trait;
 use conveyor_epoch::Backoff;
+use conveyor_model::dead_letter::RowError;
 use conveyor_model::lookup::KeyedTable;
 use conveyor_model::plan::Retry;
-use conveyor_model::progress::Progress;
+use conveyor_model::transform::CallError;
 use conveyor_model::waits::{Waiting, Waits};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::codes;
+use crate::remote::call::{Callee, Caller, Outcome, parts};
 use crate::service_wait::ServiceWait;
+use crate::task::Shared;
+
+/// The result of a query.
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(crate) rows: Vec<RecordBatch>,
+    /// The indices of the keys that make a service fail.
+    pub(crate) failed: Vec<(usize, RowError)>,
+}
+
+struct Opened(Arc<dyn KeyedTable>);
+
+#[async_trait]
+impl Callee for Opened {
+    type Rows = RecordBatch;
+    type Answer = Vec<RecordBatch>;
+
+    fn count(keys: &RecordBatch) -> usize {
+        keys.num_rows()
+    }
+
+    fn head(keys: &RecordBatch, count: usize) -> RecordBatch {
+        keys.slice(0, count)
+    }
+
+    async fn call(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>, CallError> {
+        self.0.call(keys).await
+    }
+}
 
 /// Queries a table by key.
 #[derive(Clone)]
@@ -27,7 +58,7 @@ pub struct Keyed {
     control: Handle,
     /// The table is a user's service, which is waited for while it is down.
     is_service: bool,
-    wait: Arc<ServiceWait>,
+    caller: Arc<Caller<Opened>>,
 }
 
 impl Keyed {
@@ -39,14 +70,16 @@ impl Keyed {
         refresh: Option<Duration>,
         is_service: bool,
     ) -> Self {
-        let wait = Arc::new(ServiceWait::new(Waiting::unseen(), None));
-        Self { name: name.into(), table, refresh, control: Handle::current(), is_service, wait }
+        let wait = ServiceWait::new(Waiting::unseen(), None);
+        let caller = Arc::new(Caller::new(Opened(table.clone()), wait, Arc::default()));
+        Self { name: name.into(), table, refresh, control: Handle::current(), is_service, caller }
     }
 
     /// The same table, reporting its waits to a task's node.
-    pub(super) fn for_task(&self, waits: &Waits, progress: &watch::Receiver<Progress>) -> Self {
-        let wait = ServiceWait::new(waits.place(), self.is_service.then(|| progress.clone()));
-        Self { wait: Arc::new(wait), ..self.clone() }
+    pub(super) fn for_task(&self, waits: &Waits, shared: &Shared) -> Self {
+        let wait = ServiceWait::new(waits.place(), self.is_service.then(|| shared.progress.clone()));
+        let caller = Caller::new(Opened(self.table.clone()), wait, shared.remote_calls.clone());
+        Self { caller: Arc::new(caller), ..self.clone() }
     }
 
     /// How long results are cached; `None` means until they are evicted.
@@ -62,31 +95,56 @@ impl Keyed {
     /// Fetches the rows with these keys, retrying on `Unavailable`: for a while, or without limit if it is a service.
     ///
     /// # Errors
-    /// The connector's error, with the table's name.
+    /// The connector's error, with the table's name. A key that makes a service fail is an error too.
     pub async fn find(&self, keys: RecordBatch) -> Result<Vec<RecordBatch>> {
+        let Found { rows, failed } = self.query(keys).await?;
+        let Some((_, error)) = failed.into_iter().next() else { return Ok(rows) };
+        Err(Error::runtime(codes::LOOKUP_STOPPED, error.message).at(format!("lookup {}", self.name)))
+    }
+
+    /// Like [`Self::find`], but lists the keys that make a service fail.
+    pub(crate) async fn query(&self, keys: RecordBatch) -> Result<Found> {
         let keyed = self.clone();
-        let asked = AbortOnDropHandle::new(self.control.spawn(async move { keyed.query(&keys).await }));
+        let asked = AbortOnDropHandle::new(self.control.spawn(async move {
+            if keyed.is_service { keyed.ask_service(&keys).await } else { keyed.ask_table(&keys).await }
+        }));
         let found = asked
             .await
             .map_err(|e| Error::runtime(codes::LOOKUP_STOPPED, "a table lookup was cancelled").because(e));
         found.and_then(|found| found).map_err(|e| e.at(format!("lookup {}", self.name)))
     }
 
-    async fn query(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
-        let mut backoff = Backoff::new(Retry::default());
-        let mut retries = 0_u32;
+    async fn ask_table(&self, keys: &RecordBatch) -> Result<Found> {
+        let (mut backoff, wait) = (Backoff::new(Retry::default()), self.caller.wait());
         loop {
-            match self.wait.watch(self.table.find(keys)).await? {
-                Ok(found) => {
-                    self.wait.answered();
-                    return Ok(found);
-                }
-                Err(error) if self.is_service && error.kind() == Kind::Unavailable => {
-                    self.wait.back_off(error, retries).await?;
-                    retries = retries.saturating_add(1);
+            match wait.watch(self.table.find(keys)).await? {
+                Ok(rows) => {
+                    wait.answered();
+                    return Ok(Found { rows, failed: Vec::new() });
                 }
                 Err(error) => tokio::time::sleep(backoff.after(error)?).await,
             }
         }
+    }
+
+    /// Splits a call that fails until single keys remain.
+    async fn ask_service(&self, keys: &RecordBatch) -> Result<Found> {
+        let (mut found, mut pending) = (Found::default(), vec![(0, keys.num_rows(), false)]);
+        while let Some((start, count, alone)) = pending.pop() {
+            let (error, alone) = match self.caller.call(&keys.slice(start, count), alone).await? {
+                Outcome::Answered(rows, _) => {
+                    found.rows.extend(rows);
+                    continue;
+                }
+                Outcome::Raised(error) => (error, false),
+                Outcome::Lost(error, _) => (error, true),
+            };
+            if count > 1 {
+                pending.extend(parts(count).map(|(from, length)| (start + from, length, alone)));
+            } else {
+                found.failed.push((start, error));
+            }
+        }
+        Ok(found)
     }
 }

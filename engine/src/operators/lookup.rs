@@ -156,7 +156,12 @@ impl Operator for Lookup {
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
         let current = self.index.current();
         let keys: Vec<_> = self.keys.iter().map(|&i| batch.rows().column(i).clone()).collect();
-        let found = current.index.probe(&self.types.fit(&keys)?)?;
+        let (keys, mut failed) = (self.types.fit(&keys)?, Failed::default());
+        if let Some(by_key) = &mut self.by_key {
+            failed.add(by_key.take_failed(&keys)?);
+        }
+        let (batch, keys) = failed.part(batch, keys, out)?;
+        let found = current.index.probe(&keys)?;
         let (batch, found) = self.settle(batch, found, out)?;
         if batch.is_empty() {
             return Ok(());

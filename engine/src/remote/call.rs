@@ -1,22 +1,47 @@
-//! One call to a remote transform, repeated until it is answered or its rows are shown to be at fault.
+//! One call to a service, repeated until it is answered or its rows are shown to be at fault.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::transform::{Answer, CallError, Transform};
-use conveyor_model::{Batch, Kind, Result};
+use conveyor_model::transform::CallError;
+use conveyor_model::{Kind, Result};
+use parking_lot::Mutex;
 use tokio::sync::RwLock;
 use tokio::time::Instant;
 
 use crate::service_wait::ServiceWait;
 
-/// A row becomes a dead letter after this many calls in a row were lost that had only this row and were alone in flight.
-const LOSSES: u32 = 3;
+/// Rows that fail together are split into this many calls. More than two, since each round may cost a restart of the service.
+const PARTS: usize = 8;
+/// A row is at fault if its call is lost once after each of these numbers of answered probes. They grow, so that a service that
+/// dies at regular intervals fails a probe.
+const PROBES: [u32; 3] = [1, 4, 16];
+
+/// The offset and length of each call into which a failed call with this many rows is split, from the last to the first.
+pub(crate) fn parts(rows: usize) -> impl Iterator<Item = (usize, usize)> {
+    let each = rows.div_ceil(PARTS);
+    (0..rows).step_by(each).rev().map(move |from| (from, each.min(rows - from)))
+}
+
+/// A service whose calls can be repeated and split.
+#[async_trait]
+pub(crate) trait Callee: Send + Sync {
+    type Rows: Clone + Send + Sync;
+    type Answer: Send;
+
+    fn count(rows: &Self::Rows) -> usize;
+
+    /// The first `count` rows.
+    fn head(rows: &Self::Rows, count: usize) -> Self::Rows;
+
+    async fn call(&self, rows: &Self::Rows) -> Result<Self::Answer, CallError>;
+}
 
 /// How a call has ended. The durations are those of the last attempt.
-pub(super) enum Outcome {
-    Answered(Answer, Duration),
+pub(crate) enum Outcome<A> {
+    Answered(A, Duration),
     /// Some of the rows cause an exception.
     Raised(RowError),
     /// The service died or hung while it had only these rows.
@@ -24,19 +49,29 @@ pub(super) enum Outcome {
 }
 
 /// Makes the calls of one subtask.
-pub(super) struct Caller {
-    pub(super) transform: Arc<dyn Transform>,
-    pub(super) wait: ServiceWait,
+pub(crate) struct Caller<S: Callee> {
+    service: S,
+    wait: ServiceWait,
     /// See [`Shared::remote_calls`](crate::task::Shared::remote_calls).
-    pub(super) exclusive: Arc<RwLock<()>>,
+    exclusive: Arc<RwLock<()>>,
+    /// A row of the last answered call. Unlike an empty call, it reaches the user's function and whatever that depends on.
+    probe: Mutex<Option<S::Rows>>,
 }
 
-impl Caller {
+impl<S: Callee> Caller<S> {
+    pub(crate) fn new(service: S, wait: ServiceWait, exclusive: Arc<RwLock<()>>) -> Self {
+        Self { service, wait, exclusive, probe: Mutex::new(None) }
+    }
+
+    pub(crate) fn wait(&self) -> &ServiceWait {
+        &self.wait
+    }
+
     /// Calls the service, at first together with other calls unless `alone`.
     ///
     /// # Errors
     /// What stops the pipeline.
-    pub(super) async fn call(&self, rows: &Batch, alone: bool) -> Result<Outcome> {
+    pub(crate) async fn call(&self, rows: &S::Rows, alone: bool) -> Result<Outcome<S::Answer>> {
         if !alone {
             let _shared = self.exclusive.read().await;
             match self.attempt(rows).await? {
@@ -46,26 +81,44 @@ impl Caller {
             }
         }
         let _alone = self.exclusive.write().await;
-        // Splitting harms no row, so one loss is reason enough for it.
-        let mut left = if rows.num_rows() == 1 { LOSSES } else { 1 };
+        if S::count(rows) > 1 {
+            // Splitting harms no row, so one loss is reason enough for it.
+            return self.attempt(rows).await;
+        }
+        let mut losses = 0;
         loop {
-            left -= 1;
+            let is_stable = self.answers_probes(rows, PROBES[losses]).await?;
             match self.attempt(rows).await? {
-                Outcome::Lost(..) if left > 0 => {}
+                Outcome::Lost(..) if !is_stable => losses = 0,
+                Outcome::Lost(..) if losses + 1 < PROBES.len() => losses += 1,
                 outcome => return Ok(outcome),
             }
         }
     }
 
+    /// Whether the service survives this many calls without the `suspect` row.
+    async fn answers_probes(&self, suspect: &S::Rows, count: u32) -> Result<bool> {
+        let probe = self.probe.lock().clone().unwrap_or_else(|| S::head(suspect, 0));
+        for _ in 0..count {
+            if let Outcome::Lost(..) = self.attempt(&probe).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Calls until the service has had the rows.
-    async fn attempt(&self, rows: &Batch) -> Result<Outcome> {
+    async fn attempt(&self, rows: &S::Rows) -> Result<Outcome<S::Answer>> {
         let mut retries = 0_u32;
         loop {
             let began = Instant::now();
-            let result = self.wait.watch(self.transform.call(rows)).await?;
+            let result = self.wait.watch(self.service.call(rows)).await?;
             let took = began.elapsed();
             let outcome = match result {
-                Ok(answer) => Outcome::Answered(answer, took),
+                Ok(answer) => {
+                    *self.probe.lock() = Some(S::head(rows, S::count(rows).min(1)));
+                    Outcome::Answered(answer, took)
+                }
                 Err(CallError::Raised(error)) => Outcome::Raised(error),
                 Err(CallError::Lost(error)) => {
                     // The pause keeps the next call from reaching a process that is still exiting.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::{RecordBatch, UInt32Array};
-use arrow::datatypes::SchemaRef;
+use arrow::array::{AsArray as _, RecordBatch, UInt32Array};
+use arrow::datatypes::{Int64Type, SchemaRef};
 use async_trait::async_trait;
 use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::dead_letter::RowError;
@@ -98,23 +98,16 @@ impl Service {
         state.in_flight -= 1;
         Ok(state.crashes == crashes)
     }
-}
 
-#[async_trait]
-impl Transform for Service {
-    fn limits(&self) -> Limits {
-        LIMITS
-    }
-
-    async fn call(&self, rows: &Batch) -> Result<Answer, CallError> {
-        assert!(rows.num_rows() <= LIMITS.rows);
+    /// The input row of each output row, and the rows that fail.
+    async fn answer(&self, ids: Vec<i64>) -> Result<(Vec<u32>, Vec<(u32, RowError)>), CallError> {
         let lost = || CallError::Lost(RowError::new("crashed", "the service died"));
         if !self.serve().await.map_err(CallError::Failed)? {
             return Err(lost());
         }
         let fate = self.0.lock().fate;
         let (mut from, mut failed) = (Vec::new(), Vec::new());
-        for (row, id) in (0..).zip(ids(rows)) {
+        for (row, id) in (0..).zip(ids) {
             match fate(id) {
                 Fate::Copies(copies) => from.extend(std::iter::repeat_n(row, copies)),
                 Fate::Fail => failed.push((row, RowError::new("failed", "a bad row"))),
@@ -126,6 +119,19 @@ impl Transform for Service {
                 Fate::Refuse => return Err(CallError::Failed(Error::bad_input("refused", "no transform"))),
             }
         }
+        Ok((from, failed))
+    }
+}
+
+#[async_trait]
+impl Transform for Service {
+    fn limits(&self) -> Limits {
+        LIMITS
+    }
+
+    async fn call(&self, rows: &Batch) -> Result<Answer, CallError> {
+        assert!(rows.num_rows() <= LIMITS.rows);
+        let (from, failed) = self.answer(ids(rows)).await?;
         let from = UInt32Array::from(from);
         let output = rows.take(&from).expect("the rows are there").rows().clone();
         Ok(Answer { rows: vec![(output, from)], failed })
@@ -135,7 +141,12 @@ impl Transform for Service {
 #[async_trait]
 impl KeyedTable for Service {
     async fn find(&self, _keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
-        self.serve().await.map(|_| Vec::new())
+        Err(Error::runtime("test", "a service gets `call`"))
+    }
+
+    /// It has no rows.
+    async fn call(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>, CallError> {
+        self.answer(keys.column(0).as_primitive::<Int64Type>().values().to_vec()).await.map(|_| Vec::new())
     }
 }
 

@@ -107,23 +107,61 @@ fn exceptions_and_crashes_cost_only_the_rows_that_cause_them() {
 }
 
 #[test]
+fn a_key_that_fails_a_lookup_costs_only_its_rows() {
+    paused(async {
+        let world = world(2000, 100);
+        world.service.0.lock().fate = |id| match id {
+            0 | 701 => Fate::Raise,
+            900 => Fate::Crash,
+            _ => Fate::Copies(1),
+        };
+        let mut plan = lookup(Mode::Job);
+        // Shorter than any query.
+        plan.lookups.get_mut("table").unwrap().refresh_ms = Some(1);
+        finish(world.start(&plan).await).await;
+        let letters: Vec<_> = world.dlq.letters().into_iter().map(|(_, id, code)| format!("{id} {code}")).collect();
+        assert_eq!(letters, ["0 raised", "701 raised", "900 crashed"]);
+        assert_eq!(world.rows("out"), world.expected(|id| ![0, 701, 900].contains(&id)));
+    });
+}
+
+#[test]
+fn no_row_is_blamed_while_the_service_dies_of_rows_that_it_has_answered() {
+    for plan in [transform(Mode::Job, 1), lookup(Mode::Job)] {
+        paused(async {
+            let world = world(20_000, 100);
+            let running = world.start(&plan).await;
+            while world.service.0.lock().calls < 6 {
+                running.rest(10).await;
+            }
+            world.service.0.lock().fate = |_| Fate::Crash;
+            running.rest(60_000).await;
+            assert!(wait(&running).unwrap().why.contains("the service died"));
+            assert!(world.service.0.lock().crashes > 50);
+            world.service.0.lock().fate = |_| Fate::Copies(1);
+            finish(running).await;
+            assert_eq!(world.dlq.letters(), []);
+            assert_eq!(world.rows("out"), world.expected(|_| true));
+        });
+    }
+}
+
+#[test]
 fn kills_of_the_service_and_of_the_pipeline_lose_nothing() {
     paused(async {
-        let world = world(30_000, 500);
-        world.target("out", |out| out.row_takes = Duration::from_millis(1));
+        let world = world(60_000, 500);
         world.service.0.lock().latency_ms = |_| 200;
         let plan = transform(Mode::Job, 1);
         let mut running = world.start(&plan).await;
         for kill in 0..20 {
-            // Kills come in pairs. A third before the service has answered would count against the row.
-            running.rest(if kill % 2 == 0 { 2000 } else { 150 } + kill * 137 % 300).await;
+            running.rest(150 + kill * 137 % 600).await;
             world.service.kill();
             if kill == 12 {
                 running.kill().await;
                 running = world.start(&plan).await;
             }
         }
-        assert!(world.rows("out").len() < 30_000, "all kills came before the end");
+        assert!(world.rows("out").len() < 60_000, "all kills came before the end");
         finish(running).await;
         assert_eq!(world.dlq.letters(), []);
         assert_eq!(world.rows("out"), world.expected(|_| true));

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::lookup::{KeyedTable, LookupRequest};
+use conveyor_model::transform::CallError;
 use conveyor_model::{Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
@@ -208,17 +209,17 @@ impl Table {
         Ok(rows::objects(keys)?.into_iter().enumerate().filter_map(record).collect())
     }
 
-    fn failed(&self, key: &Record, error: &RowError) -> Error {
+    fn failed(&self, key: &Record, error: &RowError) -> Failure {
         let key = crate::failure::quoted(&String::from_utf8_lossy(&key.key));
-        Error::runtime(codes::SERVICE_ROW_FAILED, format!("{} has no usable result for the key `{key}`", self.client.service))
-            .because(error.message.clone())
-            .help("correct the service or `schema`; as a step, `- grpc: {...}`, the lookup makes such rows dead letters")
+        let message = format!("{} has no usable result for the key `{key}`", self.client.service);
+        Failure::Raised(
+            Error::runtime(codes::SERVICE_ROW_FAILED, message)
+                .because(error.message.clone())
+                .help("correct the service or `schema`"),
+        )
     }
-}
 
-#[async_trait]
-impl KeyedTable for Table {
-    async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
+    async fn ask(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>, Failure> {
         let mut batches = Vec::new();
         for part in calls::parts(self.records(keys)?, self.client.most) {
             let mut found = Vec::new();
@@ -235,6 +236,17 @@ impl KeyedTable for Table {
             batches.push(incoming.rows);
         }
         Ok(batches)
+    }
+}
+
+#[async_trait]
+impl KeyedTable for Table {
+    async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
+        Ok(self.ask(keys).await?)
+    }
+
+    async fn call(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>, CallError> {
+        Ok(self.ask(keys).await?)
     }
 
     fn concurrency(&self) -> usize {

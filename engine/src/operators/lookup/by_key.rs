@@ -1,6 +1,6 @@
 //! A bounded cache for lookup tables that are queried by key.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array};
@@ -8,8 +8,10 @@ use arrow::compute::{cast, concat_batches, filter_record_batch, take};
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow_row::{RowConverter, SortField};
 use conveyor_model::credit::cost;
+use conveyor_model::dead_letter::RowError;
 use conveyor_model::step::LookupStep;
 use conveyor_model::{Clock, Error, Result};
+use parking_lot::Mutex;
 
 use super::super::layout::kernel;
 use super::index::Index;
@@ -22,6 +24,9 @@ use crate::operator::Fetch;
 const MOST_KEYS: usize = 1 << 16;
 /// Maximum bytes of cached rows.
 const MOST_BYTES: u64 = 64 << 20;
+
+/// The keys that have made a service fail, each as the first row of its batch that has it.
+type FailedKeys = Arc<Mutex<Vec<(usize, RowError)>>>;
 
 /// One subtask's cache.
 pub(super) struct ByKey {
@@ -36,6 +41,8 @@ pub(super) struct ByKey {
     since_us: u64,
     /// Keys of the last query.
     last_keys: usize,
+    /// Set from the query for a batch until that batch is processed.
+    fetched: Option<FailedKeys>,
     index: IndexHandle<Index>,
     clock: Arc<dyn Clock>,
 }
@@ -64,6 +71,7 @@ impl ByKey {
             since_us: clock.monotonic_us(),
             asked: HashSet::new(),
             last_keys: 0,
+            fetched: None,
             keyed,
             keys,
             clock,
@@ -85,6 +93,10 @@ impl ByKey {
     /// # Errors
     /// If the keys have other types.
     pub(super) fn fetch(&mut self, keys: &[ArrayRef]) -> Result<Option<Fetch>> {
+        // Even if the query took longer than `refresh`, its results serve the batch that it was made for.
+        if self.fetched.is_some() {
+            return Ok(None);
+        }
         let age_us = self.clock.monotonic_us().saturating_sub(self.since_us);
         if self.keyed.refresh().is_some_and(|refresh| u128::from(age_us) >= refresh.as_micros()) {
             self.forget()?;
@@ -102,17 +114,19 @@ impl ByKey {
             new = self.news(&encoded, whole);
         }
         self.last_keys = new.len();
-        let wanted = self.wanted(keys, new)?;
+        let (wanted, first_rows) = self.wanted(keys, new)?;
+        let failed = self.fetched.insert(FailedKeys::default()).clone();
         let (keyed, lookup, types, index) =
             (self.keyed.clone(), self.lookup.clone(), self.types.clone(), self.index.clone());
         Ok(Some(Box::pin(async move {
             if wanted.num_rows() == 0 {
                 return Ok(());
             }
-            let found = keyed.find(wanted).await?;
+            let found = keyed.query(wanted).await?;
+            failed.lock().extend(found.failed.into_iter().map(|(key, error)| (first_rows[key], error)));
             let known = index.current().rows.clone();
             let mut parts = vec![known.clone()];
-            for part in &found {
+            for part in &found.rows {
                 parts.push(as_planned(part, &known.schema(), &lookup.table)?);
             }
             let rows = concat_batches(&known.schema(), &parts).map_err(kernel)?;
@@ -120,6 +134,23 @@ impl ByKey {
             index.set(rows, built);
             Ok(())
         })))
+    }
+
+    /// The rows of the current batch whose key has failed. Such keys are not cached, since the cause may pass.
+    ///
+    /// # Errors
+    /// As for `fetch`.
+    pub(super) fn take_failed(&mut self, keys: &[ArrayRef]) -> Result<Vec<(usize, RowError)>> {
+        let failed = self.fetched.take().map(|failed| std::mem::take(&mut *failed.lock())).unwrap_or_default();
+        if failed.is_empty() {
+            return Ok(failed);
+        }
+        let encoded = self.converter.convert_columns(keys).map_err(kernel)?;
+        let errors: HashMap<_, _> = failed.into_iter().map(|(row, error)| (encoded.row(row), error)).collect();
+        for key in errors.keys() {
+            self.asked.remove(key.data());
+        }
+        Ok(encoded.iter().enumerate().filter_map(|(row, key)| Some((row, errors.get(&key)?.clone()))).collect())
     }
 
     /// Marks keys as queried and returns the row of each new key's first occurrence.
@@ -130,8 +161,8 @@ impl ByKey {
         new.map(|(row, _)| row as u32).collect()
     }
 
-    /// Casts keys to the table's types. A key that does not fit cannot match.
-    fn wanted(&self, keys: &[ArrayRef], rows: Vec<u32>) -> Result<RecordBatch> {
+    /// Casts keys to the table's types. A key that does not fit cannot match. Also returns the row of each remaining key.
+    fn wanted(&self, keys: &[ArrayRef], rows: Vec<u32>) -> Result<(RecordBatch, Vec<usize>)> {
         let rows = UInt32Array::from(rows);
         let column = |(key, field): (&ArrayRef, &Arc<arrow::datatypes::Field>)| {
             take(key, &rows, None).and_then(|key| cast(&key, field.data_type())).map_err(kernel)
@@ -141,7 +172,8 @@ impl ByKey {
             (0..rows.len()).map(|row| Some(columns.iter().all(|column| !column.is_null(row)))).collect();
         let nullable = self.keys.fields().iter().map(|field| field.as_ref().clone().with_nullable(true));
         let schema = Arc::new(Schema::new(nullable.collect::<Vec<_>>()));
-        RecordBatch::try_new(schema, columns).and_then(|all| filter_record_batch(&all, &fits)).map_err(kernel)
+        let wanted = RecordBatch::try_new(schema, columns).and_then(|all| filter_record_batch(&all, &fits));
+        Ok((wanted.map_err(kernel)?, fits.values().set_indices().map(|at| rows.value(at) as usize).collect()))
     }
 
     fn forget(&mut self) -> Result<()> {

@@ -4,9 +4,12 @@ use arrow::array::AsArray;
 use arrow::datatypes::Int64Type;
 use async_trait::async_trait;
 use conveyor_model::connector::{ConnectorSpec, Registry};
+use conveyor_model::dead_letter::RowError;
 use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use conveyor_model::plan::LookupPlan;
+use conveyor_model::service::ServiceRef;
 use conveyor_model::step::{LookupResult, LookupStep, OnMiss};
+use conveyor_model::transform::CallError;
 use parking_lot::Mutex;
 
 use super::*;
@@ -18,6 +21,8 @@ struct Squares {
     asked: Arc<Mutex<Vec<i64>>>,
     /// Number of queries that will still fail as unavailable.
     away: Arc<Mutex<u32>>,
+    /// If it is set, the table is a service, which raises an exception for this key.
+    raises: Arc<Mutex<Option<i64>>>,
 }
 
 static SPEC: ConnectorSpec = ConnectorSpec { name: "squares", doc: "For tests.", fields: &[] };
@@ -30,6 +35,10 @@ fn table() -> SchemaRef {
 impl LookupConnector for Squares {
     fn spec(&self) -> &'static ConnectorSpec {
         &SPEC
+    }
+
+    fn service(&self, _config: &serde_json::Value) -> Option<ServiceRef> {
+        self.raises.lock().map(|_| ServiceRef::Named("squares".into()))
     }
 
     async fn discover(&self, _request: &LookupRequest) -> Result<SchemaRef> {
@@ -49,6 +58,14 @@ impl LookupConnector for Squares {
 impl KeyedTable for Squares {
     fn concurrency(&self) -> usize {
         8
+    }
+
+    async fn call(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>, CallError> {
+        let bad = *self.raises.lock();
+        if keys.column(0).as_primitive::<Int64Type>().iter().any(|key| key == bad) {
+            return Err(CallError::Raised(RowError::new("raised", "a traceback")));
+        }
+        self.find(keys).await.map_err(CallError::Failed)
     }
 
     async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
@@ -89,25 +106,47 @@ async fn open(squares: &Squares, refresh_ms: Option<u64>, step: &LookupStep) -> 
     LookupTables::open(&[("squares".to_owned(), plan)].into(), [step], &registry).await
 }
 
+fn chain(tables: &LookupTables, clock: &Arc<TestClock>) -> (crate::chain::Chain, SchemaRef) {
+    let (input, output) =
+        (schema(&[("n", DataType::Int64)]), schema(&[("n", DataType::Int64), ("square", DataType::Int64)]));
+    let context = BuildContext {
+        subtask: 0,
+        parallelism: 1,
+        lookups: tables,
+        secrets: &OneKey,
+        clock: clock.clone(),
+        room: crate::state::MemoryBudget::default(),
+    };
+    let operator = build(&step(Op::Lookup(lookup()), &input, &output), &context).unwrap();
+    (crate::chain::Chain::new([(crate::testing::info("lookup"), operator)]), input)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_raises_fails_all_its_rows_and_is_asked_for_again() {
+    let squares = Squares::default();
+    *squares.raises.lock() = Some(4);
+    let tables = open(&squares, None, &lookup()).await.unwrap();
+    let (mut chain, input) = chain(&tables, &Arc::default());
+    for (found, failed) in [(vec![None, Some(4), Some(36)], 2), (vec![None, Some(4), Some(16), Some(36), Some(16)], 0)] {
+        let mut flow = crate::chain::Flow::default();
+        let keys = ints([None, Some(2), Some(4), Some(6), Some(4)]);
+        chain.on_batch(batch(&input, vec![keys]), &mut flow).await.unwrap();
+        let squares_found = flow.batches[0].rows().column(1).as_primitive::<Int64Type>();
+        assert_eq!(squares_found.iter().collect::<Vec<_>>(), found);
+        assert_eq!(flow.failed.iter().map(|(_, rows)| rows.errors.len()).sum::<usize>(), failed);
+        *squares.raises.lock() = Some(-1);
+    }
+    assert_eq!(*squares.asked.lock(), [2, 6, 4]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn each_key_is_asked_for_once_until_its_answer_is_too_old() {
     let squares = Squares::default();
     *squares.away.lock() = 2;
     let tables = open(&squares, Some(1000), &lookup()).await.unwrap();
     assert!(!tables.has("squares"), "nothing is to be refreshed");
-    let (input, output) =
-        (schema(&[("n", DataType::Int64)]), schema(&[("n", DataType::Int64), ("square", DataType::Int64)]));
     let clock = Arc::new(TestClock::default());
-    let context = BuildContext {
-        subtask: 0,
-        parallelism: 1,
-        lookups: &tables,
-        secrets: &OneKey,
-        clock: clock.clone(),
-        room: crate::state::MemoryBudget::default(),
-    };
-    let operator = build(&step(Op::Lookup(lookup()), &input, &output), &context).unwrap();
-    let mut chain = crate::chain::Chain::new([(crate::testing::info("lookup"), operator)]);
+    let (mut chain, input) = chain(&tables, &clock);
     for (rows, found, asked) in [
         (vec![Some(2), Some(3), None, Some(2)], vec![Some(4), None, None, Some(4)], vec![2, 3]),
         (vec![Some(3), Some(4), Some(2)], vec![None, Some(16), Some(4)], vec![2, 3, 4]),

@@ -100,6 +100,23 @@ fn an_exception_is_a_dead_letter_that_is_replayed_after_the_repair() {
 }
 
 #[test]
+fn an_exception_in_a_lookup_is_a_dead_letter_that_is_replayed_after_the_repair() {
+    let rig = job(0..20, "");
+    let services = Services::start(&rig, ["lookup:raises", "lookup:right"]);
+    let step =
+        |index: usize| format!("lookup: {{grpc: {{endpoint: '{}'}}, on: id}}", services.addresses[index]);
+    set_step(&rig, &step(0));
+    rig.ok(&["run", MANIFEST]);
+    assert_eq!(ids(&rig), (0..20).filter(|id| *id != 7).collect::<Vec<_>>());
+    assert!(only_letter(&rig, "service-exception").contains("ValueError: seven is unlucky"));
+
+    set_step(&rig, &step(1));
+    rig.replay();
+    assert_each_once(ids(&rig), 20);
+    assert!(written(&rig).iter().all(|row| id(row) % 2 != 1 || row["square"] == id(row).pow(2)));
+}
+
+#[test]
 fn a_row_that_crashes_the_process_is_a_dead_letter() {
     let run = json!([interpreter(), script("services.py"), "transform:crashes"]);
     let rig = job(7..9, &format!("command: {{run: {run}}}"));

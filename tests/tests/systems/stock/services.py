@@ -137,6 +137,8 @@ class Lookup(Service):
     schema = pa.schema({"id": pa.int64(), "square": pa.int64()})
 
     def answer(self, context: flight.ServerCallContext, call: Json, rows: pa.Table) -> tuple[pa.Table | None, list[Json]]:
+        if self.variant == "raises" and BAD_ID in rows["id"].to_pylist():
+            raise ValueError("seven is unlucky")
         ids = [id + 100 * (self.variant == "other-keys") for id in rows["id"].to_pylist() if id % 2 == 1]
         return pa.table({"id": ids, "square": [id * id for id in ids]}, self.schema), []
 

@@ -88,6 +88,11 @@ pub(crate) fn unavailable(message: impl Into<String>) -> Error {
     Error::new(Kind::Unavailable, codes::SERVICE_UNAVAILABLE, message)
 }
 
+/// Whether a source or an effect is called again after this error. It has no row to blame for an exception.
+pub(crate) fn is_retried(error: &Error) -> bool {
+    error.kind() == Kind::Unavailable || error.code() == codes::SERVICE_EXCEPTION
+}
+
 /// Shortens a service's text in the middle: tracebacks have their point at one end or the other.
 pub(crate) fn quoted(text: &str) -> String {
     let text = text.trim();

@@ -96,10 +96,12 @@ impl Outage {
         Self { waiting: waiting.another(), failures: 0 }
     }
 
-    /// Waits before the next attempt. The first error stays the reason: later ones only say that nothing listens.
+    /// Waits before the next attempt. A later error replaces the reason only if it says more than that the service is down.
     pub(crate) async fn pause(&mut self, error: Error) {
         if self.failures == 0 {
             tracing::warn!(%error, "waiting for a service");
+        }
+        if self.failures == 0 || error.kind() != Kind::Unavailable {
             self.waiting.begin(&error);
         }
         tokio::time::sleep(RETRY.delay(self.failures)).await;

@@ -8,7 +8,7 @@ use arrow::datatypes::SchemaRef;
 use arrow_flight::{FlightData, Ticket};
 use conveyor_model::plan::Mode;
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Kind, Result};
+use conveyor_model::{Error, Result};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use serde_json::Value;
@@ -16,11 +16,10 @@ use tonic::Streaming;
 
 use super::client::{Client, Role, action_of, run_action, stub};
 use super::decode::Decoder;
-use crate::codes;
 use crate::contract::{Progress, ReadRequest, RejectedRecord, action, to_json};
-use crate::failure::{Failure, unavailable};
+use crate::failure::{Failure, is_retried, unavailable};
 use crate::pool::Lease;
-use crate::service::{Outage, until_available};
+use crate::service::Outage;
 
 /// How long a new call must stay open for an outage to count as over.
 const RECOVERED_AFTER: Duration = Duration::from_secs(5);
@@ -57,8 +56,7 @@ impl Split {
     /// Its chunks, up to the one that is `done`. Dropping the stream cancels the call.
     pub(super) fn chunks(self) -> BoxStream<'static, Result<Chunk>> {
         if self.client.role == Role::Effect {
-            return futures::stream::once(async move { until_available(&self.waiting, || self.run()).await })
-                .boxed();
+            return futures::stream::once(async move { self.run().await }).boxed();
         }
         let next = |state: Option<(Self, Option<Reading>)>| async move {
             let (mut split, mut reading) = state?;
@@ -70,6 +68,18 @@ impl Split {
     }
 
     async fn run(&self) -> Result<Chunk> {
+        let mut outage = None;
+        loop {
+            match recovering(self.run_once(), &mut outage).await {
+                Err(error) if is_retried(&error) => {
+                    outage.get_or_insert_with(|| Outage::new(&self.waiting)).pause(error).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn run_once(&self) -> Result<Chunk> {
         let (lease, _) = self.client.pick().await?;
         let request = lease.endless_request(action_of(action::RUN, &self.client.stage()?));
         run_action(&lease, request).await?;
@@ -84,9 +94,9 @@ impl Split {
                     self.position = chunk.position.clone().or(self.position.take());
                     return Ok(chunk);
                 }
-                Err(failure) => conveyor_model::Error::from(failure),
+                Err(failure) => Error::from(failure),
             };
-            if error.kind() != Kind::Unavailable && error.code() != codes::SERVICE_EXCEPTION {
+            if !is_retried(&error) {
                 return Err(error.in_split(&self.name));
             }
             *reading = None;
@@ -107,16 +117,8 @@ impl Split {
         decoder.reset();
         let mut chunk = Chunk { split: self.name.clone(), ..Chunk::default() };
         while chunk.position.is_none() && !chunk.done {
-            let mut message = std::pin::pin!(lease.step(messages.message()));
-            // A call that stays open is a source without new rows, not one that is down.
-            let message = match tokio::time::timeout(RECOVERED_AFTER, &mut message).await {
-                Ok(message) => message?,
-                Err(_) => {
-                    *outage = None;
-                    message.await?
-                }
-            };
-            let message = message
+            let message = recovering(lease.step(messages.message()), outage)
+                .await?
                 .ok_or_else(|| unavailable(format!("{} ended a read without `done`", self.client.service)))?;
             let (rows, progress) = decoder.decode::<Progress>(message)?;
             chunk.rows.extend(rows.map(|rows| decoder.fit(&self.schema, &rows)).transpose()?);
@@ -141,4 +143,14 @@ impl Split {
         let messages = lease.step(stub(&lease).do_get(request)).await?.into_inner();
         Ok(Reading { lease, messages, decoder: Decoder::new(calls.max_answer_bytes) })
     }
+}
+
+/// Awaits a call, and ends the outage if it stays open: that is an effect at work or a source without new rows.
+async fn recovering<T>(call: impl Future<Output = T>, outage: &mut Option<Outage>) -> T {
+    let mut call = std::pin::pin!(call);
+    if let Ok(result) = tokio::time::timeout(RECOVERED_AFTER, &mut call).await {
+        return result;
+    }
+    *outage = None;
+    call.await
 }

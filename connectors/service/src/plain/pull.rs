@@ -7,7 +7,7 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::source::{Read, Source, SourceContext};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Kind, Positions, Result};
+use conveyor_model::{Epoch, Error, Positions, Result};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -17,7 +17,7 @@ use super::wire::source::source_service_client::SourceServiceClient;
 use super::wire::source::{AckRequest, PullRequest, PullResponse};
 use super::{IDLE, RETRY, calls};
 use crate::Service;
-use crate::failure::{Failure, row_error, unavailable};
+use crate::failure::{Failure, is_retried, row_error, unavailable};
 
 pub(super) const NAME: &str = "SourceService";
 
@@ -66,7 +66,7 @@ struct Puller {
     waiting: Arc<Waiting>,
 }
 
-/// Pulls once, waiting while the service is unavailable.
+/// Pulls once, waiting while the service is unavailable or raises exceptions.
 async fn pull(
     service: Service,
     request: PullRequest,
@@ -79,7 +79,7 @@ async fn pull(
     let mut retries = 0;
     loop {
         match try_pull(&service, request.clone()).await.map_err(Error::from) {
-            Err(error) if error.kind() == Kind::Unavailable => waiting.begin(row_error(&error).message),
+            Err(error) if is_retried(&error) => waiting.begin(row_error(&error).message),
             other => {
                 waiting.end();
                 return other;

@@ -35,6 +35,8 @@ pub(super) struct State {
     pub(super) acks: Vec<(String, Value)>,
     pub(super) reads: usize,
     pub(super) runs: usize,
+    /// Whether a side effect raises an exception.
+    pub(super) raises: bool,
     pub(super) authorization: Option<String>,
 }
 
@@ -119,6 +121,7 @@ impl FlightService for Fake {
                 state.acks.push((ack.split, ack.position));
                 None
             }
+            _ if state.raises => return Err(Status::unknown("Traceback")),
             _ => {
                 state.runs += 1;
                 None

@@ -1,6 +1,7 @@
 //! Sources, side effects, lookups and sinks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{AsArray as _, RecordBatch};
 use arrow::datatypes::Int64Type;
@@ -11,6 +12,7 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{SinkConnector, SinkContext, SinkRequest};
 use conveyor_model::source::{DiscoverRequest, Read, Source, SourceConnector, SourceContext};
+use conveyor_model::waits::Waits;
 use conveyor_model::{Batch, Epoch, Incarnation, Origin, PipelineId, Positions};
 use futures::FutureExt as _;
 use serde_json::{Value, json};
@@ -107,6 +109,23 @@ async fn a_side_effect_that_has_ended_does_not_run_again() {
         positions = effect.positions();
         assert_eq!(fake.state.lock().runs, 1);
     }
+}
+
+#[tokio::test]
+async fn a_side_effect_that_raises_is_shown_and_run_again() {
+    let fake = Fake::new("effect", &rows(0, 0));
+    fake.state.lock().raises = true;
+    let (mut effect, waits) = (open_source(&fake.serve().await, Positions::new()).await, Waits::default());
+    effect.set_waiting(waits.place());
+    let both = async {
+        while !waits.longest().is_some_and(|wait| wait.why.contains("Traceback")) {
+            assert!(matches!(effect.read().await.unwrap(), Read::Idle));
+        }
+        fake.state.lock().raises = false;
+        read_all(&mut *effect).await
+    };
+    assert!(tokio::time::timeout(Duration::from_secs(120), both).await.unwrap().is_empty());
+    assert_eq!((fake.state.lock().runs, waits.longest()), (1, None));
 }
 
 fn ids(rows: &RecordBatch) -> &[i64] {

@@ -8,7 +8,7 @@ use conveyor_epoch::Backoff;
 use conveyor_model::credit::{FIRST_WINDOW, MIN_COST, Window};
 use conveyor_model::dead_letter::DeadLetterContext;
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Outlet};
-use conveyor_model::plan::{Node, NodeInput, NodeOutput, Partition, Plan, SourcePlan};
+use conveyor_model::plan::{Node, NodeInput, NodeOutput, Partition, Plan, Retry, SourcePlan};
 use conveyor_model::source::{Source, SourceContext};
 use conveyor_model::step::Step;
 use conveyor_model::{Error, Result, TaskId, level};
@@ -363,6 +363,7 @@ impl Builder<'_> {
             }
         };
         opened.set_waiting(waits.place());
+        opened.set_row_retry(Retry { max_retries: self.plan().dlq.max_retries, ..sink.retry });
         // The node is not named after the sink if a source or step already has that name.
         let waiting = waits.place();
         let info = StepInfo { id: node.name.as_str().into(), name: sink.name.as_str().into() };

@@ -10,7 +10,7 @@ use crate::connector::{ConnectorSpec, Probe, released};
 use crate::dead_letter::RowError;
 use crate::life::Holder;
 use crate::manifest::StagedRef;
-use crate::plan::{Delivery, Mode};
+use crate::plan::{Delivery, Mode, Retry};
 use crate::service::ServiceRef;
 use crate::waits::Waiting;
 use crate::{Batch, Clock, Epoch, Error, Incarnation, PipelineId, Result, codes};
@@ -54,6 +54,10 @@ pub trait Sink: Send {
 
     /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first write.
     fn set_waiting(&mut self, _waiting: Waiting) {}
+
+    /// Says how often, and after which delays, a row that the target rejects for now is sent again before it is
+    /// [`Refused`]. Called before the first write.
+    fn set_row_retry(&mut self, _retry: Retry) {}
 }
 
 /// How many of a pipeline's published rows a target holds, according to its ledger.

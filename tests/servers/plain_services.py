@@ -42,11 +42,15 @@ def user(number: int, source_id: str = "") -> Any:
 class Users(source_grpc.SourceServiceServicer):  # type: ignore[name-defined]
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.has_raised = False
 
     def Describe(self, request: Any, context: Any) -> Any:
         return source.SourceDescription(name="kafka-users")
 
     def Pull(self, request: Any, context: Any) -> Any:
+        if request.config.get("flaky") and not self.has_raised:
+            self.has_raised = True
+            raise ValueError("the first pull fails")
         start = int(request.position or 0)
         end = min(start + min(request.max_records, 16), USERS)
         return source.PullResponse(records=map(user, range(start, end)), position=str(end), done=end == USERS)
@@ -89,26 +93,28 @@ class Copies(transform_grpc.TransformServiceServicer):  # type: ignore[name-defi
 
 
 class Geo(lookup_grpc.LookupServiceServicer):  # type: ignore[name-defined]
-    """Knows all users but number 3."""
+    """Knows all users but number 3, and fails user 8 if `config` has `picky`."""
 
     def BatchLookup(self, request: Any, context: Any) -> Any:
         response = lookup.BatchLookupResponse()
         for record in request.records:
             number = json.loads(record.payload)["id"]
             result = response.results.add(original_id=record.id, status=lookup.LOOKUP_STATUS_NOT_FOUND)
-            if number != 3:
+            if number == 8 and "picky" in str(context.invocation_metadata()):
+                result.status, result.error_message = lookup.LOOKUP_STATUS_ERROR, "user 8 is secret"
+            elif number != 3:
                 result.status = lookup.LOOKUP_STATUS_FOUND
                 result.lookup_data["city"] = f"city {number}".encode()
         return response
 
 
 class Analytics(sink_grpc.SinkServiceServicer):  # type: ignore[name-defined]
-    """Rejects user 6, asks for user 7 a second time, and writes only when it is flushed."""
+    """Rejects user 6, asks for user 7 again `config.busy` times (once by default), and writes only when it is flushed."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.buffer: list[str] = []
-        self.has_asked = False
+        self.asked = 0
 
     def WriteBatch(self, request: Any, context: Any) -> Any:
         response = sink.WriteBatchResponse(status=sink.WRITE_STATUS_PENDING)
@@ -117,9 +123,9 @@ class Analytics(sink_grpc.SinkServiceServicer):  # type: ignore[name-defined]
             fields = json.loads(record.payload)
             if fields["id"] == 6:
                 response.results.add(record_id=record.id, error="user 6 is too large")
-            elif fields["id"] == 7 and not self.has_asked:
-                self.has_asked = True
-                response.results.add(record_id=record.id, error="busy", retryable=True)
+            elif fields["id"] == 7 and self.asked < int(config.get("busy", 1)):
+                self.asked += 1
+                response.results.add(record_id=record.id, error=f"busy {self.asked} times", retryable=True)
             else:
                 fields |= {"type": record.record_type, "key": record.key.hex(), "time": record.event_time.seconds}
                 fields |= {"identity": record.id.idempotency_key.decode(), **record.metadata, **config}

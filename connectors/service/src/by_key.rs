@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use conveyor_model::hash::{fnv1a, mix64};
 use conveyor_model::lookup::KeyedTable;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::plan::Retry;
 use conveyor_model::sink::{Refused, Sink};
 use conveyor_model::transform::{Answer, CallError, Limits, Transform};
 use conveyor_model::waits::Waiting;
@@ -187,5 +188,9 @@ impl Sink for ByKey<Box<dyn Sink>> {
 
     fn set_waiting(&mut self, waiting: Waiting) {
         self.parts.iter_mut().for_each(|part| part.set_waiting(waiting.another()));
+    }
+
+    fn set_row_retry(&mut self, retry: Retry) {
+        self.parts.iter_mut().for_each(|part| part.set_row_retry(retry));
     }
 }

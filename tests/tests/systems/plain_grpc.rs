@@ -200,6 +200,26 @@ fn conditions_test_metadata_and_a_schema_reads_payloads() {
 }
 
 #[test]
+fn failures_of_a_source_a_keyed_lookup_and_a_sink_cost_only_their_rows() {
+    let mut rig = Rig::new(Form::Run, &[]);
+    let services = Services::start(&rig);
+    rig.manifest(&services.fill(
+        "mode: job
+dlq: {maxRatio: 1.0, maxRetries: 6, retryBackoffMs: 1}
+source: {name: users, grpc: {endpoint: '<users>', config: {flaky: true}}, schema: {id: int64}}
+steps: [{lookup: {grpc: {endpoint: '<geo>', config: {picky: true}}, schema: {id: int64, city: string}, on: id}}]
+sink: {name: analytics, grpc: {endpoint: '<analytics>', config: {busy: 100}}}",
+    ));
+    rig.start();
+    rig.finish();
+    assert_eq!(ids(&written(&rig)), (0..100).filter(|id| ![6, 7, 8].contains(id)).collect::<Vec<u64>>());
+    let letters = letters(&rig);
+    assert_eq!(letters.len(), 3, "{letters:?}");
+    assert_eq!(letters[0], "service-row-failed: busy 7 times");
+    assert!(letters[1].ends_with("for the key `8`: user 8 is secret"), "{letters:?}");
+}
+
+#[test]
 fn a_source_registers_and_pushes_and_its_dead_letters_are_replayed() {
     let address = free_address().unwrap().to_string();
     let mut rig = Rig::new(Form::Run, &[("FLIGHT_ADDRESS", &address)]);

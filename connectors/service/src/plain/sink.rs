@@ -6,6 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::plan::Retry;
+use conveyor_model::retry::RetryPolicy;
 use conveyor_model::sink::{Refused, Sink, SinkRequest};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Kind, Result};
@@ -20,8 +22,8 @@ use super::{RETRY, rows};
 use crate::Service;
 use crate::failure::{Failure, row_error, unavailable};
 
-/// How often a record is sent again if it is `retryable`, or if the service dies or times out while it has it.
-const RETRIES: u32 = 4;
+/// How often a record is sent again if the service dies or times out while it has it.
+const RETRIES_AFTER_LOSS: u32 = 4;
 /// Rows that are worth collecting for one round trip.
 const GATHERED_ROWS: usize = 1024;
 
@@ -47,7 +49,7 @@ pub(super) async fn describe(service: &Service, request: &SinkRequest) -> Result
 }
 
 pub(super) fn open(service: Service, name: Arc<str>) -> Box<dyn Sink> {
-    Box::new(Writer { service, name, waiting: Waiting::unseen(), bytes: 0 })
+    Box::new(Writer { service, name, retry: Retry::default(), waiting: Waiting::unseen(), bytes: 0 })
 }
 
 fn write_request(service: &Service, name: &str, part: &Part) -> WriteBatchRequest {
@@ -62,6 +64,8 @@ fn write_request(service: &Service, name: &str, part: &Part) -> WriteBatchReques
 struct Writer {
     service: Service,
     name: Arc<str>,
+    /// For records that are `retryable`.
+    retry: Retry,
     waiting: Waiting,
     bytes: u64,
 }
@@ -133,35 +137,43 @@ impl Sink for Writer {
         let rows::Outgoing { records, mut refused } = rows::encode(&batch)?;
         self.bytes += records.iter().map(|(_, record)| record.payload.len() as u64).sum::<u64>();
         let parts = calls::parts(records, self.service.settings.calls.max_batch_rows);
-        // A stack, with the retries that each part has had.
-        let mut open: Vec<(Part, u32)> = parts.into_iter().rev().map(|part| (part, 0)).collect();
-        while let Some((mut part, retries)) = open.pop() {
-            let delay = retries.checked_sub(1).map_or(Duration::ZERO, |before| RETRY.delay(before));
-            if !delay.is_zero() {
-                tokio::time::sleep(delay).await;
-            }
+        let Retry { max_retries, base_ms, max_ms } = self.retry;
+        let backoff = RetryPolicy::new(Duration::from_millis(base_ms), Duration::from_millis(max_ms));
+        // A stack, with the retries and the lost calls that each part has had.
+        let mut open: Vec<(Part, u32, u32)> = parts.into_iter().rev().map(|part| (part, 0, 0)).collect();
+        while let Some((mut part, retries, losses)) = open.pop() {
             match self.send_when_available(&part).await {
                 Ok(results) => {
+                    self.waiting.answered();
                     let mut again = Part::new();
                     for ((row, record), result) in part.into_iter().zip(results) {
                         match result {
                             Written::Yes => {}
-                            Written::Retryable(_) if retries < RETRIES => again.push((row, record)),
+                            Written::Retryable(error) if retries < max_retries => {
+                                if again.is_empty() {
+                                    self.waiting.begin(format!("a record is sent again: {}", error.message));
+                                }
+                                again.push((row, record));
+                            }
                             Written::Retryable(error) | Written::No(error) => refused.push((row, error)),
                         }
                     }
-                    open.extend((!again.is_empty()).then_some((again, retries + 1)));
+                    if !again.is_empty() {
+                        tokio::time::sleep(backoff.delay(retries)).await;
+                        open.push((again, retries + 1, 0));
+                    }
                 }
                 Err(Failure::Failed(error)) => return Err(error),
-                Err(Failure::Lost(_)) if part.len() == 1 && retries < RETRIES => {
-                    open.push((part, retries + 1))
+                Err(Failure::Lost(_)) if part.len() == 1 && losses < RETRIES_AFTER_LOSS => {
+                    tokio::time::sleep(RETRY.delay(losses)).await;
+                    open.push((part, retries, losses + 1));
                 }
                 Err(Failure::Raised(error) | Failure::Lost(error)) if part.len() == 1 => {
                     refused.push((part[0].0, row_error(&error)));
                 }
                 Err(Failure::Raised(_) | Failure::Lost(_)) => {
                     let second = part.split_off(part.len() / 2);
-                    open.extend([(second, 0), (part, 0)]);
+                    open.extend([(second, retries, 0), (part, retries, 0)]);
                 }
             }
         }
@@ -183,6 +195,10 @@ impl Sink for Writer {
 
     fn set_waiting(&mut self, waiting: Waiting) {
         self.waiting = waiting;
+    }
+
+    fn set_row_retry(&mut self, retry: Retry) {
+        self.retry = retry;
     }
 }
 

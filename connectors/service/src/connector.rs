@@ -143,15 +143,11 @@ impl SourceConnector for Connector {
     }
 
     fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
+        let json = crate::plain::rereader(context)?;
         if (self.parse)(&context.config)?.protocol == Some(Protocol::Plain) {
-            return crate::plain::rereader(context);
+            return Ok(json);
         }
-        Err(Error::bad_input(
-            crate::codes::NO_REREADER,
-            "only the service can parse the records that it has rejected",
-        )
-        .at(&context.name)
-        .help("correct them at their origin, so that they are read again"))
+        Ok(Box::new(flight::rejected::Corrected(json)))
     }
 
     async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {

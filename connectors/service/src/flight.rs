@@ -5,6 +5,7 @@ pub(crate) mod decode;
 pub(crate) mod encode;
 mod ledger;
 mod lookup;
+pub(crate) mod rejected;
 mod sink;
 mod source;
 mod split;

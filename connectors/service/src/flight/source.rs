@@ -32,8 +32,8 @@ use crate::service::until_available;
 const IDLE_AFTER: Duration = Duration::from_millis(100);
 /// Splits that a subtask of a job reads at a time. Streams, and sources with an event time, read all.
 const OPEN_SPLITS: usize = 4;
-/// [`RowRef::sub`] of rejected records, which are numbered apart from the rows.
-const REJECTED: u32 = u32::MAX;
+/// [`RowRef::position`] of a split's first rejected record. No row has it, and JSON tools keep all its digits.
+const FIRST_REJECTED: u64 = 1_000_000_000_000_000;
 
 /// The stored position of a split. The counts give each row its identity.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -169,10 +169,10 @@ impl Reader {
         let rows = pick(&all, &self.schema)?;
         let (source, split): (_, Arc<str>) = (self.context.name.clone(), chunk.split.as_str().into());
         let place = self.places.entry(chunk.split).or_default();
-        let rejected: Vec<_> = (place.rejected..)
+        let rejected: Vec<_> = (FIRST_REJECTED + place.rejected..)
             .zip(chunk.rejected)
             .map(|(position, record)| Rejected {
-                row: RowRef { source: source.clone(), split: split.clone(), position, sub: REJECTED },
+                row: RowRef { source: source.clone(), split: split.clone(), position, sub: 0 },
                 error: RowError::new(codes::SERVICE_ROW_FAILED, quoted(&record.message)),
                 bytes: record.record.0,
             })

@@ -39,12 +39,12 @@ fn read(state: &mut State, request: &ReadRequest) -> Messages {
     messages
 }
 
-async fn open_source(endpoint: &str, restore: Positions) -> Box<dyn Source> {
+async fn source_context(endpoint: &str, restore: Positions) -> SourceContext {
     let config = json!({"endpoint": endpoint});
     let request = DiscoverRequest { name: "in".into(), config, declared: Vec::new(), mode: Mode::Job };
     let examined = grpc().examine(&request).await.unwrap();
     let schema = examined.discovered.schema;
-    let context = SourceContext {
+    SourceContext {
         pipeline: PipelineId::new("default", "test"),
         name: request.name,
         config: examined.config,
@@ -58,8 +58,11 @@ async fn open_source(endpoint: &str, restore: Positions) -> Box<dyn Source> {
         batch_rows: 100,
         restore,
         clock: Arc::new(TestClock::default()),
-    };
-    SourceConnector::open(&*grpc(), context).await.unwrap()
+    }
+}
+
+async fn open_source(endpoint: &str, restore: Positions) -> Box<dyn Source> {
+    SourceConnector::open(&*grpc(), source_context(endpoint, restore).await).await.unwrap()
 }
 
 async fn read_all(source: &mut dyn Source) -> Vec<String> {
@@ -97,6 +100,21 @@ async fn a_source_resumes_after_a_broken_read_and_acknowledges_once_after_the_co
     let mut resumed = open_source(&endpoint, serde_json::from_str(stored).unwrap()).await;
     assert_eq!(read_all(&mut *resumed).await, show(&rows(40, 20)));
     assert_eq!(resumed.positions(), positions);
+}
+
+#[tokio::test]
+async fn a_rejected_record_is_replayed_only_once_it_is_corrected() {
+    let fake = Fake::new("source", &rows(0, 0).project(&[0]).unwrap());
+    let context = source_context(&fake.serve().await, Positions::new()).await;
+    let mut reader = grpc().rereader(&context, "default").unwrap();
+    let read = reader.reread(&r#"{"correctedRow": {"id": 5}}"#.into()).unwrap();
+    assert_eq!((ids(&read.rows), read.rejected.len()), (&[5][..], 0));
+    for record in ["5;x", r#"{"id": 5}"#, r#"[{"id": 5}]"#, r#"{"correctedRow": {"id": "x"}}"#] {
+        let read = reader.reread(&record.into()).unwrap();
+        let (error, bytes) = &read.rejected[0];
+        assert_eq!((read.rows.num_rows(), &bytes[..]), (0, record.as_bytes()));
+        assert_ne!(error.message.contains("correctedRow"), record.contains("correctedRow"), "{error:?}");
+    }
 }
 
 #[tokio::test]

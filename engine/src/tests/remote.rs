@@ -119,7 +119,8 @@ fn a_key_that_fails_a_lookup_costs_only_its_rows() {
         // Shorter than any query.
         plan.lookups.get_mut("table").unwrap().refresh_ms = Some(1);
         finish(world.start(&plan).await).await;
-        let letters: Vec<_> = world.dlq.letters().into_iter().map(|(_, id, code)| format!("{id} {code}")).collect();
+        let letters: Vec<_> =
+            world.dlq.letters().into_iter().map(|(_, id, code)| format!("{id} {code}")).collect();
         assert_eq!(letters, ["0 raised", "701 raised", "900 crashed"]);
         assert_eq!(world.rows("out"), world.expected(|id| ![0, 701, 900].contains(&id)));
     });

@@ -161,8 +161,12 @@ static DLQ: Table = Table {
             "Local folder or object store URL; next to the pipeline's state by default.",
         ),
         key("sink", Shape::Name, "Name of a Sink object that also gets a row for each dead letter."),
-        key("maxRetries", RETRIES, "Number of failed replays after which a row is skipped, and of retries of a record that a plain gRPC \
-             sink reports as `retryable`; 3 by default."),
+        key(
+            "maxRetries",
+            RETRIES,
+            "Number of failed replays after which a row is skipped, and of retries of a record that a plain gRPC \
+             sink reports as `retryable`; 3 by default.",
+        ),
         key(
             "maxRatio",
             Shape::Number { min: 0.0, max: 1.0 },

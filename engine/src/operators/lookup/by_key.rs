@@ -141,16 +141,22 @@ impl ByKey {
     /// # Errors
     /// As for `fetch`.
     pub(super) fn take_failed(&mut self, keys: &[ArrayRef]) -> Result<Vec<(usize, RowError)>> {
-        let failed = self.fetched.take().map(|failed| std::mem::take(&mut *failed.lock())).unwrap_or_default();
+        let failed =
+            self.fetched.take().map(|failed| std::mem::take(&mut *failed.lock())).unwrap_or_default();
         if failed.is_empty() {
             return Ok(failed);
         }
         let encoded = self.converter.convert_columns(keys).map_err(kernel)?;
-        let errors: HashMap<_, _> = failed.into_iter().map(|(row, error)| (encoded.row(row), error)).collect();
+        let errors: HashMap<_, _> =
+            failed.into_iter().map(|(row, error)| (encoded.row(row), error)).collect();
         for key in errors.keys() {
             self.asked.remove(key.data());
         }
-        Ok(encoded.iter().enumerate().filter_map(|(row, key)| Some((row, errors.get(&key)?.clone()))).collect())
+        Ok(encoded
+            .iter()
+            .enumerate()
+            .filter_map(|(row, key)| Some((row, errors.get(&key)?.clone())))
+            .collect())
     }
 
     /// Marks keys as queried and returns the row of each new key's first occurrence.

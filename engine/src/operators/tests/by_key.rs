@@ -127,7 +127,9 @@ async fn a_key_that_raises_fails_all_its_rows_and_is_asked_for_again() {
     *squares.raises.lock() = Some(4);
     let tables = open(&squares, None, &lookup()).await.unwrap();
     let (mut chain, input) = chain(&tables, &Arc::default());
-    for (found, failed) in [(vec![None, Some(4), Some(36)], 2), (vec![None, Some(4), Some(16), Some(36), Some(16)], 0)] {
+    for (found, failed) in
+        [(vec![None, Some(4), Some(36)], 2), (vec![None, Some(4), Some(16), Some(36), Some(16)], 0)]
+    {
         let mut flow = crate::chain::Flow::default();
         let keys = ints([None, Some(2), Some(4), Some(6), Some(4)]);
         chain.on_batch(batch(&input, vec![keys]), &mut flow).await.unwrap();

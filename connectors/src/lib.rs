@@ -56,6 +56,7 @@ connectors! {
     postgres if "postgres",
     service if "service",
     stdio if "stdio",
+    wasm if "wasm",
 }
 
 /// Points in the connectors at which a test can stop the process, with the cargo feature `failpoints`.

@@ -68,6 +68,11 @@ pub trait LookupConnector: Send + Sync {
         None
     }
 
+    /// Whether it is registered only for [`Self::as_transform`]. Manifests then cannot use it as a lookup.
+    fn is_only_transform(&self) -> bool {
+        false
+    }
+
     /// Schema of the table.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub enum ServiceRef {
     /// By the name that the service reports. Only a sidecar that has discovered it can reach it.
     Named(String),
-    /// By the `host:port` of each instance.
+    /// By the `host:port` of each instance. Without any, the connector itself does the work.
     Endpoints(Vec<String>),
     /// Conveyor starts the process, next to the task.
     Process {

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use conveyor_model::connector::{FieldKind, FieldSpec, Registry};
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
+use conveyor_model::transform::RemoteStep;
 use conveyor_planner::{Diagnostic, Objects};
 use serde_json::Value;
 
@@ -40,6 +41,11 @@ fn relative(plan: &Plan, registry: &Registry) -> Vec<String> {
             && let Some(connector) = registry.sources.get(source.connector.as_str())
         {
             fields(connector.spec().fields, &source.config, &mut found);
+        }
+        for remote in node.steps.iter().filter_map(|step| RemoteStep::of(&step.op).ok()?) {
+            if let Some(connector) = registry.transform(&remote.connector) {
+                fields(connector.spec().fields, &remote.config, &mut found);
+            }
         }
     }
     for lookup in plan.lookups.values() {

@@ -161,6 +161,7 @@ impl fmt::Display for Need {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.service {
             ServiceRef::Named(name) => write!(f, "the service {name}"),
+            ServiceRef::Endpoints(all) if all.is_empty() => write!(f, "the connector {}", self.connector),
             ServiceRef::Endpoints(endpoints) => write!(f, "the service at {}", endpoints.join(", ")),
             ServiceRef::Process { .. } => write!(f, "a `{}` process", self.connector),
         }

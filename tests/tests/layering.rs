@@ -70,6 +70,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("object_store", &["objects", "store", "connector-file"]),
     ("krafka", &["connector-kafka"]),
     ("tokio-postgres", &["connector-postgres", "tests"]),
+    ("wasmtime", &["connector-wasm"]),
     ("saphyr-parser", &["planner"]),
     ("anyhow", &["cli", "router", "sidecar", "tests", "benches"]),
 ];
@@ -273,6 +274,7 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("planner/src/manifest/read.rs", "mode", "of a pipeline"),
     ("planner/src/manifest/read.rs", "path", "of `dlq`"),
     ("planner/src/manifest/service.rs", "config", "the key next to a service's connector"),
+    ("planner/src/manifest/service.rs", "wasm", "a cargo feature"),
     ("planner/src/manifest/tables.rs", "maxRatio", "of `dlq`"),
     ("planner/src/manifest/tables.rs", "mode", "of a pipeline"),
     ("planner/src/manifest/tables.rs", "path", "of `dlq`"),

@@ -49,3 +49,4 @@ mod tidy;
 mod types;
 mod upgrade;
 mod values;
+mod wasm;

@@ -442,7 +442,9 @@ pub(crate) fn specs(registry: &Registry, role: Role) -> Vec<&'static ConnectorSp
     match role {
         Role::Source => registry.sources.values().map(|c| c.spec()).collect(),
         Role::Sink => registry.sinks.values().map(|c| c.spec()).collect(),
-        Role::Lookup | Role::InlineLookup => registry.lookups.values().map(|c| c.spec()).collect(),
+        Role::Lookup | Role::InlineLookup => {
+            registry.lookups.values().filter(|c| !c.is_only_transform()).map(|c| c.spec()).collect()
+        }
         Role::Transform => registry.lookups.values().filter_map(|c| Some(c.as_transform()?.spec())).collect(),
     }
 }

@@ -51,6 +51,11 @@ impl Checker<'_> {
             _ if [CONFIG, SCHEMA].contains(&key) && !connectors.is_empty() => {
                 Some(format!("it needs a connector to a service next to it: {}", connectors.join(", ")))
             }
+            _ if key == "wasm" => Some(
+                "this program was built without the cargo feature `wasm`: install a release, or build it without \
+                 `--no-default-features`"
+                    .to_owned(),
+            ),
             Some(near) => Some(format!("did you mean `{near}`?")),
             None => did_you_mean(key, own),
         };

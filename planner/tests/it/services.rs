@@ -248,6 +248,7 @@ fn mistakes_with_services_are_reported_once_at_their_place() {
             "no column `time_hour`",
         ),
         ("grpc: {}", "`endpoint` is missing"),
+        ("wasm: {module: a.wasm, function: f}", "built without the cargo feature `wasm`"),
         ("grcp: {endpoint: same}", "there is no `grcp` here"),
         ("{grpc: {endpoint: same}, confg: {}}", "did you mean `config`?"),
         ("{grpc: {endpoint: same}, schema: {a: integr}}", "unknown-type"),

@@ -144,6 +144,7 @@ impl LookupConnector for Proxy<dyn LookupConnector> {
         fn spec() -> &'static ConnectorSpec;
         fn service(config: &Value) -> Option<ServiceRef>;
         fn settings_needing_upgrade(config: &Value) -> Vec<String>;
+        fn is_only_transform() -> bool;
     }
 
     fn as_transform(&self) -> Option<Arc<dyn TransformConnector>> {

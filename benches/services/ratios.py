@@ -32,12 +32,37 @@ def run(conveyorctl: pathlib.Path, folder: pathlib.Path, **spec: Any) -> float:
     return wall
 
 
+def wasm_row(conveyorctl: pathlib.Path, folder: pathlib.Path, module: pathlib.Path, rows: int, repeat: int) -> None:
+    """Compares the module of examples/wasm with the built-in step that gives the same rows."""
+    say("measuring wasm")
+    steps = [{"mask": {"url": "partial"}}, {"wasm": {"module": str(module.resolve()), "function": "mask", "reads": ["url"]}}]
+    results = []
+    for number, step in enumerate(steps):
+        path = folder / f"masked-{number}.csv"
+        sample = {"name": "made", "generator": {"rows": 100_000}}
+        run(conveyorctl, folder, source=sample, steps=[step], sink={"name": "out", "file": {"path": str(path)}})
+        results.append(sorted(path.read_text().splitlines()))
+    if results[0] != results[1] or not any("***" in line for line in results[0]):
+        raise SystemExit("the module and the built-in step give different rows")
+
+    events, nowhere = {"name": "events", "file": {"path": str(folder / "urls.parquet")}}, {"name": "none", "blackhole": {}}
+    run(conveyorctl, folder, source={"name": "made", "generator": {"rows": rows}}, sink=events)
+    rounds = [[run(conveyorctl, folder, source=events, steps=[step], sink=nowhere) for step in steps] for _ in range(repeat)]
+    built_in, wasm = map(statistics.median, zip(*rounds))
+    start = run(conveyorctl, folder, source={"name": "made", "generator": {"rows": 1}}, steps=steps[1:], sink=nowhere)
+    print(f"\n| step, {rows:,} rows | built in | as WebAssembly | of which start-up and compiling | ratio |")
+    print("|---|---|---|---|---|")
+    print(f"| `mask` | {built_in:.2f} s | {wasm:.2f} s | {start:.2f} s | {wasm / built_in:.2f} |")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rows", type=int, default=5_000_000)
     parser.add_argument("--repeat", type=int, default=3)
     parser.add_argument("--conveyorctl", type=pathlib.Path, help="default: a release build")
     parser.add_argument("--python", type=pathlib.Path, help="an interpreter with pyarrow; default: one that is installed for this")
+    parser.add_argument("--module", type=pathlib.Path, help="the built module of examples/wasm: also measures the `wasm` step")
+    parser.add_argument("--wasm-rows", type=int, default=20_000_000)
     args = parser.parse_args()
     conveyorctl, python = args.conveyorctl or build("conveyor-cli", "conveyorctl"), args.python or peers()
 
@@ -58,6 +83,8 @@ def main() -> None:
             rounds = [(measure(command)["wall"], step(function), step(f"{function}_late")) for _ in range(args.repeat)]
             bare, plain, late = map(statistics.median, zip(*rounds))
             print(f"| `{function}` | {bare:.2f} s | {plain:.2f} s | {plain / bare:.2f} | {late:.2f} s | {plain / late:.2f} |")
+        if args.module:
+            wasm_row(conveyorctl, folder, args.module, args.wasm_rows, args.repeat)
 
 
 if __name__ == "__main__":

@@ -51,7 +51,8 @@ fn prepare(at: &Path) -> String {
 /// Runs a command within a time limit, and returns its exit code and all that it printed.
 fn finish(at: &Path, command: &mut Command) -> (Option<i32>, String) {
     let log = File::create(at.join("printed")).expect("a file");
-    let mut child = command.stderr(log.try_clone().expect("a handle")).stdout(log).spawn().expect("it starts");
+    let mut child =
+        command.stderr(log.try_clone().expect("a handle")).stdout(log).spawn().expect("it starts");
     let status = wait_until(&mut child, now() + 3 * PATIENCE, || false);
     drop(child.kill().and_then(|()| child.wait()));
     let code = status.expect("it can be waited for").and_then(|status| status.code());
@@ -59,7 +60,8 @@ fn finish(at: &Path, command: &mut Command) -> (Option<i32>, String) {
 }
 
 fn assert_output(at: &Path, has_bad_rows: bool) {
-    let files = fs::read_dir(at.join("out")).expect("the output").map(|entry| entry.expect("an entry").path());
+    let files =
+        fs::read_dir(at.join("out")).expect("the output").map(|entry| entry.expect("an entry").path());
     let mut found = Vec::new();
     for file in files.filter(|path| path.extension().is_some_and(|extension| extension == "csv")) {
         found.extend(fs::read_to_string(file).expect("rows").lines().skip(1).map(str::to_owned));
@@ -79,7 +81,8 @@ fn only_rows_that_trap_are_dead_letters_and_a_fixed_module_replays_them() {
     let folder = tempfile::tempdir().expect("a folder");
     let at = folder.path();
     let manifest = prepare(at);
-    let ctl = |arguments: &[&str]| finish(at, binary::command().expect("a binary").current_dir(at).args(arguments));
+    let ctl =
+        |arguments: &[&str]| finish(at, binary::command().expect("a binary").current_dir(at).args(arguments));
     let (code, printed) = ctl(&["run", &manifest]);
     assert_eq!(code, Some(0), "{printed}");
     assert_output(at, false);

@@ -33,8 +33,11 @@ pub(crate) fn sent(input: &Schema, config: &Config) -> Result<SchemaRef> {
     let mut fields = Vec::new();
     for name in config.reads.clone().unwrap_or_else(|| names(input)) {
         let field = input.field_with_name(&name).map_err(|_| {
-            Error::bad_input(codes::UNKNOWN_COLUMN, format!("`reads` names the column `{name}`, which the rows do not have"))
-                .help(format!("they have {}", names(input).join(", ")))
+            Error::bad_input(
+                codes::UNKNOWN_COLUMN,
+                format!("`reads` names the column `{name}`, which the rows do not have"),
+            )
+            .help(format!("they have {}", names(input).join(", ")))
         })?;
         // A function that returned it unchanged would drop or fail rows by accident.
         if is_reserved(&name) {
@@ -69,7 +72,8 @@ pub(crate) fn plan(input: &Schema, answer: &Schema, declared: &[FieldRef]) -> Re
     if let Some(missing) = declared.iter().find(|field| !is_there(field)) {
         let (name, kind) = (missing.name(), type_name(missing.data_type()));
         let message = format!("`schema` declares `{name}: {kind}`, which the function does not return");
-        return Err(Error::bad_input(codes::WASM_COLUMNS, message).help("return the column, or remove it from `schema`"));
+        return Err(Error::bad_input(codes::WASM_COLUMNS, message)
+            .help("return the column, or remove it from `schema`"));
     }
     Ok((Arc::new(Schema::new(returned)), Arc::new(Schema::new(output))))
 }
@@ -94,9 +98,13 @@ impl Merger {
             let (own, passed) = (self.fitted(part)?, input.slice(first, count));
             bytes += cost(&own);
             if bytes > self.max_bytes {
-                return Err(format!("it takes more than {} bytes; return less, or raise `maxMemory`", self.max_bytes));
+                return Err(format!(
+                    "it takes more than {} bytes; return less, or raise `maxMemory`",
+                    self.max_bytes
+                ));
             }
-            let column = |field: &FieldRef| own.column_by_name(field.name()).or(passed.column_by_name(field.name()));
+            let column =
+                |field: &FieldRef| own.column_by_name(field.name()).or(passed.column_by_name(field.name()));
             let columns = self.output.fields().iter().filter_map(column).cloned().collect();
             let rows = RecordBatch::try_new(self.output.clone(), columns).map_err(|e| e.to_string())?;
             let indices = first as u32..(first + count) as u32;
@@ -105,7 +113,10 @@ impl Merger {
                 Some(kept) => {
                     let indices = indices.zip(&kept).filter_map(|(index, kept)| kept.then_some(index));
                     let indices = UInt32Array::from(indices.collect::<Vec<_>>());
-                    (filter_record_batch(&rows, &BooleanArray::from(kept)).map_err(|e| e.to_string())?, indices)
+                    (
+                        filter_record_batch(&rows, &BooleanArray::from(kept)).map_err(|e| e.to_string())?,
+                        indices,
+                    )
                 }
             });
             first += count;
@@ -116,10 +127,14 @@ impl Merger {
     /// The function's own columns in their planned types, if no value changes.
     fn fitted(&self, part: &RecordBatch) -> Result<RecordBatch, String> {
         let schema = part.schema_ref();
-        let own: Vec<_> = (0..part.num_columns()).filter(|at| !is_reserved(schema.field(*at).name())).collect();
+        let own: Vec<_> =
+            (0..part.num_columns()).filter(|at| !is_reserved(schema.field(*at).name())).collect();
         let mut fields = own.iter().map(|at| schema.field(*at));
         if let Some(extra) = fields.find(|field: &&Field| self.returned.index_of(field.name()).is_err()) {
-            return Err(format!("it has the column `{}`, which the answer to an empty batch lacked", extra.name()));
+            return Err(format!(
+                "it has the column `{}`, which the answer to an empty batch lacked",
+                extra.name()
+            ));
         }
         let own = part.project(&own).map_err(|e| e.to_string())?;
         fit(&self.returned, &own).map_err(|e| e.message().to_owned())
@@ -127,7 +142,11 @@ impl Merger {
 }
 
 /// Which rows of a part are output, or `None` for all. Appends its failed rows, numbered from `first`.
-fn kept(part: &RecordBatch, first: usize, failed: &mut Vec<(u32, RowError)>) -> Result<Option<Vec<bool>>, String> {
+fn kept(
+    part: &RecordBatch,
+    first: usize,
+    failed: &mut Vec<(u32, RowError)>,
+) -> Result<Option<Vec<bool>>, String> {
     let (keep, errors) = (part.column_by_name(KEEP), part.column_by_name(ERROR));
     let mut kept = match keep {
         Some(keep) => {

@@ -64,11 +64,12 @@ impl Function {
         let (function, module) = (&self.config.function, &self.config.module);
         match error {
             CallError::Failed(error) => error,
-            CallError::Raised(error) | CallError::Lost(error) => {
-                Error::bad_input(codes::WASM_COLUMNS, format!("`{function}` of {module} fails for an empty batch"))
-                    .because(error.message)
-                    .help("check `reads` and `config`; planning calls the function without rows to find its columns")
-            }
+            CallError::Raised(error) | CallError::Lost(error) => Error::bad_input(
+                codes::WASM_COLUMNS,
+                format!("`{function}` of {module} fails for an empty batch"),
+            )
+            .because(error.message)
+            .help("check `reads` and `config`; planning calls the function without rows to find its columns"),
         }
     }
 }

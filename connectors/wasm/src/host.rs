@@ -138,10 +138,17 @@ fn clock_time_get(mut caller: Caller<'_, Host>, _clock: u32, _precision: u64, ti
 }
 
 /// Answers the first subscription at once. A sleep only advances the clock.
-fn poll_oneoff(mut caller: Caller<'_, Host>, first: u32, events: u32, _count: u32, ready: u32) -> Result<i32> {
+fn poll_oneoff(
+    mut caller: Caller<'_, Host>,
+    first: u32,
+    events: u32,
+    _count: u32,
+    ready: u32,
+) -> Result<i32> {
     let (memory, host) = charged(&mut caller, 0)?;
     let subscription = range(memory, first, 48)?;
-    let (kind, timeout, is_absolute) = (subscription[8], number(&subscription[24..32]), subscription[40] & 1 == 1);
+    let (kind, timeout, is_absolute) =
+        (subscription[8], number(&subscription[24..32]), subscription[40] & 1 == 1);
     let mut event = [0; 32];
     event[..8].copy_from_slice(&subscription[..8]);
     event[10] = kind;
@@ -164,7 +171,13 @@ fn random_get(mut caller: Caller<'_, Host>, address: u32, length: u32) -> Result
     Ok(SUCCESS)
 }
 
-fn fd_write(mut caller: Caller<'_, Host>, descriptor: u32, parts: u32, count: u32, written: u32) -> Result<i32> {
+fn fd_write(
+    mut caller: Caller<'_, Host>,
+    descriptor: u32,
+    parts: u32,
+    count: u32,
+    written: u32,
+) -> Result<i32> {
     let (memory, host) = charged(&mut caller, u64::from(count) * CALL_FUEL)?;
     if !matches!(descriptor, 1 | 2) {
         return Ok(BAD_DESCRIPTOR);

@@ -47,7 +47,8 @@ impl Instance {
         let alloc = instance
             .get_typed_func(&mut store, ALLOC)
             .map_err(|_| lacks(format!("a function `{ALLOC}(i32) -> i32`")))?;
-        let memory = instance.get_memory(&mut store, "memory").ok_or_else(|| lacks("its `memory`".to_owned()))?;
+        let memory =
+            instance.get_memory(&mut store, "memory").ok_or_else(|| lacks("its `memory`".to_owned()))?;
         Ok(Self { store, memory, alloc, function })
     }
 
@@ -73,7 +74,11 @@ impl Instance {
     }
 }
 
-fn start(module: &InstancePre<Host>, store: &mut Store<Host>, fuel: u64) -> wasmtime::Result<wasmtime::Instance> {
+fn start(
+    module: &InstancePre<Host>,
+    store: &mut Store<Host>,
+    fuel: u64,
+) -> wasmtime::Result<wasmtime::Instance> {
     store.set_fuel(fuel)?;
     let instance = module.instantiate(&mut *store)?;
     if let Some(initialize) = instance.get_func(&mut *store, INITIALIZE) {
@@ -86,9 +91,15 @@ fn start(module: &InstancePre<Host>, store: &mut Store<Host>, fuel: u64) -> wasm
 fn explain(error: &wasmtime::Error, host: &Host, config: &Config) -> RowError {
     let (fuel, memory) = (config.fuel, config.max_memory);
     let mut reason = if error.downcast_ref::<Trap>() == Some(&Trap::OutOfFuel) {
-        RowError::new(codes::WASM_FUEL, format!("the module used up {fuel} units of fuel; raise `fuel` unless it loops forever"))
+        RowError::new(
+            codes::WASM_FUEL,
+            format!("the module used up {fuel} units of fuel; raise `fuel` unless it loops forever"),
+        )
     } else if host.memory_refused {
-        RowError::new(codes::WASM_MEMORY, format!("the module needs more than {memory} bytes of memory; raise `maxMemory`"))
+        RowError::new(
+            codes::WASM_MEMORY,
+            format!("the module needs more than {memory} bytes of memory; raise `maxMemory`"),
+        )
     } else {
         RowError::new(codes::WASM_TRAP, format!("the module failed: {}", error.root_cause()))
     };

@@ -50,18 +50,22 @@ fn read(stream: &Buffer, rows: usize) -> Result<(SchemaRef, Vec<RecordBatch>), S
         }
         let version = message.version();
         if let Some(values) = values {
-            reader::read_dictionary(&body, values, known, &mut dictionaries, &version).map_err(|e| e.to_string())?;
+            reader::read_dictionary(&body, values, known, &mut dictionaries, &version)
+                .map_err(|e| e.to_string())?;
             continue;
         }
         returned = returned.saturating_add(batch.length().unsigned_abs());
         if batch.length() > 0 && returned <= rows as u64 {
-            let batch = reader::read_record_batch(&body, batch, Arc::clone(known), &dictionaries, None, &version);
+            let batch =
+                reader::read_record_batch(&body, batch, Arc::clone(known), &dictionaries, None, &version);
             batches.push(batch.map_err(|e| e.to_string())?);
         }
     }
     let schema = schema.ok_or(NO_STREAM)?;
     if returned != rows as u64 || batches.iter().map(RecordBatch::num_rows).sum::<usize>() != rows {
-        return Err(format!("it has {returned} rows for {rows}; to drop rows, return them with `_keep` set to false"));
+        return Err(format!(
+            "it has {returned} rows for {rows}; to drop rows, return them with `_keep` set to false"
+        ));
     }
     Ok((schema, batches))
 }

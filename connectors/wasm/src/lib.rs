@@ -64,7 +64,8 @@ impl TransformConnector for Wasm {
         let config = Config::from_config(&config)?;
         let returned: Result<Vec<_>, _> = config.returns.iter().map(|name| output.index_of(name)).collect();
         let returned = returned.and_then(|columns| output.project(&columns)).map_err(|e| {
-            Error::runtime(codes::PLAN_MISMATCH, "the step's output lacks a column that its function returns").because(e)
+            Error::runtime(codes::PLAN_MISMATCH, "the step's output lacks a column that its function returns")
+                .because(e)
         })?;
         let merger = Merger { returned: Arc::new(returned), output, max_bytes: config.max_memory as u64 };
         let function = blocking(move || Function::new(config, &input)).await?.map_err(|e| e.at(&name))?;
@@ -143,8 +144,11 @@ fn no_table() -> Error {
 /// Runs work off the threads of the tasks.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|e| {
-        Error::runtime(codes::WASM_PANICKED, "the WebAssembly runtime ended in a panic: this is a bug in Conveyor")
-            .because(e.to_string())
+        Error::runtime(
+            codes::WASM_PANICKED,
+            "the WebAssembly runtime ended in a panic: this is a bug in Conveyor",
+        )
+        .because(e.to_string())
     })
 }
 

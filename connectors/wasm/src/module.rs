@@ -39,7 +39,9 @@ pub(crate) fn load(config: &Config) -> Result<(InstancePre<Host>, String)> {
     let path = &config.module;
     let bytes = read(path)?;
     let hash = format!("{:x}", Sha256::digest(&bytes));
-    if let Some(planned) = config.module_sha256.as_ref().filter(|planned| !planned.eq_ignore_ascii_case(&hash)) {
+    if let Some(planned) =
+        config.module_sha256.as_ref().filter(|planned| !planned.eq_ignore_ascii_case(&hash))
+    {
         let message = format!("the module {path} has the SHA-256 {hash}, but the pipeline expects {planned}");
         return Err(Error::bad_input(codes::WASM_MODULE_CHANGED, message).help(
             "put the expected file back. To use the new one, copy it to every sidecar, update `moduleSha256` if the manifest \

@@ -79,7 +79,8 @@ fn shown(answer: &Answer) -> Vec<String> {
     let mut all = Vec::new();
     for (rows, indices) in &answer.rows {
         for (row, index) in indices.values().iter().enumerate() {
-            let values: Vec<_> = rows.columns().iter().map(|c| array_value_to_string(c, row).unwrap()).collect();
+            let values: Vec<_> =
+                rows.columns().iter().map(|c| array_value_to_string(c, row).unwrap()).collect();
             all.push(format!("{index}:{}", values.join(",")));
         }
     }
@@ -108,7 +109,8 @@ impl Rig {
 
     async fn describe(&self, declared: Vec<Field>) -> Result<Described> {
         let (config, declared) = (self.config.clone(), declared.into_iter().map(Arc::new).collect());
-        Wasm.describe(&TransformRequest { name: "step".into(), config, input: rows(&[]).schema(), declared }).await
+        Wasm.describe(&TransformRequest { name: "step".into(), config, input: rows(&[]).schema(), declared })
+            .await
     }
 
     async fn refusal(&self) -> (&'static str, String) {
@@ -120,7 +122,8 @@ impl Rig {
 async fn open(Described { config, output, .. }: Described) -> Result<Arc<dyn Transform>> {
     let (pipeline, clock) = (PipelineId::new("default", "test"), Arc::new(TestClock::default()));
     let input = rows(&[]).schema();
-    Wasm.open(TransformContext { pipeline, name: "step".into(), config, input, output, subtask: 0, clock }).await
+    Wasm.open(TransformContext { pipeline, name: "step".into(), config, input, output, subtask: 0, clock })
+        .await
 }
 
 async fn call(step: &dyn Transform, words: &[&str]) -> Result<Answer, RowError> {
@@ -178,10 +181,8 @@ async fn a_function_gets_its_config_and_only_the_columns_that_it_reads() {
 
 fn merged(answer: &[u8]) -> Result<Answer, String> {
     let input = rows(&["a", "b", "c", "d"]);
-    let planned = batch([
-        ("word", Arc::new(StringArray::from(vec![""]))),
-        ("n", Arc::new(Int32Array::from(vec![0]))),
-    ]);
+    let planned =
+        batch([("word", Arc::new(StringArray::from(vec![""]))), ("n", Arc::new(Int32Array::from(vec![0])))]);
     let (returned, output) = columns::plan(&input.schema(), &planned.schema(), &[]).unwrap();
     let (_, parts) = ipc::decode(&answer.into(), 4)?;
     Merger { returned, output, max_bytes: 4096 }.merge(&input, &parts)

@@ -47,6 +47,7 @@ pub mod sink;
 pub mod source;
 pub mod state;
 pub mod step;
+pub mod stored;
 pub mod transform;
 pub mod typed;
 pub mod types;

@@ -1,11 +1,12 @@
 //! The replicated log: its commands, their outcomes, and the state it keeps per pipeline.
 //!
-//! Entries hold references and hashes, never data. The state machine (`raft::ClusterState`) is pure.
+//! Entries hold references, hashes and [stored objects](crate::stored), never rows. The state machine (`raft::ClusterState`) is pure.
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::manifest::ManifestRef;
+use crate::stored::ObjectWrite;
 use crate::{Epoch, Incarnation, PipelineId, Result, Watermark};
 
 /// A pipeline's lifecycle phase.
@@ -156,6 +157,16 @@ pub enum Command {
         /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
+    /// Writes stored objects and applies commands on pipelines: all of it, or nothing if any part is refused. The outcome is that of the
+    /// last command, if there is one. Only for a replicated log at [`crate::level::THIRD`].
+    ChangeObjects {
+        /// The revision of the stored objects that the caller saw.
+        expect_revision: u64,
+        /// The changes of objects.
+        writes: Vec<ObjectWrite>,
+        /// Commands of the other kinds.
+        commands: Vec<Command>,
+    },
 }
 
 /// Preconditions of a command. Fields that are `None` are not checked.
@@ -168,9 +179,11 @@ pub struct Expected {
 }
 
 impl Command {
-    /// The pipeline that the command applies to.
+    /// The pipeline that the command applies to. For [`Command::ChangeObjects`], an id with empty names.
     pub fn pipeline(&self) -> &PipelineId {
+        static NONE: PipelineId = PipelineId { namespace: String::new(), name: String::new() };
         match self {
+            Command::ChangeObjects { .. } => &NONE,
             Command::PutPlan { pipeline, .. }
             | Command::NewIncarnation { pipeline, .. }
             | Command::BeginEpoch { pipeline, .. }
@@ -259,6 +272,9 @@ pub enum Refusal {
         /// The committed one.
         committed: Watermark,
     },
+    /// The stored objects have another revision.
+    #[error("the stored objects have changed")]
+    StaleObjects,
 }
 
 /// A committed epoch.

@@ -4,6 +4,7 @@ use conveyor_model::log::{Command, Committed, Expected, Outcome, Phase, Pipeline
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result, Watermark};
 
+use crate::stored::{change_from_wire, change_to_wire};
 use crate::v1::{self, command::Command as C, outcome::Outcome as O, refusal::Refusal as R};
 use crate::wire::{Snapshot, malformed, unknown};
 
@@ -115,17 +116,25 @@ impl From<&Command> for v1::Command {
                     published: *published,
                 })
             }
-            Command::RestorePipeline { pipeline, state, backup, over_deleted, at_us } => {
-                C::RestorePipeline(v1::RestorePipeline {
-                    state: Some((pipeline, state.as_ref()).into()),
-                    backup: backup.clone(),
-                    over_deleted: over_deleted.map(|i| i.0),
-                    at_us: *at_us,
-                })
+            Command::RestorePipeline { .. } => restore_pipeline(command),
+            Command::ChangeObjects { expect_revision, writes, commands } => {
+                change_to_wire(*expect_revision, writes, commands)
             }
         };
         Self { command: Some(command) }
     }
+}
+
+fn restore_pipeline(command: &Command) -> C {
+    let Command::RestorePipeline { pipeline, state, backup, over_deleted, at_us } = command else {
+        unreachable!("the caller looked at the command")
+    };
+    C::RestorePipeline(v1::RestorePipeline {
+        state: Some((pipeline, state.as_ref()).into()),
+        backup: backup.clone(),
+        over_deleted: over_deleted.map(|i| i.0),
+        at_us: *at_us,
+    })
 }
 
 fn set_phase(command: &Command) -> C {
@@ -217,6 +226,7 @@ impl TryFrom<v1::Command> for Command {
                 published: c.published,
             },
             C::RestorePipeline(c) => restored(c)?,
+            C::ChangeObjects(c) => change_from_wire(c)?,
         })
     }
 }
@@ -296,6 +306,7 @@ impl From<&Refusal> for v1::Refusal {
                 current: v1::Phase::from(*current).into(),
             }),
             Refusal::Unpublished(e) => R::Unpublished(e.0),
+            Refusal::StaleObjects => R::StaleObjects(v1::Done {}),
             Refusal::WatermarkBack { got, committed } => {
                 R::WatermarkBack(v1::WatermarkBack { got: got.0, committed: committed.0 })
             }
@@ -322,6 +333,7 @@ impl TryFrom<v1::Refusal> for Refusal {
                 current: phase("OtherPhase", r.current)?,
             },
             R::Unpublished(e) => Refusal::Unpublished(Epoch(e)),
+            R::StaleObjects(v1::Done {}) => Refusal::StaleObjects,
             R::WatermarkBack(r) => {
                 Refusal::WatermarkBack { got: Watermark(r.got), committed: Watermark(r.committed) }
             }

@@ -9,6 +9,7 @@ mod control;
 mod convert;
 mod history;
 pub mod inquiry;
+mod stored;
 mod wire;
 
 /// Generated from `proto/conveyor/v1/*.proto`.

@@ -77,6 +77,7 @@ impl SingleVoterLog {
 #[async_trait]
 impl Log for SingleVoterLog {
     async fn propose(&self, command: Command) -> Result<Outcome> {
+        assert!(!matches!(command, Command::ChangeObjects { .. }), "its snapshots have no stored objects");
         let bytes = encode_command(&command);
         if bytes.len() > MAX_PAYLOAD {
             let why = format!("a command of {} bytes is over the log's limit of {MAX_PAYLOAD}", bytes.len());

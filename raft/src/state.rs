@@ -5,19 +5,22 @@
 //! with the incarnation. A command retried after a lost response gets the same outcome and changes nothing.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use conveyor_model::epoch::DEGRADED_AFTER;
 use conveyor_model::log::{Command, Committed, Outcome, Phase, PipelineState, Refusal, What};
+use conveyor_model::stored::{ObjectWrite, StoredObjects};
 use conveyor_model::{Epoch, Incarnation, PipelineId, Watermark, planted};
 
 use crate::{history, restore};
 
-/// The state of every pipeline that ever existed, in order.
+/// The state of every pipeline that ever existed, in order, and the stored objects.
 ///
 /// A deleted pipeline keeps an entry without a plan, so that its numbers are never reused.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterState {
     pipelines: BTreeMap<PipelineId, PipelineState>,
+    objects: Arc<StoredObjects>,
 }
 
 type Answer = Result<Outcome, Refusal>;
@@ -25,7 +28,17 @@ type Answer = Result<Outcome, Refusal>;
 impl ClusterState {
     /// A state with these pipelines, as a snapshot holds them.
     pub fn new(pipelines: BTreeMap<PipelineId, PipelineState>) -> Self {
-        Self { pipelines }
+        Self { pipelines, objects: Arc::default() }
+    }
+
+    /// The same state with these stored objects.
+    pub(crate) fn with_objects(self, objects: StoredObjects) -> Self {
+        Self { objects: Arc::new(objects), ..self }
+    }
+
+    /// The stored objects.
+    pub fn objects(&self) -> &Arc<StoredObjects> {
+        &self.objects
     }
 
     /// All pipelines, deleted ones too (their `plan` is `None`).
@@ -51,8 +64,30 @@ impl ClusterState {
                 self.delete(pipeline, *expect_version, *published)
             }
             Command::RestorePipeline { .. } => restore::restore(&mut self.pipelines, command),
+            Command::ChangeObjects { expect_revision, writes, commands } => {
+                self.change_objects(*expect_revision, writes, commands)
+            }
         };
         answer.unwrap_or_else(Outcome::Refused)
+    }
+
+    fn change_objects(&mut self, expect: u64, writes: &[ObjectWrite], commands: &[Command]) -> Answer {
+        if expect != self.objects.revision {
+            return Err(Refusal::StaleObjects);
+        }
+        // The commands work on copies, so that a refusal of a later one leaves nothing behind.
+        let named = commands.iter().filter_map(|command| self.pipelines.get_key_value(command.pipeline()));
+        let mut copy = Self::new(named.map(|(id, state)| (id.clone(), state.clone())).collect());
+        let mut outcome = Outcome::Done;
+        for command in commands {
+            outcome = copy.apply(command);
+            if let Outcome::Refused(why) = outcome {
+                return Err(why);
+            }
+        }
+        self.pipelines.extend(copy.pipelines);
+        Arc::make_mut(&mut self.objects).write(writes);
+        Ok(outcome)
     }
 
     /// The pipeline's state if it has a plan.

@@ -8,6 +8,7 @@ pub(crate) const BACKUP_OTHER_CLUSTER: &str = "backup-other-cluster";
 pub(crate) const BODY_INVALID: &str = "body-invalid";
 pub(crate) const BODY_NOT_JSON: &str = "body-not-json";
 pub(crate) const BODY_TOO_LARGE: &str = "body-too-large";
+pub(crate) const BUSY_OBJECTS: &str = "busy-objects";
 pub(crate) const BUSY_PIPELINE: &str = "busy-pipeline";
 pub(crate) const CLUSTER_NOT_EMPTY: &str = "cluster-not-empty";
 pub(crate) const COMMAND_IN_CLUSTER: &str = "command-in-cluster";

@@ -3,7 +3,6 @@
 pub(crate) use conveyor_model::codes::*;
 
 pub(crate) const CONNECTOR_NOT_ALLOWED: &str = "connector-not-allowed";
-pub(crate) const DESCRIBE_TIMEOUT: &str = "describe-timeout";
 pub(crate) const DRAIN_TIMEOUT: &str = "drain-timeout";
 pub(crate) const INQUIRY_MALFORMED: &str = "inquiry-malformed";
 pub(crate) const NO_ROUTER: &str = "no-router";

@@ -16,6 +16,4 @@ pub(crate) const SERVICE_RECORD_INVALID: &str = "service-record-invalid";
 pub(crate) const SERVICE_ROW_FAILED: &str = "service-row-failed";
 pub(crate) const SERVICE_ROW_TOO_LARGE: &str = "service-row-too-large";
 pub(crate) const SERVICE_TEST_INPUT: &str = "service-test-input";
-pub(crate) const SERVICE_TIMEOUT: &str = "service-timeout";
-pub(crate) const SERVICE_UNAVAILABLE: &str = "service-unavailable";
 pub(crate) const SERVICE_UNIMPLEMENTED: &str = "service-unimplemented";

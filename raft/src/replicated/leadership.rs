@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use conveyor_model::log::PipelineState;
+use conveyor_model::stored::StoredObjects;
 use conveyor_model::{Error, PipelineId, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -92,6 +93,29 @@ impl ReplicatedLog {
     pub fn applied_at(&self, pipeline: &PipelineId) -> Option<(u64, PipelineState)> {
         let applied = self.machine.applied().read();
         Some((applied.last?.index, applied.state.pipelines().get(pipeline)?.clone()))
+    }
+
+    /// The stored objects, as of all commands applied before the call.
+    ///
+    /// # Errors
+    /// `no-leader` if no majority responds in time.
+    pub async fn objects(&self) -> Result<Arc<StoredObjects>> {
+        self.linearize().await?;
+        Ok(self.applied_objects())
+    }
+
+    /// The locally applied stored objects, which may be stale.
+    pub fn applied_objects(&self) -> Arc<StoredObjects> {
+        self.machine.applied().read().state.objects().clone()
+    }
+
+    /// The pipelines and the stored objects at one moment, as of all commands applied before the call.
+    ///
+    /// # Errors
+    /// `no-leader` if no majority responds in time.
+    pub async fn whole_state(&self) -> Result<crate::ClusterState> {
+        self.linearize().await?;
+        Ok(self.machine.applied().read().state.clone())
     }
 
     /// Subscribes to changes of pipelines' version, incarnation or phase on this node.

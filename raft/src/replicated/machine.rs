@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use conveyor_model::log::{Command, Outcome, PipelineState};
+use conveyor_model::stored::StoredObjects;
 use conveyor_model::{PipelineId, Result};
 use conveyor_proto::{decode, encode, malformed, v1};
 use openraft::storage::RaftStateMachine;
@@ -56,12 +57,14 @@ impl MachineState {
     }
 
     fn encode(&self, last: &LogId) -> Vec<u8> {
+        let objects: &StoredObjects = self.state.objects();
         let message = v1::ClusterSnapshot {
             last: Some(log_id_to_wire(last)),
             membership: Some(stored_to_wire(&self.membership)),
             pipelines: self.state.pipelines().iter().map(Into::into).collect(),
             ever: self.ever.iter().map(|(id, peer)| node_to_wire(*id, peer)).collect(),
             level: self.raised,
+            objects: (objects.revision > 0).then(|| objects.into()),
         };
         encode(&message)
     }
@@ -80,8 +83,9 @@ impl MachineState {
             }
             pipelines.insert(id, state);
         }
+        let objects = StoredObjects::try_from(message.objects.unwrap_or_default()).map_err(placed)?;
         let mut applied = Self {
-            state: ClusterState::new(pipelines),
+            state: ClusterState::new(pipelines).with_objects(objects),
             last: Some(log_id_from_wire(&last)),
             ever: message.ever.into_iter().map(node_from_wire).collect(),
             raised: level_from_wire(message.level).map_err(placed)?,
@@ -271,8 +275,11 @@ impl RaftSnapshotBuilder<Types> for Machine {
     }
 }
 
-/// Applies a command, and records the pipeline if the change concerns its control loop.
+/// Applies a command, and records the pipelines whose control loops the change concerns.
 fn apply(state: &mut ClusterState, command: &Command, changed: &mut BTreeSet<PipelineId>) -> Outcome {
+    if let Command::ChangeObjects { commands, .. } = command {
+        changed.extend(commands.iter().map(|inner| inner.pipeline().clone()));
+    }
     let id = command.pipeline();
     let seen = |s: &PipelineState| (s.version, s.incarnation, s.phase);
     let before = state.pipelines().get(id).map(seen);
@@ -294,5 +301,22 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
             Err(conveyor_model::Error::runtime(codes::LOG_STOPPED, "a snapshot was not finished")
                 .because(cause))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_model::stored::ObjectKey;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_keeps_stored_objects() {
+        let mut applied = MachineState::default();
+        let write = applied.state.objects().next(ObjectKey::new("Sink", "default", "out"), "a".into(), 0, 1);
+        applied.state.apply(&Command::ChangeObjects { expect_revision: 0, writes: vec![write], commands: vec![] });
+        let bytes = sealed::seal(FORM, &applied.encode(&LogId::default()));
+        let read = MachineState::decode(Path::new("snapshot"), &bytes).unwrap();
+        assert_eq!((read.state.objects().revision, &read.state), (1, &applied.state));
     }
 }

@@ -7,6 +7,7 @@ mod log;
 mod replicated;
 mod restore;
 mod state;
+mod stored;
 
 use conveyor_model::log::{Command, Expected, Phase};
 use conveyor_model::manifest::ManifestRef;

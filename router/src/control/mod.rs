@@ -12,6 +12,7 @@ mod plans;
 mod queries;
 mod reapply;
 pub mod restore;
+mod stored;
 
 use std::sync::Arc;
 

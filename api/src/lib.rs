@@ -10,6 +10,7 @@
 pub mod client;
 mod codes;
 pub mod metrics;
+pub mod objects;
 pub mod open;
 pub mod status;
 pub mod views;

@@ -40,3 +40,5 @@ pub type History = status::History<Open<What>, Open<Phase>>;
 pub type ObjectChange = views::ObjectChange<Open<ChangeAction>>;
 /// What applying a manifest did, or would do.
 pub type AppliedPipeline = views::AppliedPipeline<Open<Phase>, Open<ChangeAction>, Open<Verdict>>;
+/// What applying objects did, or would do.
+pub type AppliedObjects = crate::objects::AppliedObjects<AppliedPipeline>;

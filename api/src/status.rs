@@ -39,6 +39,9 @@ pub struct PipelineSummary<P = Phase> {
     pub watermark_lag_seconds: Option<f64>,
     /// Sidecars that run it now.
     pub sidecars: Vec<String>,
+    /// Set while the manifest that was last applied has no plan. The version is 0 if there is no earlier plan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<crate::objects::Waiting>,
 }
 
 impl<P> PipelineSummary<P> {

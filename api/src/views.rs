@@ -279,6 +279,9 @@ pub struct AppliedPipeline<P = conveyor_model::log::Phase, A = ChangeAction, V =
     pub summary: String,
     /// Warnings about the manifest.
     pub warnings: Vec<Finding>,
+    /// Set if the manifest has no plan yet. The hash, the changes and the texts are empty then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<crate::objects::Waiting>,
 }
 
 /// The plan of a pipeline.

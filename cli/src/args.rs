@@ -6,6 +6,7 @@ mod dlq;
 mod flags;
 pub mod help;
 mod new;
+pub(crate) mod objects;
 mod plan;
 mod router;
 mod security;
@@ -162,9 +163,9 @@ pub enum Command {
         override_usage = "conveyorctl apply -f <FILE|DIR|->... [OPTIONS]\n       conveyorctl apply <MANIFEST|PLAN> [OPTIONS]"
     )]
     Apply(ApplyArgs),
-    /// Shows the status, tasks, rows, edges and failures of a pipeline.
+    /// Shows the status, tasks, rows, edges and failures of a pipeline, or a stored object: `describe source NAME`.
     Describe(OnePipelineArgs),
-    /// Drains and deletes a pipeline. Published output is kept.
+    /// Drains and deletes a pipeline, or deletes a stored object. Published output is kept.
     Delete(DeleteArgs),
     /// Drains a pipeline and keeps it stopped until it is resumed.
     Pause(PhaseArgs),
@@ -172,7 +173,7 @@ pub enum Command {
     Resume(PhaseArgs),
     /// Lets a pipeline finish what it has read, then stops it.
     Drain(PhaseArgs),
-    /// Shows the plan versions and changes of a pipeline.
+    /// Shows the plan versions and changes of a pipeline, or the versions of a stored object.
     History(OnePipelineArgs),
     /// Makes an older plan of a pipeline the newest one.
     Rollback(RollbackArgs),
@@ -263,8 +264,8 @@ pub struct RunArgs {
 /// `get`.
 #[derive(Debug, ClapArgs)]
 pub struct GetArgs {
-    /// A pipeline, `name` or `namespace/name`; or `pipelines`, `sources`, `transforms`, `lookups`, `sinks` or `services`,
-    /// optionally followed by a name.
+    /// A pipeline, `name` or `namespace/name`; or `pipelines`, `sources`, `transforms`, `lookups`, `sinks`, `services` or the stored
+    /// `objects`, optionally followed by a name.
     #[arg(value_name = "KIND|PIPELINE", num_args = 0..=2)]
     pub what: Vec<String>,
     /// Only pipelines in this namespace.
@@ -297,6 +298,8 @@ pub enum Listed {
     Parts(conveyor_api::views::ObjectKind),
     /// The services that sidecars have found.
     Services,
+    /// The objects that a cluster stores.
+    Objects,
 }
 
 impl GetArgs {
@@ -309,6 +312,7 @@ impl GetArgs {
             "transforms" | "transform" | "steps" => Listed::Parts(Kind::Step),
             "lookups" | "lookup" => Listed::Parts(Kind::Lookup),
             "services" | "service" => Listed::Services,
+            "objects" | "object" => Listed::Objects,
             "sinks" | "sink" => Listed::Parts(Kind::Sink),
             _ => return None,
         })

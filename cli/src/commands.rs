@@ -14,6 +14,7 @@ mod get;
 mod graph;
 mod logs;
 mod new;
+mod objects;
 mod plan;
 mod plan_file;
 mod remote;

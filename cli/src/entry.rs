@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use conveyor_model::connector::Registry;
 
+use crate::args::objects::join_kind_and_name;
 use crate::machine::{self, Machine};
 use crate::output::talk;
 use crate::{commands, crash, exit, logging, settings};
@@ -23,7 +24,7 @@ pub fn main(registry: Registry) -> ExitCode {
             usual(panic);
         }
     }));
-    let args = match settings::parse(std::env::args_os()) {
+    let args = match settings::parse(join_kind_and_name(std::env::args_os())) {
         Ok(args) => args,
         Err(code) => return ExitCode::from(code),
     };

@@ -5,8 +5,10 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use conveyor_api::client::{ManifestOrigin, Rejection};
+use conveyor_api::objects::KINDS;
 use conveyor_api::views::Finding;
 use conveyor_model::connector::Registry;
+use conveyor_model::stored::ObjectKey;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_planner::{Diagnostic, Document, ManifestText, Severity};
 use conveyor_router::manifests::Selection;
@@ -85,9 +87,10 @@ impl Bundle {
     /// Maps a router's finding back to its location in the source file.
     pub fn diagnostic(&self, found: Finding) -> Diagnostic {
         let line = usize::try_from(found.line).unwrap_or(usize::MAX);
+        // Line 0 is in none of the files.
         let part = self.parts.iter().rev().find(|(_, first, _)| *first <= line);
         let (file, first, there) =
-            part.map_or(("manifest", 1, 1), |(name, first, there)| (name.as_str(), *first, *there));
+            part.map_or(("the cluster", 1, 1), |(name, first, there)| (name.as_str(), *first, *there));
         Diagnostic {
             severity: if found.severity == "warning" { Severity::Warning } else { Severity::Error },
             code: Error::reported(Kind::BadInput, &found.code, "").code(),
@@ -105,7 +108,11 @@ impl Bundle {
     /// The warnings in a router's response, minus those that the user already knows.
     pub fn relevant_warnings(&self, found: &[Finding]) -> Vec<Diagnostic> {
         let here = std::env::current_dir().unwrap_or_default();
-        let new = |one: &&Finding| !conveyor_router::folders::is_known_in(&here, &one.code, &one.message);
+        // The outcome says that a pipeline waits.
+        let new = |one: &&Finding| {
+            one.code != codes::PIPELINE_WAITS
+                && !conveyor_router::folders::is_known_in(&here, &one.code, &one.message)
+        };
         found.iter().filter(new).map(|one| self.diagnostic(one.clone())).collect()
     }
 
@@ -149,32 +156,56 @@ pub struct Checked {
 /// # Errors
 /// All errors in all documents, or the first file that cannot be read.
 pub fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
-    let checked = check(&read_documents(&files.all())?, registry)?;
-    let meant = |id: &PipelineId| {
-        let namespace = files.namespace.as_deref().or(files.pipeline.as_ref().map(|_| NAMESPACE));
-        files.pipeline.as_ref().is_none_or(|name| *name == id.name)
-            && namespace.is_none_or(|namespace| namespace == id.namespace)
-    };
-    let pipelines: BTreeMap<_, _> = checked.pipelines.into_iter().filter(|(id, _)| meant(id)).collect();
-    if pipelines.is_empty() {
-        return Err(Error::bad_input(codes::NO_PIPELINE, "the manifests contain no such pipeline")
-            .help("give the file or folder that contains it with -f")
-            .into());
-    }
-    Ok(Checked { pipelines, ..checked })
+    let (checked, _) = with_objects(files, registry)?;
+    if checked.pipelines.is_empty() { Err(no_pipeline()) } else { Ok(checked) }
 }
 
-/// Checks documents that are already loaded, with all their pipelines.
+/// The Sources, Transforms, Lookups and Sinks of manifests.
+pub(crate) type ObjectTexts = BTreeMap<ObjectKey, ManifestText>;
+
+/// Like [`checked`], but also returns the objects unless a pipeline is selected by name, and accepts manifests with only objects.
+pub(crate) fn with_objects(files: &Files, registry: &Registry) -> Result<(Checked, ObjectTexts), Failure> {
+    let (checked, mut objects) = check_with_objects(&read_documents(&files.all())?, registry)?;
+    let namespace = files.namespace.as_deref().or(files.pipeline.as_ref().map(|_| NAMESPACE));
+    let within = |other: &str| namespace.is_none_or(|namespace| namespace == other);
+    let meant = |id: &PipelineId| {
+        files.pipeline.as_ref().is_none_or(|name| *name == id.name) && within(&id.namespace)
+    };
+    objects.retain(|key, _| files.pipeline.is_none() && within(&key.namespace));
+    let only_objects = checked.pipelines.is_empty() && !objects.is_empty();
+    let pipelines: BTreeMap<_, _> = checked.pipelines.into_iter().filter(|(id, _)| meant(id)).collect();
+    if pipelines.is_empty() && !only_objects {
+        return Err(no_pipeline());
+    }
+    Ok((Checked { pipelines, ..checked }, objects))
+}
+
+fn no_pipeline() -> Failure {
+    Error::bad_input(codes::NO_PIPELINE, "the manifests contain no such pipeline")
+        .help("give the file or folder that contains it with -f")
+        .into()
+}
+
+/// Checks documents that are already loaded, with all their pipelines. These may name objects that the cluster stores.
 ///
 /// # Errors
 /// All errors in all documents.
 pub fn check(documents: &[Document], registry: &Registry) -> Result<Checked, Failure> {
-    let parsed = conveyor_planner::parse(documents, registry);
+    Ok(check_with_objects(documents, registry)?.0)
+}
+
+fn check_with_objects(
+    documents: &[Document],
+    registry: &Registry,
+) -> Result<(Checked, ObjectTexts), Failure> {
+    let parsed = conveyor_planner::parse_partial(documents, registry);
     let mistakes: Vec<_> = parsed.diagnostics.into_iter().filter(|d| d.severity == Severity::Error).collect();
     if !mistakes.is_empty() {
         return Err(Failure::Diagnostics(mistakes));
     }
-    Ok(Checked { pipelines: parsed.objects.parts(), unused: parsed.objects.unused() })
+    let objects = parsed.objects.texts().into_iter().filter(|(id, _)| KINDS.contains(&id.kind));
+    let objects = objects.map(|(id, text)| (ObjectKey::new(id.kind, id.namespace, id.name), text)).collect();
+    Ok((Checked { pipelines: parsed.objects.parts(), unused: parsed.objects.unused() }, objects))
 }
 
 /// Reads all documents that `-f` names. Folders give their `.yaml` and `.yml` files, in order, with subfolders.

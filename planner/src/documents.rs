@@ -18,6 +18,43 @@ pub struct ManifestText {
 }
 
 impl Objects {
+    /// The objects that a pipeline names, directly or through Transforms, whether or not they exist.
+    pub fn used(&self, pipeline: &PipelineId) -> Vec<ObjectId> {
+        self.graphs.get(pipeline).into_iter().flat_map(|graph| &graph.used).cloned().collect()
+    }
+
+    /// The objects that a pipeline names and the manifests do not define.
+    pub fn missing(&self, pipeline: &PipelineId) -> Vec<ObjectId> {
+        self.used(pipeline).into_iter().filter(|id| self.place(id).is_none()).collect()
+    }
+
+    /// The connector of a Source, Lookup or Sink. For a Transform, the keyword of its service, or `steps`.
+    pub fn type_of(&self, id: &ObjectId) -> Option<String> {
+        let key = (id.namespace.clone(), id.name.clone());
+        let connector = match id.kind {
+            "Source" => &self.sources.get(&key)?.connector,
+            "Lookup" => &self.lookups.get(&key)?.connector,
+            "Sink" => &self.sinks.get(&key)?.connector,
+            _ => {
+                let transform = self.transforms.get(&key)?;
+                let remote = transform.steps.first().filter(|_| transform.is_remote);
+                return Some(remote.map_or("steps", |step| step.kind).to_owned());
+            }
+        };
+        Some(connector.as_ref()?.name.clone())
+    }
+
+    /// The document that defines each object.
+    pub fn texts(&self) -> BTreeMap<ObjectId, ManifestText> {
+        let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(|file| cut(&file.text)).collect();
+        let text = |id: ObjectId| {
+            let at = self.place(&id)?;
+            let (line, text) = *files[at.file].iter().rfind(|(line, _)| *line <= at.line)?;
+            Some((id, ManifestText { name: self.files.0[at.file].name.clone(), line, text: text.to_owned() }))
+        };
+        self.all().into_iter().filter_map(text).collect()
+    }
+
     /// For each pipeline, the documents that define it and all objects it references, in manifest order.
     pub fn parts(&self) -> BTreeMap<PipelineId, Vec<ManifestText>> {
         let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(|file| cut(&file.text)).collect();

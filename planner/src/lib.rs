@@ -42,7 +42,7 @@ pub use edits::edits;
 pub use explain::{explain, summarize};
 pub use json_schema::json_schema;
 pub use manifest::check::is_name;
-pub use objects::{Discoveries, Document, ObjectId, Objects, Parsed, parse};
+pub use objects::{Discoveries, Document, ObjectId, Objects, Parsed, parse, parse_partial};
 pub use picture::{GraphFormat, graph};
 pub use pinned_types::{keep, keep_order, without_input};
 pub use place::{Allowed, Placement, Site, Unplaced, place, place_among, place_grouped, window_bytes};

@@ -177,6 +177,16 @@ impl Objects {
 
 /// Parses manifests. Reports the errors of all documents at once, and keeps whatever is valid.
 pub fn parse(documents: &[Document], registry: &Registry) -> Parsed {
+    parse_as(documents, registry, false)
+}
+
+/// Like [`parse`], for manifests whose pipelines may name objects that are kept elsewhere. The names of a pipeline with
+/// [missing](Objects::missing) objects are not checked, and it cannot be compiled.
+pub fn parse_partial(documents: &[Document], registry: &Registry) -> Parsed {
+    parse_as(documents, registry, true)
+}
+
+fn parse_as(documents: &[Document], registry: &Registry, partial: bool) -> Parsed {
     // Windows editors add a byte order mark.
     let bare = |d: &Document| Document {
         name: d.name.clone(),
@@ -204,6 +214,13 @@ pub fn parse(documents: &[Document], registry: &Registry) -> Parsed {
     let Reader { mut objects, pipelines, .. } = reader;
     for def in pipelines {
         let id = PipelineId::new(&def.namespace, &def.name.value);
+        if partial {
+            let graph = resolve(&def, &objects, &mut Diagnostics::new(objects.files.clone()));
+            objects.graphs.insert(id.clone(), graph);
+            if !objects.missing(&id).is_empty() {
+                continue;
+            }
+        }
         let graph = resolve(&def, &objects, &mut diags);
         objects.graphs.insert(id, graph);
     }

@@ -32,9 +32,11 @@ pub(crate) fn change_to_wire(
     commands: &[Command],
 ) -> v1::command::Command {
     let write = |write: &ObjectWrite| match write {
-        ObjectWrite::Put { key, version, keep } => {
-            v1::ObjectWrite { key: Some(key_to_wire(key)), version: Some(version_to_wire(version)), keep: *keep }
-        }
+        ObjectWrite::Put { key, version, keep } => v1::ObjectWrite {
+            key: Some(key_to_wire(key)),
+            version: Some(version_to_wire(version)),
+            keep: *keep,
+        },
         ObjectWrite::Delete(key) => v1::ObjectWrite { key: Some(key_to_wire(key)), version: None, keep: 0 },
     };
     v1::command::Command::ChangeObjects(v1::ChangeObjects {

@@ -125,15 +125,11 @@ pub async fn compile(
     Err(if away { Failure::Unreachable(errors) } else { Failure::Diagnostics(errors) })
 }
 
-/// Refuses the manifests if a selected pipeline is disabled. A cluster cannot skip it: an earlier version may be running.
+/// Fails if a selected pipeline is disabled, for callers that need a plan of each.
 pub(crate) fn refuse_disabled(loaded: &Loaded) -> Result<(), Failure> {
     let refuse = |warning: Diagnostic| Diagnostic {
         severity: Severity::Error,
-        message: "a cluster takes no pipeline with `enabled: false`; an earlier version stays as it is"
-            .to_owned(),
-        help: Some(
-            "set `enabled: true` to run it, or stop an earlier version with `conveyorctl pause`".to_owned(),
-        ),
+        message: "a pipeline with `enabled: false` has no plan".to_owned(),
         ..warning
     };
     let errors: Vec<_> = loaded.skipped().into_iter().map(refuse).collect();
@@ -144,7 +140,8 @@ fn split(diagnostics: Vec<Diagnostic>) -> (Vec<Diagnostic>, Vec<Diagnostic>) {
     diagnostics.into_iter().partition(|d| d.severity == Severity::Error)
 }
 
-fn choose(objects: &Objects, selection: &Selection, clean: bool) -> Result<Vec<PipelineId>> {
+/// The selected pipelines. Unless the manifests are `clean`, finding none is no error.
+pub(crate) fn choose(objects: &Objects, selection: &Selection, clean: bool) -> Result<Vec<PipelineId>> {
     let all = objects.pipelines();
     let Some(name) = &selection.pipeline else {
         if all.is_empty() && clean {

@@ -115,6 +115,7 @@ impl Router {
             let routes = crate::rest::router(control.clone(), net.guard.clone());
             tasks.spawn(serve_http(listener, routes, stop.clone()));
         }
+        tasks.spawn(stop.clone().run_until_cancelled_owned(control.clone().plan_waiting()));
         tasks.spawn(net.watch(stop.clone()));
         tasks.spawn(node::bootstrap(log.clone(), config.peers.clone(), stop.clone()));
         let (ended, follow) = (stop.clone(), leadership::follow(world, hub.clone(), stop.clone()));

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 
+use conveyor_model::stored::ObjectKey;
 use conveyor_model::{Error, PipelineId, Result};
 use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
@@ -10,7 +11,8 @@ use serde_json::{Value, json};
 
 use super::{Client, Rejection};
 use crate::codes;
-use crate::open::{AppliedPipeline, History, PipelineStatus, PipelineSummary};
+use crate::objects::{ObjectsBody, StoredObject};
+use crate::open::{AppliedObjects, AppliedPipeline, History, PipelineStatus, PipelineSummary};
 use crate::status::{ClusterStatus, LineFilter, LogLine, Restored, SidecarStatus};
 use crate::views::{ApplyBody, ObjectKind, PlanBody, PlanDocument, PlanObject, RollbackBody, RouterBody};
 
@@ -165,6 +167,31 @@ impl Client {
         self.list_of(path).await
     }
 
+    /// The Sources, Transforms, Lookups and Sinks that the cluster stores.
+    pub async fn stored_objects(&self) -> Result<Vec<Typed<StoredObject>>> {
+        self.list_of("/v1/objects").await
+    }
+
+    /// A stored object with its versions.
+    pub async fn stored_object(&self, key: &ObjectKey) -> Result<Typed<StoredObject>> {
+        Typed::parse(self.get(&object_path(key)).await?)
+    }
+
+    /// Stores objects, and plans the pipelines that use them.
+    pub async fn apply_objects(
+        &self,
+        body: &ObjectsBody,
+        options: ChangeOptions,
+    ) -> Result<Typed<AppliedObjects>, Rejection> {
+        self.change(Method::POST, "/v1/objects", Some(json!(body)), options).await
+    }
+
+    /// Deletes a stored object that no pipeline uses.
+    pub async fn delete_object(&self, key: &ObjectKey, options: ChangeOptions) -> Result<()> {
+        let path = format!("{}?validate_only={}", object_path(key), options.validate_only);
+        self.send(Method::DELETE, &path, None, options.if_version).await.map(drop)
+    }
+
     /// All sidecars.
     pub async fn sidecars(&self) -> Result<Vec<Typed<SidecarStatus>>> {
         self.list_of("/v1/sidecars").await
@@ -203,11 +230,14 @@ impl Client {
 
     /// A backup of the control state, in the newest format that the router has. It is opaque: a checksum covers the document.
     pub async fn backup(&self) -> Result<Value> {
-        match self.get("/v1/cluster/backup?format=2").await {
-            // A first-release router supports only one format.
-            Err(error) if error.code() == codes::QUERY_INVALID => self.get("/v1/cluster/backup").await,
-            document => document,
+        for format in [3, 2] {
+            match self.get(&format!("/v1/cluster/backup?format={format}")).await {
+                Err(error) if error.code() == codes::QUERY_INVALID => {}
+                document => return document,
+            }
         }
+        // A first-release router supports only one format.
+        self.get("/v1/cluster/backup").await
     }
 
     /// Restores a backup, or `only` some of its pipelines, or all `except` some. After `restore-goes-on`, call it again to keep waiting.
@@ -246,6 +276,10 @@ impl Client {
 
 fn path(id: &PipelineId, suffix: &str) -> String {
     format!("/v1/pipelines/{}/{}{suffix}", escaped(&id.namespace), escaped(&id.name))
+}
+
+fn object_path(key: &ObjectKey) -> String {
+    format!("/v1/objects/{}/{}/{}", escaped(&key.kind), escaped(&key.namespace), escaped(&key.name))
 }
 
 /// `&name=value`, or nothing without a value.

@@ -158,10 +158,10 @@ pub struct PhaseArgs {
 /// `delete`.
 #[derive(Debug, ClapArgs)]
 pub struct DeleteArgs {
-    /// The pipeline, `name` or `namespace/name`, or a manifest as with `-f`.
+    /// The pipeline, `name` or `namespace/name`, a stored object such as `Source/name`, or a manifest as with `-f`.
     #[arg(value_name = "PIPELINE|MANIFEST", conflicts_with = "files", required_unless_present = "files")]
     pub name: Option<String>,
-    /// Deletes the pipelines in these manifests instead. May be repeated.
+    /// Deletes the pipelines in these manifests instead or, if there are none, the stored objects. May be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE|DIR|-")]
     pub files: Vec<PathBuf>,
     /// Its namespace, `default` by default. With `-f`, only pipelines in this namespace.

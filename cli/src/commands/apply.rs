@@ -1,4 +1,6 @@
-//! `apply`: creates or updates a cluster's pipelines from manifests.
+//! `apply`: creates or updates a cluster's pipelines and stored objects from manifests.
+
+use std::collections::BTreeSet;
 
 use conveyor_api::client::{ChangeOptions, ManifestOrigin as _, Typed};
 use conveyor_api::open::{AppliedPipeline, Open};
@@ -6,18 +8,21 @@ use conveyor_api::views::ApplyBody;
 use conveyor_model::connector::Registry;
 use conveyor_model::log::Phase;
 use conveyor_model::{Error, PipelineId};
+use conveyor_planner::Diagnostic;
+use serde_json::Value;
 use tokio::time::Instant;
 
+use super::objects;
 use super::plan_file::{ApplySet, Candidate};
-use super::wait::Until;
 use crate::args::{ApplyArgs, Format, Global};
 use crate::cluster::Client;
 use crate::codes;
-use crate::manifests::{self, Failure};
+use crate::manifests::{self, Bundle, Checked, Failure, ObjectTexts};
 use crate::output::{self, talk};
 
 /// Applies all pipelines, continuing after a failure, and returns the first error.
 pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) -> Result<(), Failure> {
+    let mut done = Done::default();
     let wanted = match args.named.as_slice() {
         [path] if args.files.files.is_empty() && ApplySet::is_in(path) => {
             if args.files.pipeline.is_some() || args.files.namespace.is_some() {
@@ -30,11 +35,15 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
             ApplySet::read(path, registry)?
         }
         // Find errors that need no source access here, before using the network.
-        named => ApplySet::of(manifests::checked(&args.files.files(named.to_vec()), registry)?),
+        named => {
+            let (checked, texts) = manifests::with_objects(&args.files.files(named.to_vec()), registry)?;
+            done = apply_objects(global, args, &checked, &texts).await?;
+            ApplySet::of(checked)
+        }
     };
     let client = super::client(&args.cluster)?;
-    let (mut documents, mut applied, mut first) = (Vec::new(), Vec::new(), None);
-    let mut warnings = wanted.warnings;
+    let (Done { mut documents, mut applied, mut warnings }, mut first) = (done, None);
+    warnings.extend(wanted.warnings);
     for pipeline in &wanted.pipelines {
         match apply(&client, args, pipeline).await {
             Ok(done) => {
@@ -57,7 +66,7 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
         let end = Instant::now() + within;
         for id in applied {
             let left = end.saturating_duration_since(Instant::now());
-            match super::wait::wait(&client, &id, Until::Done, left).await {
+            match super::wait::applied(&client, &id, left).await {
                 Ok(()) => {}
                 Err(failure) if first.is_none() => first = Some(failure),
                 Err(failure) => drop(super::report(global, failure)),
@@ -68,6 +77,58 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
         output::documents(documents, args.output)?;
     }
     first.map_or(Ok(()), Err)
+}
+
+/// What has been applied so far.
+#[derive(Default)]
+struct Done {
+    documents: Vec<Value>,
+    applied: Vec<PipelineId>,
+    warnings: Vec<Diagnostic>,
+}
+
+/// Stores the objects of manifests without pipelines. With pipelines, updates stored objects first where applying the pipelines one by one
+/// would not: objects that none of them uses, and objects that have to change together with several of them.
+async fn apply_objects(
+    global: &Global,
+    args: &ApplyArgs,
+    checked: &Checked,
+    texts: &ObjectTexts,
+) -> Result<Done, Failure> {
+    let client = super::client(&args.cluster)?;
+    let (alone, mut done) = (checked.pipelines.is_empty(), Done::default());
+    if alone && args.reset {
+        let why = "--reset applies to pipelines, and the manifests contain none";
+        return Err(Error::bad_input(codes::APPLY_FLAGS, why).help("apply the pipeline with --reset").into());
+    }
+    if !alone {
+        let used: BTreeSet<_> = checked.pipelines.values().flatten().collect();
+        let shared = texts.iter().filter(|(_, text)| checked.pipelines.len() > 1 || !used.contains(text));
+        let shared: Vec<_> = shared.map(|(key, _)| key.clone()).collect();
+        let one_by_one = args.reset || args.if_version.is_some() || shared.is_empty();
+        if one_by_one || !objects::any_is_stored(&client, &shared).await? {
+            return Ok(done);
+        }
+    }
+    let manifest =
+        Bundle::of(checked.pipelines.values().flatten().chain(texts.values()).collect::<BTreeSet<_>>());
+    let options = ChangeOptions { validate_only: args.validate_only, if_version: args.if_version };
+    let stored = objects::apply(&client, &manifest, args.accept_state_loss, options).await?;
+    let talks = args.output == Format::Text && !global.quiet;
+    stored.objects.iter().filter(|_| talks).for_each(|one| talk(objects::outcome(one, args.validate_only)));
+    for pipeline in &stored.pipelines {
+        let id = PipelineId::new(&pipeline.namespace, &pipeline.name);
+        if talks {
+            talk(outcome(&id, pipeline, args));
+        }
+        done.warnings.extend(manifest.relevant_warnings(&pipeline.warnings));
+        done.applied.push(id);
+    }
+    if alone {
+        done.warnings.extend(manifest.relevant_warnings(&stored.warnings));
+        done.documents.push(stored.json);
+    }
+    Ok(done)
 }
 
 async fn apply(
@@ -94,6 +155,11 @@ fn outcome(id: &PipelineId, done: &AppliedPipeline, args: &ApplyArgs) -> String 
     let dry = args.validate_only;
     let would = if dry { " (nothing was changed)" } else { "" };
     let (version, from) = (done.version, done.from_version);
+    if let Some(waits) = &done.waiting {
+        let stays =
+            if version > 0 { format!(", and version {version} stays its plan") } else { String::new() };
+        return format!("{id}: accepted{would}{stays}; {}", waits.reason);
+    }
     let note = match done.phase {
         Some(Open::Known(Phase::Paused | Phase::Draining)) => {
             format!("; it stays paused until `conveyorctl resume {id}`")

@@ -9,6 +9,9 @@ use crate::output;
 
 /// Shows its status, then its tasks, nodes, dead letters and edges.
 pub(super) async fn run(args: &OnePipelineArgs) -> Result<(), Failure> {
+    if let Some(key) = super::objects::key(&args.pipeline.name, &args.pipeline.namespace) {
+        return super::objects::show(args, &key, false).await;
+    }
     let client = super::client(&args.cluster)?;
     let id = args.pipeline.id();
     let status = client.status(&id).await?;

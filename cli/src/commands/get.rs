@@ -37,6 +37,9 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
     if args.kind() == Some(Listed::Services) {
         return services(args).await;
     }
+    if args.kind() == Some(Listed::Objects) {
+        return super::objects::list(args).await;
+    }
     let target =
         context::target_unless(&args.data, &args.cluster)?.or_else(|| context::local_unless(&args.data));
     let client = target.map(|target| Client::new(&target)).transpose()?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conveyor_api::client::ManifestOrigin as _;
+use conveyor_api::client::{ChangeOptions, ManifestOrigin as _};
 use conveyor_api::open::{AppliedPipeline, ObjectChange, Open};
 use conveyor_api::views::{ChangeAction, Changes, PlanBody};
 use conveyor_model::Error;
@@ -55,36 +55,76 @@ async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result
             .help("leave it out, or set `parallelism` in the manifest")
             .into());
     }
-    let checked = manifests::checked(&args.files, registry)?;
+    let (checked, objects) = manifests::with_objects(&args.files, registry)?;
+    if checked.pipelines.is_empty() {
+        return stored(client, args, &Bundle::of(objects.values())).await;
+    }
+    let own: Vec<_> = checked.pipelines.keys().cloned().collect();
     // Objects shared by several pipelines are sent once.
     let manifest = Bundle::of(&checked.pipelines.into_values().flatten().collect::<BTreeSet<_>>());
     let body = PlanBody { manifest: manifest.text.clone() };
     let planned = client.dry_run(&body).await.map_err(|rejection| manifest.locate(rejection))?;
     if let Some(path) = &args.out {
-        ApplySet::write(path, &manifest.text, &planned)?;
+        ApplySet::write(path, &manifest.text, &planned, &own)?;
     }
     let (mut changes, mut warnings) = (false, checked.unused);
     for one in &planned {
         warnings.extend(manifest.relevant_warnings(&one.warnings));
-        changes |= !one.changes.objects.is_empty();
-        if args.output.documents().is_none() {
-            let summarized = args.output == PlanFormat::Text && !one.summary.is_empty();
-            output::line(if summarized { &one.summary } else { &one.explanation }.trim_end())?;
-            output::line("")?;
-            one.changes.objects.iter().try_for_each(|object| output::line(&change(object)))?;
-            for state in &one.changes.state {
-                let why =
-                    if state.reason.is_empty() { String::new() } else { format!(" ({})", state.reason) };
-                output::line(&format!("  state: {}: {}{why}", state.what, state.verdict))?;
-            }
-            output::line(&counts(one))?;
-        }
+        changes |= show_remote(one, args)?;
     }
     if let Some(format) = args.output.documents() {
         output::documents(planned.into_iter().map(|one| one.json).collect(), format)?;
     }
     manifests::show_warnings(&warnings);
     Ok(changes)
+}
+
+/// What a cluster would change for manifests without pipelines.
+async fn stored(client: &Client, args: &PlanArgs, manifest: &Bundle) -> Result<bool, Failure> {
+    if args.out.is_some() {
+        return Err(Error::bad_input(
+            codes::PLAN_OUT,
+            "--out saves plans of pipelines, and the manifests contain none",
+        )
+        .help("leave it out")
+        .into());
+    }
+    // A loss of state is shown, not refused.
+    let options = ChangeOptions { validate_only: true, if_version: None };
+    let planned = super::objects::apply(client, manifest, true, options).await?;
+    let mut changes = planned.objects.iter().any(|object| object.version != object.from_version);
+    let mut warnings = manifest.relevant_warnings(&planned.warnings);
+    for object in planned.objects.iter().filter(|_| args.output.documents().is_none()) {
+        output::line(&super::objects::outcome(object, true))?;
+    }
+    for one in &planned.pipelines {
+        warnings.extend(manifest.relevant_warnings(&one.warnings));
+        changes |= show_remote(one, args)?;
+    }
+    if let Some(format) = args.output.documents() {
+        output::documents(vec![planned.json], format)?;
+    }
+    manifests::show_warnings(&warnings);
+    Ok(changes)
+}
+
+/// Shows a router's plan if the output is text. Returns whether the pipeline would change.
+fn show_remote(one: &AppliedPipeline, args: &PlanArgs) -> Result<bool, Failure> {
+    let is_text = args.output.documents().is_none();
+    if let Some(waits) = one.waiting.as_ref().filter(|_| is_text) {
+        output::line(&format!("{}/{}: no plan yet; {}", one.namespace, one.name, waits.reason))?;
+    } else if is_text {
+        let summarized = args.output == PlanFormat::Text && !one.summary.is_empty();
+        output::line(if summarized { &one.summary } else { &one.explanation }.trim_end())?;
+        output::line("")?;
+        one.changes.objects.iter().try_for_each(|object| output::line(&change(object)))?;
+        for state in &one.changes.state {
+            let why = if state.reason.is_empty() { String::new() } else { format!(" ({})", state.reason) };
+            output::line(&format!("  state: {}: {}{why}", state.what, state.verdict))?;
+        }
+        output::line(&counts(one))?;
+    }
+    Ok(one.waiting.is_some() || !one.changes.objects.is_empty())
 }
 
 /// `1 to add, 0 to change, 0 to destroy`.

@@ -102,16 +102,27 @@ impl ApplySet {
         Ok(Self { pipelines, warnings: Vec::new() })
     }
 
-    /// Writes a plan that a router made.
+    /// Writes the plans that a router made of the manifest's `own` pipelines.
     ///
     /// # Errors
-    /// If the file cannot be written.
-    pub(super) fn write(path: &Path, manifest: &str, planned: &[Typed<AppliedPipeline>]) -> Result<()> {
+    /// If one of them has no plan yet, or the file cannot be written.
+    pub(super) fn write(
+        path: &Path,
+        manifest: &str,
+        planned: &[Typed<AppliedPipeline>],
+        own: &[PipelineId],
+    ) -> Result<()> {
+        let planned: Vec<_> =
+            planned.iter().filter(|one| own.contains(&PipelineId::new(&one.namespace, &one.name))).collect();
+        if let Some((name, waits)) = planned.iter().find_map(|one| Some((&one.name, one.waiting.as_ref()?))) {
+            let why = format!("the pipeline {name} has no plan to save: {}", waits.reason);
+            return Err(Error::bad_input(codes::PIPELINE_WAITS, why).help("plan it without --out"));
+        }
         let baseline = |planned: &Typed<AppliedPipeline>| {
             let AppliedPipeline { namespace, name, from_version, plan_sha256, .. } = planned.value.clone();
             Baseline { namespace, name, from_version, plan_sha256 }
         };
-        let pipelines: Vec<_> = planned.iter().map(baseline).collect();
+        let pipelines: Vec<_> = planned.into_iter().map(baseline).collect();
         let file = json!({"format": FORMAT, "manifest": manifest, "pipelines": pipelines});
         std::fs::write(path, format!("{file:#}\n")).map_err(|e| {
             Error::bad_input(codes::PLAN_FILE, "the plan cannot be written")

@@ -32,20 +32,29 @@ pub(super) async fn act(global: &Global, args: &PhaseArgs, action: Action) -> Re
 
 /// `delete`. Continues after a failure, and returns the first error.
 pub(super) async fn delete(global: &Global, args: &DeleteArgs, registry: &Registry) -> Result<(), Failure> {
-    let meant = match &args.name {
-        Some(name) if !is_manifest(name) => {
-            vec![pipeline_id(name, args.namespace.as_deref().unwrap_or(NAMESPACE))]
-        }
-        named => {
+    let namespace = args.namespace.as_deref().unwrap_or(NAMESPACE);
+    let object = args.name.as_deref().and_then(|name| super::objects::key(name, namespace));
+    let (meant, objects) = match (&args.name, object) {
+        (_, Some(key)) => (Vec::new(), vec![key]),
+        (Some(name), None) if !is_manifest(name) => (vec![pipeline_id(name, namespace)], Vec::new()),
+        (named, None) => {
             let files = args.files.iter().cloned().chain(named.iter().map(PathBuf::from)).collect();
             let files = Files { files, namespace: args.namespace.clone(), ..Files::default() };
-            let found = manifests::checked(&files, registry)?;
-            found.pipelines.into_keys().collect()
+            let (found, mut objects) = manifests::with_objects(&files, registry)?;
+            objects.retain(|_, _| found.pipelines.is_empty());
+            (found.pipelines.into_keys().collect(), objects.into_keys().collect())
         }
     };
     let client = super::client(&args.cluster)?;
     let options = ChangeOptions { validate_only: args.validate_only, if_version: args.if_version };
     let mut first = None;
+    for key in objects {
+        match super::objects::delete(global, &client, &key, options).await {
+            Ok(()) => {}
+            Err(failure) if first.is_none() => first = Some(failure),
+            Err(failure) => drop(super::report(global, failure)),
+        }
+    }
     for id in meant {
         match client.delete(&id, args.force, options).await.map_err(Failure::from) {
             Ok(()) if global.quiet => {}
@@ -92,6 +101,9 @@ fn show(global: &Global, args: &ActArgs, verb: &str, done: Typed<PipelineSummary
 
 /// `history`: versions and changes of a pipeline.
 pub(super) async fn history(args: &OnePipelineArgs) -> Result<(), Failure> {
+    if let Some(key) = super::objects::key(&args.pipeline.name, &args.pipeline.namespace) {
+        return super::objects::show(args, &key, true).await;
+    }
     let client = super::client(&args.cluster)?;
     let history = client.history(&args.pipeline.id()).await?;
     if args.output != Format::Text {

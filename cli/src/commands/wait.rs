@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use conveyor_api::objects::Waiting;
 use conveyor_api::open::{History, Open, PipelineStatus, PipelineSummary};
 use conveyor_model::log::{Phase, What};
 use conveyor_model::{Error, PipelineId};
@@ -22,6 +23,33 @@ pub(super) enum Until {
     Done,
     /// It is paused, and everything committed is published.
     Paused,
+}
+
+/// Waits until the manifest that was applied has a plan, and then as for [`Until::Done`]. A disabled pipeline is not waited for.
+///
+/// # Errors
+/// As [`wait`].
+pub(super) async fn applied(client: &Client, id: &PipelineId, within: Duration) -> Result<(), Failure> {
+    let began = Instant::now();
+    let mut waited = Duration::ZERO;
+    while let Some(Waiting { cause, reason }) = client.pipeline(id).await?.value.waiting {
+        match cause.as_str() {
+            Waiting::DISABLED => return Ok(()),
+            Waiting::FAILED => {
+                return Err(Error::runtime(codes::PIPELINE_STOPPED, reason).in_pipeline(id).into());
+            }
+            _ if waited + POLL_INTERVAL > within => {
+                let why = format!(
+                    "the manifest has no plan after {}: {reason}",
+                    output::span(within.as_secs_f64())
+                );
+                return Err(Error::runtime(codes::NOT_THERE_YET, why).in_pipeline(id).into());
+            }
+            _ => sleep(POLL_INTERVAL).await,
+        }
+        waited = began.elapsed();
+    }
+    wait(client, id, Until::Done, within.saturating_sub(waited)).await
 }
 
 /// Waits until a pipeline reaches the requested state.

@@ -314,7 +314,11 @@ mod tests {
     fn a_snapshot_keeps_stored_objects() {
         let mut applied = MachineState::default();
         let write = applied.state.objects().next(ObjectKey::new("Sink", "default", "out"), "a".into(), 0, 1);
-        applied.state.apply(&Command::ChangeObjects { expect_revision: 0, writes: vec![write], commands: vec![] });
+        applied.state.apply(&Command::ChangeObjects {
+            expect_revision: 0,
+            writes: vec![write],
+            commands: vec![],
+        });
         let bytes = sealed::seal(FORM, &applied.encode(&LogId::default()));
         let read = MachineState::decode(Path::new("snapshot"), &bytes).unwrap();
         assert_eq!((read.state.objects().revision, &read.state), (1, &applied.state));

@@ -32,7 +32,10 @@ fn objects_and_plans_change_together_or_not_at_all() {
     let key = ObjectKey::new("Source", "default", "in");
     let put = |state: &ClusterState, text: &str| state.objects().next(key.clone(), text.into(), 2, 7);
     let write = put(&state, "a");
-    assert_eq!(change(&mut state, 0, write, &[plan("p", "1", 0), plan("q", "1", 0)]), Outcome::PlanVersion(1));
+    assert_eq!(
+        change(&mut state, 0, write, &[plan("p", "1", 0), plan("q", "1", 0)]),
+        Outcome::PlanVersion(1)
+    );
 
     let (before, write) = (state.clone(), put(&state, "b"));
     let stale = change(&mut state, 0, write.clone(), &[plan("p", "2", 1)]);

@@ -3,7 +3,8 @@
 //! A backup holds what the log holds: references and hashes of plans and manifests, never rows. The
 //! referenced objects stay in the cluster's store and are verified before anything is restored.
 
-use conveyor_model::log::{Log as _, PipelineState};
+use conveyor_model::log::PipelineState;
+use conveyor_model::stored::{ObjectKey, ObjectVersion, StoredObjects};
 use conveyor_model::{Error, PipelineId, Result};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -15,8 +16,8 @@ use crate::codes;
 
 pub use conveyor_api::status::Restored;
 
-/// The newest format, which holds a pipeline's complete state.
-pub(crate) const NEWEST: u64 = 2;
+/// The newest format, which adds stored objects. It is written only if there are any.
+pub(crate) const NEWEST: u64 = 3;
 
 /// The fields of a pipeline's state in format 1. Its readers checksum a re-serialization of the fields they
 /// know, so none may ever be added.
@@ -43,7 +44,7 @@ const FIRST: [&str; 16] = [
 #[derive(Debug, Clone, PartialEq, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Backup {
-    /// The format version: 1 or 2.
+    /// The format version: 1, 2 or 3.
     pub format: u64,
     /// Name of the cluster.
     pub cluster: String,
@@ -51,6 +52,9 @@ pub struct Backup {
     pub taken_at_us: i64,
     /// All pipelines that ever existed, in order. Deleted ones keep their counters.
     pub pipelines: Vec<SavedPipeline>,
+    /// The stored objects, in order. From format 3 on.
+    #[serde(default)]
+    pub objects: Vec<SavedObject>,
     /// SHA-256 in hex of all of the above as JSON.
     pub sha256: String,
     /// The document as written, which the checksum covers.
@@ -76,6 +80,18 @@ pub struct SavedPipeline {
     /// Its state in the log.
     #[schema(value_type = Object)]
     pub state: PipelineState,
+}
+
+/// A stored object of a backup.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SavedObject {
+    /// Its kind, namespace and name.
+    #[schema(value_type = Object)]
+    pub key: ObjectKey,
+    /// Its retained versions, oldest first.
+    #[schema(value_type = Vec<Object>)]
+    pub versions: Vec<ObjectVersion>,
 }
 
 impl SavedPipeline {
@@ -144,11 +160,26 @@ impl Backup {
         Self::read(document)
     }
 
+    /// The same backup in format 3, with these objects.
+    fn with_objects(self, stored: &StoredObjects) -> Result<Self> {
+        let saved = stored.all.clone().into_iter().map(|(key, versions)| SavedObject { key, versions });
+        let mut document = self.document;
+        document["format"] = NEWEST.into();
+        document["objects"] = json(&saved.collect::<Vec<_>>())?;
+        document["sha256"] = checksum(&document)?.into();
+        Self::read(document)
+    }
+
     /// The document with its fields in the order in which they are written.
     fn sorted(&self, document: &Value) -> Result<Value> {
         let pipelines = like(json(&self.pipelines)?, &document["pipelines"]);
         let Self { format, cluster, taken_at_us, .. } = self;
-        Ok(json!({ "format": format, "cluster": cluster, "takenAtUs": taken_at_us, "pipelines": pipelines }))
+        let mut sorted =
+            json!({ "format": format, "cluster": cluster, "takenAtUs": taken_at_us, "pipelines": pipelines });
+        if document.get("objects").is_some() {
+            sorted["objects"] = json(&self.objects)?;
+        }
+        Ok(sorted)
     }
 
     /// Its name in pipeline histories.
@@ -159,7 +190,8 @@ impl Backup {
 
 /// The hex SHA-256 of a document's contents, serialized as a list without spaces.
 fn checksum(document: &Value) -> Result<String> {
-    let said = ["format", "cluster", "takenAtUs", "pipelines"].map(|name| &document[name]);
+    let mut said = ["format", "cluster", "takenAtUs", "pipelines"].map(|name| &document[name]).to_vec();
+    said.extend(document.get("objects"));
     let bytes = serde_json::to_vec(&said).map_err(|e| not_json().because(e))?;
     Ok(Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect())
 }
@@ -205,8 +237,11 @@ impl Control {
     /// # Errors
     /// If no leader responds.
     pub async fn backup(&self, format: u64) -> Result<Backup> {
-        let pipelines = self.log().list().await?;
-        Backup::write(format, &self.log().identity().cluster, self.0.clock.wall_us(), pipelines)
+        let state = self.log().whole_state().await?;
+        let pipelines = state.pipelines().clone().into_iter().collect();
+        let (cluster, stored) = (&self.log().identity().cluster, state.objects());
+        let backup = Backup::write(format.min(2), cluster, self.0.clock.wall_us(), pipelines)?;
+        if format < NEWEST || stored.all.is_empty() { Ok(backup) } else { backup.with_objects(stored) }
     }
 }
 

@@ -7,6 +7,7 @@ mod counters;
 pub(crate) mod forward;
 mod ledgers;
 mod mixed_versions;
+pub(crate) mod objects;
 mod phases;
 mod plans;
 mod queries;
@@ -60,7 +61,7 @@ impl Control {
     async fn state(&self, id: &PipelineId) -> Result<PipelineState> {
         self.0.leader_client.check_membership().await?;
         let state = self.log().read(id).await?.filter(|s| s.plan.is_some());
-        state.ok_or_else(|| unknown(id))
+        state.ok_or_else(|| self.no_plan(id))
     }
 
     /// The current plan of a state.

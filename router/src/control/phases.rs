@@ -75,13 +75,16 @@ impl Control {
     /// `unknown-pipeline`; `stale-plan` if the current version is not `expect`; `not-published` if it cannot
     /// be drained in time; or the log's error.
     pub async fn delete(&self, id: &PipelineId, expect: Option<u64>, force: bool) -> Result<()> {
+        if expect.is_none_or(|version| version == 0) && self.delete_unplanned(id).await? {
+            return Ok(());
+        }
         if !force {
             self.publish_all(id, expect).await?;
         }
         let state = self.state(id).await?;
         let expect_version = expect.unwrap_or(state.version);
         let command = Command::DeletePipeline { pipeline: id.clone(), expect_version, published: !force };
-        match self.propose(command).await? {
+        match self.propose_without_record(command).await? {
             Outcome::Done => Ok(()),
             // It was resumed concurrently.
             Outcome::Refused(Refusal::Unpublished(_)) => Err(not_published(id, self.state(id).await?)),

@@ -13,6 +13,7 @@ use conveyor_store::Store;
 use tokio::time::timeout;
 
 use super::ledgers::Ahead;
+use super::objects::DISABLED;
 use super::phases::TRIES;
 use super::{Control, refused, stale, unknown};
 use crate::manifests::{self, Failure, Selection};
@@ -83,6 +84,17 @@ pub struct ApplyResult {
     pub outcome: Result<u64>,
 }
 
+/// The log commands that make a plan the current one.
+pub(super) struct Prepared {
+    /// Comes first, if an unchanged plan starts from the beginning.
+    pub(super) reset: Option<Command>,
+    pub(super) put: Command,
+    /// The version after them.
+    pub(super) version: u64,
+    /// The plan is the current one already.
+    pub(super) same: bool,
+}
+
 impl Control {
     /// Compiles manifests, and compares each pipeline with what runs. Changes nothing.
     ///
@@ -96,7 +108,7 @@ impl Control {
         self.plan_for(documents, selection, Accept::default()).await
     }
 
-    async fn plan_for(
+    pub(super) async fn plan_for(
         &self,
         documents: &[Document],
         selection: &Selection,
@@ -205,6 +217,7 @@ impl Control {
     }
 
     /// Makes a plan the current one, as `apply` does and as a saved plan does. Returns the version that is current then.
+    /// The pipeline no longer follows stored objects.
     ///
     /// # Errors
     /// `stale-plan` if another version than `expect` is current, 0 for none; `state-would-be-lost` if that is not accepted.
@@ -227,6 +240,33 @@ impl Control {
         validate_only: bool,
     ) -> Result<Option<u64>> {
         let id = plan.pipeline.clone();
+        let Some(prepared) = self.prepare(plan, expect, accept, validate_only).await? else {
+            return Ok(Some(expect));
+        };
+        if let Some(reset) = prepared.reset {
+            match self.propose(reset).await? {
+                Outcome::Done => {}
+                other => return Err(refused(&id, "the reset", &other)),
+            }
+        }
+        let version = match self.propose_without_record(prepared.put).await? {
+            Outcome::PlanVersion(version) => version,
+            Outcome::Refused(Refusal::WrongParent { .. }) => return Ok(None),
+            other => return Err(refused(&id, "the plan", &other)),
+        };
+        self.retry_stopped(&id, version, prepared.same).await?;
+        Ok(Some(version))
+    }
+
+    /// Checks a plan against the pipeline's state and writes it to the store. Returns `None` after the checks if `validate_only`.
+    pub(super) async fn prepare(
+        &self,
+        plan: Plan,
+        expect: u64,
+        accept: Accept,
+        validate_only: bool,
+    ) -> Result<Option<Prepared>> {
+        let id = plan.pipeline.clone();
         let (state, old) = self.known(&plan, accept).await?;
         let current = if state.plan.is_some() { state.version } else { 0 };
         if expect != current {
@@ -241,35 +281,40 @@ impl Control {
             refused.unwrap_or(Ok(())).map_err(|e| e.in_pipeline(&id))?;
         }
         if validate_only {
-            return Ok(Some(current));
+            return Ok(None);
         }
         let reference = self.0.store.put_plan(&plan).await?;
         let same = state.plan.as_ref() == Some(&reference);
-        if same && accept.reset {
-            self.reset(&id, &state).await?;
-        }
-        let command = Command::PutPlan {
+        let at_us = self.0.clock.wall_us();
+        let reset = (same && accept.reset).then(|| Command::Reset {
+            pipeline: id.clone(),
+            expect: state.incarnation,
+            expect_version: Some(state.version),
+            at_us,
+        });
+        let put = Command::PutPlan {
             pipeline: id.clone(),
             plan: reference,
             expect_version: if state.plan.is_some() { expect } else { state.version },
             expect_epoch: self.plan_for_state(&id, &state, accept).await?,
             reset: accept.reset && !same,
-            at_us: self.0.clock.wall_us(),
+            at_us,
         };
-        let version = match self.propose(command).await? {
-            Outcome::PlanVersion(version) => version,
-            Outcome::Refused(Refusal::WrongParent { .. }) => return Ok(None),
-            other => return Err(refused(&id, "the plan", &other)),
-        };
+        Ok(Some(Prepared { reset, put, version: state.version + u64::from(!same), same }))
+    }
+
+    /// Starts a stopped pipeline again after `version` was applied, which was current before if it is the `same`.
+    pub(super) async fn retry_stopped(&self, id: &PipelineId, version: u64, same: bool) -> Result<()> {
         // Retry a pipeline that stopped by itself, since the cause may have been fixed outside the plan. One
         // that a user paused stays paused, and a finished one needs a different plan. Reread its state, as it
         // may have ended meanwhile. The leader does the same for a new version if this router fails first.
         let again = |s: &PipelineState| {
-            is_untried(s) || same && s.version == version && (s.phase == Phase::Failed || s.paused_itself())
+            is_untried(s)
+                || same && s.version == version && (s.phase == Phase::Failed || s.paused_itself())
+                || s.phase == Phase::Paused && s.reason == DISABLED
         };
         let why = format!("version {version} was applied");
-        self.change_phase(&id, None, |s| Ok(again(s).then(|| (Phase::Pending, why.clone())))).await?;
-        Ok(Some(version))
+        self.change_phase(id, None, |s| Ok(again(s).then(|| (Phase::Pending, why.clone())))).await
     }
 
     /// The committed epoch that determines what a new plan inherits: none, or one from an earlier version.
@@ -326,20 +371,10 @@ impl Control {
         };
         Ok((state, old))
     }
-
-    async fn reset(&self, id: &PipelineId, state: &PipelineState) -> Result<()> {
-        let at_us = self.0.clock.wall_us();
-        let (expect, expect_version) = (state.incarnation, Some(state.version));
-        let command = Command::Reset { pipeline: id.clone(), expect, expect_version, at_us };
-        match self.propose(command).await? {
-            Outcome::Done => Ok(()),
-            other => Err(refused(id, "the reset", &other)),
-        }
-    }
 }
 
 /// The error for a plan that differs from the one the caller saw.
-fn plan_mismatch(id: &PipelineId) -> Error {
+pub(super) fn plan_mismatch(id: &PipelineId) -> Error {
     let why = "the plan no longer matches the saved one: a source or lookup has different columns, or the routers have \
      different settings";
     Error::new(Kind::Fenced, codes::PLAN_DIFFERS, why)

@@ -8,12 +8,14 @@ use conveyor_model::{Error, PipelineId, Result, TaskId, Watermark};
 use conveyor_raft::{NodeAddress, NodeStatus, Reach, ReplicatedLog, Role};
 use futures::future::join_all;
 
-use super::Control;
 use super::forward::Question;
+use super::objects::record::Record;
+use super::objects::show_waiting;
 use super::types::{
     ClusterStatus, History, HistoryEntry, Live, PipelineStatus, PipelineSummary, PlacedTask, RouterStatus,
     SidecarStatus, VOTER, VersionEntry,
 };
+use super::{Control, unknown};
 use crate::assignment::Assignment;
 use crate::controller::view::{self, PipelineView};
 use crate::logs::{LineFilter, LogLine};
@@ -27,10 +29,18 @@ impl Control {
     pub async fn list(&self) -> Result<Vec<PipelineSummary>> {
         let views: Vec<(PipelineId, PipelineView)> = self.0.leader_client.ask(&Question::Pipelines).await?;
         let views: BTreeMap<PipelineId, PipelineView> = views.into_iter().collect();
-        let all = self.log().list().await?;
-        let known = all.iter().filter(|(_, state)| state.plan.is_some());
+        let whole = self.log().whole_state().await?;
+        let known = whole.pipelines().iter().filter(|(_, state)| state.plan.is_some());
         let now_us = self.0.clock.wall_us();
-        Ok(known.map(|(id, state)| summary(id, state, views.get(id), now_us)).collect())
+        let mut listed: BTreeMap<PipelineId, PipelineSummary> =
+            known.map(|(id, state)| (id.clone(), summary(id, state, views.get(id), now_us))).collect();
+        for (id, record) in Record::all(whole.objects())? {
+            if let Some(waits) = record.waiting {
+                let unplanned = summary(&id, &PipelineState::default(), None, now_us);
+                show_waiting(listed.entry(id).or_insert(unplanned), waits);
+            }
+        }
+        Ok(listed.into_values().collect())
     }
 
     /// One pipeline in detail.
@@ -38,10 +48,20 @@ impl Control {
     /// # Errors
     /// `unknown-pipeline`, or if no leader answers.
     pub async fn get(&self, id: &PipelineId) -> Result<PipelineStatus> {
-        let state = self.state(id).await?;
-        let view: Option<PipelineView> = self.0.leader_client.ask(&Question::Pipeline(id.clone())).await?;
+        // The record is read first: one that no longer waits has its plan by then.
+        let waiting = Record::of(&*self.stored().await?, id)?.and_then(|record| record.waiting);
+        let (state, view): (PipelineState, Option<PipelineView>) =
+            match self.log().applied(id).filter(|state| state.plan.is_some()) {
+                Some(state) => (state, self.0.leader_client.ask(&Question::Pipeline(id.clone())).await?),
+                None if waiting.is_some() => (PipelineState::default(), None),
+                None => return Err(unknown(id)),
+            };
+        let mut summary = summary(id, &state, view.as_ref(), self.0.clock.wall_us());
+        if let Some(waits) = waiting {
+            show_waiting(&mut summary, waits);
+        }
         Ok(PipelineStatus {
-            summary: summary(id, &state, view.as_ref(), self.0.clock.wall_us()),
+            summary,
             plan_sha256: state.plan.as_ref().map(|p| p.sha256.clone()).unwrap_or_default(),
             pending_epoch: state.pending.map(|e| e.0),
             epochs_failed: state.fail_streak,
@@ -317,6 +337,7 @@ fn summary(
         sidecars: assignment
             .map(|a| a.members.iter().map(|m| m.sidecar.clone()).collect())
             .unwrap_or_default(),
+        waiting: None,
     }
 }
 

@@ -4,6 +4,7 @@
 mod dry_run;
 pub(crate) mod intent;
 pub mod newest;
+mod objects;
 mod targets;
 pub mod under_way;
 
@@ -40,7 +41,8 @@ impl Choice {
     /// Rejects names that are not in the backup, as likely typos.
     fn check(&self, backup: &Backup) -> Result<()> {
         let planned = backup.pipelines.iter().filter(|p| p.state.plan.is_some());
-        let there: BTreeSet<PipelineId> = planned.map(SavedPipeline::id).collect();
+        let mut there: BTreeSet<PipelineId> = planned.map(SavedPipeline::id).collect();
+        there.extend(objects::recorded(backup).map(|(id, _)| id));
         match self.only.iter().chain(&self.except).find(|id| !there.contains(id)) {
             None => Ok(()),
             Some(id) => {
@@ -84,10 +86,19 @@ impl Control {
         self.wait_for_level(WHOLE).await;
         let (name, known) = (backup.name(), self.log().list().await?);
         let log = self.log().clone();
-        let DryRun { entries, restored } = DryRun::new(known, backup, choice, |command| log.fit(command))?;
+        let saved = objects::Saved::new(&backup, choice);
+        let DryRun { entries, mut restored } =
+            DryRun::new(known, backup, choice, |command| log.fit(command))?;
         status.send_modify(|s| s.pipelines = entries.len() as u64);
         let entries = self.check_all(entries, || status.send_modify(|s| s.checked += 1)).await?;
-        if !validate_only && !entries.is_empty() {
+        self.check_objects(&saved).await?;
+        restored.pipelines.extend(saved.unplanned());
+        if validate_only {
+            return Ok(restored);
+        }
+        self.restore_objects(&saved).await?;
+        let entered: Vec<PipelineId> = entries.iter().map(intent::Entry::id).collect();
+        if !entries.is_empty() {
             status.send_modify(RestoreStatus::enter);
             let order = RestoreIntent::new(name, self.0.clock.wall_us(), entries);
             let kept = self.0.store.begin_restore(order.to_json()?).await?;
@@ -97,6 +108,7 @@ impl Control {
                 tracing::warn!(%error, "the record of a finished restore could not be deleted");
             }
         }
+        self.restore_records(&saved, &entered).await?;
         Ok(restored)
     }
 }

@@ -60,8 +60,9 @@ impl Control {
             return Ok(());
         }
         let why = "not all processes of this cluster are known to support stored objects";
-        Err(Error::new(Kind::Unavailable, codes::UPGRADE_UNDER_WAY, why)
-            .help("start a sidecar if none is attached, and upgrade those that `conveyorctl cluster status` names"))
+        Err(Error::new(Kind::Unavailable, codes::UPGRADE_UNDER_WAY, why).help(
+            "start a sidecar if none is attached, and upgrade those that `conveyorctl cluster status` names",
+        ))
     }
 }
 

@@ -39,9 +39,9 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct BackupQuery {
-    /// 1 is readable by the first release; 2 holds the complete state.
+    /// 1 is readable by the first release; 2 holds the complete state of pipelines; 3 adds stored objects, and gives 2 if there are none.
     #[serde(default = "first")]
-    #[param(required = false, minimum = 1, maximum = 2, default = 1)]
+    #[param(required = false, minimum = 1, maximum = 3, default = 1)]
     format: u64,
 }
 

@@ -6,14 +6,14 @@ use conveyor_planner::Document;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::convert::applied;
+use super::convert::affected;
 use super::extract::{JsonBody, NoQuery, QueryParams};
 use super::objects::{Kind, objects};
 use super::page::{Page, PageQuery};
 use super::problem::{PlanErrors, Problem, ReadErrors};
 use super::views::{DryRun, PlanBody, PlanObject};
-use crate::control::Control;
 use crate::control::types::{ServiceInstance, SidecarStatus};
+use crate::control::{Apply, Control};
 use crate::manifests::Selection;
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
@@ -107,6 +107,7 @@ async fn plan(
 ) -> Result<Json<DryRun>, Problem> {
     let document = Document { name: "manifest".to_owned(), text: body.manifest };
     let selection = Selection { look_outside: true, ..Selection::default() };
-    let planned = control.plan(&[document], &selection).await?;
-    Ok(Json(DryRun { pipelines: planned.iter().map(|p| applied(p, p.version)).collect() }))
+    let planned =
+        control.preview(&Apply { documents: vec![document], selection, ..Apply::default() }).await?;
+    Ok(Json(DryRun { pipelines: planned.iter().map(affected).collect() }))
 }

@@ -5,7 +5,9 @@ use conveyor_planner::{Action, Diagnostic, PlanDiff, Severity, StateVerdict};
 use super::views::{
     AppliedPipeline, ChangeAction, Changes, FieldChange, Finding, ObjectChange, StateChange, Verdict,
 };
+use crate::codes;
 use crate::control::PlanProposal;
+use crate::control::objects::{Affected, Planned};
 
 /// Diagnostics of a manifest.
 pub(super) fn findings(all: &[Diagnostic]) -> Vec<Finding> {
@@ -27,8 +29,50 @@ pub(super) fn findings(all: &[Diagnostic]) -> Vec<Finding> {
     all.iter().map(one).collect()
 }
 
+/// A warning that has no place in a manifest.
+pub(super) fn warning(code: &str, message: String, help: &str) -> Finding {
+    Finding {
+        severity: "warning".to_owned(),
+        code: code.to_owned(),
+        message,
+        line: 0,
+        column: 0,
+        length: 0,
+        snippet: None,
+        path: String::new(),
+        help: Some(help.to_owned()),
+    }
+}
+
+/// A pipeline that a change has planned, or left waiting.
+pub(super) fn affected(done: &Affected) -> AppliedPipeline {
+    let waits = match &done.planned {
+        Planned::Ready(planned) => return applied(planned, done.version),
+        Planned::Waits(waits) => waits,
+    };
+    // Clients of earlier releases show only this.
+    let message = format!("the pipeline {} has no plan for this manifest: {}", done.id, waits.reason);
+    AppliedPipeline {
+        namespace: done.id.namespace.clone(),
+        name: done.id.name.clone(),
+        version: done.version,
+        from_version: done.version,
+        phase: None,
+        plan_sha256: String::new(),
+        changes: Changes::default(),
+        explanation: String::new(),
+        summary: String::new(),
+        warnings: vec![warning(
+            codes::PIPELINE_WAITS,
+            message,
+            "`conveyorctl get pipelines` shows when it has one",
+        )],
+        waiting: Some(waits.clone()),
+    }
+}
+
 /// A planned pipeline that is at `version` now.
-pub(super) fn applied(planned: &PlanProposal, version: u64) -> AppliedPipeline {
+fn applied(planned: &PlanProposal, version: u64) -> AppliedPipeline {
     AppliedPipeline {
         namespace: planned.plan.pipeline.namespace.clone(),
         name: planned.plan.pipeline.name.clone(),
@@ -40,6 +84,7 @@ pub(super) fn applied(planned: &PlanProposal, version: u64) -> AppliedPipeline {
         explanation: planned.explained.clone(),
         summary: planned.summary.clone(),
         warnings: findings(&planned.warnings),
+        waiting: None,
     }
 }
 

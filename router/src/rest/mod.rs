@@ -17,6 +17,7 @@ mod pipelines;
 mod probes;
 mod problem;
 mod routers;
+mod stored;
 mod unread_body;
 
 use axum::extract::{DefaultBodyLimit, Request};
@@ -73,6 +74,7 @@ fn routes_and_document() -> (axum::Router<Control>, utoipa::openapi::OpenApi) {
         .merge(pipelines::routes())
         .merge(actions::routes())
         .merge(cluster::routes())
+        .merge(stored::routes())
         .merge(routers::routes())
         .merge(backups::routes())
         .merge(logs::routes())

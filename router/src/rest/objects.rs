@@ -1,9 +1,11 @@
-//! Sources, steps, lookups and sinks, as the plans of all pipelines name them.
+//! Sources, steps, lookups and sinks, as the plans of all pipelines name them, and the stored ones.
 
 use std::collections::BTreeMap;
 
 use axum::Json;
+use conveyor_api::objects::StoredObject;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
+use conveyor_model::stored::ObjectKey;
 use conveyor_model::{PipelineId, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -24,13 +26,49 @@ pub(super) async fn objects(
     kind: Kind,
     page: &PageQuery,
 ) -> Result<Json<Page<PlanObject>>, Problem> {
+    let mut all = of_plans(&plans(control).await?, kind);
+    for stored in super::stored::all(control).await? {
+        let is_listed = |listed: &PlanObject| {
+            listed.name == stored.name && listed.used_by.iter().any(|user| stored.used_by.contains(user))
+        };
+        let is_same = |listed: &PlanObject| {
+            (&listed.namespace, &listed.name, &listed.type_name)
+                == (&stored.namespace, &stored.name, &stored.type_name)
+        };
+        if kind_of(&stored.kind) == kind && !all.iter().any(|listed| is_listed(listed) || is_same(listed)) {
+            let StoredObject { namespace, name, type_name, used_by, .. } = stored;
+            all.push(PlanObject { namespace, name, type_name, used_by });
+        }
+    }
+    // Names have no NUL, so the parts sort as a list does.
+    let key = |object: &PlanObject| [&*object.namespace, &object.name, &object.type_name].join("\0");
+    all.sort_by_key(key);
+    page.of(all, key)
+}
+
+/// The current plans of all pipelines.
+pub(super) async fn plans(control: &Control) -> Result<Vec<Plan>> {
     let all = control.list().await?;
     let plans =
         stream::iter(all).map(|p| async move { current(control, p.namespace, p.name, p.version).await });
     let plans: Vec<Option<Plan>> = plans.buffered(AT_ONCE).try_collect().await?;
-    // Names have no NUL, so the parts sort as a list does.
-    let key = |object: &PlanObject| [&*object.namespace, &object.name, &object.type_name].join("\0");
-    page.of(of_plans(plans.iter().flatten(), kind), key)
+    Ok(plans.into_iter().flatten().collect())
+}
+
+/// What an object of a manifest's kind is in a plan.
+fn kind_of(kind: &str) -> Kind {
+    match kind {
+        "Source" => Kind::Source,
+        "Transform" => Kind::Step,
+        "Lookup" => Kind::Lookup,
+        _ => Kind::Sink,
+    }
+}
+
+/// Whether a plan has a part with this object's name. The steps of a Transform have its name as a prefix.
+pub(super) fn defines(plan: &Plan, key: &ObjectKey) -> bool {
+    let is_it = |(name, _): &(String, String)| name.split('.').next() == Some(key.name.as_str());
+    plan.pipeline.namespace == key.namespace && named(plan, kind_of(&key.kind)).iter().any(is_it)
 }
 
 /// The objects of a kind that plans name, in order, each once.
@@ -57,6 +95,7 @@ async fn current(control: &Control, namespace: String, name: String, version: u6
     match control.plan_of(&PipelineId::new(namespace, name), Some(version)).await {
         Ok(plan) => Ok(Some(plan)),
         Err(error) if matches!(error.code(), codes::UNKNOWN_PIPELINE | codes::UNKNOWN_VERSION) => Ok(None),
+        Err(error) if error.code() == codes::PIPELINE_WAITS => Ok(None),
         // One that is damaged does not hide the others.
         Err(error) if error.kind() == conveyor_model::Kind::Corrupt => {
             tracing::warn!("omitted from a list: {error}");

@@ -5,23 +5,25 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::ETAG;
 use axum::response::{IntoResponse, Response};
+use conveyor_api::objects::AppliedObject;
 use conveyor_model::{Error, PipelineId};
 use conveyor_planner::Document;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::convert::applied;
+use super::convert::{affected, warning};
 use super::extract::{
     ChangeQuery, DeleteQuery, ExpectedVersion, IfMatch, JsonBody, MustExist, NoQuery, PathId, PipelinePath,
     QueryParams, etag,
 };
 use super::page::{Page, PageQuery};
 use super::problem::{ChangeErrors, ChangeWithBodyErrors, Problem, ReadErrors, ReadOneErrors};
-use super::views::{AppliedPipeline, ApplyBody, DeadLetterCount, ObjectName, PlanDocument};
+use super::views::{AppliedPipeline, ApplyBody, DeadLetterCount, Finding, ObjectName, PlanDocument};
 use crate::codes;
+use crate::control::objects::{Affected, Scope};
 use crate::control::types::{History, PipelineStatus, PipelineSummary};
 use crate::control::{Accept, Apply, Control, stale};
-use crate::manifests::Selection;
+use crate::manifests::{Failure, Selection};
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new()
@@ -103,18 +105,34 @@ async fn put(
         // It may be deleted between the check above and the change.
         must_exist,
     };
-    let done = control.apply(apply).await?.pop().ok_or_else(|| {
+    let done = control.submit(&apply, Scope::Pipelines, None).await.map_err(|failure| match failure {
+        Failure::Error(e) if e.code() == codes::STALE_PLAN => version_conflict(e, expect),
+        // Choosing the pipeline in the manifest fails with the same code, but names no place.
+        Failure::Error(e) if must_exist && e.place().pipeline.is_some() => missing(e),
+        other => other.into(),
+    })?;
+    let (own, others) = done.pipelines.split_first().ok_or_else(|| {
         Problem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             codes::NOTHING_APPLIED,
             "the pipeline was not planned",
         )
     })?;
-    let version =
-        done.outcome.map_err(|e| if must_exist { missing(e) } else { version_conflict(e, expect) })?;
-    let created = done.planned.version == 0 && !query.validate_only;
-    let status = if created { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, [(ETAG, etag(version))], Json(applied(&done.planned, version))).into_response())
+    let mut applied = affected(own);
+    applied.warnings.extend(shared_warning(&done.objects, others));
+    let status = if own.existed || query.validate_only { StatusCode::OK } else { StatusCode::CREATED };
+    Ok((status, [(ETAG, etag(own.version))], Json(applied)).into_response())
+}
+
+/// The warning that applying a pipeline also changes stored objects, and through them `others`.
+fn shared_warning(objects: &[AppliedObject], others: &[Affected]) -> Option<Finding> {
+    let changed = objects.iter().filter(|object| object.version != object.from_version);
+    let changed = changed.map(|object| object.key().to_string()).reduce(|a, b| format!("{a}, {b}"))?;
+    let others = others.iter().map(|other| other.id.to_string()).reduce(|a, b| format!("{a}, {b}"));
+    let others = others.map_or(String::new(), |others| format!(", and so the pipelines {others}"));
+    let message = format!("this manifest also changes the stored {changed}{others}");
+    let help = "to keep an object private to this pipeline, give it a name that is not stored";
+    Some(warning(codes::STORED_OBJECT_CHANGED, message, help))
 }
 
 /// Drains and deletes a pipeline. Its published output stays.

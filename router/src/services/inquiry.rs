@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use conveyor_model::service::ServiceRef;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_proto::inquiry::Request;
 use conveyor_proto::v1;
@@ -37,7 +38,7 @@ impl Inquiry {
     /// The connector's answer as JSON.
     ///
     /// # Errors
-    /// `no-sidecar-for-service`, or the error of the first sidecar if none succeeds.
+    /// `no-sidecar-for-service`, `no-sidecar-for-process`, or the error of the first sidecar if none succeeds.
     pub(crate) async fn answer(&self, leading: &Leading) -> Result<Vec<u8>> {
         let deadline = Instant::now() + INQUIRY_WITHIN;
         let mut first = None;
@@ -65,8 +66,15 @@ impl Inquiry {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(LOOK_EVERY).await,
                 Err(missing) => {
                     let why = format!("planning needs {missing}");
-                    return Err(Error::new(Kind::Unavailable, codes::NO_SIDECAR_FOR_SERVICE, why)
-                        .help("apply the manifest again once a sidecar can reach the service"));
+                    // A service may still be started, so its pipeline waits. A process needs another setting.
+                    return Err(match self.need.service {
+                        ServiceRef::Process { .. } => {
+                            Error::new(Kind::Unavailable, codes::NO_SIDECAR_FOR_PROCESS, why)
+                                .help("apply the manifest again once a sidecar may start the process")
+                        }
+                        _ => Error::new(Kind::Unavailable, codes::NO_SIDECAR_FOR_SERVICE, why)
+                            .help("start the service next to a sidecar"),
+                    });
                 }
             }
         }

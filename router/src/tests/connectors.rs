@@ -36,6 +36,15 @@ impl SourceConnector for In {
         if request.config["path"] == "away" {
             return Err(Error::new(Kind::Unavailable, "source-away", "the source does not answer"));
         }
+        // An absolute path stands for a service, which is up once that file exists.
+        let path = std::path::Path::new(request.config["path"].as_str().unwrap_or_default());
+        if path.is_absolute() && !path.exists() {
+            return Err(Error::new(
+                Kind::Unavailable,
+                crate::codes::SERVICE_UNAVAILABLE,
+                "it does not answer",
+            ));
+        }
         let schema = Schema::new(vec![
             Field::new("id", DataType::Int64, true),
             Field::new("name", DataType::Utf8, true),

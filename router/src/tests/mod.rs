@@ -8,6 +8,7 @@ mod leaders;
 mod lives;
 mod many;
 mod mixed;
+mod objects;
 #[path = "../../../tests/src/ports.rs"]
 #[expect(unreachable_pub, reason = "the whole-system tests export it")]
 mod ports;

@@ -85,7 +85,7 @@ fn damage_is_told_apart_from_what_a_later_version_has_written() {
         later["pipelines"][1]["state"]["history"][0]["what"] = "unheard_of".into();
         assert_eq!(code(signed(later)), "backup-format", "{name}: a value more");
         let mut later = golden(name);
-        later["format"] = 3.into();
+        later["format"] = 4.into();
         assert_eq!(code(signed(later)), "backup-format", "{name}: a higher format");
     }
     for strange in ["[]", "", "{}", "7"] {

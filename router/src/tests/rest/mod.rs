@@ -10,7 +10,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, Response, StatusCode};
 use conveyor_model::PipelineId;
+use conveyor_model::log::Command;
 use conveyor_model::plan::Mode;
+use conveyor_model::stored::ObjectKey;
 use conveyor_net::{Access, Guard, Tokens, hash_token};
 use serde_json::Value;
 use tower::ServiceExt as _;
@@ -35,6 +37,18 @@ impl Rest {
         }
         let routes = crate::rest::router(world.any().control().clone(), Guard::new(true, Some(tokens)));
         Self { routes, world, _folder: folder }
+    }
+
+    /// The same with the stored Sink `a/one`.
+    async fn with_sink() -> Self {
+        let rest = Self::new().await;
+        let stored = rest.control().stored().await.expect("read");
+        let text = "{apiVersion: etl.router/v1, kind: Sink, metadata: {name: one, namespace: a}, spec: {out: {path: b}}}\n";
+        let writes = vec![stored.next(ObjectKey::new("Sink", "a", "one"), text.to_owned(), 0, 0)];
+        let change =
+            Command::ChangeObjects { expect_revision: stored.revision, writes, commands: Vec::new() };
+        rest.world.propose(change).await;
+        rest
     }
 
     fn control(&self) -> &Control {

@@ -15,6 +15,9 @@ fn changes() -> Vec<(String, String, &'static str)> {
     let body = |path: &str| match path.rsplit('/').next() {
         Some("rollback") => r#"{"version": 1}"#,
         Some("routers") => r#"{"id": 9, "address": "127.0.0.1:9"}"#,
+        Some("objects") => {
+            r#"{"manifest": "{apiVersion: etl.router/v1, kind: Sink, metadata: {name: b}, spec: {out: {path: b}}}"}"#
+        }
         Some("restore") => EMPTY_BACKUP,
         Some("one") | Some("plan") => r#"{"manifest": "good"}"#,
         _ => "",
@@ -32,8 +35,8 @@ fn assert_problem(status: StatusCode, headers: &HeaderMap, document: &Value, cod
 
 #[tokio::test]
 async fn nobody_gets_in_without_a_token_and_a_viewer_changes_nothing() {
-    let rest = Rest::new().await;
-    assert_eq!(changes().len(), 10);
+    let rest = Rest::with_sink().await;
+    assert_eq!(changes().len(), 12);
     for (method, path, body) in changes() {
         let wrong = ("authorization", "Bearer wrong");
         for headers in [&[JSON][..], &[JSON, wrong]] {
@@ -63,13 +66,14 @@ async fn nobody_gets_in_without_a_token_and_a_viewer_changes_nothing() {
 
 #[tokio::test]
 async fn a_stale_version_changes_nothing() {
-    let rest = Rest::new().await;
+    let rest = Rest::with_sink().await;
     let before = rest.versions().await;
     for (method, path, body) in changes().into_iter().filter(|(_, path, _)| path != "/v1/plan") {
         let stale = ("if-match", "\"99\"");
         let (status, headers, problem) = rest.ask_all(&method, &path, &[JSON, ADMIN, stale], body).await;
         assert_eq!(status, StatusCode::PRECONDITION_FAILED, "{method} {path}");
         let code = if path.starts_with("/v1/cluster") { "stale-cluster" } else { "stale-plan" };
+        let code = if path.starts_with("/v1/objects") { "stale-object" } else { code };
         assert_problem(status, &headers, &problem, code);
         for wrong in ["", "\"x\"", "W/1", "\"1\", \"2\"", "* ", "*, *", "\"12345678901234567\""] {
             let headers = [JSON, ADMIN, ("if-match", wrong)];
@@ -122,7 +126,7 @@ async fn the_etag_goes_along_with_the_version() {
 
 #[tokio::test]
 async fn validating_changes_nothing() {
-    let rest = Rest::new().await;
+    let rest = Rest::with_sink().await;
     let before = rest.versions().await;
     for (method, path, body) in
         changes().into_iter().filter(|(m, path, _)| path != "/v1/plan" && m != "PUT" && !path.ends_with("/1"))
@@ -132,6 +136,10 @@ async fn validating_changes_nothing() {
         match path.as_str() {
             // There are pipelines.
             "/v1/cluster/restore" => assert_eq!(answer["code"], "cluster-not-empty"),
+            // Without sidecars, the cluster's version may not have been raised.
+            "/v1/objects" => {
+                assert!(status.is_success() || answer["code"] == "upgrade-under-way", "{answer}")
+            }
             // Nothing listens there.
             "/v1/cluster/routers" => assert_eq!(answer["code"], "router-not-reached"),
             _ => assert!(status.is_success(), "{method} {path}: {status}"),

@@ -1,0 +1,153 @@
+//! Pipelines whose manifest has no plan yet: why they wait, how they are shown, and the leader's attempts to plan them.
+
+use std::time::Duration;
+
+use conveyor_api::objects::Waiting;
+use conveyor_model::log::Phase;
+use conveyor_model::{Error, Kind, PipelineId};
+use conveyor_planner::{Diagnostic, ObjectId, Severity};
+use futures::{StreamExt as _, stream};
+
+use super::AT_ONCE;
+use super::record::Record;
+use super::work::Work;
+use crate::codes;
+use crate::control::types::PipelineSummary;
+use crate::control::{Apply, Control, unknown};
+use crate::manifests::Failure;
+
+/// The reason of a pipeline that is not started, or was paused, because of its manifest.
+pub(in crate::control) const DISABLED: &str = "its manifest has `enabled: false`";
+
+/// Pause between the leader's attempts to reach services.
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// A pipeline that waits for anything else is tried once in this many attempts.
+const SLOW_ROUNDS: u64 = 10;
+
+/// The errors of a service that is not running yet.
+const SERVICE_AWAY: [&str; 5] = [
+    codes::DESCRIBE_TIMEOUT,
+    codes::NO_SIDECAR_FOR_SERVICE,
+    codes::SERVICE_TIMEOUT,
+    codes::SERVICE_UNAVAILABLE,
+    codes::SIDECAR_UNANSWERED,
+];
+
+fn waiting(cause: &str, reason: String) -> Waiting {
+    Waiting { cause: cause.to_owned(), reason }
+}
+
+pub(super) fn disabled() -> Waiting {
+    waiting(Waiting::DISABLED, DISABLED.to_owned())
+}
+
+pub(super) fn for_objects(missing: &[ObjectId]) -> Waiting {
+    let name = |id: &ObjectId| {
+        let kind = if id.kind == "Transform" { "Transform or Lookup" } else { id.kind };
+        format!("the {kind} `{}`", id.name)
+    };
+    let names: Vec<String> = missing.iter().map(name).collect();
+    waiting(Waiting::OBJECTS, format!("it waits until these are applied: {}", names.join(", ")))
+}
+
+pub(super) fn failed(error: &Error) -> Waiting {
+    let consent = match error.code() {
+        codes::STATE_WOULD_BE_LOST => ": apply it again with --accept-state-loss or --reset",
+        _ => "",
+    };
+    waiting(Waiting::FAILED, format!("it cannot be planned: {error}{consent}"))
+}
+
+/// What a pipeline waits for after planning has failed; `None` if the failure is an error for the caller. The mistakes of a pipeline
+/// that `was_waiting` have no caller.
+pub(super) fn after(failure: &Failure, was_waiting: bool) -> Option<Waiting> {
+    let found = match failure {
+        Failure::Error(error) => {
+            return (was_waiting && error.kind() != Kind::Unavailable).then(|| failed(error));
+        }
+        Failure::Diagnostics(found) | Failure::Unreachable(found) => found,
+    };
+    let errors: Vec<&Diagnostic> = found.iter().filter(|one| one.severity == Severity::Error).collect();
+    let first = errors.first()?;
+    if errors.iter().all(|one| one.code == codes::PIPELINE_DISABLED) {
+        return Some(disabled());
+    }
+    match errors.iter().find(|one| !SERVICE_AWAY.contains(&one.code)) {
+        None => Some(waiting(
+            Waiting::SERVICE,
+            format!("it waits for a service: {} ({})", first.message, first.file),
+        )),
+        Some(Diagnostic { message, file, code, help, .. }) => was_waiting.then(|| {
+            let help = help.as_ref().map_or(String::new(), |help| format!("; {help}"));
+            waiting(Waiting::FAILED, format!("it cannot be planned: {message} ({file}) [{code}]{help}"))
+        }),
+    }
+}
+
+impl Control {
+    /// While this router leads, tries to plan the pipelines that wait. Never returns.
+    pub(crate) async fn plan_waiting(self) {
+        let (mut revision, mut waiting) = (0, Vec::<(PipelineId, Waiting)>::new());
+        for round in 0..u64::MAX {
+            tokio::time::sleep(RETRY_EVERY).await;
+            if self.0.leader_client.hub().leading().is_none() {
+                continue;
+            }
+            let stored = self.log().applied_objects();
+            if stored.revision != revision {
+                // An unreadable record is reported by every list of pipelines.
+                let records = Record::all(&stored).unwrap_or_default();
+                waiting =
+                    records.into_iter().filter_map(|(id, record)| Some((id, record.waiting?))).collect();
+                revision = stored.revision;
+            }
+            drop(stored);
+            let mut due = Vec::new();
+            for (id, waits) in &waiting {
+                // A missing object plans its pipelines when it is applied.
+                if waits.cause == Waiting::SERVICE
+                    || (waits.cause == Waiting::FAILED && round % SLOW_ROUNDS == 0)
+                {
+                    due.push(self.plan_again(id));
+                }
+            }
+            stream::iter(due).buffer_unordered(AT_ONCE).count().await;
+        }
+    }
+
+    async fn plan_again(&self, id: &PipelineId) {
+        let apply = Apply::default();
+        if let Err(failure) = self.change(&apply, |stored| Work::retry(stored, id, &self.0.registry)).await {
+            tracing::warn!(pipeline = %id, ?failure, "a waiting pipeline could not be planned; it is tried again");
+        }
+    }
+
+    /// The error for a request that needs the plan of a pipeline that has none.
+    pub(in crate::control) fn no_plan(&self, id: &PipelineId) -> Error {
+        match Record::of(&self.log().applied_objects(), id).map(|record| record.and_then(|r| r.waiting)) {
+            Ok(None) => unknown(id),
+            Ok(Some(waits)) => Error::bad_input(
+                codes::PIPELINE_WAITS,
+                format!("the pipeline has no plan yet: {}", waits.reason),
+            )
+            .in_pipeline(id),
+            Err(error) => error,
+        }
+    }
+}
+
+/// Adds to a summary why the pipeline waits. Version 0 means that it has no plan.
+pub(in crate::control) fn show(summary: &mut PipelineSummary, waits: Waiting) {
+    if summary.version == 0 {
+        summary.phase = match waits.cause.as_str() {
+            Waiting::FAILED => Phase::Failed,
+            Waiting::DISABLED => Phase::Paused,
+            _ => Phase::Pending,
+        };
+        summary.reason = Some(waits.reason.clone());
+    } else if summary.reason.as_ref() != Some(&waits.reason) {
+        let own = summary.reason.take().map_or(String::new(), |reason| format!("{reason}; "));
+        summary.reason = Some(format!("{own}an edit has no plan yet: {}", waits.reason));
+    }
+    summary.waiting = Some(waits);
+}

@@ -42,6 +42,6 @@ pub fn main(registry: Registry) -> ExitCode {
     };
     let code = runtime.block_on(commands::execute(args, &registry));
     // Readers of standard input and other blocking calls must not hold up the exit.
-    runtime.shutdown_background();
+    conveyor_engine::shut_down(runtime);
     ExitCode::from(code)
 }

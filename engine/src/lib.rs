@@ -49,4 +49,4 @@ pub use failpoints::FAILPOINTS;
 pub use member::{Place, Portion, work};
 pub use metrics::{EdgeSnapshot, Metrics, NodeSnapshot, Snapshot};
 pub use run::run;
-pub use runtime::{Compute, STACK};
+pub use runtime::{Compute, STACK, shut_down};

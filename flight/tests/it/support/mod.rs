@@ -68,6 +68,7 @@ pub struct Process {
 impl Drop for Process {
     /// It dies: its connections are cut.
     fn drop(&mut self) {
+        #[expect(clippy::disallowed_methods, reason = "this crate cannot use the engine")]
         self.server.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }

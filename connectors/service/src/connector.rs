@@ -18,7 +18,7 @@ use conveyor_model::source::{
 use conveyor_model::transform::{
     CallError, Described, Transform, TransformConnector, TransformContext, TransformRequest,
 };
-use conveyor_model::{Error, Result};
+use conveyor_model::Result;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;

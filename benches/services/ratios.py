@@ -4,6 +4,8 @@
 
 Each function of kernels.py reads the same Parquet file in bare Python, as a `python` step, and as a step with 20 ms of latency
 for each batch. Times are the medians of wall time, startup included. Prints a table for benches/results.
+
+The step has one process, like bare Python. With `--processes` it has more; a pipeline has one for each core by default.
 """
 
 import argparse
@@ -57,7 +59,8 @@ def wasm_row(conveyorctl: pathlib.Path, folder: pathlib.Path, module: pathlib.Pa
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rows", type=int, default=5_000_000)
+    parser.add_argument("--rows", type=int, default=10_000_000)
+    parser.add_argument("--processes", type=int, default=1)
     parser.add_argument("--repeat", type=int, default=3)
     parser.add_argument("--conveyorctl", type=pathlib.Path, help="default: a release build")
     parser.add_argument("--python", type=pathlib.Path, help="an interpreter with pyarrow; default: one that is installed for this")
@@ -72,7 +75,7 @@ def main() -> None:
         run(conveyorctl, folder, source={"name": "made", "generator": {"rows": args.rows}}, sink=events)
 
         def step(function: str) -> float:
-            steps = [{"python": {"file": str(KERNELS), "function": function, "python": str(python)}}]
+            steps = [{"python": {"file": str(KERNELS), "function": function, "python": str(python)}, "parallelism": args.processes}]
             return run(conveyorctl, folder, source=events, steps=steps, sink={"name": "none", "blackhole": {}})
 
         print(f"| function, {args.rows:,} rows | bare Python | as a step | ratio | with latency | throughput ratio |")

@@ -6,6 +6,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::HELD_BYTES;
+use conveyor_model::Result;
 use conveyor_model::connector::{ConnectorSpec, Probe};
 use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode};
@@ -18,7 +19,6 @@ use conveyor_model::source::{
 use conveyor_model::transform::{
     CallError, Described, Transform, TransformConnector, TransformContext, TransformRequest,
 };
-use conveyor_model::Result;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;

@@ -74,6 +74,9 @@ pub struct Plan {
     /// Where its tasks may run, and how they are spread.
     #[serde(default, skip_serializing_if = "Wishes::are_none")]
     pub placement: Wishes,
+    /// The versions of named schemas that it was checked against. Only a record: their columns are in the nodes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub schemas: BTreeMap<String, BTreeSet<u64>>,
 }
 
 /// A pipeline's placement constraints.

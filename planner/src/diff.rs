@@ -239,6 +239,9 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
     if !plan.placement.are_none() {
         own["placement"] = json!(plan.placement);
     }
+    if !plan.schemas.is_empty() {
+        own["schemas"] = json!(plan.schemas);
+    }
     all.insert((ObjectKind::Pipeline, plan.pipeline.to_string()), own);
     for node in &plan.nodes {
         if let NodeInput::Source(source) = &node.input {

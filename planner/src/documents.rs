@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::PipelineId;
 
+use crate::diagnostic::At;
 use crate::objects::{ObjectId, Objects};
+use crate::schemas::binding::references;
 
 /// A YAML document of a manifest file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,8 +60,7 @@ impl Objects {
     /// For each pipeline, the documents that define it and all objects it references, in manifest order.
     pub fn parts(&self) -> BTreeMap<PipelineId, Vec<ManifestText>> {
         let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(|file| cut(&file.text)).collect();
-        let place = |id: &ObjectId| {
-            let at = self.place(id)?;
+        let place = |at: &At| {
             let nth = files[at.file].iter().rposition(|(line, _)| *line <= at.line)?;
             Some((at.file, nth))
         };
@@ -69,7 +70,9 @@ impl Objects {
         };
         let of = |(id, graph): (&PipelineId, &crate::graph::Graph)| {
             let own = ObjectId { kind: "Pipeline", namespace: id.namespace.clone(), name: id.name.clone() };
-            let places: BTreeSet<_> = graph.used.iter().chain([&own]).filter_map(place).collect();
+            let objects = graph.used.iter().chain([&own]).filter_map(|id| self.place(id));
+            let schemas = references(graph).filter_map(|schema| Some(&self.drafts.get(&schema.name)?.at));
+            let places: BTreeSet<_> = objects.chain(schemas).filter_map(place).collect();
             (id.clone(), places.into_iter().map(part).collect())
         };
         self.graphs.iter().map(of).collect()

@@ -66,6 +66,9 @@ fn write_plan(out: &mut String, plan: &Plan, schemas: Schemas) -> std::fmt::Resu
         delivery(plan.delivery),
         show_duration(plan.checkpoint_interval_ms)
     )?;
+    for (name, versions) in &plan.schemas {
+        writeln!(out, "  schema {name}: version {}", list(versions.iter().map(u64::to_string)))?;
+    }
     for node in &plan.nodes {
         writeln!(out)?;
         write_node(out, plan, node, schemas)?;

@@ -17,6 +17,7 @@ use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 use crate::manifest::check::is_name;
 use crate::manifest::defs::{LookupDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
 use crate::objects::{ObjectId, Objects};
+use crate::schemas::binding::{Bound, bind};
 use crate::steps::merge::MERGE;
 use crate::steps::{Definition, Link};
 
@@ -47,6 +48,8 @@ pub(crate) struct Graph {
     pub(crate) dlq_sink: Option<usize>,
     /// Objects that are named somewhere in it.
     pub(crate) used: BTreeSet<ObjectId>,
+    /// The named schemas that it refers to.
+    pub(crate) schemas: Bound,
     /// Indices of `steps`, inputs before those that use them.
     pub(crate) order: Vec<usize>,
     pub(crate) broken: bool,
@@ -157,8 +160,10 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnost
         dlq_sink,
         order: Vec::new(),
         used,
+        schemas: Bound::default(),
         broken: def.broken,
     };
+    bind(&mut graph, &objects.drafts, None);
     graph.order = order::order(&graph.steps, diags);
     order::unused(&graph, diags);
     graph.broken |= diags.errors() > before || graph.lookups.values().any(|l| l.connector.is_none());
@@ -342,7 +347,10 @@ impl Resolver<'_> {
             Named::Inline(def) => {
                 let text =
                     def.connector.as_ref().map(|c| format!("{}{}", c.name, c.config)).unwrap_or_default();
-                let declared = crate::types::schema_names(&arrow_schema::Schema::new(def.declared.clone()));
+                let declared = match &def.schema_ref {
+                    Some(schema) => format!("{} {}", schema.name, schema.version),
+                    None => crate::types::schema_names(&arrow_schema::Schema::new(def.declared.clone())),
+                };
                 let name = format!("lookup-{}", crate::names::short_hash(&[&text, &declared]));
                 self.lookups.insert(name.clone(), def.clone());
                 name
@@ -420,6 +428,7 @@ impl Resolver<'_> {
         };
         Some(SinkDef {
             connector: object.connector,
+            schema_ref: sink.schema_ref.clone().or(object.schema_ref),
             when,
             otherwise: sink.otherwise.clone().or(object.otherwise),
             parallelism: sink.parallelism.or(object.parallelism),

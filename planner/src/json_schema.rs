@@ -5,6 +5,7 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use serde_json::{Map, Value as Json, json};
 
 use crate::manifest::check::specs;
+use crate::manifest::schemas::{self, SCHEMA_REF};
 use crate::manifest::service::{CONFIG, CONFIG_DOC, SCHEMA, SCHEMA_DOC, is_service};
 use crate::manifest::shape::{Forms, Role, Shape, Table};
 use crate::manifest::tables::{self, API_VERSIONS, KINDS};
@@ -12,7 +13,14 @@ use crate::manifest::tables::{self, API_VERSIONS, KINDS};
 /// JSON Schema (2020-12) of one manifest document, with the settings of the connectors of `registry`.
 pub fn json_schema(registry: &Registry) -> Json {
     let schema = SchemaBuilder { registry };
-    let specs = [&tables::SOURCE, &tables::TRANSFORM, &tables::LOOKUP, &tables::SINK, &tables::PIPELINE];
+    let specs = [
+        &tables::SOURCE,
+        &tables::TRANSFORM,
+        &tables::LOOKUP,
+        &tables::SINK,
+        &tables::PIPELINE,
+        &schemas::SPEC,
+    ];
     let kinds: Vec<Json> = KINDS
         .iter()
         .zip(specs)
@@ -76,6 +84,8 @@ impl SchemaBuilder<'_> {
                     properties.insert(CONFIG.into(), config());
                     if role == Role::Transform {
                         properties.insert(SCHEMA.into(), described(self.shape(&tables::TYPES), SCHEMA_DOC));
+                        let named = described(self.shape(&SCHEMA_REF.shape), SCHEMA_REF.doc);
+                        properties.insert(SCHEMA_REF.name.into(), named);
                     }
                 }
                 properties.insert(spec.name.into(), settings);

@@ -27,6 +27,7 @@ mod place;
 mod plan_format;
 mod readded_sources;
 mod reference;
+pub mod schemas;
 mod services;
 mod settings;
 mod state_loss;

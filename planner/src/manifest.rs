@@ -4,6 +4,7 @@ pub(crate) mod check;
 pub(crate) mod defs;
 mod other_tools;
 pub(crate) mod read;
+pub(crate) mod schemas;
 pub(crate) mod service;
 pub(crate) mod shape;
 pub(crate) mod steps;

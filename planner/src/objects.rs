@@ -17,6 +17,7 @@ use crate::manifest::check::Checker;
 use crate::manifest::defs::{LookupDef, PipelineDef, SinkDef, SourceDef, TransformDef};
 use crate::manifest::tables::{self, API_VERSION, API_VERSIONS, KINDS};
 use crate::manifest::{read, steps};
+use crate::schemas::binding::Drafts;
 use crate::yaml::{Node, shown};
 
 /// A manifest file, which may hold many YAML documents.
@@ -74,6 +75,7 @@ pub struct Objects {
     pub(crate) sinks: Named<SinkDef>,
     pub(crate) lookups: Named<LookupDef>,
     pub(crate) transforms: Named<TransformDef>,
+    pub(crate) drafts: Drafts,
     pub(crate) graphs: BTreeMap<PipelineId, Graph>,
     ids: BTreeMap<ObjectId, Meta>,
 }
@@ -152,7 +154,7 @@ impl Objects {
     pub fn discoveries(&self, pipeline: &PipelineId) -> Discoveries {
         let Some(graph) = self.graphs.get(pipeline) else { return Discoveries::default() };
         let sources = graph.sources.iter().filter_map(|s| {
-            let connector = s.connector.as_ref()?;
+            let connector = s.connector.as_ref().filter(|_| !graph.schemas.lacks(s.schema_ref.as_ref()))?;
             let request = DiscoverRequest {
                 name: Arc::from(s.name.value.as_str()),
                 config: connector.config.clone(),
@@ -162,7 +164,7 @@ impl Objects {
             Some((connector.name.clone(), request))
         });
         let lookups = graph.lookups.iter().filter_map(|(name, l)| {
-            let connector = l.connector.as_ref()?;
+            let connector = l.connector.as_ref().filter(|_| !graph.schemas.lacks(l.schema_ref.as_ref()))?;
             let request = LookupRequest {
                 name: Arc::from(name.as_str()),
                 config: connector.config.clone(),
@@ -229,6 +231,9 @@ fn parse_as(documents: &[Document], registry: &Registry, partial: bool) -> Parse
     Parsed { objects, diagnostics: diags.finish() }
 }
 
+/// Namespace, name and labels.
+type Metadata = (String, Located<String>, BTreeMap<String, String>);
+
 /// A spec that has been read.
 enum Read {
     Source(SourceDef),
@@ -274,7 +279,18 @@ impl Reader<'_> {
         let Some(spec) = root.get("spec") else {
             return self.diags.error(codes::MISSING_KEY, &root.at, "`spec` is missing");
         };
-        let Some(kind) = kind else { return };
+        match (kind, meta) {
+            (Some("Schema"), Some((namespace, name, _))) => {
+                let mut cx = Checker { registry: self.registry, diags: self.diags };
+                cx.draft(&namespace, name, spec, &mut self.objects.drafts);
+            }
+            (Some("Schema") | None, _) => {}
+            (Some(kind), meta) => self.add(root, kind, meta, spec),
+        }
+    }
+
+    /// Reads the spec of an object that belongs to a namespace, and keeps it.
+    fn add(&mut self, root: &Node, kind: &'static str, meta: Option<Metadata>, spec: &Node) {
         let Some((namespace, name, labels)) = meta else {
             // It has no name, but its errors can still be reported.
             let nameless = Located { value: format!("line-{}", root.at.line), at: root.at.clone() };
@@ -385,8 +401,7 @@ impl Reader<'_> {
         found
     }
 
-    /// Namespace, name and labels.
-    fn metadata(&mut self, root: &Node) -> Option<(String, Located<String>, BTreeMap<String, String>)> {
+    fn metadata(&mut self, root: &Node) -> Option<Metadata> {
         let Some(node) = root.get("metadata") else {
             let help = "add `metadata: {name: ...}`".to_owned();
             self.diags.error_help(codes::MISSING_KEY, &root.at, "`metadata` is missing", help);

@@ -91,6 +91,7 @@ fn objects() -> Page {
         ("Sink", &tables::SINK_ALL),
         ("Lookup", &tables::LOOKUP),
         ("Transform", &tables::TRANSFORM),
+        ("Schema", &crate::manifest::schemas::SPEC),
     ] {
         let mut rows = Rows::default();
         rows.keys("", table);
@@ -98,7 +99,7 @@ fn objects() -> Page {
         if table.connector == Some(Role::Transform) {
             text.push_str(
                 "\nInstead of `steps`, it may have a [connector](README.md#connectors) that is a transform, with \
-                 `config` and `schema` next to it. So may a step.\n",
+                 `config` and `schema` or `schemaRef` next to it. So may a step.\n",
             );
         } else if table.connector.is_some() {
             text.push_str("\nPlus one [connector](README.md#connectors) with its settings.\n");

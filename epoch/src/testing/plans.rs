@@ -38,6 +38,7 @@ impl PlanBuilder {
                 },
                 forget: Forget::default(),
                 placement: Default::default(),
+                schemas: Default::default(),
             },
             schema,
         )

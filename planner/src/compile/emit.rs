@@ -74,6 +74,7 @@ pub(crate) fn emit(
         dlq: graph.dlq.clone(),
         forget: Forget::default(),
         placement: graph.placement.clone(),
+        schemas: graph.schemas.numbers(),
     };
     plan.format = plan_format::format(&plan, &catalog.registry);
     Ok(plan)

@@ -22,6 +22,7 @@ use crate::graph::{From, Graph, GraphSink, GraphStep, Input};
 use crate::literals::check_placeholders;
 use crate::manifest::defs::ConnectorDef;
 use crate::names::short_hash;
+use crate::schemas::binding::references;
 use crate::services::{Answers, Question};
 use crate::types::type_name;
 
@@ -57,13 +58,15 @@ pub(crate) fn build(
         ids: BTreeSet::new(),
         made: BTreeMap::new(),
     };
+    references(graph).for_each(|reference| graph.schemas.report(reference, t.diags));
     for i in 0..graph.sources.len() {
         t.source(i);
     }
     for (name, def) in &graph.lookups {
         let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
-        if !catalog.lookups.contains_key(name) {
-            t.failure(name, "lookup", at);
+        match catalog.lookups.get(name) {
+            Some(found) => graph.schemas.check(def.schema_ref.as_ref(), ("lookup", name), found, t.diags),
+            None => t.failure(name, "lookup", at),
         }
         for warning in catalog.warnings.get(&Catalog::lookup_key(name)).into_iter().flatten() {
             t.diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);
@@ -169,6 +172,7 @@ impl Typing<'_> {
         if let Some(found) = self.catalog.sources.get(&name) {
             self.notes.extend(found.notes.iter().map(|n| format!("{name}: {n}")));
             self.check_effect(i, &found.schema);
+            self.graph.schemas.check(def.schema_ref.as_ref(), ("source", &name), &found.schema, self.diags);
             self.check_duplicates(&found.schema, "source", &name, &def.declared_at);
             self.check_depth(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
         }
@@ -321,6 +325,8 @@ impl Typing<'_> {
         self.otherwise(sink);
         let Union { mut ports, rows, ordered, .. } = self.unite(&sink.inputs, &def.name.at, &def.name.value);
         let rows = if self.graph.dlq_sink == Some(i) { Rows::of(dlq_sink::schema()) } else { rows };
+        let reference = def.schema_ref.as_ref().filter(|_| rows.is_complete());
+        self.graph.schemas.check(reference, ("sink", &def.name.value), &rows.schema, self.diags);
         if let Some(when) = &def.when {
             rows.condition(when, self.diags);
             for port in &mut ports {

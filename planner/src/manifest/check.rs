@@ -159,6 +159,9 @@ impl Checker<'_> {
         for field in table.fields.iter().filter(|f| f.required && !entries.iter().any(|e| e.key == f.name)) {
             self.missing(&node.at, field.name, field.doc);
         }
+        if table.connector.is_some() {
+            self.one_schema(node);
+        }
         if let Some(role) = table.connector.filter(|role| *role != Role::Transform) {
             self.connector(node, table, role);
         }

@@ -6,6 +6,7 @@ use arrow_schema::FieldRef;
 use conveyor_model::plan::{Delivery, DlqPlan, EventTime, Mode, Retry, Wishes};
 
 use crate::diagnostic::{At, Located};
+use crate::schemas::binding::Reference;
 use crate::steps::Definition;
 use crate::steps::merge::MergeDef;
 
@@ -23,6 +24,7 @@ pub(crate) struct SourceDef {
     pub(crate) connector: Option<ConnectorDef>,
     pub(crate) declared: Vec<FieldRef>,
     pub(crate) declared_at: At,
+    pub(crate) schema_ref: Option<Reference>,
     pub(crate) event_time: Option<Located<EventTime>>,
     pub(crate) parallelism: Option<u32>,
     pub(crate) retry: Option<Retry>,
@@ -34,6 +36,7 @@ pub(crate) struct SinkDef {
     pub(crate) connector: Option<ConnectorDef>,
     /// Name of a Sink object whose connector is used.
     pub(crate) refers: Option<Located<String>>,
+    pub(crate) schema_ref: Option<Reference>,
     pub(crate) from: Vec<Located<String>>,
     pub(crate) when: Option<Located<String>>,
     /// The location of `otherwise`, if the sink takes the rows that no other sink does.
@@ -47,6 +50,7 @@ pub(crate) struct LookupDef {
     pub(crate) name: Located<String>,
     pub(crate) connector: Option<ConnectorDef>,
     pub(crate) declared: Vec<FieldRef>,
+    pub(crate) schema_ref: Option<Reference>,
     pub(crate) refresh_ms: Option<u64>,
     /// For a service without a `schema`: the step that its name stands for, which sends it whole rows.
     pub(crate) as_step: Option<TransformDef>,

@@ -11,6 +11,7 @@ use serde_json::{Map, Value as Json};
 
 use super::check::{Checker, specs};
 use super::defs::{ConnectorDef, LookupDef, Named, PipelineDef, SinkDef, SourceDef};
+use super::schemas::reference;
 use super::service::is_service;
 use super::shape::{Role, Table};
 use super::steps::steps;
@@ -176,6 +177,7 @@ pub(crate) fn source(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -
         connector: connector(cx, node, &tables::SOURCE_ALL, Role::Source),
         declared: fields(node.get("schema")),
         declared_at: node.get("schema").map_or_else(|| name.at.clone(), |n| n.at.clone()),
+        schema_ref: reference(node),
         event_time,
         parallelism: parallelism(node),
         retry: retry(node),
@@ -187,6 +189,7 @@ pub(crate) fn sink(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -> 
     SinkDef {
         name,
         connector: connector(cx, node, &tables::SINK_ALL, Role::Sink),
+        schema_ref: reference(node),
         refers: text(node, "ref"),
         from: names(node.get("from")),
         when: text(node, "when"),
@@ -205,6 +208,7 @@ pub(crate) fn lookup(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -
     LookupDef {
         name,
         connector,
+        schema_ref: reference(node),
         as_step,
         declared: fields(node.get("schema")),
         refresh_ms: duration(node, "refresh"),

@@ -6,6 +6,7 @@ use serde_json::{Map, Value as Json};
 use super::check::{Checker, specs};
 use super::defs::ConnectorDef;
 use super::read::fields;
+use super::schemas::{SCHEMA_REF, reference};
 use super::shape::{Role, Table};
 use super::tables::TYPES;
 use crate::codes;
@@ -40,15 +41,18 @@ impl Checker<'_> {
         if remote && key == SCHEMA {
             return self.check(&entry.node, &TYPES);
         }
+        if remote && key == SCHEMA_REF.name {
+            return self.check(&entry.node, &SCHEMA_REF.shape);
+        }
         if remote && key == CONFIG || is_service(self.registry, key) {
             return;
         }
         let connectors: Vec<_> = specs(self.registry, Role::Transform).iter().map(|spec| spec.name).collect();
         let own = table.fields.iter().map(|field| field.name);
-        let companions = [CONFIG, SCHEMA].into_iter().filter(|_| remote);
+        let companions = [CONFIG, SCHEMA, SCHEMA_REF.name].into_iter().filter(|_| remote);
         let all = own.clone().chain(connectors.iter().copied()).chain(companions);
         let help = match conveyor_expr::nearest(key, all) {
-            _ if [CONFIG, SCHEMA].contains(&key) && !connectors.is_empty() => {
+            _ if [CONFIG, SCHEMA, SCHEMA_REF.name].contains(&key) && !connectors.is_empty() => {
                 Some(format!("it needs a connector to a service next to it: {}", connectors.join(", ")))
             }
             _ if key == "wasm" => Some(
@@ -125,6 +129,9 @@ impl Checker<'_> {
         let (spec, config) = (transform.spec(), &connector.config);
         let required: Vec<_> = spec.fields.iter().filter(|f| f.required).map(|f| &config[f.name]).collect();
         let service = serde_json::json!([transform.service(config), required]).to_string();
-        Some((spec.name, Remote { connector, declared: fields(node.get(SCHEMA)), service }))
+        Some((
+            spec.name,
+            Remote { connector, declared: fields(node.get(SCHEMA)), schema_ref: reference(node), service },
+        ))
     }
 }

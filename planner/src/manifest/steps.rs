@@ -53,7 +53,9 @@ pub(crate) fn transform(cx: &mut Checker<'_>, node: &Node) -> TransformDef {
 /// The remote step that a Lookup can be used as, unless it declares the columns of a table.
 pub(super) fn lookup_as_step(cx: &Checker<'_>, connector: ConnectorDef, node: &Node) -> Option<TransformDef> {
     let def = unreadable(&connector.at);
-    let (kind, body) = cx.remote_of(connector, node).filter(|(_, body)| body.declared.is_empty())?;
+    let (kind, body) = cx
+        .remote_of(connector, node)
+        .filter(|(_, body)| body.declared.is_empty() && body.schema_ref.is_none())?;
     let step = StepDef { kind, body: Arc::new(body), ..def };
     Some(TransformDef { steps: vec![step], is_remote: true, parallelism: None })
 }

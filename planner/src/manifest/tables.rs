@@ -1,5 +1,6 @@
 //! The tables of all manifest kinds. Each step has its own in [`crate::steps`].
 
+use super::schemas::SCHEMA_REF;
 use super::shape::{Forms, Key, Role, Shape, Table, key, of_store, required};
 use crate::steps;
 
@@ -7,7 +8,7 @@ pub(crate) const API_VERSION: &str = "etl.router/v1";
 /// [`API_VERSION`] and its aliases.
 pub(crate) const API_VERSIONS: &[&str] = &[API_VERSION, "conveyor.router/v1", "conveyor.etl/v1"];
 /// Kinds; each also with the prefix `Etl`.
-pub(crate) const KINDS: &[&str] = &["Source", "Transform", "Lookup", "Sink", "Pipeline"];
+pub(crate) const KINDS: &[&str] = &["Source", "Transform", "Lookup", "Sink", "Pipeline", "Schema"];
 /// Maximum subtasks per node.
 pub(crate) const MAX_PARALLELISM: i64 = 1024;
 
@@ -65,6 +66,7 @@ macro_rules! source_keys {
         &[
             $($first,)*
             key("schema", TYPES, "Column types; those not listed are inferred."),
+        SCHEMA_REF,
             key("eventTime", Shape::Object(&EVENT_TIME), "The event-time column and its watermark settings."),
             key("parallelism", PARALLELISM, "Number of reading subtasks; the pipeline's parallelism by default."),
             key("retry", Shape::Object(&RETRY), "Retry policy for when the source is unavailable."),
@@ -76,6 +78,7 @@ macro_rules! sink_keys {
     ($($first:expr),*) => {
         &[
             $($first,)*
+            SCHEMA_REF,
             key("when", Shape::Sql, "SQL condition; only rows for which it is true are written."),
             key("otherwise", Shape::Bool, "If `true`, receives the rows that no other sink with the same input takes."),
             key("parallelism", PARALLELISM, "Number of writing subtasks; the pipeline's parallelism by default."),
@@ -113,6 +116,7 @@ pub(crate) static LOOKUP: Table = Table {
     connector: Some(Role::Lookup),
     fields: &[
         key("schema", TYPES, "Column types; those not listed are inferred."),
+        SCHEMA_REF,
         key("refresh", Shape::Duration, "How often the table is reloaded; never by default."),
     ],
 };

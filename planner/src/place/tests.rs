@@ -54,6 +54,7 @@ fn chain(widths: &[u32]) -> Plan {
         },
         forget: Forget::default(),
         placement: Wishes::default(),
+        schemas: Default::default(),
     }
 }
 

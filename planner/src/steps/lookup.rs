@@ -8,6 +8,7 @@ use crate::codes;
 use crate::diagnostic::did_you_mean;
 use crate::manifest::defs::{LookupDef, Named};
 use crate::manifest::read::connector;
+use crate::manifest::schemas::{SCHEMA_REF, reference};
 use crate::manifest::shape::Role;
 
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
@@ -21,6 +22,7 @@ static LOOKUP_STEP: Table = Table {
     fields: &[
         key("table", Shape::Name, "Name of a Lookup object. Alternatively, give a connector inline."),
         key("schema", TYPES, "With an inline connector: column types."),
+        SCHEMA_REF,
         key("refresh", Shape::Duration, "With an inline connector: how often the table is reloaded."),
         required(
             "on",
@@ -65,7 +67,14 @@ struct Written {
 impl Definition for Written {
     fn read(cx: &mut Checker<'_>, node: &Node) -> Option<Self> {
         let table = match text(node, "table") {
-            Some(name) => Named::Name(name),
+            Some(name) => {
+                if let Some(misplaced) = reference(node) {
+                    let message = "`schemaRef` belongs to the table, not to the step that uses it";
+                    let help = format!("move it to the Lookup `{}`", name.value);
+                    cx.diags.error_help(codes::CONFLICTING_KEYS, &misplaced.at, message, help);
+                }
+                Named::Name(name)
+            }
             None => {
                 let name = Located { value: String::new(), at: node.at.clone() };
                 Named::Inline(LookupDef {
@@ -73,6 +82,7 @@ impl Definition for Written {
                     name,
                     connector: Some(connector(cx, node, &LOOKUP_STEP, Role::InlineLookup)?),
                     declared: fields(node.get("schema")),
+                    schema_ref: reference(node),
                     refresh_ms: duration(node, "refresh"),
                 })
             }

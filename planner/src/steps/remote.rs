@@ -5,6 +5,7 @@ use serde_json::Value as Json;
 
 use super::prelude::*;
 use crate::manifest::defs::ConnectorDef;
+use crate::schemas::binding::Reference;
 
 /// As written. It is planned from its service's answer, in `compile/typing/services.rs`.
 #[derive(Debug)]
@@ -12,6 +13,7 @@ pub(crate) struct Remote {
     pub(crate) connector: ConnectorDef,
     /// The output columns that the manifest declares.
     pub(crate) declared: Vec<FieldRef>,
+    pub(crate) schema_ref: Option<Reference>,
     /// The settings that say which service it is. Others may change during a repair, after which dead letters must find the step.
     pub(crate) service: String,
 }

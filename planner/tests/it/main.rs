@@ -4,6 +4,7 @@ mod diagnostics;
 mod diffs;
 mod hints;
 mod laws;
+mod named_schemas;
 mod plans;
 mod schema;
 mod services;

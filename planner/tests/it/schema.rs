@@ -96,6 +96,8 @@ fn good_manifests_are_valid() {
     assert!(check(&manifest("EtlPipeline", short)));
     assert!(check(&manifest("Lookup", json!({ "file": { "path": "a.csv" }, "refresh": "5m" }))));
     assert!(check(&manifest("Sink", json!({ "console": null }))));
+    assert!(check(&manifest("Sink", json!({ "console": null, "schemaRef": { "name": "a", "version": 1 } }))));
+    assert!(check(&manifest("Schema", json!({ "columns": { "a": "int64" }, "compatibility": "full" }))));
     assert!(check(&manifest("Transform", json!({ "steps": [{ "use": "other" }] }))));
 }
 

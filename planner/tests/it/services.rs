@@ -307,3 +307,14 @@ fn the_delays_under_dlq_are_the_default_retry_policy() {
         [(250, 4000), (1000, 10_000)]
     );
 }
+
+#[test]
+fn a_named_schema_declares_and_checks_the_output_of_a_remote_step() {
+    let text = |endpoint: &str| {
+        pipeline(&format!("    - {{name: a, grpc: {{endpoint: {endpoint}}}, schemaRef: ids}}"))
+            + &crate::named_schemas::document("ids", "columns: {id: int64}")
+    };
+    assert_eq!(remote(&plan(&text("undeclared")), 1).output, schema("id: int64"));
+    let said = planned(&text("score")).unwrap_err();
+    assert!(said.contains("the step `a` does not match version 1 of the schema `ids`"), "{said}");
+}

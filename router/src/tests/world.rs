@@ -310,5 +310,6 @@ pub(super) fn plan(name: &str, mode: Mode) -> Plan {
         },
         forget: Forget::default(),
         placement: Default::default(),
+        schemas: Default::default(),
     }
 }

@@ -106,6 +106,7 @@ fn plan() -> Plan {
         },
         forget: Default::default(),
         placement: Default::default(),
+        schemas: Default::default(),
     }
 }
 

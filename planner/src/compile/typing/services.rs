@@ -13,18 +13,21 @@ use crate::compile::output::normal;
 use crate::compile::rows::Rows;
 use crate::diagnostic::{At, did_you_mean};
 use crate::manifest::defs::ConnectorDef;
+use crate::schemas::Version;
 use crate::services::Question;
 use crate::steps::remote::Remote;
 
 impl Typing<'_> {
     /// The step as its service describes it; `None` if there is no usable answer.
     pub(super) fn remote(&mut self, id: &str, step: &Remote, rows: &Rows) -> Option<RemoteStep> {
-        if !rows.is_complete() {
+        let (schemas, reference) = (&self.graph.schemas, step.schema_ref.as_ref());
+        if !rows.is_complete() || schemas.lacks(reference) {
             return None;
         }
         let (ConnectorDef { name: connector, config, at }, answers) = (&step.connector, self.answers);
         let Some(answer) = answers.transforms.get(id) else {
-            let (input, declared) = (rows.schema.clone(), step.declared.clone());
+            let named = reference.and_then(|reference| schemas.get(reference)).map(Version::fields);
+            let (input, declared) = (rows.schema.clone(), named.unwrap_or_else(|| step.declared.clone()));
             let request = TransformRequest { name: Arc::from(id), config: config.clone(), input, declared };
             self.open.push(Question::Transform(connector.clone(), request));
             return None;
@@ -41,6 +44,7 @@ impl Typing<'_> {
             let help = "declare them next to the connector, as in `schema: {id: int64}`".to_owned();
             self.diags.error_help(codes::NO_COLUMNS, at, format!("the step `{id}` returns no columns"), help);
         }
+        schemas.check(reference, ("step", id), &described.output, self.diags);
         self.check_duplicates(&described.output, "step", id, at);
         (self.diags.errors() == before).then(|| RemoteStep {
             connector: connector.clone(),

@@ -128,6 +128,7 @@ pub(crate) fn plan(
         },
         forget: Forget::default(),
         placement: Wishes::default(),
+        schemas: Default::default(),
     };
     vary(&mut plan);
     plan

@@ -1,6 +1,7 @@
 //! The REST client: uses any router that responds, and converts problem documents to errors.
 
 mod routes;
+mod schemas;
 
 use std::path::PathBuf;
 use std::sync::Arc;

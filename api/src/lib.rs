@@ -12,6 +12,7 @@ mod codes;
 pub mod metrics;
 pub mod objects;
 pub mod open;
+pub mod schemas;
 pub mod status;
 pub mod views;
 

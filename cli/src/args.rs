@@ -9,6 +9,7 @@ mod new;
 pub(crate) mod objects;
 mod plan;
 mod router;
+mod schema;
 mod security;
 mod settings;
 mod sidecar;
@@ -32,6 +33,7 @@ pub use self::flags::Flags;
 pub use self::new::{Language, NewArgs};
 pub use self::plan::{DoctorArgs, GraphArgs, GraphFormat, PlanArgs, PlanFormat, ValidateArgs};
 pub use self::router::RouterArgs;
+pub use self::schema::SchemaCommand;
 pub use self::security::TlsArgs;
 pub use self::settings::SettingsFile;
 pub use self::sidecar::{Ports, SidecarArgs};
@@ -145,12 +147,15 @@ pub enum Command {
         override_usage = "conveyorctl graph -f <FILE|DIR|->... [OPTIONS]\n       conveyorctl graph <MANIFEST|PIPELINE> [OPTIONS]"
     )]
     Graph(GraphArgs),
-    /// Prints the JSON Schema of the manifests.
+    /// Prints the JSON Schema of the manifests, or manages named schemas.
     Schema {
         /// Writes the reference pages for connectors, steps and objects to this folder instead.
         #[arg(long, value_name = "DIR")]
         pages: Option<PathBuf>,
     },
+    /// A subcommand of `schema`. [`help::command`] adds these, so that [`Command::Schema`] keeps its released fields.
+    #[command(skip)]
+    Schemas(SchemaCommand),
     /// Lists, shows, queries, replays and deletes dead letters: rows that could not be processed.
     #[command(subcommand)]
     Dlq(DlqCommand),

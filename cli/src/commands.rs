@@ -21,6 +21,7 @@ mod remote;
 mod replay;
 mod router;
 mod run;
+mod schema;
 mod sidecar;
 mod tap;
 mod test_service;
@@ -58,6 +59,7 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
         Command::TestService(args) => test_service::run(args).await.map_err(Failure::from),
         Command::Graph(args) => graph::run(&args, registry).await,
         Command::Schema { pages } => schema(registry, pages.as_deref()),
+        Command::Schemas(command) => schema::run(global, command, registry).await,
         Command::Dlq(command) => dlq::run(global, command, registry).await,
         Command::Get(args) => get::run(&args).await,
         Command::Certs(args) => certs::run(global, args),

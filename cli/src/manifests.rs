@@ -10,6 +10,7 @@ use conveyor_api::views::Finding;
 use conveyor_model::connector::Registry;
 use conveyor_model::stored::ObjectKey;
 use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_planner::schemas::Draft;
 use conveyor_planner::{Diagnostic, Document, ManifestText, Severity};
 use conveyor_router::manifests::Selection;
 use serde::Deserialize as _;
@@ -160,7 +161,20 @@ pub fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
     if checked.pipelines.is_empty() { Err(no_pipeline()) } else { Ok(checked) }
 }
 
-/// The Sources, Transforms, Lookups and Sinks of manifests.
+/// The documents of the kind Schema.
+pub(crate) fn schemas(files: &[PathBuf], registry: &Registry) -> Result<Vec<Draft>, Failure> {
+    let parsed = conveyor_planner::parse_partial(&read_documents(files)?, registry);
+    if parsed.has_errors() {
+        Err(Failure::Diagnostics(parsed.diagnostics))
+    } else {
+        Ok(parsed.objects.schemas())
+    }
+}
+
+/// The kind of named schemas, which belong to no namespace.
+const SCHEMA: &str = "Schema";
+
+/// The Sources, Transforms, Lookups, Sinks and Schemas of manifests.
 pub(crate) type ObjectTexts = BTreeMap<ObjectKey, ManifestText>;
 
 /// Like [`checked`], but also returns the objects unless a pipeline is selected by name, and accepts manifests with only objects.
@@ -171,7 +185,7 @@ pub(crate) fn with_objects(files: &Files, registry: &Registry) -> Result<(Checke
     let meant = |id: &PipelineId| {
         files.pipeline.as_ref().is_none_or(|name| *name == id.name) && within(&id.namespace)
     };
-    objects.retain(|key, _| files.pipeline.is_none() && within(&key.namespace));
+    objects.retain(|key, _| files.pipeline.is_none() && (key.kind == SCHEMA || within(&key.namespace)));
     let only_objects = checked.pipelines.is_empty() && !objects.is_empty();
     let pipelines: BTreeMap<_, _> = checked.pipelines.into_iter().filter(|(id, _)| meant(id)).collect();
     if pipelines.is_empty() && !only_objects {
@@ -203,9 +217,16 @@ fn check_with_objects(
     if !mistakes.is_empty() {
         return Err(Failure::Diagnostics(mistakes));
     }
-    let objects = parsed.objects.texts().into_iter().filter(|(id, _)| KINDS.contains(&id.kind));
+    let (texts, mut pipelines) = (parsed.objects.texts(), parsed.objects.parts());
+    // Any schema may be named by a stored object that a pipeline uses.
+    for (_, schema) in texts.iter().filter(|(id, _)| id.kind == SCHEMA) {
+        for parts in pipelines.values_mut().filter(|parts| !parts.contains(schema)) {
+            parts.push(schema.clone());
+        }
+    }
+    let objects = texts.into_iter().filter(|(id, _)| id.kind == SCHEMA || KINDS.contains(&id.kind));
     let objects = objects.map(|(id, text)| (ObjectKey::new(id.kind, id.namespace, id.name), text)).collect();
-    Ok((Checked { pipelines: parsed.objects.parts(), unused: parsed.objects.unused() }, objects))
+    Ok((Checked { pipelines, unused: parsed.objects.unused() }, objects))
 }
 
 /// Reads all documents that `-f` names. Folders give their `.yaml` and `.yml` files, in order, with subfolders.

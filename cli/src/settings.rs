@@ -12,7 +12,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _};
 use conveyor_model::Error;
 use conveyor_planner::{Document, Setting};
 
-use crate::args::{Args, help};
+use crate::args::{Args, SchemaCommand, help};
 use crate::codes;
 use crate::manifests::Failure;
 use crate::output::{self, talk};
@@ -67,7 +67,13 @@ fn resolve(line: &[OsString]) -> Result<Args, EarlyExit> {
         },
         Ok(matches) => matches,
     };
-    Args::from_arg_matches(&matches).map_err(EarlyExit::Usage)
+    let mut args = Args::from_arg_matches(&matches).map_err(EarlyExit::Usage)?;
+    if let Some(schema) = matches.subcommand_matches("schema").filter(|schema| schema.subcommand().is_some())
+    {
+        let command = SchemaCommand::from_arg_matches(schema).map_err(EarlyExit::Usage)?;
+        args.command = crate::args::Command::Schemas(command);
+    }
+    Ok(args)
 }
 
 /// The commands that take one pipeline.

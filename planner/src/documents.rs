@@ -46,15 +46,18 @@ impl Objects {
         Some(connector.as_ref()?.name.clone())
     }
 
-    /// The document that defines each object.
+    /// The document that defines each object, including Schemas.
     pub fn texts(&self) -> BTreeMap<ObjectId, ManifestText> {
         let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(|file| cut(&file.text)).collect();
-        let text = |id: ObjectId| {
-            let at = self.place(&id)?;
+        let text = |(id, at): (ObjectId, &At)| {
             let (line, text) = *files[at.file].iter().rfind(|(line, _)| *line <= at.line)?;
             Some((id, ManifestText { name: self.files.0[at.file].name.clone(), line, text: text.to_owned() }))
         };
-        self.all().into_iter().filter_map(text).collect()
+        let objects = self.all().into_iter().filter_map(|id| Some((id.clone(), self.place(&id)?)));
+        let schema =
+            |name: &String| ObjectId { kind: "Schema", namespace: "default".to_owned(), name: name.clone() };
+        let schemas = self.drafts.iter().map(|(name, draft)| (schema(name), &draft.at));
+        objects.chain(schemas).filter_map(text).collect()
     }
 
     /// For each pipeline, the documents that define it and all objects it references, in manifest order.

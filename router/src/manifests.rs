@@ -11,6 +11,7 @@ use conveyor_planner::{
 };
 
 use crate::codes;
+use crate::control::schemas::Known;
 
 /// Namespace of pipelines that name none.
 pub const NAMESPACE: &str = "default";
@@ -83,7 +84,20 @@ pub async fn compile(
     selection: &Selection,
     registry: &Registry,
 ) -> Result<Loaded, Failure> {
-    let parsed = conveyor_planner::parse(documents, registry);
+    compile_in(None, documents, selection, registry).await
+}
+
+/// Like [`compile`], with the named schemas of a cluster.
+pub(crate) async fn compile_in(
+    schemas: Option<Known<'_>>,
+    documents: &[Document],
+    selection: &Selection,
+    registry: &Registry,
+) -> Result<Loaded, Failure> {
+    let mut parsed = conveyor_planner::parse(documents, registry);
+    if let Some(known) = schemas {
+        known.resolve(&mut parsed.objects)?;
+    }
     let (mut errors, mut warnings) = split(parsed.diagnostics);
     let pipelines = choose(&parsed.objects, selection, errors.is_empty())?;
     let options = Options { default_parallelism: selection.parallelism.max(1), ..Options::default() };
@@ -106,7 +120,9 @@ pub async fn compile(
                 warnings.extend(c.warnings.iter().cloned());
                 compiled.push(c);
             }
-            Err(found) => {
+            Err(mut found) => {
+                // Offline, a missing schema may be in a cluster.
+                found.retain(|one| selection.look_outside || one.code != codes::UNKNOWN_SCHEMA);
                 let (found, also) = split(found);
                 errors.extend(found);
                 warnings.extend(also);

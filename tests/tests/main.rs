@@ -36,6 +36,7 @@ mod repair;
 mod replay;
 mod rest;
 mod rotation;
+mod schemas;
 mod services;
 mod sidecar_services;
 mod simulation;

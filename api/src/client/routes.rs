@@ -256,11 +256,11 @@ impl Client {
         Typed::parse(self.send(Method::POST, &path, Some(backup), None).await?.body)
     }
 
-    async fn list_of<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<Typed<T>>> {
+    pub(super) async fn list_of<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<Typed<T>>> {
         self.list(path).await?.into_iter().map(Typed::parse).collect()
     }
 
-    async fn change<T: DeserializeOwned>(
+    pub(super) async fn change<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -287,7 +287,7 @@ fn parameter(name: &str, value: Option<&str>) -> String {
     value.map_or(String::new(), |value| format!("&{name}={}", escaped(value)))
 }
 
-fn escaped(text: &str) -> PercentEncode<'_> {
+pub(super) fn escaped(text: &str) -> PercentEncode<'_> {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(text, RESERVED)
 }

@@ -3,9 +3,9 @@
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, Command, CommandFactory as _};
+use clap::{Arg, Command, CommandFactory as _, Subcommand as _};
 
-use super::Args;
+use super::{Args, SchemaCommand};
 
 /// Width of help text, in columns.
 pub const WIDTH: usize = 80;
@@ -58,7 +58,10 @@ const SYNONYMS: [(&str, &[&str]); 17] = [
 
 /// The command line, with its help formatted.
 pub fn command() -> Command {
-    let command = with_usage(Args::command().term_width(WIDTH), "conveyorctl").mut_args(under_heading);
+    let named = SchemaCommand::augment_subcommands(Command::new("schema"));
+    let command =
+        Args::command().mut_subcommand("schema", |verb| verb.subcommands(named.get_subcommands().cloned()));
+    let command = with_usage(command.term_width(WIDTH), "conveyorctl").mut_args(under_heading);
     let header = command.get_styles().get_header();
     let mut verbs = String::new();
     for (title, names) in GROUPS {
@@ -127,7 +130,7 @@ pub fn suggest(error: &mut clap::Error, line: &[std::ffi::OsString]) {
         return;
     };
     let typed = typed.clone();
-    let root = Args::command();
+    let root = command();
     let mut within = &root;
     for word in line.iter().skip(1).filter_map(|word| word.to_str()).take_while(|word| *word != typed) {
         within = within.find_subcommand(word).unwrap_or(within);

@@ -39,9 +39,9 @@ impl Objects {
         self.graphs.values_mut().for_each(|graph| bind(graph, &self.drafts, Some(registered)));
     }
 
-    /// The versions that a pipeline's references resolve to. One from a document may not be registered yet.
-    pub fn schemas_of(&self, pipeline: &conveyor_model::PipelineId) -> Vec<Version> {
-        self.graphs.get(pipeline).map(|graph| graph.schemas.versions().cloned().collect()).unwrap_or_default()
+    /// The names of the schemas that pipelines refer to.
+    pub fn schema_names(&self) -> BTreeSet<String> {
+        self.graphs.values().flat_map(references).map(|reference| reference.name.clone()).collect()
     }
 }
 
@@ -112,14 +112,10 @@ impl Bound {
         reference.is_some_and(|reference| self.get(reference).is_none())
     }
 
-    fn versions(&self) -> impl Iterator<Item = &Version> {
-        self.0.values().flatten()
-    }
-
     /// As the plan records them.
     pub(crate) fn numbers(&self) -> BTreeMap<String, BTreeSet<u64>> {
         let mut all: BTreeMap<String, BTreeSet<u64>> = BTreeMap::new();
-        for found in self.versions() {
+        for found in self.0.values().flatten() {
             all.entry(found.name.clone()).or_default().insert(found.version);
         }
         all

@@ -13,6 +13,7 @@ mod plans;
 mod queries;
 mod reapply;
 pub mod restore;
+pub(crate) mod schemas;
 mod stored;
 
 use std::sync::Arc;

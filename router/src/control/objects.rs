@@ -93,7 +93,7 @@ impl Control {
         if parsed.has_errors() {
             if scope == Scope::Pipelines && pipelines.iter().all(|id| parsed.objects.missing(id).is_empty()) {
                 // This also reports the errors that only planning finds.
-                self.plan_for(&apply.documents, &apply.selection, apply.accept).await?;
+                self.plan_for(&apply.documents, &apply.selection, apply.accept, &[]).await?;
             }
             return Err(Failure::Diagnostics(parsed.diagnostics));
         }
@@ -143,7 +143,7 @@ impl Control {
 
     /// Plans each target, and reports the mistakes of all at once.
     async fn plan_all(&self, work: &Work, apply: &Apply) -> Result<Vec<Planned>, Failure> {
-        let each: Vec<_> = work.targets.iter().map(|target| self.plan_target(target, apply)).collect();
+        let each: Vec<_> = work.targets.iter().map(|target| self.plan_target(target, work, apply)).collect();
         let results: Vec<Result<Planned, Failure>> = stream::iter(each).buffered(AT_ONCE).collect().await;
         let (mut all, mut found, mut only_away) = (Vec::new(), Vec::<Diagnostic>::new(), true);
         for result in results {
@@ -169,7 +169,7 @@ impl Control {
         }
     }
 
-    async fn plan_target(&self, target: &Target, apply: &Apply) -> Result<Planned, Failure> {
+    async fn plan_target(&self, target: &Target, work: &Work, apply: &Apply) -> Result<Planned, Failure> {
         if !target.missing.is_empty() {
             let waits =
                 if target.disabled { waiting::disabled() } else { waiting::for_objects(&target.missing) };
@@ -185,14 +185,15 @@ impl Control {
         let locate = |all: Vec<Diagnostic>| -> Vec<Diagnostic> {
             all.into_iter().map(|one| target.locate(one, &apply.documents)).collect()
         };
-        let failure = match self.plan_for(&target.documents, &selection, target.accept(apply)).await {
-            Ok(mut all) => {
-                let mut proposal = all.pop().ok_or_else(|| unknown(&target.id))?;
-                proposal.warnings = locate(std::mem::take(&mut proposal.warnings));
-                return Ok(Planned::Ready(Box::new(proposal)));
-            }
-            Err(failure) => failure,
-        };
+        let failure =
+            match self.plan_for(&target.documents, &selection, target.accept(apply), &work.schemas).await {
+                Ok(mut all) => {
+                    let mut proposal = all.pop().ok_or_else(|| unknown(&target.id))?;
+                    proposal.warnings = locate(std::mem::take(&mut proposal.warnings));
+                    return Ok(Planned::Ready(Box::new(proposal)));
+                }
+                Err(failure) => failure,
+            };
         match (waiting::after(&failure, target.role == Role::Waiting), failure) {
             (Some(waits), _) => Ok(Planned::Waits(waits)),
             (None, Failure::Diagnostics(all)) => Err(Failure::Diagnostics(locate(all))),
@@ -216,6 +217,7 @@ impl Control {
         let put =
             |(key, text): (&ObjectKey, &String)| stored.next(key.clone(), text.clone(), PLANS as u32, at_us);
         let mut writes: Vec<ObjectWrite> = work.changed(stored).map(put).collect();
+        writes.extend(work.schemas.iter().filter_map(|found| super::schemas::write(stored, found, at_us)));
         if let ([target], [Planned::Ready(proposal)]) = (&work.targets[..], &*planned)
             && target.role == Role::Selected
             && target.uses.is_empty()

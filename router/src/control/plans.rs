@@ -8,6 +8,7 @@ use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
 use conveyor_model::{Epoch, Error, Kind, PipelineId, Positions, Result};
+use conveyor_planner::schemas::Version;
 use conveyor_planner::{Compiled, Diagnostic, Document, Objects, PlanDiff};
 use conveyor_store::Store;
 use tokio::time::timeout;
@@ -15,6 +16,7 @@ use tokio::time::timeout;
 use super::ledgers::Ahead;
 use super::objects::DISABLED;
 use super::phases::TRIES;
+use super::schemas::Known;
 use super::{Control, refused, stale, unknown};
 use crate::manifests::{self, Failure, Selection};
 use crate::migration;
@@ -105,14 +107,16 @@ impl Control {
         documents: &[Document],
         selection: &Selection,
     ) -> Result<Vec<PlanProposal>, Failure> {
-        self.plan_for(documents, selection, Accept::default()).await
+        self.plan_for(documents, selection, Accept::default(), &[]).await
     }
 
+    /// `schemas` are the versions that the same change registers.
     pub(super) async fn plan_for(
         &self,
         documents: &[Document],
         selection: &Selection,
         accept: Accept,
+        schemas: &[Version],
     ) -> Result<Vec<PlanProposal>, Failure> {
         let mut selection = selection.clone();
         if selection.parallelism == 0 {
@@ -121,7 +125,9 @@ impl Control {
         if !accept.reset {
             selection.restore = self.positions(documents).await;
         }
-        let loaded = manifests::compile(documents, &selection, &self.0.registry).await?;
+        let stored = self.stored().await?;
+        let known = Known { stored: &stored, applied: schemas };
+        let loaded = manifests::compile_in(Some(known), documents, &selection, &self.0.registry).await?;
         manifests::refuse_disabled(&loaded)?;
         let mut all = Vec::new();
         for compiled in loaded.compiled {
@@ -198,7 +204,12 @@ impl Control {
     /// # Errors
     /// All manifest errors at once. A failure of one pipeline is in its own [`ApplyResult`].
     pub async fn apply(&self, apply: Apply) -> Result<Vec<ApplyResult>, Failure> {
-        let planned = self.plan_for(&apply.documents, &apply.selection, apply.accept).await?;
+        let mut schemas = Vec::new();
+        let drafts = conveyor_planner::parse_partial(&apply.documents, &self.0.registry).objects.schemas();
+        for draft in &drafts {
+            schemas.push(self.register_schema(draft, None, apply.validate_only).await?.0);
+        }
+        let planned = self.plan_for(&apply.documents, &apply.selection, apply.accept, &schemas).await?;
         let mut all = Vec::new();
         for mut planned in planned {
             let id = planned.plan.pipeline.clone();

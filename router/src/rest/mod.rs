@@ -17,6 +17,7 @@ mod pipelines;
 mod probes;
 mod problem;
 mod routers;
+mod schemas;
 mod stored;
 mod unread_body;
 
@@ -47,6 +48,7 @@ pub use problem::{PROBLEM_JSON, Problem};
         (name = "pipelines", description = "Pipelines and their status"),
         (name = "actions", description = "Actions on a pipeline"),
         (name = "objects", description = "The objects that pipelines are made of"),
+        (name = "schemas", description = "Named schemas and their versions"),
         (name = "cluster", description = "Routers, sidecars, dry runs"),
         (name = "probes", description = "For schedulers and scrapers"),
     )
@@ -76,6 +78,7 @@ fn routes_and_document() -> (axum::Router<Control>, utoipa::openapi::OpenApi) {
         .merge(cluster::routes())
         .merge(stored::routes())
         .merge(routers::routes())
+        .merge(schemas::routes())
         .merge(backups::routes())
         .merge(logs::routes())
         .merge(probes::routes())

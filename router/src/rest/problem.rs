@@ -106,6 +106,8 @@ const BY_CODE: &[(&str, StatusCode)] = &[
     (codes::UNKNOWN_MEMBER, StatusCode::NOT_FOUND),
     (codes::UNKNOWN_PROCESS, StatusCode::NOT_FOUND),
     (codes::UNKNOWN_NODE, StatusCode::NOT_FOUND),
+    (codes::SCHEMA_INCOMPATIBLE, StatusCode::CONFLICT),
+    (codes::STALE_SCHEMA, StatusCode::PRECONDITION_FAILED),
     (codes::MEMBERSHIP_REFUSED, StatusCode::CONFLICT),
 ];
 

@@ -14,5 +14,6 @@ mod objects;
 mod ports;
 mod rest;
 mod restores;
+mod schemas;
 mod secure;
 mod world;

@@ -6,12 +6,13 @@ use conveyor_api::objects::{AppliedObject, KINDS};
 use conveyor_model::connector::Registry;
 use conveyor_model::stored::{ObjectKey, StoredObjects};
 use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_planner::schemas::{Draft, Version};
 use conveyor_planner::{Diagnostic, Document, ManifestText, ObjectId, Objects};
 
 use super::Planned;
 use super::record::Record;
 use crate::codes;
-use crate::control::{Accept, Apply};
+use crate::control::{Accept, Apply, schemas};
 
 /// What a request is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub(super) enum Role {
 pub(super) struct Work {
     /// The objects to store, with their text.
     objects: BTreeMap<ObjectKey, String>,
+    /// The versions that the documents of the kind Schema are, or become.
+    pub(super) schemas: Vec<Version>,
     pub(super) targets: Vec<Target>,
 }
 
@@ -70,8 +73,10 @@ impl Work {
         let texts = parsed.texts().into_iter().filter(|(id, _)| KINDS.contains(&id.kind));
         let objects = texts.map(|(id, part)| (key_of(&id), trimmed(&part.text)));
         let objects = objects.filter(|(key, _)| parts.is_empty() || stored.newest(key).is_some());
-        let mut work = Self { objects: objects.collect(), targets: Vec::new() };
-        if scope == Scope::Objects && parts.is_empty() && work.objects.is_empty() {
+        let version = |draft: &Draft| draft.among(&schemas::versions(stored, &draft.name)?);
+        let schemas = parsed.schemas().iter().map(version).collect::<Result<_>>()?;
+        let mut work = Self { objects: objects.collect(), schemas, targets: Vec::new() };
+        if scope == Scope::Objects && parts.is_empty() && work.objects.is_empty() && work.schemas.is_empty() {
             return Err(Error::bad_input(
                 codes::NO_OBJECT,
                 "the manifests contain no Source, Transform, Lookup or Sink",
@@ -137,7 +142,12 @@ impl Work {
             let ObjectKey { kind, namespace, name } = key.clone();
             AppliedObject { kind, namespace, name, from_version, version }
         };
-        self.objects.iter().map(one).collect()
+        let schema = |found: &Version| {
+            let ObjectKey { kind, namespace, name } = schemas::key(&found.name);
+            let from_version = found.version - u64::from(schemas::is_new(before, found));
+            AppliedObject { kind, namespace, name, from_version, version: found.version }
+        };
+        self.schemas.iter().map(schema).chain(self.objects.iter().map(one)).collect()
     }
 }
 

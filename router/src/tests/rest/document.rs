@@ -9,7 +9,7 @@ pub(super) fn operations() -> Vec<(String, String, Value)> {
     let mut all = Vec::new();
     for (path, methods) in paths {
         let filled = path.replace("{namespace}", "a").replace("{name}", "one").replace("{id}", "1");
-        let filled = filled.replace("{kind}", "Sink");
+        let filled = filled.replace("{kind}", "Sink").replace("{version}", "1");
         for (method, operation) in methods.as_object().expect("methods") {
             all.push((method.to_uppercase(), filled.clone(), operation.clone()));
         }
@@ -38,6 +38,8 @@ fn everything_promised_is_described() {
     );
     promised.extend(["GET /v1/objects", "POST /v1/objects"].map(str::to_owned));
     promised.extend(["GET", "DELETE"].map(|m| format!("{m} /v1/objects/Sink/a/one")));
+    promised.extend(["", "/1/versions", "/1/versions/1"].map(|part| format!("GET /v1/schemas{part}")));
+    promised.push("POST /v1/schemas".to_owned());
     promised.sort();
     let mut found = described.clone();
     found.sort();

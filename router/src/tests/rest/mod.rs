@@ -3,6 +3,7 @@
 mod document;
 mod http2;
 mod routes;
+mod schemas;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -39,12 +40,17 @@ impl Rest {
         Self { routes, world, _folder: folder }
     }
 
-    /// The same with the stored Sink `a/one`.
+    /// The same with the stored Sink `a/one`, and the schema `1`.
     async fn with_sink() -> Self {
         let rest = Self::new().await;
         let stored = rest.control().stored().await.expect("read");
         let text = "{apiVersion: etl.router/v1, kind: Sink, metadata: {name: one, namespace: a}, spec: {out: {path: b}}}\n";
-        let writes = vec![stored.next(ObjectKey::new("Sink", "a", "one"), text.to_owned(), 0, 0)];
+        let schema =
+            r#"{"name":"1","version":1,"compatibility":"full","columns":[{"name":"a","type":"int8"}]}"#;
+        let writes = vec![
+            stored.next(ObjectKey::new("Sink", "a", "one"), text.to_owned(), 0, 0),
+            stored.next(ObjectKey::new("Schema", "default", "1"), schema.to_owned(), 0, 0),
+        ];
         let change =
             Command::ChangeObjects { expect_revision: stored.revision, writes, commands: Vec::new() };
         rest.world.propose(change).await;

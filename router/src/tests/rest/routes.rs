@@ -18,6 +18,7 @@ fn changes() -> Vec<(String, String, &'static str)> {
         Some("objects") => {
             r#"{"manifest": "{apiVersion: etl.router/v1, kind: Sink, metadata: {name: b}, spec: {out: {path: b}}}"}"#
         }
+        Some("schemas") => r#"{"name": "b", "columns": [{"name": "a", "type": "int8"}]}"#,
         Some("restore") => EMPTY_BACKUP,
         Some("one") | Some("plan") => r#"{"manifest": "good"}"#,
         _ => "",
@@ -36,7 +37,7 @@ fn assert_problem(status: StatusCode, headers: &HeaderMap, document: &Value, cod
 #[tokio::test]
 async fn nobody_gets_in_without_a_token_and_a_viewer_changes_nothing() {
     let rest = Rest::with_sink().await;
-    assert_eq!(changes().len(), 12);
+    assert_eq!(changes().len(), 13);
     for (method, path, body) in changes() {
         let wrong = ("authorization", "Bearer wrong");
         for headers in [&[JSON][..], &[JSON, wrong]] {
@@ -74,6 +75,7 @@ async fn a_stale_version_changes_nothing() {
         assert_eq!(status, StatusCode::PRECONDITION_FAILED, "{method} {path}");
         let code = if path.starts_with("/v1/cluster") { "stale-cluster" } else { "stale-plan" };
         let code = if path.starts_with("/v1/objects") { "stale-object" } else { code };
+        let code = if path == "/v1/schemas" { "stale-schema" } else { code };
         assert_problem(status, &headers, &problem, code);
         for wrong in ["", "\"x\"", "W/1", "\"1\", \"2\"", "* ", "*, *", "\"12345678901234567\""] {
             let headers = [JSON, ADMIN, ("if-match", wrong)];

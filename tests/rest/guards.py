@@ -58,12 +58,17 @@ whole = ask("GET", "/v1/cluster/backup", "admin")
 expect(whole, 200)
 BODIES["restore"] = whole.json()
 
+# Its name is what `{id}` is replaced with below.
+BODIES["schemas"] = {"name": "999", "columns": [{"name": "a", "type": "int64"}]}
+expect(ask("POST", "/v1/schemas", "operator", body=BODIES["schemas"]), 201)
+
 changes = 0
 for path, operations in ask("GET", "/openapi.json").json()["paths"].items():
     for method, operation in operations.items():
         filled = path.replace("{namespace}", "default").replace("{name}", "guarded").replace("{id}", "999")
         if method == "get":
             public = path in ("/healthz", "/readyz")
+            filled = filled.replace("{version}", "1")
             expect(ask("GET", filled), 200 if public else 401)
             # All of the control state in one piece is for admins.
             admins = path == "/v1/cluster/backup"

@@ -47,6 +47,15 @@ def body_of(operation, path):
     return BODIES.get(path.rsplit("/", 1)[1], BODIES["plan"])
 
 
+# Without sidecars, a cluster supports stored objects only if it reaches their version before it has a pipeline. Each try waits 5 s for that.
+SINK = "{apiVersion: etl.router/v1, kind: Sink, metadata: {name: guarded}, spec: {blackhole: {}}}"
+BODIES["objects"] = {"manifest": SINK}
+for _ in range(24):
+    stored = ask("POST", "/v1/objects", "operator", body=BODIES["objects"])
+    if stored.status_code != 503:
+        break
+expect(stored, 200)
+
 made = ask("PUT", ONE, "operator", body=BODIES["plan"])
 expect(made, 201)
 expect(ask("PUT", ONE, "operator", version=made.headers["etag"].strip('"'), body=BODIES["plan"]), 200)
@@ -66,6 +75,7 @@ changes = 0
 for path, operations in ask("GET", "/openapi.json").json()["paths"].items():
     for method, operation in operations.items():
         filled = path.replace("{namespace}", "default").replace("{name}", "guarded").replace("{id}", "999")
+        filled = filled.replace("{kind}", "Sink")
         if method == "get":
             public = path in ("/healthz", "/readyz")
             filled = filled.replace("{version}", "1")

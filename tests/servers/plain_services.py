@@ -7,6 +7,7 @@ The sink appends to FOLDER/written.ndjson, and the source writes FOLDER/acknowle
 """
 
 import json
+import os
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -151,7 +152,8 @@ def serve(folder: Path) -> None:
     for name, (add, service) in services.items():
         server = grpc.server(ThreadPoolExecutor(4))
         add(service, server)
-        addresses[name] = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+        address = os.environ.get(f"ADDRESS_OF_{name.upper()}", "127.0.0.1:0")
+        addresses[name] = f"127.0.0.1:{server.add_insecure_port(address)}"
         server.start()
         servers.append(server)
     print(json.dumps(addresses), flush=True)

@@ -1,9 +1,10 @@
-//! Services of the plain gRPC contract, written with stock grpcio alone, in `run`.
+//! Services of the plain gRPC contract, written with stock grpcio alone, in `run` and in a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use conveyor_tests::cluster::{Cluster, Options};
 use conveyor_tests::servers::free_address;
 use conveyor_tests::{bounded, python, workspace};
 use serde_json::{Value, json};
@@ -75,7 +76,12 @@ struct Services {
 
 impl Services {
     fn start(rig: &Rig) -> Self {
+        Self::start_with(rig, &[])
+    }
+
+    fn start_with(rig: &Rig, environment: &[(&str, &str)]) -> Self {
         let mut command = script();
+        command.envs(environment.iter().copied());
         command.arg("serve").arg(rig.path("")).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut services =
             Self { process: command.spawn().expect("Python starts"), addresses: BTreeMap::new() };
@@ -155,6 +161,71 @@ fn four_services_without_schemas_form_a_pipeline() {
         &services.fill("source: {name: in, grpc: {endpoint: '<geo>'}}\nsink: {name: out, blackhole: {}}"),
     );
     assert!(rig.refused(&["plan", MANIFEST]).contains("conveyor_etl.source.SourceService"));
+}
+
+#[test]
+fn objects_are_applied_one_by_one_edited_and_restored() {
+    let rig = Rig::new(Form::Run, &[]);
+    let services = Services::start(&rig);
+    let options = Options { routers: 1, sidecars: 1, ..Options::default() };
+    let mut cluster = Cluster::start(&options, &rig.path("")).unwrap();
+    let late = free_address().unwrap().to_string();
+    let text = services.fill(&USER_ANALYTICS.replace("<users>", &late));
+    let documents: Vec<&str> = text.split("---\n").collect();
+    let file = rig.path("object.yaml").display().to_string();
+    let ctl = |cluster: &Cluster, words: &[&str]| {
+        let outcome = bounded::run(&mut cluster.ctl(words).unwrap(), PATIENCE).unwrap();
+        outcome.stdout + &outcome.stderr
+    };
+    let says = |cluster: &Cluster, words: &[&str], expected: &str| {
+        let said = ctl(cluster, words);
+        assert!(said.contains(expected), "{words:?}: {said}");
+    };
+    let upgraded = |c: &Cluster| (c.get("/v1/cluster").ok()?["logVersion"].as_u64()? >= 3).then_some(());
+    cluster.wait("stored objects", upgraded).unwrap();
+
+    std::fs::write(&file, documents[1]).unwrap();
+    says(&cluster, &["apply", "-f", &file], "default/user-analytics: accepted");
+    says(&cluster, &["get", "pipelines"], "the Source `kafka-users`");
+    for at in [4, 2, 0, 3] {
+        std::fs::write(&file, documents[at]).unwrap();
+        says(&cluster, &["apply", "-f", &file], ": version 1");
+    }
+    says(&cluster, &["describe", "user-analytics"], "it waits for a service");
+    says(&cluster, &["get", "sources"], "default/kafka-users");
+    let _source = Services::start_with(&rig, &[("ADDRESS_OF_USERS", &late)]);
+    cluster.wait_phase("user-analytics", "finished").unwrap();
+    let expected: Vec<u64> = (0..100).filter(|id| id % 4 != 0 && ![1, 2, 6].contains(id)).collect();
+    assert_eq!(ids(&written(&rig)), expected);
+
+    let edit = |parallelism: u32| {
+        let text = documents[2].replace("spec: {", &format!("spec: {{parallelism: {parallelism}, "));
+        std::fs::write(&file, text).unwrap();
+    };
+    edit(3);
+    says(&cluster, &["plan", "-f", &file], "filter-active: would get version 2");
+    says(&cluster, &["apply", "-f", &file, "--wait", "200s"], "default/user-analytics: version 2");
+    says(&cluster, &["delete", "-f", &file], "object-in-use");
+    let at = rig.path("kept").display().to_string();
+    says(&cluster, &["backup", "create", "--at", &at, "--name", "one"], "1 pipelines");
+
+    cluster.lose_all_routers(&[]).unwrap();
+    cluster.wait("stored objects", upgraded).unwrap();
+    says(&cluster, &["backup", "restore", "one", "--at", &at], "restored: 1 pipelines");
+    says(&cluster, &["history", "transform", "filter-active"], "parallelism: 3");
+    edit(5);
+    says(&cluster, &["apply", "-f", &file, "--wait", "200s"], "default/user-analytics: version 3");
+    cluster.wait_phase("user-analytics", "finished").unwrap();
+    assert_eq!(ids(&written(&rig)), expected);
+
+    let own = "{apiVersion: etl.router/v1, kind: Pipeline, metadata: {name: own}, spec: {enabled: false, source: a, sink: b}}";
+    let sink = "{apiVersion: etl.router/v1, kind: Sink, metadata: {name: b}, spec: {blackhole: {}}}";
+    std::fs::write(&file, format!("{own}\n---\n{sink}")).unwrap();
+    says(&cluster, &["apply", "-f", &file], "`enabled: false`");
+    std::fs::write(&file, sink).unwrap();
+    says(&cluster, &["apply", "-f", &file], "keep a Sink `b` of their own: default/own");
+    says(&cluster, &["delete", "sink", "b"], "Sink/default/b: deleted");
+    assert_eq!(cluster.json(&["get", "objects"]).unwrap().as_array().unwrap().len(), 4);
 }
 
 #[test]

@@ -28,6 +28,8 @@ pub(crate) const LIMITS: Limits = Limits { calls: 4, bytes: 1 << 20, rows: 1000 
 /// How long the service is down after a crash.
 const RESTART: Duration = Duration::from_millis(200);
 
+type FailedRows = Vec<(u32, RowError)>;
+
 /// What the transform does with a row.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Fate {
@@ -100,7 +102,7 @@ impl Service {
     }
 
     /// The input row of each output row, and the rows that fail.
-    async fn answer(&self, ids: Vec<i64>) -> Result<(Vec<u32>, Vec<(u32, RowError)>), CallError> {
+    async fn answer(&self, ids: Vec<i64>) -> Result<(Vec<u32>, FailedRows), CallError> {
         let lost = || CallError::Lost(RowError::new("crashed", "the service died"));
         if !self.serve().await.map_err(CallError::Failed)? {
             return Err(lost());

@@ -227,9 +227,8 @@ pub fn diff(old: Option<&Plan>, new: &Plan, registry: &Registry) -> PlanDiff {
     PlanDiff { objects: changes, states: old.map(|old| states(old, new, registry)).unwrap_or_default() }
 }
 
-/// Every object of a plan, as its user-visible fields.
-fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
-    let mut all = BTreeMap::new();
+/// The pipeline's own settings.
+fn own_fields(plan: &Plan) -> Json {
     let mut own = json!({
         "mode": plan.mode,
         "delivery": plan.delivery,
@@ -242,7 +241,13 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
     if !plan.schemas.is_empty() {
         own["schemas"] = json!(plan.schemas);
     }
-    all.insert((ObjectKind::Pipeline, plan.pipeline.to_string()), own);
+    own
+}
+
+/// Every object of a plan, as its user-visible fields.
+fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
+    let mut all = BTreeMap::new();
+    all.insert((ObjectKind::Pipeline, plan.pipeline.to_string()), own_fields(plan));
     for node in &plan.nodes {
         if let NodeInput::Source(source) = &node.input {
             let shown = json!({

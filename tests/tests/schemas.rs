@@ -78,12 +78,14 @@ fn versions_are_registered_checked_used_and_restored() {
     cluster
         .run(&["apply", &file("third.yaml", &orders("columns: {id: float64}"))])
         .expect("it is registered");
+    all_versions_are_restored(&mut cluster, &folder.path().join("backups").display().to_string());
+}
 
+fn all_versions_are_restored(cluster: &mut Cluster, at: &str) {
     let versions = cluster.json(&["schema", "ls", "orders"]).expect("a list");
     assert_eq!(versions[2], cluster.get("/v1/schemas/orders/versions/0").expect("the active version"));
-    let at = folder.path().join("backups").display().to_string();
-    cluster.run(&["backup", "create", "--at", &at, "--name", "all"]).expect("a backup");
+    cluster.run(&["backup", "create", "--at", at, "--name", "all"]).expect("a backup");
     cluster.lose_all_routers(&[]).expect("a new cluster");
-    cluster.run(&["backup", "restore", "all", "--at", &at]).expect("it is restored");
+    cluster.run(&["backup", "restore", "all", "--at", at]).expect("it is restored");
     assert_eq!(cluster.json(&["schema", "ls", "orders"]).expect("a list"), versions);
 }

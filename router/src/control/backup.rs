@@ -54,6 +54,7 @@ pub struct Backup {
     pub pipelines: Vec<SavedPipeline>,
     /// The stored objects, in order. From format 3 on.
     #[serde(default)]
+    #[schema(value_type = Vec<Object>)]
     pub objects: Vec<SavedObject>,
     /// SHA-256 in hex of all of the above as JSON.
     pub sha256: String,

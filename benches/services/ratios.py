@@ -40,14 +40,14 @@ def wasm_row(conveyorctl: pathlib.Path, folder: pathlib.Path, module: pathlib.Pa
     steps = [{"mask": {"url": "partial"}}, {"wasm": {"module": str(module.resolve()), "function": "mask", "reads": ["url"]}}]
     results = []
     for number, step in enumerate(steps):
-        path = folder / f"masked-{number}.csv"
+        path = folder / f"masked-{number}" / "rows.csv"
         sample = {"name": "made", "generator": {"rows": 100_000}}
         run(conveyorctl, folder, source=sample, steps=[step], sink={"name": "out", "file": {"path": str(path)}})
         results.append(sorted(path.read_text().splitlines()))
     if results[0] != results[1] or not any("***" in line for line in results[0]):
         raise SystemExit("the module and the built-in step give different rows")
 
-    events, nowhere = {"name": "events", "file": {"path": str(folder / "urls.parquet")}}, {"name": "none", "blackhole": {}}
+    events, nowhere = {"name": "events", "file": {"path": str(folder / "wasm" / "events.parquet")}}, {"name": "none", "blackhole": {}}
     run(conveyorctl, folder, source={"name": "made", "generator": {"rows": rows}}, sink=events)
     rounds = [[run(conveyorctl, folder, source=events, steps=[step], sink=nowhere) for step in steps] for _ in range(repeat)]
     built_in, wasm = map(statistics.median, zip(*rounds))

@@ -348,7 +348,11 @@ fn whoever_waits_is_told_once_it_is_so_or_why_it_is_not() {
     let apply = |manifest: PathBuf| manifest.display().to_string();
     let first = apply(manifest(at, 3));
     cluster.run(&["apply", "-f", &first, "--wait", "1m"]).expect("it runs");
-    assert_eq!(written(at), [4, 5], "all that there was to read is there");
+    assert_eq!(phase(), "running");
+    // `--wait` returns at the first commit, and output is published after its commit.
+    cluster
+        .wait("all that there was to read", |_| (written(at) == [4, 5]).then_some(()))
+        .expect("it is there");
     cluster.run(&["apply", "-f", &first, "--wait", "1m"]).expect("it runs already");
     cluster.run(&["pause", "strict", "--wait", "1m"]).expect("it pauses");
     assert_eq!(phase(), "paused");

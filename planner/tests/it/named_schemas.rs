@@ -30,7 +30,7 @@ fn in_cluster(text: &str) -> Result<Compiled, String> {
         {"name": "trips", "version": 1, "compatibility": "backward", "columns": [carrier, distance]},
         {"name": "trips", "version": 2, "compatibility": "backward", "columns": [carrier, distance, note]},
     ]))
-    .unwrap();
+    .expect("two versions");
     let mut objects = parse(text).objects;
     objects.use_registered(&registered);
     compile(&objects, &objects.pipelines()[0], &catalog(Pushdown::No), &Options::default())

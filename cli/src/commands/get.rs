@@ -46,9 +46,12 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
     if let Some(Listed::Parts(kind)) = args.kind() {
         return parts(args, kind, client.as_ref()).await;
     }
-    let all = select(args, fetch(args, client.as_ref()).await?)?;
+    let mut all = select(args, fetch(args, client.as_ref()).await?)?;
     let mut listing = Listing::new(HEADER);
     if !args.watch {
+        if let Some(client) = client.as_ref().filter(|_| args.output == Format::Text) {
+            show_waits(client, &mut all).await;
+        }
         return show(&mut listing, &all, args.output);
     }
     // A stream of documents cannot be one array.
@@ -65,6 +68,30 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
         }
         before = now;
     }
+}
+
+/// Shows the longest wait of each running pipeline that has no other reason.
+async fn show_waits(client: &Client, all: &mut [Row]) {
+    /// Each pipeline costs one request.
+    const MOST: usize = 20;
+    if all.len() > MOST {
+        return;
+    }
+    for Row { id, cells: [_, phase, .., reason], .. } in all {
+        // The list is still right without the wait, for instance if the pipeline was just deleted.
+        if phase.as_str() == "running"
+            && reason.is_empty()
+            && let Ok(status) = client.status(id).await
+        {
+            *reason = longest_wait(&status.value.live.nodes).unwrap_or_default();
+        }
+    }
+}
+
+fn longest_wait(nodes: &[conveyor_api::status::NodeStatus]) -> Option<String> {
+    let waits = nodes.iter().filter_map(|node| Some((&node.name, node.waits.as_ref()?)));
+    let (name, wait) = waits.max_by(|a, b| a.1.seconds.total_cmp(&b.1.seconds))?;
+    Some(format!("{name} has waited {:.0} s: {}", wait.seconds, advice_first(&wait.reason)))
 }
 
 /// Lists what the sidecars of a cluster have found.
@@ -228,6 +255,19 @@ mod tests {
             "{shown}"
         );
         assert!(shown.len() > 300, "{shown}");
+    }
+
+    #[test]
+    fn the_longest_wait_is_the_reason() {
+        use conveyor_api::status::{NodeStatus, WaitStatus};
+        let node = |name: &str, seconds: Option<f64>| NodeStatus {
+            name: name.to_owned(),
+            waits: seconds.map(|seconds| WaitStatus { reason: "no\nanswer".to_owned(), seconds }),
+            ..NodeStatus::default()
+        };
+        let nodes = [node("in", None), node("geo", Some(16.2)), node("out", Some(3.0))];
+        assert_eq!(longest_wait(&nodes).as_deref(), Some("geo has waited 16 s: no answer"));
+        assert_eq!(longest_wait(&nodes[..1]), None);
     }
 
     #[test]

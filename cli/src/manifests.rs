@@ -91,7 +91,7 @@ impl Bundle {
         // Line 0 is in none of the files.
         let part = self.parts.iter().rev().find(|(_, first, _)| *first <= line);
         let (file, first, there) =
-            part.map_or(("the cluster", 1, 1), |(name, first, there)| (name.as_str(), *first, *there));
+            part.map_or(("the cluster", 1, 0), |(name, first, there)| (name.as_str(), *first, *there));
         Diagnostic {
             severity: if found.severity == "warning" { Severity::Warning } else { Severity::Error },
             code: Error::reported(Kind::BadInput, &found.code, "").code(),
@@ -332,6 +332,14 @@ mod tests {
             assert_eq!(read(bytes, "x").expect("a document").text, "a\u{e4}");
         }
         assert!(read(&b"a\xE4"[..], "x").is_err());
+    }
+
+    #[test]
+    fn an_error_in_a_stored_object_has_no_line() {
+        let found = serde_json::json!({"severity": "error", "code": "unknown-column", "message": "m", "line": 0,
+            "column": 2, "length": 1, "path": "", "snippet": "ab"});
+        let shown = Bundle::of(&[] as &[ManifestText]).diagnostic(Finding::deserialize(found).expect("a finding"));
+        assert_eq!(shown.to_string(), "error[unknown-column]: m\n --> the cluster\n  |\n  | ab\n  |  ^");
     }
 
     #[test]

@@ -44,9 +44,13 @@ impl fmt::Display for Diagnostic {
             Severity::Warning => "warning",
         };
         write!(f, "{word}[{}]: {}", self.code, self.message)?;
-        write!(f, "\n --> {}:{}:{}", self.file, self.line, self.column)?;
+        write!(f, "\n --> {}", self.file)?;
+        // Line 0 is in none of the user's files.
+        if self.line > 0 {
+            write!(f, ":{}:{}", self.line, self.column)?;
+        }
         if let Some(snippet) = &self.snippet {
-            let number = self.line.to_string();
+            let number = if self.line > 0 { self.line.to_string() } else { String::new() };
             let margin = " ".repeat(number.len());
             let space = " ".repeat(self.column.saturating_sub(1));
             let marks = "^".repeat(self.length.max(1));

@@ -82,7 +82,7 @@ impl Control {
         let (objects, selected) = self.parse(apply, Scope::Pipelines).await?;
         let stored = self.stored().await?;
         let work = Work::of(&stored, apply, Scope::Pipelines, &objects, &selected, &self.0.registry)?;
-        let planned = self.plan_all(&work, apply).await?;
+        let planned = self.plan_all(&stored, &work, apply).await?;
         Ok(self.describe(&stored, &work, planned).await?)
     }
 
@@ -118,7 +118,7 @@ impl Control {
             // Planning is slow, and most conflicts are with unrelated objects.
             let mut planned = match earlier.take() {
                 Some((same, planned)) if same == work => planned,
-                _ => self.plan_all(&work, apply).await?,
+                _ => self.plan_all(&stored, &work, apply).await?,
             };
             match self.commit(&stored, &work, &mut planned, apply).await {
                 Ok(Some(versions)) => {
@@ -142,8 +142,8 @@ impl Control {
     }
 
     /// Plans each target, and reports the mistakes of all at once.
-    async fn plan_all(&self, work: &Work, apply: &Apply) -> Result<Vec<Planned>, Failure> {
-        let each: Vec<_> = work.targets.iter().map(|target| self.plan_target(target, work, apply)).collect();
+    async fn plan_all(&self, stored: &StoredObjects, work: &Work, apply: &Apply) -> Result<Vec<Planned>, Failure> {
+        let each: Vec<_> = work.targets.iter().map(|target| self.plan_target(stored, target, work, apply)).collect();
         let results: Vec<Result<Planned, Failure>> = stream::iter(each).buffered(AT_ONCE).collect().await;
         let (mut all, mut found, mut only_away) = (Vec::new(), Vec::<Diagnostic>::new(), true);
         for result in results {
@@ -169,10 +169,10 @@ impl Control {
         }
     }
 
-    async fn plan_target(&self, target: &Target, work: &Work, apply: &Apply) -> Result<Planned, Failure> {
+    async fn plan_target(&self, stored: &StoredObjects, target: &Target, work: &Work, apply: &Apply) -> Result<Planned, Failure> {
         if !target.missing.is_empty() {
             let waits =
-                if target.disabled { waiting::disabled() } else { waiting::for_objects(&target.missing) };
+                if target.disabled { waiting::disabled() } else { waiting::for_objects(&target.missing, stored) };
             return Ok(Planned::Waits(waits));
         }
         let PipelineId { namespace, name } = target.id.clone();

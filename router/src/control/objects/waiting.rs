@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use conveyor_api::objects::Waiting;
+use conveyor_api::objects::{KINDS, Waiting};
 use conveyor_model::log::Phase;
+use conveyor_model::stored::{ObjectKey, StoredObjects};
 use conveyor_model::{Error, Kind, PipelineId};
 use conveyor_planner::{Diagnostic, ObjectId, Severity};
 use futures::{StreamExt as _, stream};
@@ -41,13 +42,29 @@ pub(super) fn disabled() -> Waiting {
     waiting(Waiting::DISABLED, DISABLED.to_owned())
 }
 
-pub(super) fn for_objects(missing: &[ObjectId]) -> Waiting {
+pub(super) fn for_objects(missing: &[ObjectId], stored: &StoredObjects) -> Waiting {
     let name = |id: &ObjectId| {
         let kind = if id.kind == "Transform" { "Transform or Lookup" } else { id.kind };
-        format!("the {kind} `{}`", id.name)
+        let hint = hint(id, stored).map_or(String::new(), |hint| format!(" ({hint})"));
+        format!("the {kind} `{}`{hint}", id.name)
     };
     let names: Vec<String> = missing.iter().map(name).collect();
     waiting(Waiting::OBJECTS, format!("it waits until these are applied: {}", names.join(", ")))
+}
+
+/// Names the stored object that may have been meant. It is no part of [`Work`], so that unrelated objects cause no new planning.
+fn hint(missing: &ObjectId, stored: &StoredObjects) -> Option<String> {
+    let all = || stored.all.keys().filter(|key| KINDS.contains(&key.kind.as_str()));
+    let fits = |key: &ObjectKey| key.kind == missing.kind || (missing.kind == "Transform" && key.kind == "Lookup");
+    let here = || all().filter(|key| key.namespace == missing.namespace);
+    if let Some(key) = all().find(|key| fits(key) && key.name == missing.name && key.namespace != missing.namespace) {
+        return Some(format!("it must be in the namespace `{}`; there is one in `{}`", missing.namespace, key.namespace));
+    }
+    if let Some(key) = here().find(|key| !fits(key) && key.name == missing.name) {
+        return Some(format!("the stored `{}` is a {}", key.name, key.kind));
+    }
+    let names = here().filter(|key| fits(key)).map(|key| key.name.as_str());
+    conveyor_expr::nearest(&missing.name, names).map(|near| format!("did you mean `{near}`?"))
 }
 
 pub(super) fn failed(error: &Error) -> Waiting {
@@ -150,4 +167,29 @@ pub(in crate::control) fn show(summary: &mut PipelineSummary, waits: Waiting) {
         summary.reason = Some(format!("{own}an edit has no plan yet: {}", waits.reason));
     }
     summary.waiting = Some(waits);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_object_is_shown_with_the_stored_one_that_may_be_meant() {
+        let mut stored = StoredObjects::default();
+        for (kind, name) in [("Source", "kafka-users"), ("Sink", "analytics"), ("Lookup", "places")] {
+            let write = stored.next(ObjectKey::new(kind, "default", name), String::new(), 1, 0);
+            stored.write(&[write]);
+        }
+        for (kind, namespace, name, end) in [
+            ("Source", "default", "kafka-user", "(did you mean `kafka-users`?)"),
+            ("Transform", "default", "place", "(did you mean `places`?)"),
+            ("Source", "prod", "kafka-users", "(it must be in the namespace `prod`; there is one in `default`)"),
+            ("Source", "default", "analytics", "(the stored `analytics` is a Sink)"),
+            ("Source", "default", "orders", "the Source `orders`"),
+        ] {
+            let missing = ObjectId { kind, namespace: namespace.to_owned(), name: name.to_owned() };
+            let reason = for_objects(&[missing], &stored).reason;
+            assert!(reason.ends_with(end), "{reason}");
+        }
+    }
 }

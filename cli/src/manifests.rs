@@ -338,7 +338,8 @@ mod tests {
     fn an_error_in_a_stored_object_has_no_line() {
         let found = serde_json::json!({"severity": "error", "code": "unknown-column", "message": "m", "line": 0,
             "column": 2, "length": 1, "path": "", "snippet": "ab"});
-        let shown = Bundle::of(&[] as &[ManifestText]).diagnostic(Finding::deserialize(found).expect("a finding"));
+        let shown =
+            Bundle::of(&[] as &[ManifestText]).diagnostic(Finding::deserialize(found).expect("a finding"));
         assert_eq!(shown.to_string(), "error[unknown-column]: m\n --> the cluster\n  |\n  | ab\n  |  ^");
     }
 

@@ -142,8 +142,14 @@ impl Control {
     }
 
     /// Plans each target, and reports the mistakes of all at once.
-    async fn plan_all(&self, stored: &StoredObjects, work: &Work, apply: &Apply) -> Result<Vec<Planned>, Failure> {
-        let each: Vec<_> = work.targets.iter().map(|target| self.plan_target(stored, target, work, apply)).collect();
+    async fn plan_all(
+        &self,
+        stored: &StoredObjects,
+        work: &Work,
+        apply: &Apply,
+    ) -> Result<Vec<Planned>, Failure> {
+        let each: Vec<_> =
+            work.targets.iter().map(|target| self.plan_target(stored, target, work, apply)).collect();
         let results: Vec<Result<Planned, Failure>> = stream::iter(each).buffered(AT_ONCE).collect().await;
         let (mut all, mut found, mut only_away) = (Vec::new(), Vec::<Diagnostic>::new(), true);
         for result in results {
@@ -169,10 +175,19 @@ impl Control {
         }
     }
 
-    async fn plan_target(&self, stored: &StoredObjects, target: &Target, work: &Work, apply: &Apply) -> Result<Planned, Failure> {
+    async fn plan_target(
+        &self,
+        stored: &StoredObjects,
+        target: &Target,
+        work: &Work,
+        apply: &Apply,
+    ) -> Result<Planned, Failure> {
         if !target.missing.is_empty() {
-            let waits =
-                if target.disabled { waiting::disabled() } else { waiting::for_objects(&target.missing, stored) };
+            let waits = if target.disabled {
+                waiting::disabled()
+            } else {
+                waiting::for_objects(&target.missing, stored)
+            };
             return Ok(Planned::Waits(waits));
         }
         let PipelineId { namespace, name } = target.id.clone();

@@ -124,7 +124,7 @@ async fn version(
     let found = all.find(|one| one.version == wanted || wanted == 0 && one.active).ok_or_else(|| {
         Problem::new(
             StatusCode::NOT_FOUND,
-            codes::UNKNOWN_VERSION,
+            codes::UNKNOWN_SCHEMA,
             format!("the schema `{id}` has no version {wanted}"),
         )
         .help(format!("`conveyorctl schema ls {id}` lists its versions"))

@@ -148,7 +148,7 @@ impl MergedSchema {
                     names.join(", ")
                 );
                 return Err(Error::bad_input(codes::COLUMN_UNKNOWN, message)
-                    .help("remove it from `schema` or correct its name"));
+                    .help("remove it from `schema` or correct its name; with `schemaRef`, add the column to the files or name a schema without it"));
             };
             let field = field.as_ref().clone().with_nullable(true);
             self.places.insert(field.name().clone(), at);

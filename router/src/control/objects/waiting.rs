@@ -55,10 +55,16 @@ pub(super) fn for_objects(missing: &[ObjectId], stored: &StoredObjects) -> Waiti
 /// Names the stored object that may have been meant. It is no part of [`Work`], so that unrelated objects cause no new planning.
 fn hint(missing: &ObjectId, stored: &StoredObjects) -> Option<String> {
     let all = || stored.all.keys().filter(|key| KINDS.contains(&key.kind.as_str()));
-    let fits = |key: &ObjectKey| key.kind == missing.kind || (missing.kind == "Transform" && key.kind == "Lookup");
+    let fits =
+        |key: &ObjectKey| key.kind == missing.kind || (missing.kind == "Transform" && key.kind == "Lookup");
     let here = || all().filter(|key| key.namespace == missing.namespace);
-    if let Some(key) = all().find(|key| fits(key) && key.name == missing.name && key.namespace != missing.namespace) {
-        return Some(format!("it must be in the namespace `{}`; there is one in `{}`", missing.namespace, key.namespace));
+    if let Some(key) =
+        all().find(|key| fits(key) && key.name == missing.name && key.namespace != missing.namespace)
+    {
+        return Some(format!(
+            "it must be in the namespace `{}`; there is one in `{}`",
+            missing.namespace, key.namespace
+        ));
     }
     if let Some(key) = here().find(|key| !fits(key) && key.name == missing.name) {
         return Some(format!("the stored `{}` is a {}", key.name, key.kind));
@@ -183,7 +189,12 @@ mod tests {
         for (kind, namespace, name, end) in [
             ("Source", "default", "kafka-user", "(did you mean `kafka-users`?)"),
             ("Transform", "default", "place", "(did you mean `places`?)"),
-            ("Source", "prod", "kafka-users", "(it must be in the namespace `prod`; there is one in `default`)"),
+            (
+                "Source",
+                "prod",
+                "kafka-users",
+                "(it must be in the namespace `prod`; there is one in `default`)",
+            ),
             ("Source", "default", "analytics", "(the stored `analytics` is a Sink)"),
             ("Source", "default", "orders", "the Source `orders`"),
         ] {

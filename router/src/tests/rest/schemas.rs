@@ -16,6 +16,7 @@ async fn versions_are_read_and_refusals_have_their_statuses() {
     ] {
         let (status, answer) = rest.ask("GET", &format!("/v1/schemas/{path}"), &[VIEWER], "").await;
         assert_eq!(status.as_u16(), expected, "{path}: {answer}");
+        assert_eq!(answer["code"] == "unknown-schema", expected == 404, "{path}: {answer}");
     }
     for (name, type_name, expected, key, value) in [
         ("1", "int8", 200, "created", json!(false)),

@@ -51,7 +51,17 @@ pub(crate) fn transform(cx: &mut Checker<'_>, node: &Node) -> TransformDef {
 }
 
 /// The remote step that a Lookup can be used as, unless it declares the columns of a table.
-pub(super) fn lookup_as_step(cx: &Checker<'_>, connector: ConnectorDef, node: &Node) -> Option<TransformDef> {
+pub(super) fn lookup_as_step(
+    cx: &Checker<'_>,
+    mut connector: ConnectorDef,
+    node: &Node,
+) -> Option<TransformDef> {
+    // A step calls a transform unless `proto` names another service.
+    if connector.name == "grpc"
+        && let Some(settings) = connector.config.as_object_mut()
+    {
+        settings.entry("proto").or_insert_with(|| "LookupService".into());
+    }
     let def = unreadable(&connector.at);
     let (kind, body) = cx
         .remote_of(connector, node)

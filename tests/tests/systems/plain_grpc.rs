@@ -161,6 +161,17 @@ fn four_services_without_schemas_form_a_pipeline() {
         &services.fill("source: {name: in, grpc: {endpoint: '<geo>'}}\nsink: {name: out, blackhole: {}}"),
     );
     assert!(rig.refused(&["plan", MANIFEST]).contains("conveyor_etl.source.SourceService"));
+
+    for (right, wrong, lacks) in
+        [("<filter>", "<geo>", "transform.TransformService"), ("<geo>", "<filter>", "lookup.LookupService")]
+    {
+        std::fs::write(rig.path(MANIFEST), services.fill(&USER_ANALYTICS.replace(right, wrong))).unwrap();
+        let said = rig.refused(&["plan", MANIFEST]);
+        assert!(said.contains("service-kind") && said.contains(lacks), "{said}");
+    }
+    let named = USER_ANALYTICS.replace("'<filter>'", "'<geo>', proto: LookupService");
+    std::fs::write(rig.path(MANIFEST), services.fill(&named)).unwrap();
+    rig.ok(&["plan", MANIFEST]);
 }
 
 #[test]

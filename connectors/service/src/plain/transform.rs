@@ -42,6 +42,11 @@ pub(super) async fn describe(service: &Service, request: &TransformRequest) -> R
     let (output, note) = rows::planned(&request.declared)?;
     let mut notes = vec![note];
     if let Kind::Lookup(_) = detect(service, &request.name).await? {
+        if service.settings.proto.is_none() {
+            return Err(calls::wrong_kind(service, "transform.TransformService").help(
+                "it is a lookup: correct the address, or add `proto: LookupService` under `grpc` to use it as one",
+            ));
+        }
         notes.push("the service is a lookup: what it finds is added to each record's payload".to_owned());
     }
     let reads = request.input.fields().iter().map(|field| field.name().clone()).collect();
@@ -69,9 +74,11 @@ async fn detect(service: &Service, name: &str) -> Result<Kind> {
     {
         return Ok(Kind::Lookup(client));
     }
-    Err(calls::wrong_kind(
-        service,
-        if allows(NAME) { "transform.TransformService" } else { "lookup.LookupService" },
+    if allows(NAME) {
+        return Err(calls::wrong_kind(service, "transform.TransformService"));
+    }
+    Err(calls::wrong_kind(service, "lookup.LookupService").help(
+        "correct the address; use a transform as a `Transform`, and an Arrow Flight lookup in a `lookup` step with `on`",
     ))
 }
 

@@ -93,6 +93,11 @@ pub(crate) fn is_retried(error: &Error) -> bool {
     error.kind() == Kind::Unavailable || error.code() == codes::SERVICE_EXCEPTION
 }
 
+/// The text of a service's exception, without the suffix that Arrow's C++ and Python servers add to it.
+pub(crate) fn exception(text: &str) -> String {
+    quoted(text.strip_suffix(". Detail: Failed").unwrap_or(text))
+}
+
 /// Shortens a service's text in the middle: tracebacks have their point at one end or the other.
 pub(crate) fn quoted(text: &str) -> String {
     let text = text.trim();
@@ -101,4 +106,15 @@ pub(crate) fn quoted(text: &str) -> String {
     }
     let (head, tail) = (QUOTED_BYTES / 2, text.len() - QUOTED_BYTES / 2);
     format!("{} … {}", &text[..text.floor_char_boundary(head)], &text[text.ceil_char_boundary(tail)..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::exception;
+
+    #[test]
+    fn an_exception_is_quoted_without_the_suffix_of_arrow() {
+        assert_eq!(exception("ValueError: no. Detail: Failed"), "ValueError: no");
+        assert_eq!(exception("no. Detail: Failed twice"), "no. Detail: Failed twice");
+    }
 }

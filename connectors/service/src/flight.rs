@@ -148,6 +148,10 @@ fn output_schema(service: &Service, description: &Description, declared: &[Field
         )
         .help("declare them in the service, or in the manifest as in `schema: {id: int64, name: string}`");
         let why = &description.schema_error;
+        if why.contains("the function returned None") {
+            let help = "return a batch from the function, also when its input has no rows";
+            return Err(error.because(quoted(why)).help(help));
+        }
         return Err(if why.is_empty() { error } else { error.because(quoted(why)) });
     };
     let described = described

@@ -102,6 +102,9 @@ impl Supervisor {
         if self.has_listened.load(Relaxed) || process.exit().is_some_and(|exit| exit.code().is_none()) {
             return unavailable(format!("{target} ended before it listened")).because(report);
         }
+        if matches!(target, Target::Python { .. }) && report.contains("has no function `") {
+            return not_started(target).because(report).help("set `function` to a name that the file defines");
+        }
         not_started(target).because(report)
     }
 }

@@ -14,7 +14,7 @@ use super::Pool;
 use super::instance::{Instance, authorization, root_cause};
 use crate::codes;
 use crate::contract::Description;
-use crate::failure::{Failure, quoted, unavailable};
+use crate::failure::{Failure, exception, unavailable};
 use crate::settings::Config;
 
 /// The service is told a slightly later deadline, so that Conveyor's own timer is the one that expires.
@@ -140,7 +140,7 @@ impl Lease {
             }
             _ => Failure::Raised(
                 Error::runtime(codes::SERVICE_EXCEPTION, format!("{target} raised an exception"))
-                    .because(quoted(status.message())),
+                    .because(exception(status.message())),
             ),
         }
     }

@@ -110,7 +110,8 @@ impl Need {
         let missing = || {
             format!(
                 "{self}, which no attached sidecar reports: start it on a port in a sidecar's DISCOVERY_PORTS, and check \
-                 `conveyorctl get services`"
+                 `conveyorctl get services`; a plain gRPC service has a name only if it registers, so otherwise give its \
+                 `endpoint`"
             )
         };
         match &self.service {

@@ -42,7 +42,7 @@ pub(crate) fn published(name: &str) -> Option<Result<Vec<String>>> {
     let found = TABLE.lock().as_ref()?.get(name).cloned().filter(|addresses| !addresses.is_empty());
     Some(found.ok_or_else(|| {
         unavailable(format!("the sidecar has found no service `{name}`"))
-            .help("start it on one of the sidecar's `DISCOVERY_PORTS`; `conveyorctl get services` lists those found")
+            .help("start it on one of the sidecar's `DISCOVERY_PORTS`, and register it if it is plain gRPC; `conveyorctl get services` lists those found")
     }))
 }
 
@@ -68,7 +68,7 @@ pub(crate) async fn scan(name: &str) -> Result<Vec<String>> {
             "no service `{name}` listens on 127.0.0.1, ports {first}-{last}{others}"
         ))
         .help(
-            "start it on one of these ports, set `DISCOVERY_PORTS`, or give `endpoint` instead of `service`",
+            "start it on one of these ports, set `DISCOVERY_PORTS`, or give `endpoint` instead of `service`; a plain gRPC service has a name only if it registers",
         ));
     }
     Ok(found.into_iter().map(|(_, address)| address).collect())

@@ -103,7 +103,9 @@ impl Supervisor {
             return unavailable(format!("{target} ended before it listened")).because(report);
         }
         if matches!(target, Target::Python { .. }) && report.contains("has no function `") {
-            return not_started(target).because(report).help("set `function` to a name that the file defines");
+            return not_started(target)
+                .because(report)
+                .help("set `function` to a name that the file defines");
         }
         not_started(target).because(report)
     }

@@ -53,6 +53,7 @@ fn a_stage_goes_to_the_sidecars_that_report_its_service() {
     }
     for (services, why) in [
         (vec![named("w")], "the service w, which no attached sidecar reports"),
+        (vec![named("w")], "a plain gRPC service has a name only if it registers"),
         (vec![at("127.0.0.1:13")], "the service at 127.0.0.1:13, which no attached sidecar reports"),
         (vec![at("127.0.0.1:10")], "different ones there (x, y)"),
         (vec![named("y"), named("z")], "they are on different ones"),

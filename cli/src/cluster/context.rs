@@ -156,10 +156,15 @@ pub fn local() -> Option<Target> {
     router_at(SocketAddr::from((Ipv4Addr::LOCALHOST, LOCAL_PORT)))
 }
 
-/// Like [`local`], for commands that also read a data directory: only if none is given and the usual one does not exist.
+/// Like [`local`], for commands that also read a data directory: only if none is given and the usual one has no log.
 pub fn local_unless(data: &DataDir) -> Option<Target> {
     let is_given = data.flags.has("data_dir") || data.data_dir != Path::new(DataDir::USUAL);
-    if is_given || data.data_dir.exists() { None } else { local() }
+    if is_given || has_log(&data.data_dir) { None } else { local() }
+}
+
+/// Whether pipelines have run on a data directory. A replay for a cluster creates one too, with its log in a subfolder.
+fn has_log(folder: &Path) -> bool {
+    folder.join("log").is_dir()
 }
 
 /// Many programs use this port, so it gets no request of the user's before it has shown to be a router.
@@ -196,6 +201,15 @@ mod tests {
     use std::io::BufRead as _;
 
     use super::*;
+
+    #[test]
+    fn a_replay_for_a_cluster_does_not_hide_that_cluster() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(folder.path().join("replays-conveyor/log")).unwrap();
+        assert!(!has_log(folder.path()));
+        std::fs::create_dir(folder.path().join("log")).unwrap();
+        assert!(has_log(folder.path()));
+    }
 
     #[test]
     fn only_a_router_is_taken_for_one() {

@@ -59,6 +59,22 @@ pub async fn load_on(
     conveyor_router::manifests::compile(&documents, &selection, registry).await
 }
 
+/// Adds advice to the errors about missing objects, which a cluster may store. `advice` gets the kind in lower case.
+pub(crate) fn explain_missing(mut failure: Failure, advice: impl Fn(&str) -> String) -> Failure {
+    if let Failure::Diagnostics(all) | Failure::Unreachable(all) = &mut failure {
+        for found in all {
+            let kind = found.code.strip_prefix("unknown-");
+            let kind = kind.filter(|kind| KINDS.iter().any(|known| known.eq_ignore_ascii_case(kind)));
+            // The correction of a misspelt name needs no addition.
+            let help = found.help.as_mut().filter(|help| help.starts_with("add a document"));
+            if let Some((kind, help)) = kind.zip(help) {
+                *help = format!("{help}; {}", advice(kind));
+            }
+        }
+    }
+    failure
+}
+
 /// Manifests as sent to a cluster: one text, with a map back to the source files.
 #[derive(Debug)]
 pub struct Bundle {
@@ -325,6 +341,22 @@ fn from_utf16(bytes: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_missing_object_gets_advice_about_stored_ones() {
+        let help = |code: &str, help: &str| {
+            let found = serde_json::json!({"severity": "error", "code": code, "message": "m", "line": 1,
+                "column": 1, "length": 1, "path": "p", "help": help});
+            let found = Bundle::of(&[]).diagnostic(Finding::deserialize(found).expect("a finding"));
+            match explain_missing(Failure::Diagnostics(vec![found]), |kind| format!("fetch the {kind}")) {
+                Failure::Diagnostics(mut all) => all.remove(0).help.expect("help"),
+                _ => panic!("another kind of failure"),
+            }
+        };
+        assert_eq!(help("unknown-sink", "add a document"), "add a document; fetch the sink");
+        assert_eq!(help("unknown-sink", "did you mean `out`?"), "did you mean `out`?");
+        assert_eq!(help("unknown-column", "add a document"), "add a document");
+    }
 
     #[test]
     fn utf16_is_read_as_text() {

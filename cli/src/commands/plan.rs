@@ -149,6 +149,18 @@ fn change(object: &ObjectChange) -> String {
     text
 }
 
+/// Only a cluster knows stored objects, and `plan` uses none unless it is told to.
+fn suggest_cluster(failure: Failure) -> Failure {
+    const HOW: &str = "give --context or --endpoint (`--endpoint http://127.0.0.1:8080` for a router without settings)";
+    match failure {
+        Failure::Error(error) if error.code() == codes::NO_PIPELINE => {
+            let usual = error.help_text().map(|help| format!("{help}; ")).unwrap_or_default();
+            error.help(format!("{usual}to plan a change of objects that a cluster stores, {HOW}")).into()
+        }
+        other => manifests::explain_missing(other, |_| format!("if a cluster stores it, {HOW}")),
+    }
+}
+
 async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
     if let Some(target) = context::target_unless(&args.data, &args.cluster)? {
         return remote(&Client::new(&target)?, args, registry).await;
@@ -159,7 +171,7 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
             .into());
     }
     let known = Node::continued(&args.data, registry).await;
-    let loaded = manifests::load_on(&args.files, registry, true, known).await?;
+    let loaded = manifests::load_on(&args.files, registry, true, known).await.map_err(suggest_cluster)?;
     let node = Node::view(&args.data).await?;
     let (mut changes, mut documents) = (false, Vec::new());
     for compiled in &loaded.compiled {
@@ -202,6 +214,12 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn objects_without_a_pipeline_are_pointed_to_a_cluster() {
+        let failure = suggest_cluster(Error::bad_input(codes::NO_PIPELINE, "none").into());
+        assert!(matches!(failure, Failure::Error(error) if error.to_string().contains("--endpoint")));
+    }
 
     #[test]
     fn a_change_says_what_was_there_and_what_comes() {

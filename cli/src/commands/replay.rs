@@ -32,7 +32,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let loaded = manifests::load_on(files, registry, true, Node::continued(data, registry).await).await;
     let loaded = loaded.map_err(|failure| match cluster_of(cluster, data) {
-        Ok(Some(_)) => explain_unreachable(failure),
+        Ok(Some(_)) => manifests::explain_missing(explain_unreachable(failure), how_to_fetch),
         _ => failure,
     })?;
     manifests::show_warnings(&loaded.skipped());
@@ -91,6 +91,14 @@ async fn in_cluster(
     let checkpoint = Checkpoint::Latest(client);
     let replay = Replay { observer: global, node: &node, plan, registry, checkpoint, own };
     replay.run(condition, wanted).await
+}
+
+/// Advice for an object that the manifests lack.
+fn how_to_fetch(kind: &str) -> String {
+    format!(
+        "a replay does not read stored objects: if the cluster stores it, save it with \
+         `conveyorctl describe {kind} NAME > NAME.yaml` and add `-f NAME.yaml`"
+    )
 }
 
 /// The cluster may reach a system that this process cannot, such as a service on a sidecar's loopback.

@@ -72,7 +72,7 @@ async fn create(
     } else if !global.quiet {
         talk(format_args!(
             "{name}: {} pipelines, {size} bytes, in {}",
-            planned(&backup),
+            backup.pipeline_count(),
             backups.place(&name)
         ));
     }
@@ -83,10 +83,6 @@ async fn create(
 fn name_of(backup: &Backup) -> String {
     let time = Watermark(backup.taken_at_us).to_string().replace(['-', ':'], "");
     format!("{}-{time}", backup.cluster)
-}
-
-fn planned(backup: &Backup) -> usize {
-    backup.pipelines.iter().filter(|p| p.state.plan.is_some()).count()
 }
 
 /// A backup in a list. Of a damaged one, only name, size and problem are known.
@@ -104,7 +100,7 @@ struct Row {
 impl Row {
     fn new(name: String, bytes: u64, backup: Result<&Backup, &Error>) -> Self {
         let (cluster, taken_at_us) = backup.ok().map(|b| (b.cluster.clone(), b.taken_at_us)).unzip();
-        let (pipelines, problem) = (backup.ok().map(planned), backup.err().map(Error::code));
+        let (pipelines, problem) = (backup.ok().map(Backup::pipeline_count), backup.err().map(Error::code));
         Self { name, bytes, cluster, taken_at_us, pipelines, problem }
     }
 }

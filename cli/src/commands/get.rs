@@ -46,7 +46,8 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
     if let Some(Listed::Parts(kind)) = args.kind() {
         return parts(args, kind, client.as_ref()).await;
     }
-    let mut all = select(args, fetch(args, client.as_ref()).await?)?;
+    let mut all =
+        select(args, fetch(args, client.as_ref()).await?).map_err(|e| suggest_schemas(args.name(), e))?;
     let mut listing = Listing::new(HEADER);
     if !args.watch {
         if let Some(client) = client.as_ref().filter(|_| args.output == Format::Text) {
@@ -230,6 +231,14 @@ fn select(args: &GetArgs, all: Vec<Row>) -> Result<Vec<Row>> {
     Ok(meant)
 }
 
+/// `get schemas` is read as the name of a pipeline.
+fn suggest_schemas(name: Option<&str>, error: Error) -> Error {
+    match name {
+        Some("schemas" | "schema") => error.help("`conveyorctl schema ls` lists the named schemas"),
+        _ => error,
+    }
+}
+
 /// Formats a reason on one line, with the suggested fix first.
 fn advice_first(reason: &str) -> String {
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -243,6 +252,13 @@ fn advice_first(reason: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn schemas_are_pointed_to_their_own_command() {
+        let shown =
+            |name| suggest_schemas(Some(name), Error::bad_input(codes::UNKNOWN_PIPELINE, "none")).to_string();
+        assert!(shown("schemas").contains("schema ls") && !shown("orders").contains("schema ls"));
+    }
 
     #[test]
     fn a_reason_is_whole_and_begins_with_what_to_do() {

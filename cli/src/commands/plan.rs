@@ -151,7 +151,8 @@ fn change(object: &ObjectChange) -> String {
 
 /// Only a cluster knows stored objects, and `plan` uses none unless it is told to.
 fn suggest_cluster(failure: Failure) -> Failure {
-    const HOW: &str = "give --context or --endpoint (`--endpoint http://127.0.0.1:8080` for a router without settings)";
+    const HOW: &str =
+        "give --context or --endpoint (`--endpoint http://127.0.0.1:8080` for a router without settings)";
     match failure {
         Failure::Error(error) if error.code() == codes::NO_PIPELINE => {
             let usual = error.help_text().map(|help| format!("{help}; ")).unwrap_or_default();

@@ -3,6 +3,8 @@
 //! A backup holds what the log holds: references and hashes of plans and manifests, never rows. The
 //! referenced objects stay in the cluster's store and are verified before anything is restored.
 
+use std::collections::BTreeSet;
+
 use conveyor_model::log::PipelineState;
 use conveyor_model::stored::{ObjectKey, ObjectVersion, StoredObjects};
 use conveyor_model::{Error, PipelineId, Result};
@@ -12,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::Control;
+use super::objects::record;
 use crate::codes;
 
 pub use conveyor_api::status::Restored;
@@ -181,6 +184,14 @@ impl Backup {
             sorted["objects"] = json(&self.objects)?;
         }
         Ok(sorted)
+    }
+
+    /// The number of pipelines that a restore brings back, including those that wait for their first plan.
+    pub fn pipeline_count(&self) -> usize {
+        let planned = self.pipelines.iter().filter(|saved| saved.state.plan.is_some()).map(SavedPipeline::id);
+        let records = self.objects.iter().filter(|saved| saved.key.kind == record::KIND);
+        let recorded = records.map(|saved| PipelineId::new(&saved.key.namespace, &saved.key.name));
+        planned.chain(recorded).collect::<BTreeSet<_>>().len()
     }
 
     /// Its name in pipeline histories.

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use axum::Json;
 use conveyor_api::objects::StoredObject;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
+use conveyor_model::step::Op;
 use conveyor_model::stored::ObjectKey;
+use conveyor_model::transform::RemoteStep;
 use conveyor_model::{PipelineId, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -121,12 +123,16 @@ fn named(plan: &Plan, kind: Kind) -> Vec<(String, String)> {
                 NodeOutput::Edges => None,
             })
             .collect(),
-        Kind::Step => nodes
-            .flat_map(|node| &node.steps)
-            .map(|step| (step.id.clone(), step.op.keyword().to_owned()))
-            .collect(),
+        Kind::Step => {
+            nodes.flat_map(|node| &node.steps).map(|step| (step.id.clone(), type_of(&step.op))).collect()
+        }
         Kind::Lookup => {
             plan.lookups.iter().map(|(name, lookup)| (name.clone(), lookup.connector.clone())).collect()
         }
     }
+}
+
+/// The connector of a step that calls a service, or else the step's keyword.
+fn type_of(op: &Op) -> String {
+    RemoteStep::of(op).ok().flatten().map_or_else(|| op.keyword().to_owned(), |remote| remote.connector)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use conveyor_model::Kind;
 use conveyor_model::level::{FIRST, NEWEST};
 use conveyor_model::plan::Mode;
+use conveyor_model::stored::{ObjectKey, StoredObjects};
 
 use super::world::{World, plan};
 use crate::control::Accept;
@@ -31,6 +32,11 @@ async fn nothing_new_is_written_before_the_last_sidecar_can_read_it_and_then_old
     let refused = refused.expect_err("the old sidecar would pass it over");
     assert_eq!((refused.kind(), refused.code()), (Kind::Unavailable, "upgrade-under-way"));
     assert!(refused.to_string().contains("`dlq.store` of the pipeline newer"), "{refused}");
+    let store = |stored: &StoredObjects| {
+        Ok((vec![stored.next(ObjectKey::new("Source", "default", "in"), String::new(), 1, 0)], ()))
+    };
+    let refused = world.any().control().change_stored(store).await.expect_err("the log is at level 1");
+    assert_eq!(refused.code(), "upgrade-under-way");
 
     old.go_away();
     until("the next version", || (world.any().log().level() == NEWEST).then_some(())).await;

@@ -1,5 +1,6 @@
 """What the measurements share: environments, data, the built binary, one measured process, tables."""
 
+import functools
 import json
 import os
 import pathlib
@@ -21,6 +22,7 @@ def say(text):
     print(text, file=sys.stderr, flush=True)
 
 
+@functools.cache
 def target_dir():
     """Cargo's target directory, where environments, data and outputs lie too."""
     metadata = subprocess.run(["cargo", "metadata", "--offline", "--no-deps", "--format-version", "1"], cwd=ROOT,
@@ -45,7 +47,13 @@ def build(package, binary):
     """Builds the release binaries that are measured, or measure, and returns the path of one.
 
     All at once: a build of one package alone may choose other features of what both use, and compile it anew.
+    If `CONVEYOR_PROGRAMS` names a folder, the binary is taken from there instead.
     """
+    if folder := os.environ.get("CONVEYOR_PROGRAMS"):
+        path = pathlib.Path(folder, binary).resolve()
+        if not path.is_file():
+            raise SystemExit(f"{path} does not exist: build it, or unset CONVEYOR_PROGRAMS")
+        return path
     out = subprocess.run(["cargo", "build", "--release", "-p", "conveyor-cli", "-p", "conveyor-benches", "--bins",
                           "--message-format", "json-render-diagnostics"], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
     for line in out.splitlines():

@@ -10,12 +10,37 @@ import argparse
 import functools
 import pathlib
 import shutil
+import statistics
 import subprocess
 import time
+from typing import NamedTuple
 
-from harness import (ENGINES, ROOT, build, data, free_port, fresh, machine, measure, metric, peers, ratio, say, span, table)
+from harness import (ENGINES, ROOT, build, data, free_port, fresh, machine, measure, metric, peers, ratio, say, span, table,
+                     target_dir)
 
-WORKS = [("W1", "ndjson"), ("W1", "parquet"), ("W2", "ndjson"), ("W2", "parquet")]
+
+class Work(NamedTuple):
+    """A workload: what its table row calls the input, the input file, the pipeline, and the output format."""
+
+    title: str
+    file: str
+    pipeline: str
+    form: str
+
+
+WORKS = {
+    "ndjson-ndjson": Work("NDJSON", "events.ndjson", "W1", "ndjson"),
+    "ndjson-parquet": Work("NDJSON", "events.ndjson", "W1", "parquet"),
+    "gzip-ndjson": Work("NDJSON, gzip", "events.ndjson.gz", "W1", "ndjson"),
+    "csv-csv": Work("CSV", "events.csv", "W1", "csv"),
+    "csv-parquet": Work("CSV", "events.csv", "W1", "parquet"),
+    "wide-parquet": Work("CSV of 100 integer columns, types inferred", "wide.csv", "wide", "parquet"),
+    "parquet-parquet": Work("Parquet", "events.parquet", "W1", "parquet"),
+    "parquet-ndjson": Work("Parquet", "events.parquet", "W1", "ndjson"),
+    "narrow-parquet": Work("Parquet, 3 of 8 columns, 1 % of the rows", "events.parquet", "narrow", "parquet"),
+    "lookup-parquet": Work("NDJSON, with a lookup in 100,000 rows", "events.ndjson", "W2", "parquet"),
+}
+FORMS = {"ndjson": "NDJSON", "csv": "CSV", "parquet": "Parquet"}
 ALL = ["conveyor", "duckdb", "polars", "datafusion"]
 
 
@@ -46,47 +71,68 @@ class Conveyor:
         return measure([self.binary, "run", "-q", "-f", path, "--data-dir", out / "data"], cores)
 
 
-def one(engine, work, form, folder, conveyor, python):
-    """One measured run; the output's folder is compare/out/<engine>."""
+def input_of(work: Work, size: int) -> pathlib.Path:
+    """The input file of a workload; made once."""
+    path = data(size) / work.file
+    if not path.exists():
+        say(f"making {work.file}")
+        subprocess.run([peers(), ENGINES / "duckdb_inputs.py", path], check=True, stdout=subprocess.DEVNULL)
+    return path
+
+
+def rows_of(engine: str) -> pathlib.Path:
+    """The folder with an engine's last output."""
+    return target_dir() / "compare" / "out" / engine / "rows"
+
+
+def one(engine: str, work: Work, events: pathlib.Path, conveyor: Conveyor) -> dict[str, float]:
+    """One measured run, with the size of its output."""
     if engine == "conveyor":
-        return conveyor.run(work, folder, engine, form=form)
-    out = fresh(engine) / "rows"
-    out.mkdir()
-    script = ENGINES / f"{engine}_engine.py"
-    return measure([python, script, work, form, folder / "events.ndjson", folder / "users.csv", out])
+        sample = conveyor.run(work.pipeline, events.parent, engine, form=work.form, events=events)
+    else:
+        out = fresh(engine) / "rows"
+        out.mkdir()
+        sample = measure([peers(), ENGINES / f"{engine}_engine.py", work.pipeline, work.form, events,
+                          events.with_name("users.csv"), out])
+    return {**sample, "size": sum(file.stat().st_size for file in rows_of(engine).glob(f"*.{work.form}")) / 1e6}
 
 
 def fingerprint(engine, work, form, python):
-    from harness import target_dir
-    rows = target_dir() / "compare" / "out" / engine / "rows"
-    done = subprocess.run([python, ENGINES / "fingerprint.py", work, form, rows], check=True, capture_output=True)
-    return done.stdout.decode().strip()
+    done = subprocess.run([python, ENGINES / "fingerprint.py", work, form, rows_of(engine)], check=True, capture_output=True)
+    return done.stdout.decode().splitlines()[-1]
 
 
-def compare(arguments, conveyor):
-    python, folder = peers(), data(arguments.bytes)
-    rows = []
-    for work, form in WORKS:
-        if arguments.only and arguments.only != f"{work}-{form}":
-            continue
-        samples = {engine: [] for engine in arguments.engines}
-        prints = {}
-        for turn in range(arguments.pairs + 1):
-            for engine in arguments.engines:
-                sample = one(engine, work, form, folder, conveyor, python)
-                say(f"{work} {form} {engine}: {sample['cpu']:.2f} CPU s, {sample['wall']:.2f} s, {sample['rss']:.0f} MiB")
-                if turn == 0:  # warms the page cache, and is what the outputs are compared from
-                    prints[engine] = fingerprint(engine, work, form, python)
-                else:
-                    samples[engine].append(sample)
+def samples_of(name: str, arguments: argparse.Namespace, conveyor: Conveyor) -> dict[str, list[dict[str, float]]]:
+    """Runs the engines in turn. The first turn warms the page cache, and its outputs are compared."""
+    work, samples, prints = WORKS[name], {engine: [] for engine in arguments.engines}, {}
+    for turn in range(arguments.pairs + 1):
+        for engine in arguments.engines:
+            sample = one(engine, work, input_of(work, arguments.bytes), conveyor)
+            say(f"{name} {engine}: {sample['cpu']:.2f} CPU s, {sample['wall']:.2f} s, {sample['rss']:.0f} MiB")
+            if turn == 0:
+                prints[engine] = fingerprint(engine, work.pipeline, work.form, peers())
+            else:
+                samples[engine].append(sample)
         if len(set(prints.values())) != 1:
-            raise SystemExit(f"{work} {form}: the outputs differ (rows, hash): {prints}")
-        base = samples.get("duckdb")
-        for engine, taken in samples.items():
-            against = f"{ratio(taken, base, 'cpu'):.2f}" if base else "-"
-            rows.append([f"{work} to {form}", engine, span(taken, "cpu"), against, span(taken, "wall"), span(taken, "rss", 0)])
-    head = ["work", "engine", "CPU s", "CPU against DuckDB", "wall s", "peak MiB"]
-    return f"{arguments.bytes:,} bytes, {arguments.pairs} runs each in turn, median (minimum to maximum)\n\n" + table(head, rows)
+            raise SystemExit(f"{name}: the outputs differ (rows, hash): {prints}")
+    return samples
+
+
+def compare(arguments: argparse.Namespace, conveyor: Conveyor) -> str:
+    others = [engine for engine in arguments.engines if engine != "duckdb"]
+    summary, details = [], []
+    for name in arguments.only or WORKS:
+        work, samples = WORKS[name], samples_of(name, arguments, conveyor)
+        against = [f"{ratio(samples[engine], samples['duckdb'], 'cpu'):.2f}" if "duckdb" in samples else "-" for engine in others]
+        peak = f"{statistics.median(s['rss'] for s in samples['conveyor']):.0f}" if conveyor else "-"
+        summary.append([work.title, FORMS[work.form], *against, peak])
+        details += [[name, engine, span(taken, "cpu"), span(taken, "wall"), span(taken, "rss", 0), f"{taken[0]['size']:.1f}"]
+                    for engine, taken in samples.items()]
+    return "\n\n".join([
+        f"{arguments.bytes:,} bytes, {arguments.pairs} runs each in turn. Median CPU time relative to DuckDB:",
+        table(["from", "to", *others, "peak MiB of conveyor"], summary),
+        "Median (minimum to maximum):",
+        table(["work", "engine", "CPU s", "wall s", "peak MiB", "output MB"], details)])
 
 
 def in_turn(title, pairs, variants, key="cpu"):
@@ -106,10 +152,10 @@ def in_turn(title, pairs, variants, key="cpu"):
 
 def before(arguments: argparse.Namespace, conveyor: Conveyor) -> str:
     """This build against an earlier one."""
-    folder, builds = data(arguments.bytes), {"before": Conveyor(arguments.before), "after": conveyor}
-    chosen = [(work, form) for work, form in WORKS if arguments.only in (None, f"{work}-{form}")]
-    runs = lambda work, form: {name: functools.partial(one.run, work, folder, name, form=form) for name, one in builds.items()}
-    return "\n\n".join(in_turn(f"{work} to {form}", arguments.pairs, runs(work, form)) for work, form in chosen)
+    builds = {"before": Conveyor(arguments.before), "after": conveyor}
+    runs = lambda work: {name: functools.partial(one, "conveyor", work, input_of(work, arguments.bytes), program)
+                         for name, program in builds.items()}
+    return "\n\n".join(in_turn(name, arguments.pairs, runs(WORKS[name])) for name in arguments.only or WORKS)
 
 
 def epochs(arguments, conveyor):
@@ -177,7 +223,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--bytes", type=int, default=1_000_000_000)
     parser.add_argument("--pairs", type=int, default=5, help="runs of each engine that count")
-    parser.add_argument("--only", choices=[f"{w}-{f}" for w, f in WORKS])
+    parser.add_argument("--only", nargs="+", choices=WORKS, help="these workloads instead of all")
     parser.add_argument("--engines", type=lambda t: t.split(","), default=ALL, help="comma-separated: " + ",".join(ALL))
     parser.add_argument("--program", type=pathlib.Path, help="the conveyorctl to measure; by default a release build of this tree")
     parser.add_argument("--before", type=pathlib.Path, help="another conveyorctl to compare it with, instead of other engines")

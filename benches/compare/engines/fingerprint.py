@@ -1,4 +1,4 @@
-"""Row count and an order-independent hash of all columns: `fingerprint.py W1|W2 ndjson|parquet FOLDER`."""
+"""Row count and an order-independent hash of all columns: `fingerprint.py WORK FORMAT FOLDER`."""
 
 import sys
 
@@ -9,11 +9,14 @@ types = {"id": "BIGINT", "ts": "VARCHAR", "user_id": "BIGINT", "event": "VARCHAR
          "country": "VARCHAR", "url": "VARCHAR", "note": "VARCHAR", "amount_eur": "DOUBLE", "tag": "VARCHAR"}
 if work == "W2":
     types |= {"name": "VARCHAR", "plan": "VARCHAR", "city": "VARCHAR"}
-if form == "ndjson":
-    columns = ", ".join(f"{name}: '{kind}'" for name, kind in types.items())
-    table = f"read_json('{folder}/*.ndjson', format = 'newline_delimited', columns = {{{columns}}})"
-else:
-    table = f"read_parquet('{folder}/*.parquet')"
+elif work == "wide":
+    types = dict.fromkeys([*(f"c{n}" for n in range(100)), "total", "twice"], "BIGINT")
+elif work == "narrow":
+    types = {name: types[name] for name in ("id", "amount", "country")}
+columns = ", ".join(f"{name}: '{kind}'" for name, kind in types.items())
+table = {"ndjson": f"read_json('{folder}/*.ndjson', format = 'newline_delimited', columns = {{{columns}}})",
+         "csv": f"read_csv('{folder}/*.csv', header = true, columns = {{{columns}}})",
+         "parquet": f"read_parquet('{folder}/*.parquet')"}[form]
 row = ", ".join(f"{name}::{kind}" for name, kind in types.items())
 con = duckdb.connect()
 print(con.execute(f"SELECT count(*), sum(hash({row})::HUGEINT) FROM {table}").fetchone())

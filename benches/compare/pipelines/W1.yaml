@@ -7,7 +7,7 @@ spec:
   checkpoint: {interval: {interval}}
   sources:
     - name: events
-      file: {path: '{events}', format: ndjson}
+      file: {path: '{events}'}
       schema: {id: int64, ts: string, user_id: int64, event: string, amount: float64, country: string, url: string, note: string}
   steps:
     - filter: amount >= 500

@@ -264,7 +264,8 @@ pub trait Encoder: Send {
         self.buffered()
     }
 
-    /// Flushes buffered rows early, if the format allows smaller blocks. Returns whether there were any.
+    /// Flushes buffered rows early, if the format allows smaller blocks. Returns whether there were any; it
+    /// may take several calls to flush all.
     ///
     /// # Errors
     /// As for [`Encoder::encode`].

@@ -6,11 +6,14 @@ use arrow::datatypes::{DataType, Float64Type, SchemaRef};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
+use fearless_simd::Simd;
 
 use super::CsvOptions;
 use crate::codes;
 use crate::ndjson::{EncodeError, Value, writable};
 use crate::text::column::Kind;
+use crate::text::rows::{Output, Plain, Syntax, write_rows};
+use crate::text::simd::{STEP, find};
 use crate::text::write::TextWriter;
 
 /// Encoder of CSV.
@@ -24,7 +27,6 @@ pub struct Encoder {
     pen: TextWriter,
     /// One value that may need quotes.
     value: TextWriter,
-    scratch: Vec<u8>,
 }
 
 /// A column being written.
@@ -69,34 +71,19 @@ impl Encoder {
     pub fn new(schema: &SchemaRef, csv: CsvOptions) -> Result<Self> {
         crate::check_types("CSV", schema, writable)?;
         // CSV readers understand words for NaN and infinity.
-        let (pen, mut value) = (TextWriter::default(), TextWriter::default());
+        let (mut pen, mut value) = (TextWriter::default(), TextWriter::default());
         value.words = true;
-        let schema = schema.clone();
-        let mut encoder =
-            Self { csv, schema, header: Vec::new(), begun: false, pen, value, scratch: Vec::new() };
-        encoder.names(write_text);
-        encoder.header = encoder.pen.since(0).to_vec();
-        encoder.pen.back(0);
-        Ok(encoder)
-    }
-
-    fn names(&mut self, write: fn(&CsvOptions, &[u8], &mut TextWriter) -> bool) {
-        let schema = self.schema.clone();
-        for (at, field) in schema.fields().iter().enumerate() {
-            self.delimit(at);
-            // A header cannot be rejected, so with quoting disabled its delimiters are written as is.
-            if !write(&self.csv, field.name().as_bytes(), &mut self.pen) {
-                self.pen.plain(field.name().as_bytes());
-            }
-        }
+        write_names(&csv, schema, write_text, &mut pen);
+        let header = pen.since(0).to_vec();
+        pen.back(0);
+        Ok(Self { csv, schema: schema.clone(), header, begun: false, pen, value })
     }
 
     fn begin(&mut self) {
-        if std::mem::replace(&mut self.begun, true) || !self.csv.header {
-            return;
+        if !std::mem::replace(&mut self.begun, true) && self.csv.header {
+            self.pen.plain(&self.header);
+            self.pen.byte(b'\n');
         }
-        self.pen.plain(&self.header);
-        self.end();
     }
 
     /// The text for null in a row of `columns` values. Many readers skip empty lines, so a lone null is
@@ -109,18 +96,116 @@ impl Encoder {
             false => self.csv.null_text.clone().into_bytes(),
         }
     }
+}
 
-    #[inline(always)]
-    fn delimit(&mut self, at: usize) {
-        if at > 0 {
-            self.pen.room(1);
-            self.pen.byte(self.csv.delimiter);
+#[cold]
+fn write_names(
+    csv: &CsvOptions,
+    schema: &SchemaRef,
+    write: fn(&CsvOptions, &[u8], &mut TextWriter) -> bool,
+    pen: &mut TextWriter,
+) {
+    for (at, field) in schema.fields().iter().enumerate() {
+        pen.plain(prefix(csv, at));
+        // A header cannot be rejected, so with quoting disabled its delimiters are written as is.
+        if !write(csv, field.name().as_bytes(), pen) {
+            pen.plain(field.name().as_bytes());
         }
     }
+}
 
-    fn end(&mut self) {
-        self.pen.room(1);
-        self.pen.byte(b'\n');
+/// What precedes the values of a column.
+fn prefix(csv: &CsvOptions, column: usize) -> &[u8] {
+    if column > 0 { std::slice::from_ref(&csv.delimiter) } else { &[] }
+}
+
+/// The rows of a batch as records.
+struct Records<'a> {
+    csv: &'a CsvOptions,
+    schema: &'a SchemaRef,
+    header: &'a [u8],
+    sources: &'a [Source],
+    null: Vec<u8>,
+    value: &'a mut TextWriter,
+    /// The delimiter, the quote and the escape.
+    special: [u8; 3],
+    /// Marks the bytes with which a text may need quotes if they come first.
+    initials: [bool; 256],
+}
+
+/// See [`Records::initials`]. It must cover [`write_text`] and [`is_ambiguous`].
+fn initials(csv: &CsvOptions) -> [bool; 256] {
+    let nulls = csv.null_values.iter().chain([&csv.null_text]).filter_map(|null| null.bytes().next());
+    let mut initials = [false; 256];
+    for byte in nulls.chain(csv.comment).chain(*b" \\\x1A\xEF") {
+        initials[usize::from(byte)] = true;
+    }
+    initials
+}
+
+impl Syntax for Records<'_> {
+    const QUOTES: bool = false;
+
+    #[inline(always)]
+    fn special<S: Simd>(&self, simd: S, step: &[u8; STEP]) -> u64 {
+        find(simd, step, self.special, b'\r' + 1)
+    }
+
+    #[inline(always)]
+    fn is_verbatim(&self, text: &[u8]) -> bool {
+        text.first().is_some_and(|first| !self.initials[usize::from(*first)]) && text.last() != Some(&b' ')
+    }
+
+    #[inline(always)]
+    fn null(&self, _space: &mut [u8]) -> Option<usize> {
+        self.null.is_empty().then_some(0)
+    }
+
+    #[inline(never)]
+    fn value(&mut self, column: usize, row: usize, pen: &mut TextWriter) -> Result<(), Box<RowError>> {
+        pen.space(0)[0] = self.csv.delimiter;
+        pen.advance(prefix(self.csv, column).len());
+        if self.sources[column].is_null(row) {
+            pen.plain(&self.null);
+            return Ok(());
+        }
+        self.write(&self.sources[column], row, pen).map_err(|unfit| {
+            let name = self.schema.field(column).name();
+            unfit.map_or_else(|| unquoted(name), |unfit| unfit.error(name)).into()
+        })
+    }
+
+    #[inline(always)]
+    fn end_row(&self, start: usize, pen: &mut TextWriter) {
+        if pen.since(start) == self.header && self.csv.quote.is_some() {
+            // Quote a row that equals the header, to distinguish the two.
+            pen.back(start);
+            write_names(self.csv, self.schema, write_quoted, pen);
+        }
+        pen.room(1);
+        pen.byte(b'\n');
+    }
+}
+
+impl<'a> Records<'a> {
+    /// The columns for the fast path.
+    fn outputs(&self) -> Vec<Output<'a>> {
+        let may_need_quotes = |byte: &u8| self.special.contains(byte) || self.initials[usize::from(*byte)];
+        let has_plain_integers = !b"-0123456789".iter().any(may_need_quotes);
+        let output = |(at, source): (usize, &'a Source)| {
+            let prefix = prefix(self.csv, at);
+            match source {
+                Source::Text(array) => Output::new(prefix, Plain::text(array), array.nulls()),
+                Source::Float(array) => Output::new(prefix, Plain::Float(array.values()), array.nulls()),
+                Source::Other(value, _)
+                    if has_plain_integers && self.schema.field(at).data_type().is_integer() =>
+                {
+                    value.output(prefix)
+                }
+                Source::Other(..) => Output::new(prefix, Plain::Other, None),
+            }
+        };
+        self.sources.iter().enumerate().map(output).collect()
     }
 
     /// Writes one value that is not null.
@@ -128,17 +213,22 @@ impl Encoder {
     /// # Errors
     /// If it cannot be represented. `None` means that it needs quoting, which is disabled.
     #[inline(always)]
-    fn write(&mut self, source: &Source, row: usize) -> Result<(), Option<EncodeError>> {
+    fn write(
+        &mut self,
+        source: &Source,
+        row: usize,
+        pen: &mut TextWriter,
+    ) -> Result<(), Option<EncodeError>> {
         let quoted = |written: bool| written.then_some(()).ok_or(None);
         match source {
-            Source::Text(array) => quoted(write_text(&self.csv, array.value(row).as_bytes(), &mut self.pen)),
+            Source::Text(array) => quoted(write_text(self.csv, array.value(row).as_bytes(), pen)),
             Source::Float(array) if array.value(row).is_finite() => {
-                self.pen.float(array.value(row));
+                pen.float(array.value(row));
                 Ok(())
             }
             Source::Float(array) => {
                 let value = array.value(row);
-                self.pen.plain(if value.is_nan() {
+                pen.plain(if value.is_nan() {
                     b"NaN"
                 } else if value > 0.0 {
                     b"inf"
@@ -148,27 +238,23 @@ impl Encoder {
                 Ok(())
             }
             Source::Other(value, _) => {
-                if let Err(unfit) = value.write(row, &mut self.value) {
-                    self.value.back(0);
-                    return Err(Some(unfit));
-                }
-                quoted(self.write_other())
+                self.value.clear();
+                value.write(row, self.value)?;
+                quoted(self.write_other(pen))
             }
         }
     }
 
     /// Writes the value already formatted as JSON; `false` if it needs quoting, which is disabled.
-    fn write_other(&mut self) -> bool {
-        self.scratch.clear();
-        self.value.flush(&mut self.scratch);
+    fn write_other(&self, pen: &mut TextWriter) -> bool {
         // Times and binary come as JSON strings without escapes.
-        let text: &[u8] = match self.scratch.as_slice() {
+        let text: &[u8] = match self.value.since(0) {
             [b'"', text @ .., b'"'] => text,
             b"Infinity" => b"inf",
             b"-Infinity" => b"-inf",
             text => text,
         };
-        write_text(&self.csv, text, &mut self.pen)
+        write_text(self.csv, text, pen)
     }
 }
 
@@ -223,31 +309,19 @@ impl crate::Encoder for Encoder {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
         self.begin();
         let sources: Vec<Source> = rows.columns().iter().map(Source::new).collect::<Result<_>>()?;
-        let null = self.null(sources.len());
-        let mut refused = Refused::new();
-        'rows: for row in 0..rows.num_rows() {
-            let start = self.pen.at();
-            for (at, source) in sources.iter().enumerate() {
-                self.delimit(at);
-                if source.is_null(row) {
-                    self.pen.plain(&null);
-                } else if let Err(unfit) = self.write(source, row) {
-                    self.pen.back(start);
-                    let name = rows.schema_ref().field(at).name();
-                    refused.push((row, unfit.map_or_else(|| unquoted(name), |unfit| unfit.error(name))));
-                    continue 'rows;
-                }
-            }
-            if self.pen.since(start) == self.header && self.csv.quote.is_some() {
-                // Quote a row that equals the header, to distinguish the two.
-                self.pen.back(start);
-                self.names(write_quoted);
-            }
-            self.end();
-            self.pen.send(out);
-        }
-        self.pen.flush(out);
-        Ok(refused)
+        let csv = &self.csv;
+        let mut records = Records {
+            csv,
+            schema: &self.schema,
+            header: &self.header,
+            sources: &sources,
+            null: self.null(sources.len()),
+            value: &mut self.value,
+            special: [None, csv.quote, csv.escape].map(|byte| byte.unwrap_or(csv.delimiter)),
+            initials: initials(csv),
+        };
+        let outputs = records.outputs();
+        Ok(write_rows(&mut records, &outputs, rows.num_rows(), &mut self.pen, out))
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<()> {

@@ -1,9 +1,8 @@
 //! Splits a CSV record into fields.
 
-use wide::u8x16;
-
 use super::{CsvOptions, Malformed};
 use crate::text::scan::sixteen;
+use crate::text::simd::{find_short, non_ascii};
 
 /// One field's location in the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +70,17 @@ impl<'a> Fields<'a> {
         let quote = self.text[self.at];
         let start = self.at + 1;
         let (mut at, mut escaped) = (start, false);
+        let marks = [quote, self.csv.escape.unwrap_or(quote)];
         loop {
+            while at < self.end
+                && let Some(chunk) = sixteen(self.text, at)
+            {
+                let plain = (find_short(chunk, marks, 0) as u16).trailing_zeros() as usize;
+                at += plain;
+                if plain < chunk.len() {
+                    break;
+                }
+            }
             let Some(&b) = self.text[..self.end].get(at) else {
                 self.done = true;
                 return Err(Malformed::Open);
@@ -110,12 +119,9 @@ impl<'a> Fields<'a> {
 /// The next delimiter from `at` (or the end of the text), and whether only ASCII precedes it.
 #[inline(always)]
 fn delimiter(text: &[u8], mut at: usize, delimiter: u8) -> (usize, bool) {
-    let splat = u8x16::splat(delimiter);
     let mut high = 0;
     while let Some(chunk) = sixteen(text, at) {
-        let v = u8x16::new(chunk);
-        let stop = v.simd_eq(splat).to_bitmask();
-        let above = v.to_bitmask();
+        let (stop, above) = (find_short(chunk, [delimiter], 0), non_ascii(chunk));
         if stop != 0 {
             let n = stop.trailing_zeros();
             return (at + n as usize, (high | (above & ((1 << n) - 1))) == 0);

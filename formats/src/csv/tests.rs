@@ -8,7 +8,7 @@ use conveyor_model::predicate::{Comparison, Condition, Literal, Predicate};
 use expect_test::expect;
 use proptest::prelude::*;
 
-use super::super::text::testing::{all, decode, encode, schema};
+use super::super::text::testing::{all, decode, encode, same_on_all_paths, schema};
 use super::super::{CsvOptions, DecodeOptions, Multiline, TextFormat};
 
 fn flat() -> SchemaRef {
@@ -277,7 +277,6 @@ fn any_line() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    /// Small pieces stay below the least size of a block.
     #[test]
     fn blocks_give_what_single_lines_give(
         lines in prop::collection::vec(any_line(), 0..40),
@@ -306,6 +305,6 @@ proptest! {
             ..all(&Arc::new(arrow::datatypes::Schema::new(fields)))
         };
         let input = [b"id;name;amount;ok;day;ts\n".to_vec(), lines.join(&b'\n')].concat();
-        prop_assert_eq!(decode(&format, options.clone(), &input, &[input.len()]), decode(&format, options, &input, &[31]));
+        same_on_all_paths(|| decode(&format, options.clone(), &input, &[]));
     }
 }

@@ -1,5 +1,7 @@
 //! Decodes lines of JSON into rows.
 
+mod block;
+
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use conveyor_model::Result;
@@ -23,6 +25,7 @@ const BOM: &[u8] = b"\xEF\xBB\xBF";
 pub struct Decoder {
     records: Records,
     line: Line,
+    blocks: block::Blocks,
     comment: Option<Box<[u8]>>,
 }
 
@@ -103,7 +106,7 @@ impl Decoder {
         let cells = vec![Cell::Missing; records.slots.len()];
         let tested = records.slots.iter().filter(|slot| !slot.tests.is_empty()).count();
         let line = Line { keys, cells, wants_most, tested, undecided: 0, unplanned: 0 };
-        Ok(Self { records, line, comment: None })
+        Ok(Self { records, line, blocks: block::Blocks::default(), comment: None })
     }
 
     /// Skips the lines that begin with `prefix`.
@@ -132,6 +135,10 @@ impl TextDecoder for Decoder {
         }
         self.records.begin(&input);
         while at < text.len() && !self.records.full() {
+            let after = self.read_block(text, at, offset);
+            if std::mem::replace(&mut at, after) < after {
+                continue;
+            }
             let (end, next) = match memchr::memchr(b'\n', &text[at..]) {
                 Some(n) => (at + n, at + n + 1),
                 None if last => (text.len(), text.len()),

@@ -3,9 +3,13 @@
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use conveyor_model::Result;
+use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
+use fearless_simd::Simd;
 
 use super::value::{Value, key, writable};
+use crate::text::rows::{Syntax, write_rows};
+use crate::text::simd::{STEP, find};
 use crate::text::write::{Fixed, TextWriter};
 
 /// Encoder of NDJSON.
@@ -30,32 +34,55 @@ impl Encoder {
     }
 }
 
+/// The rows of a batch as objects.
+struct Objects<'a> {
+    names: &'a [String],
+    keys: &'a [Fixed],
+    columns: &'a [Value],
+}
+
+impl Syntax for Objects<'_> {
+    const QUOTES: bool = true;
+
+    #[inline(always)]
+    fn special<S: Simd>(&self, simd: S, step: &[u8; STEP]) -> u64 {
+        find(simd, step, [b'"', b'\\'], b' ')
+    }
+
+    #[inline(always)]
+    fn is_verbatim(&self, _text: &[u8]) -> bool {
+        true
+    }
+
+    #[inline(always)]
+    fn null(&self, space: &mut [u8]) -> Option<usize> {
+        space[..4].copy_from_slice(b"null");
+        Some(4)
+    }
+
+    #[inline(never)]
+    fn value(&mut self, column: usize, row: usize, pen: &mut TextWriter) -> Result<(), Box<RowError>> {
+        pen.fixed(&self.keys[column]);
+        self.columns[column].write(row, pen).map_err(|unfit| unfit.error(&self.names[column]).into())
+    }
+
+    #[inline(always)]
+    fn end_row(&self, _start: usize, pen: &mut TextWriter) {
+        pen.room(0);
+        if self.columns.is_empty() {
+            pen.byte(b'{');
+        }
+        pen.bytes(b"}\n");
+    }
+}
+
 impl crate::Encoder for Encoder {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
         let columns: Vec<Value> = rows.columns().iter().map(Value::new).collect::<Result<_>>()?;
-        let mut refused = Refused::new();
-        let pen = &mut self.pen;
-        'rows: for row in 0..rows.num_rows() {
-            let start = pen.at();
-            for (at, (column, key)) in columns.iter().zip(&self.keys).enumerate() {
-                pen.fixed(key);
-                if let Err(unfit) = column.write(row, pen) {
-                    pen.back(start);
-                    refused.push((row, unfit.error(&self.names[at])));
-                    continue 'rows;
-                }
-            }
-            if columns.is_empty() {
-                pen.room(1);
-                pen.byte(b'{');
-            }
-            pen.room(2);
-            pen.byte(b'}');
-            pen.byte(b'\n');
-            pen.send(out);
-        }
-        pen.flush(out);
-        Ok(refused)
+        let outputs: Vec<_> =
+            columns.iter().zip(&self.keys).map(|(column, key)| column.output(key.as_bytes())).collect();
+        let mut objects = Objects { names: &self.names, keys: &self.keys, columns: &columns };
+        Ok(write_rows(&mut objects, &outputs, rows.num_rows(), &mut self.pen, out))
     }
 
     fn finish(&mut self, _out: &mut Vec<u8>) -> Result<()> {

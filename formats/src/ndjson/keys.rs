@@ -26,11 +26,11 @@ const LOOK_AHEAD: usize = 2;
 /// The text between two values, as seen in an earlier record: `,"key":`, `, "key": ` or, for the first value,
 /// `{"key":`.
 #[derive(Debug)]
-struct Step {
+pub(super) struct Step {
     head: u128,
     mask: u128,
     text: Box<[u8]>,
-    slot: usize,
+    pub(super) slot: usize,
 }
 
 impl Step {
@@ -42,17 +42,32 @@ impl Step {
         Self { head: u128::from_le_bytes(head), mask, text: text.into(), slot }
     }
 
-    /// Whether the text is at `at`, with no further space before the value.
     #[inline(always)]
-    fn matches(&self, input: &[u8], at: usize) -> bool {
+    pub(super) fn pattern(&self) -> Pattern<'_> {
+        Pattern { head: self.head, mask: self.mask, text: &self.text }
+    }
+}
+
+/// A copy of a step's text that a loop can keep in registers.
+pub(super) struct Pattern<'a> {
+    head: u128,
+    mask: u128,
+    text: &'a [u8],
+}
+
+impl Pattern<'_> {
+    /// The offset after the text, if that is at `at` with no further space before the value.
+    #[inline(always)]
+    pub(super) fn value_start(&self, input: &[u8], at: usize) -> Option<usize> {
         let is_there = match sixteen(input, at) {
-            Some(chunk) => {
-                let same = (u128::from_le_bytes(chunk) ^ self.head) & self.mask == 0;
-                same && (self.text.len() <= 16 || input[at + 16..].starts_with(&self.text[16..]))
+            Some(chunk) if self.text.len() <= 16 => (u128::from_le_bytes(chunk) ^ self.head) & self.mask == 0,
+            _ => {
+                std::hint::cold_path();
+                input[at..].starts_with(self.text)
             }
-            None => input[at..].starts_with(&self.text),
         };
-        is_there && byte(input, at + self.text.len()) > b' '
+        let start = at + self.text.len();
+        (is_there && byte(input, start) > b' ').then_some(start)
     }
 }
 
@@ -84,6 +99,16 @@ impl Keys {
         Self { slots, steps: Vec::new(), finders, warner: UnplannedWarner::of(planned), unplanned: 0 }
     }
 
+    /// The keys in the order last seen. One may occur more than once.
+    pub(super) fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    /// Whether [`Keys::may_be_in`] can rule out the needed keys.
+    pub(super) fn are_few(&self) -> bool {
+        self.finders.is_some()
+    }
+
     /// Whether a text may contain a needed key. A key written with escapes could be any of them.
     pub(super) fn may_be_in(&self, text: &[u8]) -> bool {
         let Some(finders) = &self.finders else { return true };
@@ -110,18 +135,19 @@ impl Keys {
     #[inline(always)]
     pub(super) fn predict(&self, input: &[u8], at: usize, place: usize) -> Option<(usize, usize, usize)> {
         let step = self.steps.get(place)?;
-        if step.matches(input, at) {
-            return Some((place + 1, step.slot, at + step.text.len()));
+        if let Some(value) = step.pattern().value_start(input, at) {
+            return Some((place + 1, step.slot, value));
         }
-        self.look_ahead(input, at, place)
+        // Only the first step has the opening brace, without which a line is the tail of a record.
+        if place == 0 { None } else { self.look_ahead(input, at, place) }
     }
 
     #[inline(never)]
     fn look_ahead(&self, input: &[u8], at: usize, place: usize) -> Option<(usize, usize, usize)> {
         for ahead in place + 1..=place + LOOK_AHEAD {
             let step = self.steps.get(ahead)?;
-            if step.matches(input, at) {
-                return Some((ahead + 1, step.slot, at + step.text.len()));
+            if let Some(value) = step.pattern().value_start(input, at) {
+                return Some((ahead + 1, step.slot, value));
             }
         }
         None

@@ -1,5 +1,6 @@
 //! Tests of NDJSON decoding and encoding.
 
+mod blocks;
 mod broken;
 mod large;
 mod loose;

@@ -15,11 +15,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Result};
-use wide::u8x16;
 
 use crate::codes;
 use crate::text::number::NOT_FINITE;
+use crate::text::rows::{Output, Plain};
 use crate::text::scan::sixteen;
+use crate::text::simd::find_short;
 use crate::text::time::{from_unit, write_date, write_timestamp};
 use crate::text::write::{Fixed, TextWriter};
 
@@ -203,6 +204,19 @@ impl Value {
         Ok(Self { nulls, before: None, values })
     }
 
+    /// The column for the fast path, with the text before each value.
+    pub(crate) fn output(&self, prefix: &[u8]) -> Output<'_> {
+        let values = match &self.values {
+            // Some of its nulls stand for errors.
+            _ if self.before.is_some() => return Output::new(prefix, Plain::Other, None),
+            Values::Int(v) => Plain::Int(v.values()),
+            Values::Float(v) => Plain::Float(v.values()),
+            Values::Text(v) => Plain::text(v),
+            _ => Plain::Other,
+        };
+        Output::new(prefix, values, self.nulls.as_ref())
+    }
+
     /// Writes the value of a row.
     ///
     /// # Errors
@@ -381,9 +395,7 @@ fn instants(array: &ArrayRef, unit: TimeUnit) -> ScalarBuffer<i64> {
 /// One bit for each byte that must be escaped in a JSON string.
 #[inline(always)]
 fn special(chunk: [u8; 16]) -> u32 {
-    let v = u8x16::new(chunk);
-    let control = v.min(u8x16::splat(0x1f)).simd_eq(v);
-    (v.simd_eq(u8x16::splat(b'"')) | v.simd_eq(u8x16::splat(b'\\')) | control).to_bitmask()
+    find_short(chunk, [b'"', b'\\'], b' ')
 }
 
 /// Writes a row's text as a JSON string. Texts of up to twelve bytes are inlined in their view.

@@ -12,6 +12,7 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, TimeUnit};
 use bytes::Bytes;
 use conveyor_model::{Error, Result};
+use fearless_simd::{Level, dispatch};
 
 use super::number::{NumberError, number_end, scaled};
 use super::time;
@@ -279,6 +280,44 @@ impl Column {
         }
         self.nulls.append_non_null();
         true
+    }
+
+    /// Appends the cells of `items` while they are integers, floats or text in a column of that kind. Returns the item
+    /// at which it stops.
+    #[inline(always)]
+    pub(crate) fn extend<T: Copy>(
+        &mut self,
+        level: Level,
+        input: &[u8],
+        items: &mut (impl Iterator<Item = T> + Clone),
+        cell: impl Fn(T) -> Option<Cell> + Copy,
+    ) -> Option<T> {
+        macro_rules! append {
+            ($pattern:pat => $push:expr) => {
+                dispatch!(level, _ => {
+                    // Copies stay in registers.
+                    let (mut rest, cell, mut count) = (items.clone(), cell, 0);
+                    let stop = loop {
+                        let Some(item) = rest.next() else { break None };
+                        let Some($pattern) = cell(item) else { break Some(item) };
+                        $push;
+                        count += 1;
+                    };
+                    *items = rest;
+                    (count, stop)
+                })
+            };
+        }
+        let (count, stop) = match &mut self.values {
+            Values::Int(v) => append!(Cell::Int(x) => v.push(x)),
+            Values::Float(v) => append!(Cell::Float(x) => v.push(x)),
+            Values::Text(v) => append!(Cell::Text(span) => v.push_span(input, span)),
+            _ => return items.next(),
+        };
+        if count > 0 {
+            self.nulls.append_n_non_nulls(count);
+        }
+        stop
     }
 
     #[inline(never)]

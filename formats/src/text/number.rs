@@ -1,7 +1,10 @@
 //! Parses numbers eight digits at a time, with correct rounding.
 
+mod short;
+
 use std::borrow::Cow;
 
+pub(crate) use self::short::{short_float, short_integer};
 use super::scan::byte;
 
 const POW10: [u64; 9] = [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
@@ -12,25 +15,28 @@ const EXACT10: [f64; 23] = [
     1e19, 1e20, 1e21, 1e22,
 ];
 
+/// The value and number of the digits that eight bytes begin with.
+#[inline(always)]
+fn leading_digits(chunk: [u8; 8]) -> (u64, usize) {
+    // A digit is 0..=9 after the exclusive or; adding 0x76 sets the top bit of everything above.
+    let word = u64::from_le_bytes(chunk) ^ 0x3030_3030_3030_3030;
+    let others = (word.wrapping_add(0x7676_7676_7676_7676) | word) & 0x8080_8080_8080_8080;
+    let count = others.trailing_zeros() / 8;
+    // Shift out non-digits, leaving leading zeros, then combine neighbours pairwise three times.
+    let word = word.unbounded_shl(64 - 8 * count);
+    let word = word.wrapping_mul(2561) >> 8 & 0x00FF_00FF_00FF_00FF;
+    let word = word.wrapping_mul(6_553_601) >> 16 & 0x0000_FFFF_0000_FFFF;
+    (word.wrapping_mul(42_949_672_960_001) >> 32, count as usize)
+}
+
 /// Appends the digits at `at` to `value`. Returns the value (wrapping on overflow) and the offset of the
 /// first non-digit.
 #[inline(always)]
 fn digits(text: &[u8], mut at: usize, mut value: u64) -> (u64, usize) {
     while let Some(chunk) = text.get(at..).and_then(|rest| rest.first_chunk::<8>()) {
-        // A digit is 0..=9 after the exclusive or; adding 0x76 sets the top bit of everything above.
-        let word = u64::from_le_bytes(*chunk) ^ 0x3030_3030_3030_3030;
-        let others = (word.wrapping_add(0x7676_7676_7676_7676) | word) & 0x8080_8080_8080_8080;
-        let count = others.trailing_zeros() / 8;
-        if count == 0 {
-            return (value, at);
-        }
-        // Shift out non-digits, leaving leading zeros, then combine neighbours pairwise three times.
-        let word = word << (64 - 8 * count);
-        let word = word.wrapping_mul(2561) >> 8 & 0x00FF_00FF_00FF_00FF;
-        let word = word.wrapping_mul(6_553_601) >> 16 & 0x0000_FFFF_0000_FFFF;
-        let word = word.wrapping_mul(42_949_672_960_001) >> 32;
-        value = value.wrapping_mul(POW10[count as usize]).wrapping_add(word);
-        at += count as usize;
+        let (word, count) = leading_digits(*chunk);
+        value = value.wrapping_mul(POW10[count]).wrapping_add(word);
+        at += count;
         if count < 8 {
             return (value, at);
         }

@@ -217,9 +217,9 @@ impl Records {
         self.batch_rows.saturating_sub(self.at.len())
     }
 
-    /// The delivered columns with their slots and kinds, to append rows column by column.
-    pub(crate) fn columns(&mut self) -> impl Iterator<Item = (usize, Kind, &mut Column)> {
-        self.columns.iter_mut().map(|(slot, column)| (*slot, self.slots[*slot].kind, column))
+    /// The delivered columns with their slots, to append rows column by column.
+    pub(crate) fn columns(&mut self) -> impl Iterator<Item = (usize, &Slot, &mut Column)> {
+        self.columns.iter_mut().map(|(slot, column)| (*slot, &self.slots[*slot], column))
     }
 
     /// Keeps one of the rows appended through [`Records::columns`] for each position, and drops the rest.

@@ -2,7 +2,7 @@
 //!
 //! JSON tokens never span lines here: every scan stops at a control byte or at the end of the input.
 
-use wide::u8x16;
+use super::simd::{find_short, non_ascii};
 
 /// The byte at `at`. Past the end it reads as a line break, which ends every token.
 #[inline(always)]
@@ -42,13 +42,9 @@ pub(crate) struct StringEnd {
 /// The offset of a control byte, or of the end of the text, if that comes first.
 #[inline(always)]
 pub(crate) fn string_end(text: &[u8], start: usize) -> Result<StringEnd, usize> {
-    let (quote, slash) = (u8x16::splat(b'"'), u8x16::splat(b'\\'));
-    let control = u8x16::splat(0x1f);
     let (mut at, mut high, mut escaped) = (start, 0u32, false);
     while let Some(chunk) = sixteen(text, at) {
-        let v = u8x16::new(chunk);
-        let stop = (v.simd_eq(quote) | v.simd_eq(slash) | v.min(control).simd_eq(v)).to_bitmask();
-        let above = v.to_bitmask();
+        let (stop, above) = (find_short(chunk, [b'"', b'\\'], b' '), non_ascii(chunk));
         if stop == 0 {
             high |= above;
             at += 16;
@@ -95,7 +91,7 @@ fn string_tail(text: &[u8], mut at: usize, mut escaped: bool, mut ascii: bool) -
 #[inline(always)]
 pub(crate) fn is_plain_rest(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool {
     let Some(&initial) = key.first() else { return false };
-    let is = |chunk: [u8; 16], byte: u8| u8x16::new(chunk).simd_eq(u8x16::splat(byte));
+    let is = |chunk: [u8; 16], byte: u8| find_short(chunk, [byte], 0);
     let mut at = from;
     // Three overlapping views: at a quote, after it, and after a key.
     while let Some(window) = text.get(at..at + key.len() + 17) {
@@ -105,7 +101,7 @@ pub(crate) fn is_plain_rest(text: &[u8], (from, end): (usize, usize), key: &[u8]
             break;
         };
         let suspect = is(here, b'"') & is(next, initial) & is(behind, b'"');
-        let stop = (suspect | is(here, b'\\') | is(here, b'}')).to_bitmask();
+        let stop = suspect | find_short(here, [b'\\', b'}'], 0);
         if stop != 0 {
             return at + stop.trailing_zeros() as usize + 1 >= end;
         }

@@ -1,12 +1,38 @@
 //! Drives decoders and encoders as a source and a sink do, for tests.
 
+use std::cell::Cell;
+
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use bytes::Bytes;
 use conveyor_model::predicate::Predicate;
+use fearless_simd::Level;
 
 use crate::{DecodeOptions, RejectedRecord, TextFormat};
+
+thread_local! {
+    /// See [`level`](super::simd::level).
+    pub(super) static LEVEL: Cell<Option<Level>> = Cell::new(Some(Level::new()));
+}
+
+/// Checks that the fast paths give the scalar paths' result, with each instruction set that this processor has.
+pub(crate) fn same_on_all_paths<T: PartialEq + std::fmt::Debug>(run: impl Fn() -> T) {
+    let levels = [
+        Some(Level::baseline()),
+        #[cfg(target_arch = "x86_64")]
+        Level::new().as_sse4_2().map(Level::Sse4_2),
+        #[cfg(target_arch = "x86_64")]
+        Level::new().as_avx2().map(Level::Avx2),
+        Some(Level::new()),
+    ];
+    LEVEL.set(None);
+    let scalar = run();
+    for level in levels.into_iter().flatten() {
+        LEVEL.set(Some(level));
+        assert_eq!(run(), scalar, "{level:?}");
+    }
+}
 
 /// A decoder's complete output for an input.
 #[derive(Debug, PartialEq)]
@@ -15,6 +41,7 @@ pub(crate) struct Everything {
     pub(crate) at: Vec<u64>,
     pub(crate) rejected: Vec<RejectedRecord>,
     pub(crate) pruned: u64,
+    pub(crate) unplanned: u64,
 }
 
 impl Everything {
@@ -58,7 +85,7 @@ pub(crate) fn decode(
 ) -> Everything {
     let mut decoder = format.decoder(options.clone()).expect("the options are right");
     let mut sizes = pieces.iter().copied().filter(|n| *n > 0).cycle();
-    let (mut batches, mut found) = (Vec::new(), (Vec::new(), Vec::new(), 0));
+    let (mut batches, mut found) = (Vec::new(), (Vec::new(), Vec::new(), 0, 0));
     let (mut start, mut end, mut skipping) = (0, 0, false);
     loop {
         let last = end == input.len();
@@ -78,6 +105,7 @@ pub(crate) fn decode(
             found.0.extend_from_slice(&step.at);
             found.1.extend(step.rejected);
             found.2 += step.pruned;
+            found.3 += step.unplanned.columns;
             start += step.consumed;
             skipping = step.overlong;
             if step.consumed > 0 && !skipping {
@@ -90,7 +118,7 @@ pub(crate) fn decode(
         end = input.len().min(end + sizes.next().unwrap_or(usize::MAX / 2));
     }
     let rows = concat_batches(&decoder.schema(), &batches).expect("batches of one schema");
-    Everything { rows, at: found.0, rejected: found.1, pruned: found.2 }
+    Everything { rows, at: found.0, rejected: found.1, pruned: found.2, unplanned: found.3 }
 }
 
 /// Encodes rows to a file, expecting none to be rejected.

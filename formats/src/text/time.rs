@@ -213,12 +213,17 @@ pub(crate) fn write_timestamp((seconds, nanos): Instant, zone: bool, out: &mut T
         return;
     }
     out.part(text, 9);
-    let (width, value) = match nanos {
-        n if n % 1_000_000 == 0 => (3, n / 1_000_000),
-        n if n % 1_000 == 0 => (6, n / 1_000),
-        n => (9, n),
+    let mut fraction = *b".000000000......";
+    fraction[1] += (nanos / 100_000_000) as u8;
+    for (at, unit) in [(2, 1_000_000), (4, 10_000), (6, 100), (8, 1)] {
+        put_two(&mut fraction, at, nanos / unit % 100);
+    }
+    let digits = match nanos {
+        n if n % 1_000_000 == 0 => 3,
+        n if n % 1_000 == 0 => 6,
+        _ => 9,
     };
-    out.bytes(format!(".{value:0width$}").as_bytes());
+    out.part(fraction, 1 + digits);
     if zone {
         out.byte(b'Z');
     }

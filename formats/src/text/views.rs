@@ -1,12 +1,14 @@
 //! A builder for text columns, as Arrow string views.
 
+use std::hint::select_unpredictable;
+
 use arrow::array::StringViewArray;
 use arrow::buffer::{Buffer, NullBuffer, ScalarBuffer};
 use bytes::Bytes;
 use conveyor_model::Result;
 
 use super::column::{Span, broken_invariant};
-use super::scan::sixteen;
+use super::simd::{self, STEP};
 
 /// A text of at least this size is not copied if it makes up most of its input.
 const SHARED: usize = 4 << 20;
@@ -50,7 +52,7 @@ impl Texts {
     }
 
     /// Appends text, which must be valid UTF-8.
-    #[inline(always)]
+    #[inline(never)]
     pub(crate) fn push(&mut self, text: &[u8]) {
         if text.len() > INLINE {
             if text.len() >= SHARED && self.push_shared(text) {
@@ -60,7 +62,7 @@ impl Texts {
             self.bytes.extend_from_slice(text);
             self.views.push(long_view(text, start));
         } else {
-            self.views.push(short_view(text, 0, text.len()));
+            self.views.push(short_view(text));
         }
     }
 
@@ -68,10 +70,16 @@ impl Texts {
     #[inline(always)]
     pub(crate) fn push_span(&mut self, input: &[u8], span: Span) {
         let len = span.len as usize;
-        if len > INLINE {
+        let Some(step) = simd::step(input, span.start as usize).filter(|_| len <= STEP) else {
             return self.push(span.of(input));
-        }
-        self.views.push(short_view(input, span.start as usize, len));
+        };
+        // Both forms are prepared, because a branch on the length is often mispredicted.
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(step);
+        self.bytes.truncate(select_unpredictable(len > INLINE, start + len, start));
+        let head = u128::from_le_bytes(step.as_chunks().0[0]) << 32 & VIEW_MASKS[len];
+        let offset = select_unpredictable(len > INLINE, start as u32, 0);
+        self.views.push(len as u128 | head | u128::from(offset) << 96);
     }
 
     /// Appends what `write` appends to the bytes, if it succeeds.
@@ -88,7 +96,7 @@ impl Texts {
         if text.len() > INLINE {
             self.views.push(long_view(text, start));
         } else {
-            self.views.push(short_view(text, 0, text.len()));
+            self.views.push(short_view(text));
             self.bytes.truncate(start);
         }
         Ok(())
@@ -114,7 +122,7 @@ impl Texts {
 
 /// Builds the array from the views of [`Texts`]. Arrow's validation costs up to a tenth of reading and
 /// writing a row, so it runs only in debug builds, where tests would catch a violation.
-#[allow(unsafe_code)]
+#[allow(unsafe_code, reason = "the safe constructor validates each text again")]
 fn text_array(
     views: ScalarBuffer<u128>,
     buffers: Vec<Buffer>,
@@ -124,7 +132,7 @@ fn text_array(
         return StringViewArray::try_new(views, buffers, nulls).map_err(broken_invariant);
     }
     // SAFETY: `Texts` builds each view from a slice just placed at that offset of the first buffer, which
-    // only grows; from the whole second buffer, which is set once; or inline, padded with zeros. Decoders
+    // keeps it; from the whole second buffer, which is set once; or inline, padded with zeros. Decoders
     // push only text checked to be ASCII or UTF-8. Nulls and views have equal length: `Column` appends to
     // both.
     Ok(unsafe { StringViewArray::new_unchecked(views, buffers, nulls) })
@@ -133,19 +141,20 @@ fn text_array(
 /// Longest text that is inlined in its view.
 const INLINE: usize = 12;
 
-/// The view of a text of at most [`INLINE`] bytes at `at` of `data`.
+/// For each length, the bits of a view that hold text: all of it, or its first four bytes.
+static VIEW_MASKS: [u128; STEP + 1] = {
+    let (mut masks, mut len) = ([0xFFFF_FFFF << 32; STEP + 1], 0);
+    while len <= INLINE {
+        masks[len] = ((1 << (8 * len)) - 1) << 32;
+        len += 1;
+    }
+    masks
+};
+
+/// The view of a text of at most [`INLINE`] bytes.
 #[inline(always)]
-fn short_view(data: &[u8], at: usize, len: usize) -> u128 {
-    let bytes = match sixteen(data, at) {
-        Some(chunk) => u128::from_le_bytes(chunk),
-        None => {
-            let mut chunk = [0; 16];
-            chunk[..len].copy_from_slice(&data[at..at + len]);
-            u128::from_le_bytes(chunk)
-        }
-    };
-    let kept = bytes & ((1u128 << (8 * len)) - 1);
-    len as u128 | kept << 32
+fn short_view(text: &[u8]) -> u128 {
+    text.iter().rfold(0, |view, byte| view << 8 | u128::from(*byte)) << 32 | text.len() as u128
 }
 
 /// The view of a longer text at offset `start`. Offset and length fit in 32 bits (see [`Texts::finish`]).
@@ -153,4 +162,22 @@ fn short_view(data: &[u8], at: usize, len: usize) -> u128 {
 fn long_view(text: &[u8], start: usize) -> u128 {
     let prefix = u32::from_le_bytes([text[0], text[1], text[2], text[3]]);
     text.len() as u128 | u128::from(prefix) << 32 | (start as u128) << 96
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::Array;
+
+    use super::*;
+
+    #[test]
+    fn views_are_valid_for_each_length_and_distance_from_the_end() {
+        let input: String = ('a'..='z').cycle().take(2 * STEP + 2).collect();
+        let spans = (0..=input.len()).flat_map(|end| (0..=end).map(move |start| (start, end)));
+        let mut texts = Texts::default();
+        spans.clone().for_each(|(start, end)| texts.push_span(input.as_bytes(), Span::new(start, end, true)));
+        let array = texts.finish(None).unwrap();
+        array.to_data().validate_full().unwrap();
+        assert!(array.iter().eq(spans.map(|(start, end)| input.get(start..end))));
+    }
 }

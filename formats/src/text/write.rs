@@ -8,12 +8,12 @@ const SHOWN: usize = 60;
 /// Formats a value for a message: truncated, with non-text bytes replaced.
 pub(crate) fn shown(value: &[u8]) -> String {
     let cut = &value[..value.len().min(SHOWN)];
-    let text = String::from_utf8_lossy(cut);
-    let text: String = text
-        .chars()
-        .flat_map(|c| if c.is_control() { c.escape_debug().collect() } else { vec![c] })
-        .collect();
-    if value.len() > SHOWN { format!("`{text}…`") } else { format!("`{text}`") }
+    let mut text = String::with_capacity(cut.len() + 5);
+    text.push('`');
+    for c in String::from_utf8_lossy(cut).chars() {
+        if c.is_control() { text.extend(c.escape_debug()) } else { text.push(c) }
+    }
+    text + if value.len() > SHOWN { "…`" } else { "`" }
 }
 
 /// Bytes buffered before output: small enough to stay in the CPU cache.
@@ -50,6 +50,10 @@ impl Fixed {
         head[..n].copy_from_slice(&text[..n]);
         Self { head, text: text.into() }
     }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.text
+    }
 }
 
 /// Integer part and ten-thousandths of a double that is nearest to a decimal with at most four fraction
@@ -81,6 +85,54 @@ fn eight_digits(number: u64) -> u64 {
     tens | (twos - 10 * tens) << 8
 }
 
+/// Writes an integer at the start of [`SHORT`] or more bytes, and returns its length.
+#[inline(always)]
+pub(super) fn write_integer(value: i64, space: &mut [u8]) -> usize {
+    let sign = usize::from(value < 0);
+    space[0] = b'-';
+    sign + write_unsigned(value.unsigned_abs(), &mut space[sign..])
+}
+
+#[inline(always)]
+fn write_unsigned(value: u64, space: &mut [u8]) -> usize {
+    if value >= NINE_DIGITS {
+        return write_long_unsigned(value, space);
+    }
+    let digits = eight_digits(value);
+    let zeros = (digits | 1 << 56).trailing_zeros() as usize / 8;
+    space[..8].copy_from_slice(&((digits | ZEROS) >> (8 * zeros)).to_le_bytes());
+    8 - zeros
+}
+
+#[inline(never)]
+fn write_long_unsigned(value: u64, space: &mut [u8]) -> usize {
+    let len = write_unsigned(value / NINE_DIGITS, space);
+    space[len..len + 8].copy_from_slice(&(eight_digits(value % NINE_DIGITS) | ZEROS).to_le_bytes());
+    len + 8
+}
+
+/// As [`write_integer`] for a finite number, with the fewest digits that round-trip.
+#[inline(always)]
+pub(super) fn write_float(value: f64, space: &mut [u8]) -> usize {
+    let Some((whole, fraction)) = short_decimal(value.abs()) else { return write_long_float(value, space) };
+    let sign = usize::from(value < 0.0);
+    space[0] = b'-';
+    let len = sign + write_unsigned(whole, &mut space[sign..]);
+    // The point and one to four digits, without trailing zeros.
+    let digits = eight_digits(fraction) >> 32;
+    let zeros = (digits as u32 | 1).leading_zeros() as usize / 8;
+    space[len..len + 8].copy_from_slice(&((digits | ZEROS) << 8 | u64::from(b'.')).to_le_bytes());
+    len + 5 - zeros
+}
+
+#[inline(never)]
+fn write_long_float(value: f64, space: &mut [u8]) -> usize {
+    let mut buffer = zmij::Buffer::new();
+    let text = buffer.format_finite(value).as_bytes();
+    space[..text.len()].copy_from_slice(text);
+    text.len()
+}
+
 impl TextWriter {
     /// Reserves `more` bytes plus a short value.
     #[inline(always)]
@@ -100,6 +152,18 @@ impl TextWriter {
     #[inline(always)]
     pub(crate) fn advance(&mut self, bytes: usize) {
         self.at += bytes;
+    }
+
+    /// All space after what was written, to be filled directly.
+    #[inline(always)]
+    pub(crate) fn unused(&mut self) -> &mut [u8] {
+        &mut self.buffer[self.at..]
+    }
+
+    /// Counts all but the last `bytes` of [`TextWriter::unused`] as written.
+    #[inline(always)]
+    pub(crate) fn leave_unused(&mut self, bytes: usize) {
+        self.at = self.buffer.len() - bytes;
     }
 
     /// Reserves space and writes the first `count` of sixteen bytes in quotes.
@@ -144,6 +208,12 @@ impl TextWriter {
     /// Flushes to `out`.
     pub(crate) fn flush(&mut self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.buffer[..self.at]);
+        self.clear();
+    }
+
+    /// Discards all that was written.
+    #[inline]
+    pub(crate) fn clear(&mut self) {
         self.at = 0;
         // Do not keep a huge buffer because of one huge value.
         if self.buffer.len() > 16 * GATHERED {
@@ -196,59 +266,18 @@ impl TextWriter {
     }
 
     /// Writes an integer.
-    #[inline(always)]
     pub(crate) fn integer(&mut self, value: i64) {
-        self.room(0);
-        if value < 0 {
-            self.byte(b'-');
-        }
-        self.unsigned(value.unsigned_abs());
+        self.at += write_integer(value, self.space(0));
     }
 
-    /// Writes an unsigned integer; space must be reserved.
-    #[inline(always)]
+    /// Writes an unsigned integer.
     pub(crate) fn unsigned(&mut self, value: u64) {
-        if value >= NINE_DIGITS {
-            return self.long_unsigned(value);
-        }
-        let digits = eight_digits(value);
-        let zeros = (digits | 1 << 56).trailing_zeros() as usize / 8;
-        self.word((digits | ZEROS) >> (8 * zeros), 8 - zeros);
-    }
-
-    fn long_unsigned(&mut self, value: u64) {
-        self.unsigned(value / NINE_DIGITS);
-        self.word(eight_digits(value % NINE_DIGITS) | ZEROS, 8);
-    }
-
-    /// Writes the lowest `count` of eight bytes; space must be reserved for all.
-    #[inline(always)]
-    fn word(&mut self, bytes: u64, count: usize) {
-        self.buffer[self.at..self.at + 8].copy_from_slice(&bytes.to_le_bytes());
-        self.at += count;
+        self.at += write_unsigned(value, self.space(0));
     }
 
     /// Writes a finite number with the fewest digits that round-trip.
-    #[inline(always)]
     pub(crate) fn float(&mut self, value: f64) {
-        self.room(0);
-        if let Some((whole, fraction)) = short_decimal(value.abs()) {
-            if value < 0.0 {
-                self.byte(b'-');
-            }
-            self.unsigned(whole);
-            return self.fraction(fraction);
-        }
-        let mut text = zmij::Buffer::new();
-        self.bytes(text.format_finite(value).as_bytes());
-    }
-
-    /// Writes the point and one to four digits, without trailing zeros.
-    #[inline(always)]
-    fn fraction(&mut self, ten_thousandths: u64) {
-        let digits = eight_digits(ten_thousandths) >> 32;
-        let zeros = (digits as u32 | 1).leading_zeros() as usize / 8;
-        self.word((digits | ZEROS) << 8 | u64::from(b'.'), 5 - zeros);
+        self.at += write_float(value, self.space(0));
     }
 
     /// The same in single precision.

@@ -202,7 +202,7 @@ impl FileSink {
             if !fullest.encoder.ease(&mut fullest.buffer)? {
                 break;
             }
-            fullest.memory = 0;
+            fullest.memory = fullest.encoder.memory();
             self.bytes += fullest.flush().await?;
         }
         Ok(())
@@ -211,11 +211,14 @@ impl FileSink {
     /// Completes the object of a folder and makes it durable.
     async fn close(&mut self, folder: &str) -> Result<()> {
         let Some(mut open) = self.open.remove(folder) else { return Ok(()) };
-        let (held, before) = (open.encoder.buffered(), open.buffer.len());
+        let (held, before) = (open.encoder.buffered(), open.bytes + open.buffer.len() as u64);
+        while open.encoder.ease(&mut open.buffer)? {
+            self.bytes += open.flush().await?;
+        }
         open.encoder.finish(&mut open.buffer)?;
         if held > 0 {
             // Small files are mostly footer.
-            self.packed = ((open.buffer.len() - before) as f64 / held as f64).min(1.0);
+            self.packed = ((open.bytes + open.buffer.len() as u64 - before) as f64 / held as f64).min(1.0);
         }
         open.note(0.0, &mut self.pace);
         let left = open.buffer.len() as u64;

@@ -1,7 +1,7 @@
 //! Encoders of the file sink: optionally compressed text, Parquet, Arrow IPC and Avro.
 
+mod parquet;
 mod spreadsheet;
-mod wide;
 
 use std::io::{self, Write};
 
@@ -11,32 +11,21 @@ use arrow_avro::compression::CompressionCodec;
 use arrow_avro::writer::AvroWriter;
 use arrow_avro::writer::format::AvroOcfFormat;
 use arrow_ipc::writer::{FileWriter, IpcWriteOptions};
-use conveyor_formats::portable::{self, Form, PortableCast};
+use conveyor_formats::portable::{Form, PortableCast};
 use conveyor_formats::{Encoder, TextFormat};
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 use parking::Shared;
-use parquet::arrow::ArrowWriter;
-use parquet::arrow::arrow_writer::ArrowWriterOptions;
-use parquet::basic::{Compression as ParquetCodec, ZstdLevel};
-use parquet::file::metadata::KeyValue;
-use parquet::file::properties::WriterProperties;
 
+use self::parquet::ParquetEncoder;
 pub(crate) use self::spreadsheet::BYTE_ORDER_MARK;
 use self::spreadsheet::SpreadsheetEncoder;
-use self::wide::WideEncoder;
 use super::config::{Codec, Encoding, SinkConfig, SinkPlan};
 use crate::base::decompress::{Compression, Packing};
 use crate::codes;
-use crate::read::parquet::intervals;
 
-/// Dictionary size above which a Parquet column falls back to plain encoding. Every column of every open file
-/// starts with a dictionary, which costs several times this much memory until the fallback.
-const DICTIONARY_BYTES: usize = 512 << 10;
 /// Memory that the writer allocates for an empty dictionary's hash table.
 const TABLE_BYTES: usize = 64 << 10;
-/// Dictionaries are disabled if their tables together exceed the size of this many row groups.
-const TABLES: usize = 4;
 /// zstd level of text and Parquet: the fastest that still halves the size.
 const ZSTD_LEVEL: i32 = 1;
 
@@ -180,15 +169,10 @@ mod parking {
             } else {
                 out.append(&mut held);
             }
-            // Release large capacity rather than leave it idle; a large write reserves it again.
+            // Release large capacity rather than leave it idle.
             if held.capacity() > KEPT {
                 *held = Vec::new();
             }
-        }
-
-        /// Reserves `bytes` more.
-        pub(crate) fn reserve(&self, bytes: usize) {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).reserve(bytes);
         }
     }
 
@@ -262,104 +246,6 @@ impl Encoder for Compressed {
 
     fn buffered(&self) -> usize {
         self.plain.len() + self.inner.buffered()
-    }
-}
-
-struct ParquetEncoder {
-    writer: ArrowWriter<Shared>,
-    fit: PortableCast,
-    sink: Shared,
-    /// A row group is closed at this in-memory size, however few rows it has.
-    row_group_bytes: usize,
-    /// Memory that the writer uses for an empty row group, mainly dictionary tables.
-    empty_bytes: usize,
-}
-
-impl ParquetEncoder {
-    fn open(schema: &SchemaRef, codec: Codec, rows: usize, bytes: u64) -> Result<Box<dyn Encoder>> {
-        let codec = match codec {
-            Codec::Zstd => {
-                ParquetCodec::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL).map_err(|e| failed("Parquet", e))?)
-            }
-            Codec::Snappy => ParquetCodec::SNAPPY,
-            _ => ParquetCodec::UNCOMPRESSED,
-        };
-        let fit = PortableCast::new(schema, Form::Parquet)?;
-        let types = portable::arrow_schema(fit.schema());
-        let row_group_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        let is_wide =
-            fit.schema().flattened_fields().len() * TABLE_BYTES > row_group_bytes.saturating_mul(TABLES);
-        let properties = WriterProperties::builder()
-            .set_key_value_metadata(types.map(|(key, value)| vec![KeyValue::new(key, value)]))
-            .set_compression(codec)
-            .set_max_row_group_row_count(Some(rows.max(1)))
-            .set_dictionary_page_size_limit(DICTIONARY_BYTES)
-            .set_dictionary_enabled(!is_wide)
-            .set_created_by("conveyor".to_owned())
-            .build();
-        let sink = Shared::default();
-        // The writer would embed our internal Arrow types, which few other programs support.
-        let mut options =
-            ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
-        if let Some(schema) = intervals::written(fit.schema()).map_err(|e| unfit("Parquet", e))? {
-            options = options.with_parquet_schema(schema);
-        }
-        let writer = ArrowWriter::try_new_with_options(sink.clone(), fit.schema().clone(), options)
-            .map_err(|e| unfit("Parquet", e))?;
-        if is_wide {
-            let wide = WideEncoder::new(writer, fit, sink, row_group_bytes);
-            return Ok(Box::new(wide.map_err(|e| unfit("Parquet", e))?));
-        }
-        Ok(Box::new(Self { writer, fit, sink, row_group_bytes, empty_bytes: 0 }))
-    }
-
-    /// Reserves space for the next row group: growing by doubling would briefly need two copies, and leave
-    /// the buffer half empty.
-    fn make_room(&self) {
-        self.sink.reserve(self.writer.in_progress_size());
-    }
-}
-
-impl Encoder for ParquetEncoder {
-    fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
-        let (mut rows, refused) = self.fit.rows(rows).map_err(|e| failed("Parquet", e))?;
-        if self.writer.in_progress_rows() == 0 && rows.num_rows() > 1 {
-            // Writing one row reveals the fixed overhead.
-            self.writer.write(&rows.slice(0, 1)).map_err(|e| failed("Parquet", e))?;
-            self.empty_bytes = self.writer.memory_size();
-            rows = rows.slice(1, rows.num_rows() - 1);
-        }
-        self.writer.write(&rows).map_err(|e| failed("Parquet", e))?;
-        if self.memory() > self.row_group_bytes {
-            self.ease(out)?;
-        }
-        self.sink.drain_into(out);
-        Ok(refused)
-    }
-
-    fn memory(&self) -> usize {
-        self.writer.memory_size().saturating_sub(self.empty_bytes)
-    }
-
-    fn ease(&mut self, out: &mut Vec<u8>) -> Result<bool> {
-        if self.writer.in_progress_rows() == 0 {
-            return Ok(false);
-        }
-        self.make_room();
-        self.writer.flush().map_err(|e| failed("Parquet", e))?;
-        self.sink.drain_into(out);
-        Ok(true)
-    }
-
-    fn finish(&mut self, out: &mut Vec<u8>) -> Result<()> {
-        self.make_room();
-        self.writer.finish().map_err(|e| failed("Parquet", e))?;
-        self.sink.drain_into(out);
-        Ok(())
-    }
-
-    fn buffered(&self) -> usize {
-        self.writer.in_progress_size()
     }
 }
 

@@ -14,7 +14,10 @@ use super::transcode::{Transcoder, Transcoding};
 use crate::codes;
 
 /// Bytes of one decompressed piece.
-const PIECE: usize = 1 << 20;
+const PIECE: usize = 2 << 20;
+/// A piece ends after its last line break if that is among so many last bytes. The reader would copy all of it to
+/// complete a line.
+const CARRIED: usize = 64 << 10;
 /// Output size from which the ratio limit applies: a few kilobytes of spaces harmlessly compress 1000:1.
 const RATIO_FROM: u64 = 64 << 20;
 /// Maximum zstd window size, as a power of two: 128 MiB, the default of `zstd -d`.
@@ -111,13 +114,20 @@ impl Pump<'_> {
     fn all(mut self, from: &mut impl Read) -> Result<()> {
         let mut sum = Total::new(self.size);
         let mut total: u64 = 0;
+        let mut carried = Vec::new();
         loop {
-            let mut piece = vec![0; PIECE];
-            let (filled, failed) = fill(from, &mut piece);
+            let (mut piece, before) = (vec![0; PIECE], carried.len());
+            piece[..before].copy_from_slice(&std::mem::take(&mut carried));
+            let (filled, failed) = fill(from, &mut piece[before..]);
             total += filled as u64;
             // Output from before the corruption is valid.
-            piece.truncate(filled);
-            let last = filled < PIECE && failed.is_none();
+            piece.truncate(before + filled);
+            let last = piece.len() < PIECE && failed.is_none();
+            if piece.len() == PIECE
+                && let Some(end) = memchr::memrchr(b'\n', &piece[PIECE - CARRIED..])
+            {
+                carried = piece.split_off(PIECE - CARRIED + end + 1);
+            }
             if let Some(recoder) = &mut self.recoder {
                 piece = recoder.push(piece, last);
             }

@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use conveyor_model::Result;
 use conveyor_model::hash::fnv1a;
+use fearless_simd::{Level, dispatch};
 use serde::{Deserialize, Serialize};
 
 use super::identity::GONE;
@@ -27,12 +28,16 @@ const WEIGHT: u64 = 0x0b87_3593_cc9e_2d51;
 /// Bytes of a word.
 const WORD: usize = 8;
 /// Words that are weighted and summed before each reduction.
-const BLOCK: usize = 64;
-/// Number of weighted words whose sum fits in 128 bits.
-const GROUP: usize = 8;
-/// Weights of a block's words, and of the first word of the next block.
-static WEIGHTS: LazyLock<[u64; BLOCK + 1]> =
-    LazyLock::new(|| std::array::from_fn(|number| plus(weight(number as u64), 0)));
+const BLOCK: usize = 512;
+/// Weights are cut into three parts of so many bits. A block's products of a part and half a word add up within 64 bits.
+const PART_BITS: usize = 21;
+/// The parts of the weights of a block's words, the lowest first.
+static WEIGHTS: LazyLock<[[u32; BLOCK]; 3]> = LazyLock::new(|| {
+    let part = |word: usize, part: usize| {
+        (plus(weight(word as u64), 0) >> (part * PART_BITS)) as u32 % (1 << PART_BITS)
+    };
+    [0, 1, 2].map(|at| std::array::from_fn(|word| part(word, at)))
+});
 /// Bytes of a file that are read at a time.
 const PIECE: u64 = 4 << 20;
 /// Largest columnar file that is read separately to fingerprint it. It is usually cached.
@@ -90,25 +95,26 @@ fn word(bytes: &[u8], at: usize) -> u64 {
 fn sum_of_words(bytes: &[u8]) -> u64 {
     let (blocks, rest) = bytes.as_chunks::<{ WORD * BLOCK }>();
     let rest = rest.chunks(WORD).rev().fold(0, |sum, bytes| times(sum, WEIGHT) + word(bytes, 0));
-    let (weights, mut sum, mut first) = (&*WEIGHTS, 0, 1);
+    let (weights, step, mut sum, mut first) = (&*WEIGHTS, weight(BLOCK as u64), 0, 1);
     for block in blocks {
-        sum = reduced(sum + times(sum_of_block(block, weights), first));
-        first = times(first, weights[BLOCK]);
+        sum = reduced(sum + times(dispatch!(Level::new(), _ => sum_of_block(block, weights)), first));
+        first = times(first, step);
     }
     reduced(sum + times(reduced(rest), first))
 }
 
-fn sum_of_block(block: &[u8; WORD * BLOCK], weights: &[u64; BLOCK + 1]) -> u64 {
-    let (mut sum, mut carries) = (0_u128, 0);
-    for (words, weights) in block.as_chunks::<{ WORD * GROUP }>().0.iter().zip(weights.as_chunks::<GROUP>().0)
-    {
-        let words = words.as_chunks::<WORD>().0.iter().zip(weights);
-        let group = words.map(|(word, weight)| u128::from(u64::from_le_bytes(*word)) * u128::from(*weight));
-        let (more, carry) = sum.overflowing_add(group.sum());
-        (sum, carries) = (more, carries + u64::from(carry));
+/// Multiplies numbers of 32 bits only, so that the compiler can vectorize it.
+#[inline(always)]
+fn sum_of_block(block: &[u8; WORD * BLOCK], weights: &[[u32; BLOCK]; 3]) -> u64 {
+    let mut sums = [(0, 0); 3];
+    for (at, word) in block.as_chunks::<WORD>().0.iter().enumerate() {
+        let word = u64::from_le_bytes(*word);
+        for ((low, high), parts) in sums.iter_mut().zip(weights) {
+            *low += (word & 0xFFFF_FFFF) * u64::from(parts[at]);
+            *high += (word >> 32) * u64::from(parts[at]);
+        }
     }
-    // Modulo the prime, 2^61 is 1 and 2^128 is 64.
-    reduced((sum as u64 & PRIME) + ((sum >> 61) as u64 & PRIME) + (sum >> 122) as u64 + 64 * carries)
+    sums.iter().rfold(0, |sum, (low, high)| reduced(times(sum, 1 << PART_BITS) + low + times(*high, 1 << 32)))
 }
 
 /// The sum of bytes that begin at `offset`.
@@ -331,6 +337,17 @@ mod tests {
 
     fn text(bytes: u64) -> Vec<u8> {
         (0..bytes).map(|n| (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8).collect()
+    }
+
+    #[test]
+    fn blocks_have_the_sum_of_their_words() {
+        let mixed = (0..3 * WORD * BLOCK + 13).map(|at| weight(at as u64) as u8).collect();
+        for bytes in [mixed, vec![0xFF; 2 * WORD * BLOCK]] {
+            let scalar = bytes.chunks(WORD).rfold(0, |sum, bytes| {
+                (sum * u128::from(WEIGHT) + u128::from(word(bytes, 0))) % u128::from(PRIME)
+            });
+            assert_eq!(u128::from(sum_at(0, &bytes)), scalar);
+        }
     }
 
     #[test]

@@ -44,7 +44,8 @@ impl Writer {
                 let Some(mut handle) = file.take() else { return Err(lost(path)) };
                 let full = std::mem::replace(bytes, spare);
                 *pending = Some(spawn_blocking(move || {
-                    let result = handle.write_all(&full);
+                    let result =
+                        handle.write_all(&full).inspect(|()| start_writeback(&mut handle, full.len() as u64));
                     (handle, full, result)
                 }));
                 Ok(())
@@ -76,6 +77,22 @@ impl Writer {
         }
     }
 }
+
+/// Asks the kernel to start writing each completed part of a file to disk, after `written` more bytes. Otherwise all of
+/// it would wait for the final fsync, during which the sink is idle.
+#[cfg(target_os = "linux")]
+fn start_writeback(file: &mut File, written: u64) {
+    const PART: u64 = 8 << 20;
+    let Ok(end) = io::Seek::stream_position(file) else { return };
+    let from = end.saturating_sub(written) / PART * PART;
+    if let Some(length) = std::num::NonZero::new(end / PART * PART - from) {
+        // For dirty pages this advice starts the writeback. It is only a hint: the fsync reports errors.
+        rustix::fs::fadvise(file, from, Some(length), rustix::fs::Advice::DontNeed).ok();
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn start_writeback(_file: &mut File, _written: u64) {}
 
 async fn settle(
     file: &mut Option<File>,

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{AsArray, RecordBatch};
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef};
 use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion_common::{DFSchema, DataFusionError, Result};
@@ -23,6 +23,7 @@ use datafusion_physical_expr::expressions::{BinaryExpr, Column, Literal};
 use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
 use crate::codes;
+use crate::concat::concat_views;
 use crate::error::ExprError;
 use crate::growth::{self, GROWING};
 use crate::size::Sizes;
@@ -213,6 +214,13 @@ impl ScalarUDFImpl for Concatenate {
         let mut columns = Vec::with_capacity(2);
         for arg in call.args {
             columns.push(arg.into_array(rows)?);
+        }
+        if !constant
+            && let (Some(left), Some(right)) =
+                (columns[0].as_string_view_opt(), columns[1].as_string_view_opt())
+            && let Some(joined) = concat_views(left, right)
+        {
+            return Ok(ColumnarValue::Array(Arc::new(joined)));
         }
         let field = |(i, column): (usize, &arrow::array::ArrayRef)| {
             Field::new(format!("c{i}"), column.data_type().clone(), true)

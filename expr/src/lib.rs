@@ -22,6 +22,7 @@ mod checked;
 #[cfg_attr(not(feature = "query"), allow(dead_code, reason = "some codes are only for queries"))]
 mod codes;
 mod compile;
+mod concat;
 mod days;
 mod digits;
 mod equivalents;

@@ -24,6 +24,8 @@ use crate::{codes, paths};
 pub(crate) const AT_ONCE: usize = 32;
 /// A file made from this many original files is not compacted further.
 const MAX_PARTS: usize = 1024;
+/// Nor is a file of this size: a full buffer of dead letters compresses to about a tenth.
+const SMALL_BYTES: u64 = MAX_BYTES as u64 / 16;
 
 /// Placeholder for the task in a staged file's name.
 const TASK: TaskId = TaskId { node: NodeId(0), subtask: 0 };
@@ -121,7 +123,7 @@ impl DeadLetterReader {
         let mut groups: BTreeMap<_, Vec<DeadLetterFile>> = BTreeMap::new();
         for file in files {
             let parts = paths::parts_of(&file.key).unwrap_or(1);
-            if file.epoch < newest && parts < MAX_PARTS && file.bytes < MAX_BYTES as u64 / 4 {
+            if file.epoch < newest && parts < MAX_PARTS && file.bytes < SMALL_BYTES {
                 // Compact files of similar size, so that each row is rewritten only a few times. A day's
                 // remaining files are compacted once the day is over.
                 let size = Some(file.date.as_str()) == today.as_deref() && parts >= AT_ONCE;

@@ -146,22 +146,18 @@ impl Group {
         mut self,
         key: &GroupKey,
         context: &DeadLetterContext,
-        epoch: Option<u64>,
+        epoch: u64,
     ) -> Result<RecordBatch> {
         let rows = self.rows;
         let same = |value: u64| -> ArrayRef {
             Arc::new(Int64Array::from_value(value.try_into().unwrap_or(i64::MAX), rows))
-        };
-        let epoch: ArrayRef = match epoch {
-            Some(epoch) => same(epoch),
-            None => Arc::new(Int64Array::new_null(rows)),
         };
         let view = |mut builder: StringBuilder| cast(&builder.finish(), &DataType::Utf8View);
         let columns = || -> Result<RecordBatch, arrow_schema::ArrowError> {
             let columns: Vec<ArrayRef> = vec![
                 json::repeated(Some(&context.pipeline.to_string()), rows),
                 same(context.plan_version),
-                epoch,
+                same(epoch),
                 same(context.incarnation.0),
                 json::repeated(Some(&key.operator), rows),
                 json::repeated(Some(&self.name), rows),

@@ -34,8 +34,8 @@ struct Staged {
     sequence: u64,
     rows: u64,
     bytes: u64,
-    /// The epoch written in its rows; `None` if it filled up before the epoch was known.
-    epoch: Option<Epoch>,
+    /// The epoch written in its rows.
+    epoch: Epoch,
     /// Its bytes, until they are uploaded.
     unsent: Option<Bytes>,
 }
@@ -47,6 +47,8 @@ pub(crate) struct Writer {
     context: DeadLetterContext,
     groups: BTreeMap<GroupKey, Group>,
     staged: Vec<Staged>,
+    /// The likely next epoch, for files that fill up before it ends. If it is another, they are rewritten.
+    expected: Epoch,
     schemas: Vec<(SchemaRef, Arc<str>)>,
     /// Set while rows are neither buffered nor in a file. If it is still set at the next call they were lost,
     /// and the epoch must not commit without them.
@@ -67,6 +69,7 @@ impl Writer {
             context,
             groups: BTreeMap::new(),
             staged: Vec::new(),
+            expected: Epoch(1),
             schemas: Vec::new(),
             in_doubt: false,
         }
@@ -103,10 +106,10 @@ impl Writer {
         (paths::dlq_staged(pipeline, *incarnation, *task, (sequence, &random), life), sequence)
     }
 
-    /// Rewrites files whose epoch column is null or names an aborted epoch, as external readers use it.
+    /// Rewrites files whose epoch column names another epoch, as external readers use it.
     async fn number(&mut self, epoch: Epoch) -> Result<()> {
         for at in 0..self.staged.len() {
-            if self.staged[at].epoch == Some(epoch) {
+            if self.staged[at].epoch == epoch {
                 continue;
             }
             let old = self.staged[at].key.clone();
@@ -123,20 +126,20 @@ impl Writer {
             let (key, _) = self.fresh_name();
             objects::create_same(self.objects.as_ref(), &key, bytes.clone()).await?;
             let staged = &mut self.staged[at];
-            (staged.key, staged.bytes, staged.epoch) = (key, bytes.len() as u64, Some(epoch));
+            (staged.key, staged.bytes, staged.epoch) = (key, bytes.len() as u64, epoch);
             self.objects.delete(&old).await?;
         }
         Ok(())
     }
 
     /// Encodes all buffered rows and uploads the files. The next call retries failed uploads.
-    async fn flush(&mut self, epoch: Option<Epoch>) -> Result<()> {
+    async fn flush(&mut self, epoch: Epoch) -> Result<()> {
         while let Some((key, group)) = self.groups.pop_first() {
             self.in_doubt = true;
             let (name, sequence) = self.fresh_name();
             let (context, of, rows) = (self.context.clone(), key.clone(), group.rows() as u64);
             let encoded = blocking::run(move || {
-                let batch = group.finish(&of, &context, epoch.map(|e| e.0))?;
+                let batch = group.finish(&of, &context, epoch.0)?;
                 file::encode(&[batch], schema(), &context.life)
             });
             let bytes = encoded.await.map_err(stopped)??;
@@ -188,14 +191,15 @@ impl DeadLetters for Writer {
         self.in_doubt = false;
         let (held, bytes) = self.groups.values().fold((0, 0), |(r, b), g| (r + g.rows(), b + g.bytes()));
         if held >= MAX_ROWS || bytes >= MAX_BYTES {
-            self.flush(None).await?;
+            self.flush(self.expected).await?;
         }
         Ok(())
     }
 
     async fn stage(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>> {
         self.check()?;
-        self.flush(Some(epoch)).await?;
+        self.expected = Epoch(epoch.0 + 1);
+        self.flush(epoch).await?;
         self.number(epoch).await?;
         let DeadLetterContext { pipeline, incarnation, task, life, .. } = &self.context;
         let name = |file: Staged| {

@@ -40,6 +40,8 @@ const EARLIEST: &str = "earliest";
 const PASSED: &str = "passed_us";
 /// Keys in one batch of a snapshot.
 const SNAPSHOT_ROWS: usize = 65_536;
+/// About how many keys are swept between two batches.
+const SWEPT_KEYS: usize = 8192;
 
 /// Remembers, for each key, when a row of it was let through.
 pub(super) struct Dedupe {
@@ -222,11 +224,13 @@ impl Dedupe {
     }
 
     /// Frees expired keys one shard at a time, so each key is visited a few times and pauses stay short.
-    fn sweep(&mut self) -> Result<()> {
+    /// It stops after about `keys` keys.
+    fn sweep(&mut self, keys: usize) -> Result<()> {
         let (within, watermark) = (self.within_us, self.watermark);
         let (began, done) = self.swept;
         let each = (within / 4 / SHARDS as i64).max(1);
         let wanted = (watermark.saturating_sub(began) / each).min(SHARDS as i64) as usize;
+        let wanted = wanted.min(done + (keys / (self.count / SHARDS + 1)).clamp(1, SHARDS));
         if wanted <= done {
             return Ok(());
         }
@@ -308,6 +312,7 @@ impl Dedupe {
 
 impl Operator for Dedupe {
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
+        self.sweep(SWEPT_KEYS)?;
         let keys = self.encoder.encode(batch.rows())?;
         let times = match self.time {
             Some(column) => event_time::micros(batch.rows().column(column))?,
@@ -363,9 +368,11 @@ impl Operator for Dedupe {
         if watermark == Watermark::MAX || self.time.is_none() {
             return Ok(());
         }
+        // What the batches since the last watermark have left.
+        self.sweep(usize::MAX)?;
         self.watermark = self.watermark.max(watermark.0);
         self.drained = self.drained.filter(|(_, newest)| remembers(self.watermark, self.within_us, *newest));
-        self.sweep()
+        self.sweep(SWEPT_KEYS)
     }
 
     fn on_drain(&mut self) {

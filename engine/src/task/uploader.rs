@@ -323,12 +323,16 @@ struct Store {
 }
 
 impl Store {
-    /// Runs CPU-heavy work on the compute runtime.
+    /// Runs CPU-heavy work beside the compute threads, where it would hold up batches. A simulation has one thread.
     async fn compute<T: Send + 'static>(
         &self,
         what: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.compute.spawn(async { what() }).await.map_err(stopped)?.map_err(|e| e.at(&self.name))
+        let work = match conveyor_model::simulation::on() {
+            true => self.compute.spawn(async { what() }),
+            false => self.compute.spawn_blocking(what),
+        };
+        work.await.map_err(stopped)?.map_err(|e| e.at(&self.name))
     }
 
     async fn put(&self, series: &str, bytes: Bytes) -> Result<StateRef> {

@@ -14,6 +14,8 @@ const APART: Duration = Duration::from_millis(100);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum retry delay.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// After a leader is lost, the delay does not grow for as long as an election usually takes.
+const ELECTION: Duration = Duration::from_secs(2);
 
 /// A candidate router.
 #[derive(Debug)]
@@ -39,6 +41,7 @@ impl Turn {
 pub(super) struct Search {
     turns: Vec<Turn>,
     policy: RetryPolicy,
+    backs_off_from: Instant,
 }
 
 impl Search {
@@ -49,6 +52,7 @@ impl Search {
         Self {
             turns: turns.collect(),
             policy: RetryPolicy::new(FIRST_PAUSE, LONGEST_PAUSE).with_jitter(seed),
+            backs_off_from: if lost.is_some() { now + ELECTION } else { now },
         }
     }
 
@@ -71,7 +75,7 @@ impl Search {
     pub(super) fn refused(&mut self, now: Instant, address: &str, why: String, leader: Option<String>) {
         if let Some(turn) = self.turns.iter_mut().find(|turn| turn.address == address) {
             (turn.answers, turn.at, turn.why) = (true, now + self.policy.delay(turn.retries), Some(why));
-            turn.retries = turn.retries.saturating_add(1);
+            turn.retries = if now < self.backs_off_from { 1 } else { turn.retries.saturating_add(1) };
         }
         let Some(leader) = leader.filter(|leader| leader != address) else { return };
         match self.turns.iter_mut().find(|turn| turn.address == leader) {
@@ -100,6 +104,20 @@ mod tests {
 
     fn routers() -> Vec<String> {
         ["a", "b", "c"].map(str::to_owned).to_vec()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_stay_frequent_during_an_election() {
+        let lost = Instant::now();
+        let mut search = Search::new(lost, vec!["a".into()], Some("b"), None);
+        let mut pause = Duration::ZERO;
+        for _ in 0..30 {
+            let now = search.next().unwrap();
+            search.refused(now, "a", String::new(), None);
+            pause = search.next().unwrap() - now;
+            assert!(now >= lost + ELECTION || pause <= 2 * FIRST_PAUSE);
+        }
+        assert_eq!(pause, LONGEST_PAUSE);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! The global allocator. It exits with a clear message if memory runs out between two checks of the watchdog.
 
-use std::alloc::{GlobalAlloc, Layout};
+use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::Write as _;
 
 use mimalloc::MiMalloc;
@@ -8,13 +8,38 @@ use mimalloc::MiMalloc;
 /// A larger request may come from a corrupt file, and its caller may handle the failure.
 const ORDINARY_BYTES: usize = 512 << 20;
 /// Blocks of this size get huge pages: otherwise the page faults for a long record cost more than reading it.
-#[cfg(target_os = "linux")]
 const LARGE_BYTES: usize = 8 << 20;
+/// Blocks from this size to [`LARGE_BYTES`], such as the buffers of batches, come from glibc, which reuses freed memory for
+/// any size and thread. mimalloc keeps it apart by both, and needs two to three times as much.
+const MEDIUM_BYTES: usize = 16 << 10;
 /// A constant, because nothing can be allocated to format it.
 const SHORT: &str = "error: out of memory: the system refused an allocation [memory-short]; raise `ulimit -d` or `ulimit -v`, or \
  lower `--parallelism`; a pipeline resumes from its last committed epoch when it is run again\n";
 
 pub(crate) struct Allocator;
+
+#[inline]
+fn is_medium(bytes: usize) -> bool {
+    cfg!(all(target_os = "linux", target_env = "gnu")) && (MEDIUM_BYTES..LARGE_BYTES).contains(&bytes)
+}
+
+/// Makes glibc reuse medium blocks instead of mapping each anew, in few arenas. Call it before any thread starts.
+#[allow(unsafe_code, reason = "the standard library has no `mallopt`")]
+pub(crate) fn configure() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        // SAFETY: it takes no pointer, and no other thread allocates yet.
+        let set = |option, value: usize| unsafe { libc::mallopt(option, value as i32) };
+        set(libc::M_MMAP_THRESHOLD, LARGE_BYTES);
+        set(libc::M_TRIM_THRESHOLD, 4 * LARGE_BYTES);
+        if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
+            set(
+                libc::M_ARENA_MAX,
+                std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(4)),
+            );
+        }
+    }
+}
 
 #[inline]
 fn granted(memory: *mut u8, bytes: usize) -> *mut u8 {
@@ -50,25 +75,57 @@ fn end() -> ! {
     std::process::exit(1)
 }
 
-// SAFETY: each call is forwarded to mimalloc with its arguments unchanged, and nothing unwinds.
+// SAFETY: a block's size alone selects its allocator, so it is freed by the one that made it. Nothing unwinds.
 #[allow(unsafe_code, reason = "stable Rust has no other way to learn of a failed allocation")]
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        granted(unsafe { MiMalloc.alloc(layout) }, layout.size())
+        granted(
+            unsafe { if is_medium(layout.size()) { System.alloc(layout) } else { MiMalloc.alloc(layout) } },
+            layout.size(),
+        )
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        granted(unsafe { MiMalloc.alloc_zeroed(layout) }, layout.size())
+        granted(
+            unsafe {
+                if is_medium(layout.size()) {
+                    System.alloc_zeroed(layout)
+                } else {
+                    MiMalloc.alloc_zeroed(layout)
+                }
+            },
+            layout.size(),
+        )
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        advise(memory, layout.size(), false);
-        granted(unsafe { MiMalloc.realloc(memory, layout, bytes) }, bytes)
+        match (is_medium(layout.size()), is_medium(bytes)) {
+            (true, true) => granted(unsafe { System.realloc(memory, layout, bytes) }, bytes),
+            (false, false) => {
+                advise(memory, layout.size(), false);
+                granted(unsafe { MiMalloc.realloc(memory, layout, bytes) }, bytes)
+            }
+            // SAFETY: the caller guarantees that the new layout is valid, and both blocks have the bytes that are copied.
+            _ => unsafe {
+                let moved = self.alloc(Layout::from_size_align_unchecked(bytes, layout.align()));
+                if !moved.is_null() {
+                    moved.copy_from_nonoverlapping(memory, bytes.min(layout.size()));
+                    self.dealloc(memory, layout);
+                }
+                moved
+            },
+        }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         advise(memory, layout.size(), false);
-        unsafe { MiMalloc.dealloc(memory, layout) }
+        unsafe {
+            if is_medium(layout.size()) {
+                System.dealloc(memory, layout)
+            } else {
+                MiMalloc.dealloc(memory, layout)
+            }
+        }
     }
 }
 
@@ -77,6 +134,20 @@ mod tests {
     use std::process::Command;
 
     use super::*;
+
+    #[test]
+    fn a_block_keeps_its_bytes_when_it_moves_between_allocators() {
+        let sizes = [1, MEDIUM_BYTES - 1, MEDIUM_BYTES, LARGE_BYTES - 1, LARGE_BYTES];
+        let pattern = b"0123456".repeat(LARGE_BYTES.div_ceil(7));
+        for (from, to) in sizes.into_iter().flat_map(|from| sizes.map(|to| (from, to))) {
+            let mut block = pattern[..from].to_vec();
+            block.truncate(to);
+            block.shrink_to_fit();
+            block.reserve_exact(to - block.len());
+            block.extend_from_slice(&pattern[block.len()..to]);
+            assert!(block.capacity() == to && block == pattern[..to], "from {from} to {to}");
+        }
+    }
 
     /// Re-runs itself under a memory limit, and allocates there until memory runs out.
     #[test]

@@ -132,7 +132,23 @@ impl Cluster {
             process.start()?;
         }
         cluster.ready()?;
+        let is_old = options.program.is_some()
+            || options.settings.iter().any(|(name, _)| name == "CONVEYOR_LOG_VERSION");
+        if !is_old && options.sidecars > 0 {
+            // A router that restarts with pipelines before this waits for older sidecars before it raises the level.
+            cluster.upgraded()?;
+        }
         Ok(cluster)
+    }
+
+    /// Waits until the cluster uses the newest formats.
+    ///
+    /// # Errors
+    /// When that takes too long.
+    pub fn upgraded(&self) -> Result<()> {
+        self.wait("format level 3", |c| {
+            (c.get("/v1/cluster").ok()?["logVersion"].as_u64()? >= 3).then_some(())
+        })
     }
 
     /// Waits until a router leads and all sidecars are attached.

@@ -88,9 +88,6 @@ fn planned_changes_keep_state_and_repeat_no_row() -> Result<()> {
         [("REBALANCE_AFTER", "0s"), ("SIDECAR_LEASE", "20s")].map(|(k, v)| (k.into(), v.into())).into();
     let mut cluster =
         Cluster::start(&Options { sidecars: 2, settings, ..Options::default() }, folder.path())?;
-    cluster.wait("the newest formats", |c| {
-        (c.get("/v1/cluster").ok()?["logVersion"].as_u64()? >= 3).then_some(())
-    })?;
     apply(&cluster, "keys", &keys(1, target.address))?;
     target.serve_run(&cluster, 1, &["sidecar-1"])?;
 

@@ -13,9 +13,6 @@ fn start() -> (Cluster, TempDir) {
     let settings = vec![(SECRETS.to_owned(), folder.path().join("secrets").display().to_string())];
     let options = Options { routers: 1, sidecars: 1, settings, ..Options::default() };
     let cluster = Cluster::start(&options, folder.path()).expect("it starts");
-    // A router that restarts with pipelines before this waits for older sidecars before it raises the level.
-    let upgraded = |c: &Cluster| (c.get("/v1/cluster").ok()?["logVersion"].as_u64()? >= 3).then_some(());
-    cluster.wait("format level 3", upgraded).expect("all processes support it");
     (cluster, folder)
 }
 

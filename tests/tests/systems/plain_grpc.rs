@@ -192,8 +192,6 @@ fn objects_are_applied_one_by_one_edited_and_restored() {
         let said = ctl(cluster, words);
         assert!(said.contains(expected), "{words:?}: {said}");
     };
-    let upgraded = |c: &Cluster| (c.get("/v1/cluster").ok()?["logVersion"].as_u64()? >= 3).then_some(());
-    cluster.wait("stored objects", upgraded).unwrap();
 
     std::fs::write(&file, documents[1]).unwrap();
     says(&cluster, &["apply", "-f", &file], "default/user-analytics: accepted");
@@ -221,7 +219,7 @@ fn objects_are_applied_one_by_one_edited_and_restored() {
     says(&cluster, &["backup", "create", "--at", &at, "--name", "one"], "1 pipelines");
 
     cluster.lose_all_routers(&[]).unwrap();
-    cluster.wait("stored objects", upgraded).unwrap();
+    cluster.upgraded().unwrap();
     says(&cluster, &["backup", "restore", "one", "--at", &at], "restored: 1 pipelines");
     says(&cluster, &["history", "transform", "filter-active"], "parallelism: 3");
     edit(5);

@@ -50,7 +50,8 @@ def in_cluster(conveyor, sidecars, spread):
             cluster.forget_peaks()
             before, began = cluster.cpu(), time.monotonic()
             cluster.ctl("apply", "-f", path)
-            wait("the job's end", lambda: cluster.status("w1").get("phase") == "finished")
+            # Each request costs a router a TLS handshake, which would count as the job's.
+            wait("the job's end", lambda: cluster.status("w1").get("phase") == "finished", every=0.25)
             wall = time.monotonic() - began
             after, peaks = cluster.cpu(), cluster.peaks()
             if cluster.status("w1").get("phase") != "finished":

@@ -174,8 +174,9 @@ def dlq(arguments, conveyor):
 
 def cores(arguments, conveyor):
     folder = data(arguments.bytes)
-    run = lambda cpus: lambda: conveyor.run("W1", folder, "cores", cores=cpus)
-    return in_turn("cores", arguments.pairs, {"one": run({0}), "two": run({0, 1})}, key="wall")
+    run = lambda cpus, form: lambda: conveyor.run("W1", folder, "cores", cores=cpus, form=form)
+    return "\n\n".join(in_turn(f"cores, to {form}", arguments.pairs, {"one": run({0}, form), "two": run({0, 1}, form)}, key="wall")
+                       for form in ("ndjson", "parquet"))
 
 
 def branches(arguments, conveyor):

@@ -52,6 +52,17 @@ mod tests {
     }
 
     #[test]
+    fn slicing_and_joining_rows_again_and_again_does_not_multiply_their_buffers() {
+        let mut rows = texts(100);
+        for _ in 0..20 {
+            let slices: Vec<_> = (0..2).map(|half| compact(rows.slice(50 * half, 50))).collect();
+            rows = arrow::compute::concat_batches(&rows.schema(), &slices).unwrap();
+            assert!(rows.column(0).as_string_view().data_buffers().len() < 1000);
+        }
+        assert_eq!(rows, texts(100));
+    }
+
+    #[test]
     fn a_few_rows_let_go_of_the_buffers_they_came_from() {
         let few: BooleanArray = (0..10_000).map(|row| Some((5000..5003).contains(&row))).collect();
         for all in [texts(10_000), nested(10_000)] {

@@ -115,7 +115,7 @@ fn smaller(all: &[ArrayRef], too_much: TooMuch<'_>) -> Option<Vec<ArrayRef>> {
 
 fn views<T: ByteViewType>(array: &GenericByteViewArray<T>, too_much: TooMuch<'_>) -> Option<ArrayRef> {
     let kept = array.data_buffers().iter().map(Buffer::len).sum();
-    if kept == 0 {
+    if kept == 0 && array.data_buffers().len() <= 1 {
         return None;
     }
     let used = bytes_used(array);
@@ -255,6 +255,9 @@ impl Held {
         self.used += bytes_used(array);
         let known = |buffer: &Buffer| (buffer.data_ptr().as_ptr().addr(), buffer.capacity());
         buffers.extend(array.data_buffers().iter().map(known));
+        // The list of buffers takes memory too. Each slice has all of it, so joining slices multiplies it.
+        let list: &[Buffer] = array.data_buffers();
+        buffers.push((list.as_ptr().addr(), size_of_val(list)));
     }
 }
 

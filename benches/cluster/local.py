@@ -31,7 +31,11 @@ class Cluster:
 
     def __enter__(self):
         shutil.rmtree(self.base, ignore_errors=True)
-        self._script("up", "--sidecars", str(self.sidecars))
+        try:
+            self._script("up", "--sidecars", str(self.sidecars))
+        except SystemExit:
+            self._script("down")
+            raise
         lines = (self.base / "pids").read_text().splitlines()
         self.pids = {name: int(pid) for name, pid, _ in (line.split() for line in lines)}
         self.tls = ssl.create_default_context(cafile=self.base / "certs" / "ca.crt")

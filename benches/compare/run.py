@@ -161,7 +161,7 @@ def before(arguments: argparse.Namespace, conveyor: Conveyor) -> str:
 def epochs(arguments, conveyor):
     folder = data(arguments.bytes)
     run = lambda interval: lambda: conveyor.run("W1", folder, "epochs", interval=interval)
-    return in_turn("epochs", arguments.pairs, {"none until the end": run("1h"), "every second": run("1s")})
+    return in_turn("epochs", arguments.pairs, {"none until the end": run("1h"), "every 200 ms": run("200ms")})
 
 
 def dlq(arguments, conveyor):

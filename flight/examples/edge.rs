@@ -214,7 +214,7 @@ fn main() {
     let mut args = std::env::args().skip(1).map(|a| a.parse::<u64>().expect("a number"));
     let (gigabytes, rounds) = (args.next().unwrap_or(4), args.next().unwrap_or(5));
     let rows = rows();
-    let batch_bytes = rows.get_array_memory_size() as u64;
+    let batch_bytes = credit::cost(&rows);
     let batches = gigabytes * 1_000_000_000 / batch_bytes;
     let bytes = batches * batch_bytes;
     let settings = Settings::default();

@@ -11,6 +11,6 @@ spec:
       schema: {id: int64, ts: string, user_id: int64, event: string, amount: float64, country: string, url: string, note: string}
   steps:
     - {name: 'keep-{branch}', from: events, filter: 'user_id % 1000 = {branch}'}  # each
-    - {name: 'add-{branch}', compute: {double: 'amount * 2'}}  # each
+    - {name: 'add-{branch}', from: 'keep-{branch}', compute: {double: 'amount * 2'}}  # each
   sinks:
     - {name: 'out-{branch}', from: 'add-{branch}', blackhole: {}}  # each

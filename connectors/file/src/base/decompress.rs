@@ -13,10 +13,9 @@ use super::listing::SourceFile;
 use super::transcode::{Transcoder, Transcoding};
 use crate::codes;
 
-/// Bytes of one decompressed piece.
-const PIECE: usize = 2 << 20;
-/// A piece ends after its last line break if that is among so many last bytes. The reader would copy all of it to
-/// complete a line.
+/// Bytes of one decompressed piece. Samples consist of whole pieces, so another size would change inferred types.
+const PIECE: usize = 1 << 20;
+/// The longest incomplete line that [`decompress_lines`] moves to the next piece.
 const CARRIED: usize = 64 << 10;
 /// Output size from which the ratio limit applies: a few kilobytes of spaces harmlessly compress 1000:1.
 const RATIO_FROM: u64 = 64 << 20;
@@ -70,6 +69,15 @@ pub(crate) struct Limits {
 
 /// Starts to decompress a file from its beginning.
 pub(crate) fn decompress(file: &Arc<SourceFile>, how: Compression, limits: Limits) -> Blocking<Bytes> {
+    start(file, how, limits, 0)
+}
+
+/// Like [`decompress`], but most pieces end with a line. A reader would copy a whole piece to complete one.
+pub(crate) fn decompress_lines(file: &Arc<SourceFile>, how: Compression, limits: Limits) -> Blocking<Bytes> {
+    start(file, how, limits, CARRIED)
+}
+
+fn start(file: &Arc<SourceFile>, how: Compression, limits: Limits, most_carried: usize) -> Blocking<Bytes> {
     let chunks = Chunks::new(file.clone(), 0, file.size, file.size, false);
     let (url, size) = (file.url.clone(), file.size);
     Blocking::spawn(file.url.clone(), chunks, move |reader, out| {
@@ -79,7 +87,7 @@ pub(crate) fn decompress(file: &Arc<SourceFile>, how: Compression, limits: Limit
             Compression::Recoded(recode) => Some(recode.start()),
             _ => None,
         };
-        let pump = Pump { url: &url, size, limits, recoder, out };
+        let pump = Pump { url: &url, size, limits, most_carried, recoder, out };
         let end = match how.packed() {
             Packing::None => pump.all(&mut reader),
             Packing::Gzip => pump.all(&mut flate2::read::MultiGzDecoder::new(&mut reader)),
@@ -106,6 +114,7 @@ struct Pump<'a> {
     /// Bytes of the file.
     size: u64,
     limits: Limits,
+    most_carried: usize,
     recoder: Option<Transcoder>,
     out: &'a Emitter<Bytes>,
 }
@@ -124,9 +133,9 @@ impl Pump<'_> {
             piece.truncate(before + filled);
             let last = piece.len() < PIECE && failed.is_none();
             if piece.len() == PIECE
-                && let Some(end) = memchr::memrchr(b'\n', &piece[PIECE - CARRIED..])
+                && let Some(end) = memchr::memrchr(b'\n', &piece[PIECE - self.most_carried..])
             {
-                carried = piece.split_off(PIECE - CARRIED + end + 1);
+                carried = piece.split_off(PIECE - self.most_carried + end + 1);
             }
             if let Some(recoder) = &mut self.recoder {
                 piece = recoder.push(piece, last);

@@ -20,7 +20,7 @@ use crate::base::blocking::Blocking;
 use crate::base::buffer_pool::make_room;
 use crate::base::chunks::Chunks;
 use crate::base::config::SourceConfig;
-use crate::base::decompress::{Compression, decompress};
+use crate::base::decompress::{Compression, decompress_lines};
 use crate::base::framing::{Framing, complete_lines};
 use crate::base::listing::SourceFile;
 use crate::codes;
@@ -126,7 +126,7 @@ impl TextReader {
             reader.from =
                 Input::Plain(Chunks::new(file.clone(), reader.offset, soft_end, file.size, wanted.grows));
         } else {
-            reader.from = Input::Compressed(decompress(file, compression, config.limits()));
+            reader.from = Input::Compressed(decompress_lines(file, compression, config.limits()));
             reader.discard = std::mem::take(&mut reader.offset);
         }
         Ok(reader)

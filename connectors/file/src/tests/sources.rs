@@ -260,3 +260,15 @@ async fn a_decompression_bomb_is_stopped() {
     assert!(reads > 0);
     assert_eq!((error.code(), error.kind()), ("decompression-limit", Kind::BadInput));
 }
+
+#[tokio::test]
+async fn types_of_a_compressed_file_come_from_its_first_two_mebibytes() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("late.ndjson.zst");
+    let line = |value: &str| format!("{{\"v\":{value},\"p\":\"{:986}\"}}\n", "");
+    let lines = [line("1").repeat(2200), line("\"N/A\""), line("2").repeat(2000)].concat();
+    std::fs::write(&path, zstd::encode_all(lines.as_bytes(), 1).unwrap()).unwrap();
+    let mut source = open(&json!({"path": path}), Mode::Job, Positions::default()).await.unwrap();
+    let (rows, error) = drain(source.as_mut()).await;
+    assert_eq!((rows.len(), error.is_none()), (4200, true), "the late text is rejected");
+}

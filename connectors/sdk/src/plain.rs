@@ -58,12 +58,14 @@ impl Output {
 pub struct Pace {
     rate: Option<u64>,
     due: Option<tokio::time::Instant>,
+    /// Time that was already waited for bytes that were refunded.
+    credit: Duration,
 }
 
 impl Pace {
     /// At most `rate` bytes per second; `None` for no limit.
     pub fn new(rate: Option<u64>) -> Self {
-        Self { rate, due: None }
+        Self { rate, due: None, credit: Duration::ZERO }
     }
 
     /// Waits until earlier writes are within the rate, then charges `bytes`.
@@ -85,6 +87,9 @@ impl Pace {
         let now = tokio::time::Instant::now();
         let due = self.due.map_or(now, |due| due.max(now));
         let time = Duration::from_secs_f64(bytes.abs() / rate.max(1) as f64);
-        self.due = Some(if bytes < 0.0 { due.checked_sub(time).unwrap_or(now) } else { due + time });
+        let (owed, credit) =
+            if bytes < 0.0 { (due - now, self.credit + time) } else { (due - now + time, self.credit) };
+        self.due = Some(now + owed.saturating_sub(credit));
+        self.credit = credit.saturating_sub(owed);
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::concat_batches;
-use arrow::datatypes::{FieldRef, Schema, SchemaRef};
+use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
 use conveyor_formats::Encoder;
 use conveyor_formats::portable::{self, Form, PortableCast};
 use conveyor_model::Result;
@@ -268,7 +268,11 @@ impl Encoder for ParquetEncoder {
     fn buffered(&self) -> usize {
         let leaves = self.writers.iter().flat_map(|writer| &writer.leaves);
         let encoded: usize = leaves.map(ArrowColumnWriter::get_estimated_total_bytes).sum();
-        self.held.iter().map(|(_, bytes)| bytes).sum::<usize>() + encoded + self.file.inner().bytes()
+        // In a file, a text has a length of 4 bytes instead of a view of 16.
+        let texts =
+            self.columns.fields.iter().filter(|(field, _)| *field.data_type() == DataType::Utf8View).count();
+        let held = self.held.iter().map(|(rows, bytes)| bytes.saturating_sub(12 * texts * rows.num_rows()));
+        held.sum::<usize>() + encoded + self.file.inner().bytes()
     }
 }
 

@@ -36,8 +36,12 @@ fn truncated_and_corrupt_columnar_files_stop_with_their_name() {
     for (format, name) in [("parquet", "bad.parquet"), ("ipc", "bad.arrow"), ("avro", "bad.avro")] {
         let good = good_file(format);
         let mut flipped = good.clone();
-        // IPC values have no checksum, so a changed one goes unnoticed. Corrupt the footer, at the end.
-        let at = if format == "ipc" { good.len() - 128 } else { good.len() / 2 };
+        // IPC and Parquet values have no checksum, so a changed one may go unnoticed. Corrupt the footer or a page header.
+        let at = match format {
+            "ipc" => good.len() - 128,
+            "parquet" => b"PAR1".len(),
+            _ => good.len() / 2,
+        };
         flipped[at..at + 64].iter_mut().for_each(|b| *b ^= 0xff);
         for (what, bytes) in
             [("cut", &good[..good.len() * 2 / 3]), ("flipped", &flipped[..]), ("empty", &[][..])]

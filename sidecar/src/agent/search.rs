@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(search.next(), None);
         // The others will elect a leader, so they are retried regardless of the lost one.
         let mut now = began + APART * 2;
-        for _ in 0..20 {
+        for _ in 0..30 {
             search.refused(now, "b", "it does not lead".into(), None);
             now = search.next().expect("it is asked again");
             assert_eq!(search.due(now), ["b"]);

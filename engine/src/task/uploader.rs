@@ -13,7 +13,7 @@ use conveyor_model::plan::Retry;
 use conveyor_model::progress::Report;
 use conveyor_model::state::StateRef;
 use conveyor_model::{Epoch, Error, Kind, Result, TaskId};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 
@@ -323,14 +323,15 @@ struct Store {
 }
 
 impl Store {
-    /// Runs CPU-heavy work beside the compute threads, where it would hold up batches. A simulation has one thread.
+    /// Runs CPU-heavy work beside the compute threads, where it would hold up batches. A single-threaded runtime, as in
+    /// simulations, keeps it, so that its runs are reproducible.
     async fn compute<T: Send + 'static>(
         &self,
         what: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let work = match conveyor_model::simulation::on() {
-            true => self.compute.spawn(async { what() }),
-            false => self.compute.spawn_blocking(what),
+        let work = match self.compute.runtime_flavor() {
+            RuntimeFlavor::CurrentThread => self.compute.spawn(async { what() }),
+            _ => self.compute.spawn_blocking(what),
         };
         work.await.map_err(stopped)?.map_err(|e| e.at(&self.name))
     }

@@ -17,7 +17,6 @@ mod progress;
 mod quorum;
 mod reach;
 pub(crate) mod recover;
-#[cfg(feature = "simulation")]
 mod runtime;
 mod server;
 mod settings;

@@ -1,35 +1,29 @@
-//! openraft's runtime for simulations: tokio with seeded randomness.
+//! openraft's runtime: tokio with jitter in its ticks, and seeded randomness in simulations.
 
 use std::future::Future;
 use std::time::Duration;
 
-use conveyor_model::simulation;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand_core_06::{Error, RngCore};
 
-/// The runtime; outside of a simulation openraft's own.
+/// The runtime of every build.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Runtime;
 
 /// The random number generator: the simulation's or the thread's.
-pub(crate) enum Random {
-    Seeded,
-    Thread(<TokioRuntime as AsyncRuntime>::ThreadLocalRng),
-}
+pub(crate) struct Random;
 
 impl RngCore for Random {
     fn next_u32(&mut self) -> u32 {
-        match self {
-            Self::Seeded => (simulation::next() >> 32) as u32,
-            Self::Thread(rng) => rng.next_u32(),
-        }
+        (self.next_u64() >> 32) as u32
     }
 
     fn next_u64(&mut self) -> u64 {
-        match self {
-            Self::Seeded => simulation::next(),
-            Self::Thread(rng) => rng.next_u64(),
+        #[cfg(feature = "simulation")]
+        if conveyor_model::simulation::on() {
+            return conveyor_model::simulation::next();
         }
+        TokioRuntime::thread_rng().next_u64()
     }
 
     fn fill_bytes(&mut self, dest: &mut [u8]) {
@@ -95,7 +89,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        if simulation::on() { Random::Seeded } else { Random::Thread(TokioRuntime::thread_rng()) }
+        Random
     }
 
     fn oneshot<T>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>)

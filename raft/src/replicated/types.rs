@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::level::NEWEST;
-#[cfg(feature = "simulation")]
 use super::runtime::Runtime;
 use conveyor_model::Result;
 use conveyor_model::log::{Command, Outcome};
@@ -21,9 +20,6 @@ openraft::declare_raft_types!(
         SnapshotData = std::io::Cursor<Vec<u8>>,
         AsyncRuntime = Runtime,
 );
-
-#[cfg(not(feature = "simulation"))]
-type Runtime = openraft::TokioRuntime;
 
 pub(crate) type LogId = openraft::LogId<u64>;
 pub(crate) type Vote = openraft::Vote<u64>;

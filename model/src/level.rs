@@ -16,5 +16,8 @@ pub const SECOND: u32 = 2;
 /// [`crate::plan::EXTENSIONS`].
 pub const THIRD: u32 = 3;
 
+/// Plans may use format 4; `docs/storage.md` lists the other formats of this version.
+pub const FOURTH: u32 = 4;
+
 /// The newest formats that this build reads and writes.
-pub const NEWEST: u32 = THIRD;
+pub const NEWEST: u32 = FOURTH;

@@ -22,7 +22,7 @@ pub const NEW_SETTINGS: u32 = 2;
 pub const EXTENSIONS: u32 = 3;
 
 /// The newest version that this program reads.
-pub const NEWEST: u32 = EXTENSIONS;
+pub const NEWEST: u32 = crate::level::NEWEST;
 
 /// Whether a pipeline ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

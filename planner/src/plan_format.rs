@@ -3,7 +3,8 @@
 //! A release may ignore unknown settings, and would silently run such a plan wrongly. The plan therefore gets a
 //! newer format version, which that release rejects; other plans keep the old one and run everywhere.
 
-mod second;
+mod settings;
+mod third;
 
 use std::fmt;
 
@@ -59,7 +60,7 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
         if let NodeInput::Source(source) = &node.input
             && let Some(connector) = registry.sources.get(source.connector.as_str())
         {
-            let mut third = second::added("source", connector.spec(), &source.config);
+            let mut third = settings::added(settings::SECOND, "source", connector.spec(), &source.config);
             if let Some(time) = &source.event_time {
                 third.extend(time.max_lag_ms.map(|_| "eventTime.maxLag".to_owned()));
                 third.extend(time.max_ahead_ms.map(|_| "eventTime.maxAhead".to_owned()));
@@ -75,14 +76,14 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
         if let NodeOutput::Sink(sink) = &node.output
             && let Some(connector) = registry.sinks.get(sink.connector.as_str())
         {
-            let mut third = second::added("sink", connector.spec(), &sink.config);
-            third.extend(second::filled(connector.template_settings(), &sink.config, &node.schema));
+            let mut third = settings::added(settings::SECOND, "sink", connector.spec(), &sink.config);
+            third.extend(settings::filled(connector.template_settings(), &sink.config, &node.schema));
             add("sink", &sink.name, connector.settings_needing_upgrade(&sink.config), third);
         }
     }
     for (name, lookup) in &plan.lookups {
         if let Some(connector) = registry.lookups.get(lookup.connector.as_str()) {
-            let third = second::added("lookup", connector.spec(), &lookup.config);
+            let third = settings::added(settings::SECOND, "lookup", connector.spec(), &lookup.config);
             add("lookup", name, connector.settings_needing_upgrade(&lookup.config), third);
         }
     }
@@ -94,6 +95,11 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
     }
     if plan.dlq.store.is_some() {
         add("pipeline", &plan.pipeline.name, vec!["dlq.store".to_owned()], Vec::new());
+    }
+    if version < level::FOURTH {
+        let fourth = third::unsupported(plan, registry);
+        found.retain(|setting| !fourth.contains(setting));
+        found.extend(fourth);
     }
     found
 }

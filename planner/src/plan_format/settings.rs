@@ -1,4 +1,4 @@
-//! Finds connector settings that were added after 0.2.0, by comparing with a frozen list of that release's.
+//! Finds connector settings that were added after a release, by comparing with a frozen list of that release's.
 
 use arrow_schema::Schema;
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec};
@@ -6,19 +6,24 @@ use serde_json::Value;
 
 /// A line per connector: its role, its name, and the forms that its settings could have. `a/b` is a nested
 /// setting, `a/*` any entry of a map, `a{}` a mapping or secret, and `a=word` one of several words.
-const KNOWN: &str = include_str!("second-release.txt");
+pub(super) const SECOND: &str = include_str!("second-release.txt");
+/// The same for cluster version 3.
+pub(super) const THIRD: &str = include_str!("third-release.txt");
 
-/// The settings in `config` that 0.2.0 would ignore or reject.
-pub(super) fn added(role: &str, spec: &ConnectorSpec, config: &Value) -> Vec<String> {
+/// The settings in `config` that the release with this list would ignore or reject.
+pub(super) fn added(release: &str, role: &str, spec: &ConnectorSpec, config: &Value) -> Vec<String> {
     let head = format!("{role} {} ", spec.name);
     // A connector that the release lacks is checked separately, by name.
-    let Some(known) = KNOWN.lines().find_map(|line| line.strip_prefix(&head)) else { return Vec::new() };
+    let Some(known) = release.lines().find_map(|line| line.strip_prefix(&head)) else { return Vec::new() };
     let mut used = Vec::new();
     fields("", spec.fields, config, &mut used);
     used.retain(|form| known.split(' ').all(|known| known != form));
-    // That release takes the placeholder literally.
-    let has_table =
-        |name: &&str| role == "sink" && config[name].as_str().is_some_and(|text| text.contains("{_table}"));
+    // 0.2.0 takes the placeholder literally.
+    let has_table = |name: &&str| {
+        release == SECOND
+            && role == "sink"
+            && config[name].as_str().is_some_and(|text| text.contains("{_table}"))
+    };
     used.extend(
         spec.fields.iter().map(|field| field.name).filter(has_table).map(|name| format!("{name}={{_table}}")),
     );
@@ -87,9 +92,9 @@ mod tests {
         let spec = ConnectorSpec { name: "kafka", doc: "", fields: FIELDS };
         let old =
             json!({"topics": ["a"], "format": "avro", "headerColumns": {"a": "b"}, "registry": {"url": "u"}});
-        assert_eq!(added("source", &spec, &old), [""; 0]);
+        assert_eq!(added(SECOND, "source", &spec, &old), [""; 0]);
         let new = json!({"format": "xml", "registry": {"url": {"secret": {"env": "U"}}, "later": false}});
-        assert_eq!(added("source", &spec, &new), ["format: xml", "registry.url", "registry.later"]);
-        assert_eq!(added("source", &ConnectorSpec { name: "own", ..spec }, &new), [""; 0]);
+        assert_eq!(added(SECOND, "source", &spec, &new), ["format: xml", "registry.url", "registry.later"]);
+        assert_eq!(added(SECOND, "source", &ConnectorSpec { name: "own", ..spec }, &new), [""; 0]);
     }
 }

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod records;
+mod reread;
 mod set_aside;
 
 use std::collections::BTreeMap;
@@ -10,13 +11,14 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
-use bytes::Bytes;
 
 pub use self::backlog::{Backlog, BacklogGauge};
 pub use self::records::{RECORDS_POSITION, RecordChange, SavedRecords};
+pub(crate) use self::reread::no_rereader;
+pub use self::reread::{Reread, Rereader};
 pub use self::set_aside::SetAside;
 use crate::connector::{ConnectorSpec, Probe, released};
-use crate::dead_letter::{Rejected, RowError};
+use crate::dead_letter::Rejected;
 use crate::plan::Mode;
 use crate::predicate::Predicate;
 use crate::service::ServiceRef;
@@ -295,25 +297,6 @@ pub enum Survival {
     Lost(String),
 }
 
-/// The result of re-parsing a rejected record.
-#[derive(Debug)]
-pub struct Reread {
-    /// Its rows, with the projected columns.
-    pub rows: RecordBatch,
-    /// Records that are still rejected, each with its bytes.
-    pub rejected: Vec<(RowError, Bytes)>,
-}
-
-/// Re-parses records that a source rejected, for dead-letter replay.
-pub trait Rereader: Send {
-    /// Parses one record, given as in [`Rejected::bytes`].
-    ///
-    /// # Errors
-    /// Only failures unrelated to the record. A record that still does not parse goes into
-    /// [`Reread::rejected`].
-    fn reread(&mut self, record: &Bytes) -> Result<Reread>;
-}
-
 /// A source connector (`file`, `generator`, …): describes its settings, infers schemas and opens subtasks.
 ///
 /// It holds all connector-specific behaviour: the planner, engine and replay know no setting by name. New
@@ -418,6 +401,11 @@ pub trait SourceConnector: Send + Sync {
         released::positions_after(before, after)
     }
 
+    /// Whether a start without positions delivers earlier rows again. False if clients push them, for example.
+    fn can_read_again(&self, _config: &serde_json::Value) -> bool {
+        true
+    }
+
     /// Whether changing this setting changes the rows produced from the same data. False for settings that
     /// only control which data is read or how fast.
     fn alters_rows(&self, _setting: &str) -> bool {
@@ -487,11 +475,4 @@ pub fn no_dry_run(context: &SourceContext, why: &str) -> Error {
     Error::bad_input(codes::NO_DRY_RUN, format!("a dry run cannot read this source: {why}"))
         .at(&context.name)
         .help("give sample rows in a `kind: Test`, and run `conveyorctl test`")
-}
-
-pub(crate) fn no_rereader(name: &str, context: &SourceContext) -> Error {
-    let why = format!("the connector `{name}` cannot replay rejected records");
-    Error::bad_input(codes::NO_REREADER, why)
-        .at(&context.name)
-        .help("correct them at their origin, so that they are read again")
 }

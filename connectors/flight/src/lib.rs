@@ -67,6 +67,10 @@ impl TypedSource for FlightSource {
         newer("source flight", config)
     }
 
+    fn is_rereadable(&self, _: &Config) -> bool {
+        false
+    }
+
     fn positions_after_edit(&self, _before: &serde_json::Value, _after: &serde_json::Value) -> Survival {
         Survival::Whole
     }

@@ -78,6 +78,10 @@ impl TypedSource for HttpSource {
         config.server.as_ref()?.share()
     }
 
+    fn is_rereadable(&self, config: &Config) -> bool {
+        config.server.is_none()
+    }
+
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
         match (before.get("url"), after.get("url")) {
             (None, None) => Survival::Whole,

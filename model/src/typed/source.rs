@@ -117,6 +117,12 @@ pub trait TypedSource: Send + Sync {
         released::positions_after(before, after)
     }
 
+    /// Whether a start without positions delivers earlier rows again. If not, as when clients push them, a reset keeps dead
+    /// letters open, and is refused where it would delete output.
+    fn is_rereadable(&self, _settings: &Self::Settings) -> bool {
+        true
+    }
+
     /// Tests the connection for `doctor` and `plan --check`, without side effects. By default it calls `discover`.
     ///
     /// # Errors
@@ -204,6 +210,10 @@ impl<T: TypedSource> SourceConnector for T {
 
     fn positions_after(&self, before: &Value, after: &Value) -> Survival {
         self.positions_after_edit(before, after)
+    }
+
+    fn can_read_again(&self, config: &Value) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| self.is_rereadable(&settings))
     }
 
     fn alters_rows(&self, setting: &str) -> bool {

@@ -103,6 +103,7 @@ impl SourceConnector for Proxy<dyn SourceConnector> {
         fn inferred_settings() -> &'static [&'static str];
         fn place(config: &Value) -> Value;
         fn positions_after(before: &Value, after: &Value) -> Survival;
+        fn can_read_again(config: &Value) -> bool;
         fn alters_rows(setting: &str) -> bool;
         fn settings_needing_upgrade(config: &Value) -> Vec<String>;
     }

@@ -51,6 +51,7 @@ pub const MANAGED_ELSEWHERE: &str = "managed-elsewhere";
 pub const MEMBERSHIP_REFUSED: &str = "membership-refused";
 pub const NAME_INVALID: &str = "name-invalid";
 pub const NEVER_TRUE: &str = "never-true";
+pub const NOT_A_CLUSTER: &str = "not-a-cluster";
 pub const NO_AUTHORITY: &str = "no-authority";
 pub const NO_COLUMNS: &str = "no-columns";
 pub const NO_FILES: &str = "no-files";
@@ -107,6 +108,7 @@ pub const UNKNOWN_LINK: &str = "unknown-link";
 pub const UNKNOWN_MEMBER: &str = "unknown-member";
 pub const UNKNOWN_PIPELINE: &str = "unknown-pipeline";
 pub const UNKNOWN_SCHEMA: &str = "unknown-schema";
+pub const UPGRADE_UNDER_WAY: &str = "upgrade-under-way";
 pub const WRITE_STOPPED: &str = "write-stopped";
 pub const WINDOWS_OPEN: &str = "windows-open";
 /// A source cannot be read without side effects.

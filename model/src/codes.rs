@@ -10,6 +10,7 @@ pub const ANSWER_STRANGE: &str = "answer-strange";
 pub const BAD_SECRET: &str = "bad-secret";
 pub const BUCKET_NOT_FOUND: &str = "bucket-not-found";
 pub const CAST_FAILED: &str = "cast-failed";
+pub const CHANGES_AS_ROWS: &str = "changes-as-rows";
 pub const CLUSTER_EXISTS: &str = "cluster-exists";
 pub const CLUSTER_UNREACHABLE: &str = "cluster-unreachable";
 pub const COLUMN_TYPE: &str = "column-type";

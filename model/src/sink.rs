@@ -243,6 +243,11 @@ pub trait SinkConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
 
+    /// Its support for copies, if it has any.
+    fn replica(&self) -> Option<&dyn crate::replica::ReplicaSink> {
+        None
+    }
+
     /// The user's service that these settings name, if the connector talks to one.
     fn service(&self, _config: &serde_json::Value) -> Option<ServiceRef> {
         None

@@ -82,6 +82,11 @@ pub trait TypedSink: Send + Sync {
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>>;
 
+    /// Its support for copies, if it has any.
+    fn replica_support(&self) -> Option<&dyn crate::replica::ReplicaSink> {
+        None
+    }
+
     /// What holds whatever the settings.
     fn capabilities(&self) -> SinkCapabilities {
         SinkCapabilities::default()
@@ -180,6 +185,10 @@ impl<T: TypedSink> SinkConnector for T {
 
     fn writes_at_commit(&self, delivery: Delivery) -> bool {
         self.sends_staged_rows(delivery)
+    }
+
+    fn replica(&self) -> Option<&dyn crate::replica::ReplicaSink> {
+        self.replica_support()
     }
 
     fn takes_stdout(&self) -> bool {

@@ -95,6 +95,11 @@ pub trait TypedSource: Send + Sync {
         false
     }
 
+    /// Its support for copies, if it has any.
+    fn replica_support(&self) -> Option<&dyn crate::replica::ReplicaSource> {
+        None
+    }
+
     /// What holds whatever the settings.
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default()
@@ -154,6 +159,10 @@ pub trait TypedSource: Send + Sync {
 impl<T: TypedSource> SourceConnector for T {
     fn spec(&self) -> &'static ConnectorSpec {
         &T::Settings::table(Role::Source).spec
+    }
+
+    fn replica(&self) -> Option<&dyn crate::replica::ReplicaSource> {
+        self.replica_support()
     }
 
     fn takes_stdin(&self) -> bool {

@@ -1,0 +1,176 @@
+//! Optional traits of connectors that keep a copy of another system, and what `verify` reads from both sides.
+
+use std::collections::BTreeMap;
+
+use arrow_schema::{DataType, Field, Schema};
+use async_trait::async_trait;
+use serde_json::Value;
+
+use crate::plan::{Node, NodeInput, Plan, SourcePlan};
+use crate::sink::SinkRequest;
+use crate::step::{OnFail, Op};
+use crate::{PipelineId, Result};
+
+/// The name of the `validate` rule that the planner puts between a change stream and a step that can only add rows.
+pub const INSERTS_ONLY: &str = "changes-as-rows";
+
+/// The column in which an update lists, as a JSON array, the columns that it leaves unchanged and has no value for.
+/// A delete of an update's old row lists all unchanged columns, and has no effect if they include the key.
+///
+/// A source's full schema has it if a sink applies the changes, and its rows have it if they reach only such sinks.
+pub fn unchanged_columns() -> Field {
+    let meaning = [("conveyor.missing".to_owned(), "unchanged".to_owned())];
+    Field::new("_missing", DataType::Utf8View, true).with_metadata(meaning.into())
+}
+
+/// A source whose data can be copied.
+#[async_trait]
+pub trait ReplicaSource: Send + Sync {
+    /// Whether its rows are changes of tables, with the columns `_change` and `_table`.
+    fn reads_changes(&self, _config: &Value) -> bool {
+        false
+    }
+
+    /// Whether it fills [`unchanged_columns`] if the plan has that column.
+    fn omits_unchanged_values(&self, _config: &Value) -> bool {
+        false
+    }
+
+    /// The tables that it selects; `None` if it reads anything but whole tables.
+    ///
+    /// # Errors
+    /// If the system cannot be reached, or a permission is missing.
+    async fn tables(&self, _config: &Value) -> Result<Option<Vec<Box<dyn TableReader>>>> {
+        Ok(None)
+    }
+
+    /// Makes the pipeline read a table again, and replace its copy. Returns whether the connector can do that.
+    ///
+    /// # Errors
+    /// As for [`ReplicaSource::tables`].
+    async fn copy_again(&self, _pipeline: &PipelineId, _source: &SourcePlan, _table: &Table) -> Result<bool> {
+        Ok(false)
+    }
+}
+
+/// A sink that can keep a copy.
+#[async_trait]
+pub trait ReplicaSink: Send + Sync {
+    /// Adds what it needs of its only source to the settings that it is opened with. The result is never stored.
+    /// `is_copy` says whether that is a [`copied_source`].
+    fn add_source(&self, _config: &mut Value, _source: &SourcePlan, _is_copy: bool) {}
+
+    /// Columns that replace those of [`keeps_together`](crate::sink::SinkConnector::keeps_together) for such rows.
+    fn ordered_by(&self, _config: &Value, _schema: &Schema) -> Option<Vec<String>> {
+        None
+    }
+
+    /// Whether it keeps the stored values of [`unchanged_columns`].
+    fn keeps_unchanged_values(&self, _config: &Value) -> bool {
+        false
+    }
+
+    /// The digest of the source that the last cutover has recorded. A `new` one replaces it first.
+    ///
+    /// # Errors
+    /// If the system cannot be reached, or a permission is missing.
+    async fn cutover_digest(&self, _request: &SinkRequest, _new: Option<&str>) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    /// The copy of each table, if it exists; `None` if these settings do not make a copy of each.
+    ///
+    /// # Errors
+    /// If the system cannot be reached, or a permission is missing.
+    async fn copies(
+        &self,
+        _request: &SinkRequest,
+        _originals: &[&Table],
+    ) -> Result<Option<Vec<Option<Box<dyn TableReader>>>>> {
+        Ok(None)
+    }
+}
+
+/// The source whose rows, and no others, are all meant to leave `node` unchanged.
+pub fn copied_source<'a>(plan: &'a Plan, node: &'a Node) -> Option<&'a SourcePlan> {
+    let keeps_rows = |op: &Op| {
+        matches!(op, Op::RateLimit { .. } | Op::Validate { on_fail: OnFail::Dlq | OnFail::Fail, .. })
+    };
+    if !node.steps.iter().all(|step| keeps_rows(&step.op)) {
+        return None;
+    }
+    match (&node.input, plan.inputs(node.id).collect::<Vec<_>>().as_slice()) {
+        (NodeInput::Source(source), _) => {
+            let is_whole = source.projection.len() == source.full_schema.fields().len();
+            (is_whole && source.predicate.all.is_empty()).then_some(&**source)
+        }
+        (_, [edge]) if edge.when.is_none() && edge.schema == plan.node(edge.from).schema => {
+            copied_source(plan, plan.node(edge.from))
+        }
+        _ => None,
+    }
+}
+
+/// A table's definition.
+#[derive(Debug, Clone, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Table {
+    /// Its schema or database.
+    pub schema: String,
+    /// Its name there.
+    pub name: String,
+    /// Each column with its type.
+    pub columns: BTreeMap<String, String>,
+    /// The columns that the database computes.
+    pub generated: Vec<String>,
+    /// The columns that identify a row; empty if none do.
+    pub key: Vec<String>,
+    /// Of a copy: it has types and a key of its own, and needs no generated columns.
+    pub converted: bool,
+    /// What an application relies on apart from rows and types, by a description such as `the default of status`.
+    pub properties: BTreeMap<String, String>,
+}
+
+/// What is compared of two tables.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Selection {
+    /// The columns of a row.
+    pub columns: Vec<String>,
+    /// The columns of its key.
+    pub key: Vec<String>,
+    /// Columns with another type on each side. Their numbers are written without trailing zeros, and their JSON as `jsonb` does.
+    pub normalized: Vec<String>,
+}
+
+/// Summarizes rows, in whatever order they are read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Checksum {
+    /// Their number.
+    pub rows: u64,
+    /// The sum of the first eight bytes of their hashes, each as a signed big-endian integer.
+    pub sum: i128,
+}
+
+/// Reads one side of a comparison.
+///
+/// The text of a row or key is that of a PostgreSQL record, such as `(1,"a b",)`, and its hash is the SHA-256 of that text
+/// in UTF-8. The first two bytes of a key's hash are its *range*, so ranges are even and need no common sort order.
+#[async_trait]
+pub trait TableReader: Send + Sync {
+    /// The definition.
+    fn table(&self) -> &Table;
+
+    /// The checksum of each range that has rows.
+    ///
+    /// # Errors
+    /// If not all rows can be read.
+    async fn ranges(&self, selection: &Selection) -> Result<BTreeMap<u16, Checksum>>;
+
+    /// The checksum of each key in these ranges. A key of over 200 characters is cut there, and gets `...` and its hash in hex.
+    ///
+    /// # Errors
+    /// If not all rows can be read.
+    async fn keys(&self, selection: &Selection, ranges: &[u16]) -> Result<BTreeMap<String, Checksum>>;
+}

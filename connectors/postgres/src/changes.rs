@@ -12,6 +12,7 @@ mod many;
 mod pattern;
 mod pgoutput;
 mod publication;
+mod recopy;
 mod relation;
 mod replication;
 mod selection;

@@ -63,7 +63,8 @@ impl<'a> Session<'a> {
         let (_, history) = History::connect(&feed.server).await?;
         let first = at.system.is_empty();
         if first {
-            at.slot = settings.slot.clone().unwrap_or_else(|| slot_name(&feed.context, &feed.server));
+            let derived = || slot_name(&feed.context.pipeline, &feed.context.name, &feed.server);
+            at.slot = settings.slot.clone().unwrap_or_else(derived);
         }
         if facts.standby
             && (facts.version < 16
@@ -226,7 +227,7 @@ impl<'a> Session<'a> {
 }
 
 /// The name of the publication for tables without a replica identity.
-fn inserts_publication(slot: &str) -> String {
+pub(super) fn inserts_publication(slot: &str) -> String {
     match slot.len() {
         ..=55 => format!("{slot}_inserts"),
         _ => format!("{slot:.46}_{:08x}_inserts", fnv1a(slot) as u32),

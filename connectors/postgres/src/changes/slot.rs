@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::hash::fnv1a;
-use conveyor_model::source::SourceContext;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Kind, PipelineId, Result};
 use serde::Deserialize;
 
 use super::replication::{IN_USE, Replication, lsn_text, parse_lsn};
@@ -167,9 +166,9 @@ impl Session<'_> {
 }
 
 /// Slot names are server-wide and restricted, so a hash distinguishes what the readable part cannot.
-pub(super) fn slot_name(context: &SourceContext, server: &Server) -> String {
-    let whole = format!("{}/{}/{}", server.database, context.pipeline, context.name);
-    let readable = readable(&format!("{}_{}", context.pipeline.name, context.name));
+pub(super) fn slot_name(pipeline: &PipelineId, source: &str, server: &Server) -> String {
+    let whole = format!("{}/{pipeline}/{source}", server.database);
+    let readable = readable(&format!("{}_{source}", pipeline.name));
     format!("conveyor_{readable:.READABLE$}_{:08x}", fnv1a(whole) as u32)
 }
 

@@ -133,6 +133,12 @@ pub trait Source: Send {
         None
     }
 
+    /// Whether the rows of the last read are part of a snapshot, whose order says nothing about time. None of them is
+    /// late. Until the snapshot ends, [`Source::unopened_event_time_us`] should hold back the watermark.
+    fn is_in_snapshot(&self) -> bool {
+        false
+    }
+
     /// Provides the means to compute [`Source::unopened_event_time_us`]. Called once, before the first read, if
     /// the source has an event time.
     fn set_first_event_time(&mut self, _first: FirstEventTime) {}

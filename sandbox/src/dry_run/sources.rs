@@ -142,6 +142,10 @@ impl Source for Reader {
         self.source.unopened_event_time_us()
     }
 
+    fn is_in_snapshot(&self) -> bool {
+        self.source.is_in_snapshot()
+    }
+
     fn set_first_event_time(&mut self, first: FirstEventTime) {
         self.source.set_first_event_time(first);
     }

@@ -50,6 +50,9 @@ impl SourceTask {
         let Some(marks) = events.rows(split, batch.rows(), now_us).map_err(|e| e.at(&self.info.name))? else {
             return Ok(batch);
         };
+        if self.source.is_in_snapshot() {
+            return Ok(batch);
+        }
         let settings = events.settings();
         if settings.late == Late::Keep {
             return Ok(batch.with_marks(events.needs_marks().then(|| marks.into())));

@@ -6,6 +6,7 @@
 
 mod batch;
 mod children;
+mod fingerprint;
 mod history;
 mod lag;
 mod many;
@@ -37,6 +38,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use self::children::Child;
+use self::fingerprint::Fingerprint;
 use self::history::Timeline;
 use self::many::{Listing, Many, Purpose, Shape};
 use self::setup::Facts;
@@ -50,6 +52,7 @@ use super::source::Feed;
 use super::sql::list;
 use super::types::{self, Builtin, Type};
 use crate::codes;
+use crate::layout::Phase;
 
 /// `insert`, `update`, `delete` or `truncate`.
 pub(super) const CHANGE: &str = "_change";
@@ -122,6 +125,10 @@ pub(super) struct Settings {
     /// With `mode: changes`: how often the slot advances while the tables do not change, and new tables are found.
     #[setting(default = "10s")]
     heartbeat: Duration,
+    /// With `mode: changes`: only warns when rows change without PostgreSQL sending it, as when a partition is dropped. By default a
+    /// separate table is then copied again, and a source with merged columns stops.
+    #[setting(default = false)]
+    ignore_unsent_changes: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Settings)]
@@ -288,6 +295,11 @@ struct Followed {
     /// Its targets have rows of an earlier copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     again: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fingerprint: Option<Fingerprint>,
+    /// A hash of the last definition that its targets have been sent, and that no unread change predates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    announced: Option<u32>,
 }
 
 impl Followed {
@@ -313,6 +325,11 @@ enum Copied {
 }
 
 impl Progress {
+    /// Whether a table has yet to be copied.
+    pub(super) fn in_snapshot(&self) -> bool {
+        self.tables.values().any(|table| table.copied != Copied::All)
+    }
+
     fn of(&mut self, table: &Table) -> &mut Followed {
         let new = || Followed {
             oid: table.oid,
@@ -323,6 +340,8 @@ impl Progress {
             limits: table.published.limits.clone(),
             shape: None,
             again: false,
+            fingerprint: None,
+            announced: None,
         };
         self.touched.insert(table.name.to_string());
         self.tables.entry(table.name.to_string()).or_insert_with(new)
@@ -355,6 +374,8 @@ struct Session<'a> {
     by_oid: BTreeMap<u32, usize>,
     /// `None` if the tables' columns are merged.
     many: Option<Many>,
+    /// As [`Feed::has_phases`].
+    has_phases: bool,
     /// The end of the WAL just before `tables` were read from the catalog.
     opened: u64,
     slot: String,
@@ -415,17 +436,25 @@ async fn read_listed(
     let (session, observation) = Session::open(settings, listed, feed, &mut at, confirmed).await?;
     feed.warn(session.many.as_ref().map_or(&[], |many| &many.warnings));
     at.touched.clear();
-    let mut observation = Some(observation);
+    let (observed, mut observation) = (observation.lsn, Some(observation));
+    feed.in_snapshot = at.in_snapshot();
     if at != saved {
         feed.send(Untyped::default(), &at).await?;
     }
-    if at.tables.values().any(|table| table.copied != Copied::All) {
+    let is_altered = snapshot::announce(&session, feed, &mut at, Phase::Altered).await?;
+    if feed.in_snapshot {
         let snapshot = Snapshot::take(&session, &at).await?;
         if at.tables.values().any(|table| table.copied != Copied::Nothing) {
             stream::follow(&session, feed, &mut at, &mut observation, snapshot.lsn).await?;
         }
         at.reach(snapshot.lsn);
         snapshot.copy_all(&session.tables, session.many.as_ref(), feed, &mut at).await?;
+        feed.in_snapshot = false;
+        feed.send(Untyped::default(), &at).await?;
+    }
+    if is_altered {
+        stream::follow(&session, feed, &mut at, &mut observation, observed).await?;
+        snapshot::announce(&session, feed, &mut at, Phase::Settled).await?;
     }
     let until = at.until.unwrap_or(u64::MAX);
     // Not before, because the slot's lag says nothing about what is left of a snapshot.

@@ -8,6 +8,7 @@ mod codes;
 mod connection;
 mod datasets;
 mod fault;
+mod layout;
 mod lookup;
 mod query;
 mod rows;

@@ -69,12 +69,16 @@ pub struct Config {
     /// With `mode: changes`: the column that says `insert`, `update`, `delete` or `truncate`.
     #[setting(default = "_change")]
     change_column: String,
-    /// Creates the table if it does not exist.
+    /// Creates the table if it does not exist. With `{_table}`, also alters tables as those of the source are altered.
     #[setting(default = true, operational)]
     create: bool,
     /// The table that records which checkpoints are written. By default `conveyor_ledger` in the schema of `table`.
     #[setting(operational)]
     ledger: Option<String>,
+    /// Rows that are rejected only at their commit, too late to become dead letters, go to the table `LEDGER_refused` instead of
+    /// stopping the pipeline.
+    #[setting(default = false, operational)]
+    set_aside_refused: bool,
     #[setting(flatten)]
     server: server::Settings,
 }
@@ -96,10 +100,12 @@ struct Settings {
     key: Vec<String>,
     change_column: String,
     create: bool,
+    set_aside_refused: bool,
 }
 
 impl Settings {
-    fn new(Config { table, mode, key, change_column, create, ledger, server }: Config) -> Result<Self> {
+    fn new(config: Config) -> Result<Self> {
+        let Config { table, mode, key, change_column, create, ledger, set_aside_refused, server } = config;
         let (table, written) = (TableName::parse(&table)?, table);
         Ok(Self {
             server: Server::new(&server, WRITER)?,
@@ -107,6 +113,7 @@ impl Settings {
                 .map_or_else(|| Ok(table.sibling("conveyor_ledger")), |name| TableName::parse(&name))?,
             change_column,
             create,
+            set_aside_refused,
             table,
             written,
             mode,

@@ -132,6 +132,15 @@ impl<'a> Pending<'a> {
         self.changes.iter().any(|change| many.described[&change.relation.table.oid].has_labels)
     }
 
+    /// Removes the changes with an enum label that has since been renamed, and returns their tables.
+    pub(super) fn remove_unknown_labels(&mut self, many: &Many) -> Vec<&'a Table> {
+        let is_unknown = |change: &mut Change<'a>| {
+            let Relation { table, planned, .. } = &*change.relation;
+            !many.described[&table.oid].knows_labels(|column| change.text(planned[column]?))
+        };
+        self.changes.extract_if(.., is_unknown).map(|change| change.relation.table).collect()
+    }
+
     /// The rows to deliver.
     pub(super) async fn into_rows(mut self, session: &Session<'_>) -> Result<Untyped> {
         let partly_copied: BTreeMap<_, _> = self
@@ -173,8 +182,13 @@ impl<'a> Pending<'a> {
         let all = || self.changes.iter();
         let mut rows = if let Some(many) = &session.many {
             let mut packer = Packer::new(self.changes.len());
-            all()
-                .for_each(|change| packer.push(&many.described[&change.relation.table.oid], change.values()));
+            all().for_each(|change| {
+                packer.push(
+                    &many.described[&change.relation.table.oid],
+                    change.relation.phase,
+                    change.values(),
+                )
+            });
             packer.finish()
         } else {
             let mut texts = Texts::new(session.columns.len());

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use conveyor_model::Result;
+use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 
+use super::fingerprint::Fingerprint;
+use super::many::altered;
 use super::replication::parse_lsn;
 use super::{COPY_AGAIN, Copied, Followed, Progress, Session};
 use crate::catalog::Table;
+use crate::codes;
 use crate::connection::Connection;
 use crate::sql::{any_of, list};
 
@@ -30,11 +33,12 @@ struct Found {
     child: Child,
 }
 
-/// The children of all tables at one moment.
+/// The children and fingerprints of all tables at one moment.
 pub(super) struct Observation {
     /// The end of the WAL at that moment.
     pub(super) lsn: u64,
     found: Vec<Found>,
+    fingerprints: BTreeMap<u32, Fingerprint>,
     /// The new partitions that were attached, not created in place, and are not empty.
     attached: Vec<u32>,
 }
@@ -43,6 +47,7 @@ impl Observation {
     pub(super) async fn take(session: &Session<'_>, at: &Progress) -> Result<Self> {
         let connection = &session.connection;
         let found = find(connection, &session.tables).await?;
+        let fingerprints = Fingerprint::read(session).await?;
         let end = format!("SELECT {}", super::WAL_END);
         let lsn = parse_lsn(&connection.value(&end).await?.unwrap_or_default())?;
         let is_new = |found: &&Found| {
@@ -62,59 +67,97 @@ impl Observation {
             attached =
                 connection.rows(&query).await?.iter().filter_map(|row| row.get(0)?.parse().ok()).collect();
         }
-        Ok(Self { lsn, found, attached })
+        Ok(Self { lsn, found, fingerprints, attached })
     }
 
-    /// Makes these the known children of a table.
+    /// Makes these the known children and fingerprint of a table.
     pub(super) fn record(&self, table: &Table, followed: &mut Followed) {
+        followed.fingerprint = self.fingerprints.get(&table.oid).cloned();
         followed.children =
             Some(below(&self.found, table).map(|found| (found.oid, found.child.clone())).collect());
     }
 
-    /// Warns of differences from the known children, and records the new ones. Call once the stream has
+    /// Fails if rows have changed outside the stream, and records the new state otherwise. Call once the stream has
     /// reached [`Self::lsn`], so that it has shown whether a whole table was truncated.
-    pub(super) fn compare(&self, tables: &[Table], at: &mut Progress) {
-        for table in tables {
+    pub(super) fn compare(&self, session: &Session<'_>, at: &mut Progress) -> Result<()> {
+        for table in &session.tables {
             let followed = at.of(table);
-            if let Some(known) = followed.children.as_ref().filter(|_| followed.copied != Copied::Nothing) {
-                let warnings = if table.partitioned {
-                    self.partition_changes(table, known)
-                } else {
-                    let new = below(&self.found, table).filter(|found| !known.contains_key(&found.oid));
-                    Vec::from_iter(inheritance(table, new, tables))
-                };
-                for warning in warnings {
+            let why = self.difference(session, table, followed);
+            if session.many.is_some() && (why.is_some() || self.has_other_columns(table, followed)) {
+                return Err(altered());
+            }
+            if let Some(why) = why {
+                let message = format!(
+                    "rows of `{}` may have changed in a way that PostgreSQL does not send: {why}",
+                    table.name
+                );
+                return Err(Error::bad_input(codes::POSTGRES_UNSENT_CHANGES, message).in_split(&session.connection.server.place).help(format!(
+                    "{COPY_AGAIN}. If the targets need not follow, set `ignoreUnsentChanges: true` in the source"
+                )));
+            }
+            if let Some(known) = followed.children.as_ref().filter(|_| !table.partitioned) {
+                let new = below(&self.found, table).filter(|found| !known.contains_key(&found.oid));
+                if let Some(warning) = inheritance(table, new, &session.tables) {
                     tracing::warn!("{warning}");
                 }
             }
             self.record(table, followed);
         }
+        Ok(())
     }
 
-    fn partition_changes(&self, table: &Table, known: &BTreeMap<u32, Child>) -> Vec<String> {
+    /// Why the rows that were delivered may differ from the table's, unless the user accepts that.
+    pub(super) fn difference(
+        &self,
+        session: &Session<'_>,
+        table: &Table,
+        followed: &Followed,
+    ) -> Option<String> {
+        let is_merged = session.many.is_none();
+        let now = self.fingerprints.get(&table.oid).filter(|_| followed.copied != Copied::Nothing)?;
+        let mut reasons =
+            Vec::from_iter(followed.fingerprint.as_ref().and_then(|of| of.difference(now, table, is_merged)));
+        if table.partitioned {
+            reasons.extend(self.partition_changes(table, followed, is_merged));
+        }
+        let why = Some(reasons.join(". ")).filter(|why| !why.is_empty())?;
+        if session.settings.ignore_unsent_changes {
+            tracing::warn!(
+                "the targets of `{}` may differ from it: {why}. For an exact copy, {COPY_AGAIN}",
+                table.name
+            );
+            return None;
+        }
+        Some(why)
+    }
+
+    fn has_other_columns(&self, table: &Table, followed: &Followed) -> bool {
+        let both = followed.fingerprint.as_ref().zip(self.fingerprints.get(&table.oid));
+        both.is_some_and(|(before, now)| before.columns != now.columns)
+    }
+
+    fn partition_changes(&self, table: &Table, followed: &Followed, is_merged: bool) -> Vec<String> {
+        let Some(known) = &followed.children else { return Vec::new() };
         let (mut gone, mut attached, mut rewritten) = (known.clone(), Vec::new(), Vec::new());
         for Found { oid, child, .. } in below(&self.found, table) {
             match gone.remove(oid) {
                 None if self.attached.contains(oid) => attached.push(child),
+                // A table's first file has its object id, and a partitioned one has none.
+                None if !is_merged && ![Some(*oid), Some(0)].contains(&child.file) => rewritten.push(child),
                 Some(before) if before.link != child.link => attached.push(child),
                 Some(before) if before.file.is_some() && before.file != child.file => rewritten.push(child),
                 _ => {}
             }
         }
         [
-            (attached, "attached", "lack the rows that they had then"),
-            (gone.values().collect(), "detached or dropped", "keep their rows"),
-            (rewritten, "truncated or rewritten", "keep any rows that were truncated"),
+            (attached, "attached"),
+            (gone.values().collect(), "detached or dropped"),
+            (rewritten, "truncated or rewritten"),
         ]
         .into_iter()
-        .filter(|(children, ..)| !children.is_empty())
-        .map(|(children, what, result)| {
-            format!(
-                "partitions of `{}` were {what}: {}. PostgreSQL does not send that as changes, so the targets \
-                 {result}. For an exact copy of the table, {COPY_AGAIN}",
-                table.name,
-                names(children.into_iter())
-            )
+        .filter(|(children, _)| !children.is_empty())
+        .map(|(children, what)| {
+            format!("partitions of `{}` were {what}: {}", table.name, names(children.into_iter()))
         })
         .collect()
     }

@@ -10,6 +10,7 @@ pub(super) mod unique;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Kind, Result};
 
 pub(super) use self::describe::{Described, Packer};
@@ -51,13 +52,16 @@ impl Many {
         settings.complete(connection, &mut tables).await?;
         let strings: Vec<_> =
             settings.string_columns.iter().map(|text| ColumnPattern::parse(text)).collect::<Result<_>>()?;
-        let mut many =
-            Self { described: describe::describe(connection, &tables, &strings).await?, listing, warnings };
+        let origin =
+            format!("{} {}", connection.server.identity, settings.publication.as_deref().unwrap_or_default());
+        let described = describe::describe(connection, &tables, &strings, fnv1a(origin) as u32).await?;
+        let mut many = Self { described, listing, warnings };
         let keyless = list(tables.iter().filter(|table| !many.has_identity(table)).map(|table| &table.name));
         if !keyless.is_empty() {
             many.warnings.push(format!(
-                "only inserts and truncates are read from tables without a usable replica identity: {keyless}. For \
-                 updates and deletes, give each a primary key, or run `ALTER TABLE … REPLICA IDENTITY FULL` on it \
+                "only inserts and truncates are read from tables without a usable replica identity: {keyless}. An \
+                 update or a delete takes a new snapshot of the whole table, once the server's statistics show it. To \
+                 avoid that, give each a primary key, or run `ALTER TABLE … REPLICA IDENTITY FULL` on it \
                  and all its partitions"
             ));
         }
@@ -76,6 +80,16 @@ impl Many {
     /// Whether a table's updates and deletes can be published and applied.
     pub(super) fn has_identity(&self, table: &Table) -> bool {
         self.listing.tables[&table.oid].identity && !table.partition_keys.differ
+    }
+
+    /// Whether a change that was made in this partition still belongs to the table.
+    pub(super) fn has_partition(&self, table: &Table, partition: u32) -> bool {
+        !table.partitioned || self.listing.tables[&table.oid].tree.contains(&partition)
+    }
+
+    /// Changes whenever a table is altered, even if it is altered back.
+    pub(super) fn version(&self, table: &Table) -> u32 {
+        (self.described[&table.oid].digest() ^ fnv1a(&self.listing.tables[&table.oid].stamp)) as u32
     }
 
     /// Ends the session if one of these tables has changed.

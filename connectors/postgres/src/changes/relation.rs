@@ -9,6 +9,7 @@ use super::pgoutput::Attribute;
 use super::{COPY_AGAIN, Copied, Followed, SchemaChanges, Session, snapshot};
 use crate::catalog::{Column, PartitionKeys, Table};
 use crate::codes;
+use crate::layout::Phase;
 use crate::sql::list;
 use crate::types::Type;
 
@@ -33,6 +34,7 @@ pub(super) struct Relation<'a> {
     pub(super) remaining: Option<String>,
     /// Why all its changes are dead letters.
     pub(super) error: Option<RowError>,
+    pub(super) phase: Option<Phase>,
 }
 
 impl<'a> Relation<'a> {
@@ -40,7 +42,7 @@ impl<'a> Relation<'a> {
     pub(super) fn separate(
         table: &'a Table,
         name: String,
-        copied: &Copied,
+        Followed { copied, again, .. }: &Followed,
         columns: Vec<Attribute>,
     ) -> Result<Self> {
         let number = |name: &String| columns.iter().position(|column| column.name == *name);
@@ -53,6 +55,7 @@ impl<'a> Relation<'a> {
             reread: Vec::new(),
             extra: Vec::new(),
             error: None,
+            phase: again.then_some(Phase::Rebuild),
             table,
             name,
             columns,
@@ -125,6 +128,7 @@ impl<'a> Relation<'a> {
             name,
             columns,
             error,
+            phase: None,
         })
     }
 }

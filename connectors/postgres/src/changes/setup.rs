@@ -76,7 +76,8 @@ impl<'a> Session<'a> {
         if !first {
             history.check(at, &feed.server)?;
         }
-        let purpose = if first { Purpose::FirstStart } else { Purpose::Resume };
+        let is_job = feed.context.mode == Mode::Job;
+        let purpose = if first || is_job { Purpose::FirstStart } else { Purpose::Resume };
         let (tables, many) = settings.select(&connection, listing, purpose).await?;
         let mut publications = vec![settings.publication.clone().unwrap_or_else(|| at.slot.clone())];
         if many.is_none() {
@@ -89,6 +90,7 @@ impl<'a> Session<'a> {
             columns: planned_columns(feed),
             publications,
             many,
+            has_phases: feed.has_phases,
             slot: at.slot.clone(),
             opened: history.flushed,
             settings,
@@ -109,11 +111,8 @@ impl<'a> Session<'a> {
         }
         session.enable_failover().await?;
         session.follow_tables(at, &observation, first).await?;
-        // A finished job that is run again reads the changes since then.
-        let ended = feed.context.restore.values().any(|state| state.done);
         let end = history.flushed.max(observation.lsn);
-        at.until = (feed.context.mode == Mode::Job)
-            .then(|| at.until.filter(|until| !ended || *until > at.lsn).map_or(end, |until| until.min(end)));
+        at.until = is_job.then(|| end_of_job(feed, at).map_or(end, |until| until.min(end)));
         Ok((session, observation))
     }
 
@@ -150,7 +149,13 @@ impl<'a> Session<'a> {
                 many.reconcile(table, at);
             }
             let followed = at.of(table);
-            if followed.children.is_none() || followed.copied == Copied::Nothing {
+            if self.many.is_some()
+                && let Some(why) = observation.difference(self, table, followed)
+            {
+                followed.copy_again(table, &why);
+            }
+            let is_new = followed.children.is_none() || followed.copied == Copied::Nothing;
+            if is_new || self.many.is_some() {
                 observation.record(table, followed);
             }
             if followed.numbers.is_empty() {
@@ -224,6 +229,12 @@ impl<'a> Session<'a> {
             .in_split(&self.connection.server.place)
             .help(COPY_AGAIN)
     }
+}
+
+/// The end that this run has set itself. That of an earlier run, finished or not, would leave out the changes since.
+fn end_of_job(feed: &Feed, at: &Progress) -> Option<u64> {
+    at.until
+        .filter(|until| feed.context.restore.values().all(|state| state.position.0["at"]["until"] != *until))
 }
 
 /// The name of the publication for tables without a replica identity.

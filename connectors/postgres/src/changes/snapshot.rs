@@ -11,11 +11,13 @@ use super::many::{Described, Many, Packer, unique};
 use super::replication::{Replication, parse_lsn};
 use super::slot::check_free;
 use super::{
-    ALL_ROWS, CHANGE, COPY_AGAIN, Copied, Progress, Session, TABLE, name_invalid_text, planned_columns,
+    ALL_ROWS, CHANGE, COPY_AGAIN, Copied, Followed, Progress, Session, TABLE, name_invalid_text,
+    planned_columns,
 };
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
+use crate::layout::Phase;
 use crate::rows::{Texts, Untyped};
 use crate::source::Feed;
 use crate::sql::{digest, list, literal, quoted};
@@ -140,6 +142,9 @@ impl Snapshot {
                 self.lock(table).await?;
                 unique::check(&self.connection, table, "true").await?;
             }
+            if at.of(table).copied == Copied::Nothing && feed.has_phases {
+                at.of(table).announced = many.map(|many| many.version(table));
+            }
             let copied = self.copy(table, many.map(|many| &many.described[&table.oid]), feed, at).await;
             copied.map_err(|error| name_invalid_text(error, &table.name.to_string()))?;
         }
@@ -157,11 +162,11 @@ impl Snapshot {
         followed.number(table);
         let wanted =
             || table.replicated().filter(|column| described.is_some() || planned.contains(&column.name));
-        let mut opening = None;
+        let mut framing = Framing::default();
         if described.is_none() {
             followed.columns = wanted().map(|column| (column.name.clone(), column.declared)).collect();
-        } else if followed.copied == Copied::Nothing {
-            opening = Some(if std::mem::take(&mut followed.again) { "truncate" } else { CREATE });
+        } else {
+            framing = Framing::new(followed, feed.has_phases);
         }
         let (columns, order): (Vec<_>, _) =
             (wanted().map(|column| column.name.clone()).collect(), order_of(table));
@@ -185,12 +190,12 @@ impl Snapshot {
                 && next.as_ref().is_some_and(|next| place(next) != place(&row))
             {
                 at.of(table).copied = Copied::UpTo { order: order.clone(), values: place(&row) };
-                super::send(feed, inserts(table, described, opening.take(), texts.take(&columns)), at)
-                    .await?;
+                super::send(feed, inserts(table, described, &mut framing, texts.take(&columns)), at).await?;
             }
         }
         at.of(table).copied = Copied::All;
-        super::send(feed, inserts(table, described, opening.take(), texts.take(&columns)), at).await
+        framing.after = std::mem::take(&mut at.of(table).again).then_some(Phase::End);
+        super::send(feed, inserts(table, described, &mut framing, texts.take(&columns)), at).await
     }
 }
 
@@ -199,28 +204,81 @@ fn altered(table: &Table) -> Error {
     Error::new(Kind::Unavailable, codes::POSTGRES_TABLE_ALTERED, message)
 }
 
-/// Turns a table's rows into changes. `opening` is the change that comes before those of a separate table.
+/// Sends a `create` for each separate table whose targets have an older definition. Returns whether there is one.
+pub(super) async fn announce(
+    session: &Session<'_>,
+    feed: &mut Feed,
+    at: &mut Progress,
+    phase: Phase,
+) -> Result<bool> {
+    let Some(many) = session.many.as_ref().filter(|_| session.has_phases) else { return Ok(false) };
+    let mut any = false;
+    for table in &session.tables {
+        let (followed, version) = (at.of(table), Some(many.version(table)));
+        if followed.copied != Copied::Nothing && followed.announced != version {
+            (followed.announced, any) = (version.filter(|_| phase == Phase::Settled), true);
+            let mut framing = Framing { after: Some(phase), ..Framing::default() };
+            super::send(
+                feed,
+                inserts(table, Some(&many.described[&table.oid]), &mut framing, Untyped::default()),
+                at,
+            )
+            .await?;
+        }
+    }
+    Ok(any)
+}
+
+/// The changes without values around the rows of a separate table.
+#[derive(Default)]
+struct Framing {
+    before: Vec<(&'static str, Option<Phase>)>,
+    /// That of the rows.
+    phase: Option<Phase>,
+    /// That of a final `create`.
+    after: Option<Phase>,
+}
+
+impl Framing {
+    /// With phases, [`Followed::again`] stays set until the snapshot ends.
+    fn new(followed: &mut Followed, has_phases: bool) -> Self {
+        let before = match (followed.again, has_phases) {
+            _ if followed.copied != Copied::Nothing => Vec::new(),
+            (false, _) => vec![(CREATE, has_phases.then_some(Phase::First))],
+            (true, false) => vec![("truncate", None)],
+            (true, true) => vec![(CREATE, Some(Phase::Begin)), ("truncate", Some(Phase::Begin))],
+        };
+        followed.again &= has_phases;
+        Self { before, phase: followed.again.then_some(Phase::Rebuild), after: None }
+    }
+}
+
+/// Turns a table's rows into changes.
 fn inserts(
     table: &Table,
     described: Option<&Described>,
-    opening: Option<&str>,
+    framing: &mut Framing,
     mut rows: Untyped,
 ) -> Untyped {
-    let changes = StringViewArray::from_iter_values(
-        opening.into_iter().chain(std::iter::repeat_n("insert", rows.rows)),
-    );
+    let before = std::mem::take(&mut framing.before);
+    let changes = before.iter().map(|(change, _)| *change).chain(std::iter::repeat_n("insert", rows.rows));
+    let changes = StringViewArray::from_iter_values(changes.chain(framing.after.map(|_| CREATE)));
     if let Some(described) = described {
         let mut packer = Packer::new(changes.len());
-        if opening.is_some() {
-            packer.push(described, []);
+        for (_, phase) in before {
+            packer.push(described, phase, []);
         }
         let columns: Vec<_> =
             rows.columns.iter().map(|(name, texts)| (name.as_str(), texts.as_string_view())).collect();
         for row in 0..rows.rows {
             packer.push(
                 described,
+                framing.phase,
                 columns.iter().map(|(name, texts)| (*name, texts.is_valid(row).then(|| texts.value(row)))),
             );
+        }
+        if framing.after.is_some() {
+            packer.push(described, framing.after, []);
         }
         rows = packer.finish();
     }

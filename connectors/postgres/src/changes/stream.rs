@@ -68,6 +68,7 @@ pub(super) async fn follow(
         observation,
         standby,
         renamed: None,
+        last_described: None,
         announced: BTreeMap::new(),
         unexplained: Vec::new(),
         described: BTreeMap::new(),
@@ -108,6 +109,8 @@ struct Stream<'a> {
     unexplained: Vec<&'a Table>,
     /// Columns and keys announced by the server. They are checked at the first change that is not skipped.
     described: BTreeMap<u32, (Vec<Attribute>, Option<Vec<usize>>)>,
+    /// The table that the previous message has described. A partition is described after its root.
+    last_described: Option<u32>,
     relations: BTreeMap<u32, Arc<Relation<'a>>>,
     transaction: Option<Transaction>,
     /// Changes so far in that transaction, across all tables of the publication.
@@ -127,7 +130,7 @@ impl<'a> Stream<'a> {
                 self.take(pgoutput::parse(data)?)?;
                 self.pending.count(bytes);
                 if self.at.lsn >= self.until {
-                    self.catch_up();
+                    self.catch_up()?;
                     return self.flush().await;
                 }
                 if self.pending.is_full(self.feed.batch_rows()) || !self.unexplained.is_empty() {
@@ -136,7 +139,7 @@ impl<'a> Stream<'a> {
                 }
             }
             let now = Instant::now();
-            self.catch_up();
+            self.catch_up()?;
             // Commit the new position even without rows, or the slot would retain other tables' WAL.
             if due.is_some_and(|due| now >= due) || now >= beat && self.at.lsn > self.sent {
                 self.flush().await?;
@@ -144,7 +147,7 @@ impl<'a> Stream<'a> {
             }
             if now >= beat {
                 self.check_tables().await?;
-                if self.observation.is_none() {
+                if self.observation.is_none() && (self.session.many.is_none() || self.until == u64::MAX) {
                     *self.observation = Some(Observation::take(self.session, self.at).await?);
                 }
                 self.feed.quiet().await;
@@ -180,19 +183,20 @@ impl<'a> Stream<'a> {
         }
         if self.pending.has_labels(many) {
             many.check_labels(connection).await?;
+            self.unexplained.extend(self.pending.remove_unknown_labels(many));
         }
         for table in &self.unexplained {
-            self.at.of(table).copy_again(table, "its columns or its key have changed more than once");
+            self.at.of(table).copy_again(table, "it was altered more than once since it was last read");
         }
         Ok(())
     }
 
     /// Updates the position from the catalog, once all changes from before it was read have been taken.
-    fn catch_up(&mut self) {
+    fn catch_up(&mut self) -> Result<()> {
         let lsn = self.at.lsn;
         if let Some(observation) = self.observation.take_if(|observation| observation.lsn <= lsn) {
             let before = self.at.tables.clone();
-            observation.compare(&self.session.tables, self.at);
+            observation.compare(self.session, self.at)?;
             for table in &self.session.tables {
                 self.at.of(table).number(table);
             }
@@ -200,6 +204,7 @@ impl<'a> Stream<'a> {
                 self.sent = 0;
             }
         }
+        Ok(())
     }
 
     async fn flush(&mut self) -> Result<()> {
@@ -238,10 +243,12 @@ impl<'a> Stream<'a> {
                     self.renamed = self.transaction.map(|transaction| transaction.xid);
                 }
                 self.described.insert(oid, (columns, key));
+                self.last_described = Some(oid);
             }
             Message::Row { tag, oid, old, new } => {
+                let partition = self.last_described.take().filter(|last| *last != oid);
                 if let Some(transaction) = self.unread()?
-                    && let Some(relation) = self.relation(oid)?
+                    && let Some(relation) = self.relation(oid, partition)?
                     && (tag == b'I'
                         || self.session.many.as_ref().is_none_or(|many| many.has_identity(relation.table)))
                 {
@@ -251,12 +258,17 @@ impl<'a> Stream<'a> {
                 }
             }
             Message::Truncate(oids) => {
+                self.last_described = None;
                 let Some(transaction) = self.unread()? else { return Ok(()) };
-                self.catch_up();
+                self.catch_up()?;
                 for oid in oids {
-                    let Some(relation) = self.relation(oid)? else { continue };
-                    let children = self.at.of(relation.table).children.iter_mut().flatten();
-                    children.for_each(|(_, child)| child.file = None);
+                    let Some(relation) = self.relation(oid, None)? else { continue };
+                    // A later truncation of one partition then goes unnoticed, so a separate table is copied again instead.
+                    if self.session.many.is_none() {
+                        let followed = self.at.of(relation.table);
+                        followed.children.iter_mut().flatten().for_each(|(_, child)| child.file = None);
+                        followed.fingerprint.iter_mut().for_each(|fingerprint| fingerprint.file = None);
+                    }
                     self.pending.push(Change { kind: "truncate", transaction, relation, cells: Vec::new() });
                 }
             }
@@ -277,7 +289,7 @@ impl<'a> Stream<'a> {
     }
 
     /// `None` for a table whose changes are not needed.
-    fn relation(&mut self, oid: u32) -> Result<Option<Arc<Relation<'a>>>> {
+    fn relation(&mut self, oid: u32, partition: Option<u32>) -> Result<Option<Arc<Relation<'a>>>> {
         if let Some(described) = self.described.remove(&oid)
             && let Some(table) = self.session.table(oid)
             && self.at.of(table).copied != Copied::Nothing
@@ -287,11 +299,12 @@ impl<'a> Stream<'a> {
             let relation = if let (Some(many), Some(shape)) = (&self.session.many, &followed.shape) {
                 let (columns, key) = described;
                 self.announced.extend(self.transaction.map(|transaction| (oid, transaction.xid)));
-                if !shape.explains(table, &columns, key.as_deref()) {
+                let is_gone = partition.is_some_and(|partition| !many.has_partition(table, partition));
+                if is_gone || !shape.explains(table, &columns, key.as_deref()) {
                     self.unexplained.push(table);
                     return Ok(None);
                 }
-                Relation::separate(table, many.described[&oid].name.clone(), &followed.copied, columns)?
+                Relation::separate(table, many.described[&oid].name.clone(), followed, columns)?
             } else {
                 Relation::new(self.session, context, table, followed, described, is_past)?
             };

@@ -106,8 +106,8 @@ impl Publisher {
     /// Returns how many rows were moved to the table of rejected rows.
     async fn write(&mut self, connection: &Connection, epoch: Epoch, staged: &[StagedRef]) -> Result<usize> {
         if self.settings.has_many() {
-            let commit = many::Commit::new(connection, &self.settings).await?;
-            return commit.write(&self.ledger, epoch, &*self.staging, staged).await;
+            let commit = many::Commit::new(connection, &self.settings, &self.context, epoch).await?;
+            return commit.write(&*self.staging, staged).await;
         }
         let target = match Target::open(connection, &self.settings, &self.context.schema).await {
             Err(error) if error.code() == codes::POSTGRES_TABLE_MISFIT => {

@@ -4,10 +4,11 @@ use arrow::array::{Array, RecordBatch};
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::{Epoch, PipelineId, Result};
+use conveyor_model::{Epoch, Error, PipelineId, Result};
 use serde_json::Value;
 
 use super::{Settings, many};
+use crate::codes;
 use crate::connection::Connection;
 use crate::sql::{TableName, list, literal, nullable};
 use crate::types::{Builtin, Type, declaration};
@@ -22,6 +23,7 @@ pub(super) struct Ledger {
     /// Key of the advisory lock shared by all sinks of the target.
     lock: i64,
     creates_schema: bool,
+    sets_aside: bool,
 }
 
 impl Ledger {
@@ -32,6 +34,7 @@ impl Ledger {
             refused: table.sibling(&format!("{:.55}_refused", table.name)),
             lock: lock(&settings.table),
             creates_schema: settings.has_many() && settings.create,
+            sets_aside: settings.set_aside_refused,
             table,
             key,
         }
@@ -112,7 +115,7 @@ impl Ledger {
         format!("run `DELETE {}`", self.ours(&self.table))
     }
 
-    /// Stores rejected rows as JSON objects of strings.
+    /// Stores rejected rows as JSON objects of strings. Without `setAsideRefused`, they fail the commit.
     pub(super) async fn set_aside(
         &self,
         connection: &Connection,
@@ -120,6 +123,15 @@ impl Ledger {
         rows: &RecordBatch,
         refused: &[(usize, RowError)],
     ) -> Result<()> {
+        if let Some((_, why)) = refused.first().filter(|_| !self.sets_aside) {
+            let message =
+                format!("a checkpoint is not written, and the destination keeps its rows: {}", why.message);
+            return Err(Error::bad_input(codes::POSTGRES_REFUSED_AT_COMMIT, message).in_split(&connection.server.place).help(format!(
+                "change the table so that it accepts the row, and run the pipeline again: it continues here. With \
+                 `setAsideRefused: true` in the sink, it continues without such rows, and keeps them in {}",
+                self.refused
+            )));
+        }
         let mut columns = Vec::new();
         for (field, array) in rows.schema_ref().fields().iter().zip(rows.columns()) {
             let is_array = declaration(field).is_some_and(|kind| kind.ends_with("[]"));

@@ -224,7 +224,7 @@ impl Writer {
 }
 
 /// The rows that are not refused.
-pub(super) fn without(rows: &RecordBatch, refused: &Refused) -> Result<RecordBatch> {
+fn without(rows: &RecordBatch, refused: &Refused) -> Result<RecordBatch> {
     if refused.is_empty() {
         return Ok(rows.clone());
     }

@@ -74,7 +74,8 @@ impl Update {
 /// An event from the reading task.
 #[expect(clippy::large_enum_variant, reason = "most events are rows, and the channel holds one")]
 pub(super) enum Event {
-    Rows(SourceRows, Update),
+    /// The flag is [`Feed::in_snapshot`].
+    Rows(SourceRows, Update, bool),
     /// The server is responsive and has nothing new.
     Quiet,
     Ended(Result<()>),
@@ -87,6 +88,10 @@ pub(crate) struct Feed {
     pub(crate) backlog: PolledBacklog,
     /// Identity of the next row.
     pub(crate) rows: u64,
+    /// The cluster's sinks understand [phases](crate::layout::Phase).
+    pub(crate) has_phases: bool,
+    /// The next rows are sent while a snapshot is unfinished.
+    pub(crate) in_snapshot: bool,
     pub(super) schema: SchemaRef,
     pub(super) split: Arc<str>,
     pub(super) batch_rows: Arc<AtomicUsize>,
@@ -140,7 +145,7 @@ impl Feed {
             .expect("a position is plain data");
         let rows =
             SourceRows { batch: Batch::new(rows, origin), split: split.clone(), rejected, pruned: 0, bytes };
-        self.tell(Event::Rows(rows, update(Position(stored)))).await;
+        self.tell(Event::Rows(rows, update(Position(stored)), self.in_snapshot)).await;
         Ok(())
     }
 
@@ -192,7 +197,8 @@ mod tests {
         }));
         let table = json!({
             "oid": 16384, "copied": "nothing", "columns": {}, "limits": "0f", "again": true,
-            "shape": {"columns": [7, 0], "key": 3, "member": 16400},
+            "shape": {"columns": [7, 0], "key": 3, "member": 16400}, "announced": 5,
+            "fingerprint": {"file": 16384, "columns": {"1": [740, -3]}, "types": {"16380": 739}, "unsent": 2},
         });
         assert_stays::<changes::Progress>(json!({
             "system": "71", "slot": "s", "lsn": 9, "skip": 0, "until": null, "tables": {"public.t": table}, "gone": ["public.u"],

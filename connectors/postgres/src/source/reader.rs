@@ -11,7 +11,7 @@ use conveyor_connector_sdk::backlog::PolledBacklog;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{Backlog, BacklogGauge, Read, Source, SourceContext};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Position, Positions, Result, SplitState};
+use conveyor_model::{Epoch, Error, Position, Positions, Result, SplitState, level};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
@@ -42,12 +42,16 @@ pub(super) struct Reader {
     /// Backoff before the next task starts.
     pause: Duration,
     ended: bool,
+    has_phases: bool,
+    in_snapshot: bool,
 }
 
 impl Reader {
     pub(super) fn new(settings: Settings, server: Arc<Server>, context: SourceContext) -> Result<Self> {
         let state = context.restore.get(settings.split()).filter(|_| context.subtask == 0).cloned();
-        let reader = Self {
+        let mut reader = Self {
+            has_phases: false,
+            in_snapshot: false,
             server,
             schema: project(&context.full_schema, &context.projection)?,
             batch_rows: Arc::new(context.batch_rows.into()),
@@ -62,7 +66,10 @@ impl Reader {
             settings,
             state,
         };
-        reader.confirm(&reader.positions())?;
+        let progress = reader.confirm(&reader.positions())?;
+        reader.in_snapshot = !reader.ended
+            && !matches!(reader.settings, Settings::Query(_))
+            && progress.is_none_or(|progress| progress.in_snapshot());
         Ok(reader)
     }
 
@@ -84,6 +91,8 @@ impl Reader {
             context: self.context.clone(),
             backlog: self.backlog.clone(),
             rows: 0,
+            has_phases: self.has_phases,
+            in_snapshot: self.in_snapshot,
             warned: self.warned.clone(),
             schema: self.schema.clone(),
             split: self.settings.split().into(),
@@ -132,7 +141,8 @@ impl Source for Reader {
         match event.ok_or_else(|| {
             Error::runtime(codes::POSTGRES_READER, "the task that reads PostgreSQL has panicked")
         })? {
-            Event::Rows(rows, update) => {
+            Event::Rows(rows, update, in_snapshot) => {
+                self.in_snapshot = in_snapshot;
                 let position = update.after(self.state.take().map(|state| state.position));
                 self.outage.end(&self.server);
                 self.state = Some(SplitState { position, done: false, event_time_max_us: None });
@@ -141,6 +151,7 @@ impl Source for Reader {
             Event::Quiet => self.outage.end(&self.server),
             Event::Ended(Ok(())) => {
                 self.state.iter_mut().for_each(|state| state.done = true);
+                self.in_snapshot = false;
                 self.drain();
                 return Ok(Read::End);
             }
@@ -182,6 +193,18 @@ impl Source for Reader {
             (Settings::Changes(_), 0) => Some(self.backlog.gauge()),
             (Settings::Changes(_), _) => Some(Arc::new(|| Backlog { bytes: Some(0), ..Backlog::default() })),
         }
+    }
+
+    fn is_in_snapshot(&self) -> bool {
+        self.in_snapshot
+    }
+
+    fn unopened_event_time_us(&self) -> Option<i64> {
+        self.in_snapshot.then_some(i64::MIN)
+    }
+
+    fn set_level(&mut self, newest: u32) {
+        self.has_phases = newest >= level::FOURTH;
     }
 
     fn has_input(&self) -> bool {

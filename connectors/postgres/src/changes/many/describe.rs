@@ -8,14 +8,16 @@ use arrow::buffer::Buffer;
 use arrow::datatypes::DataType;
 use conveyor_connector_sdk::tables::{Column, DEFINITION, Definition, Generated, ROW, TypeKind, UserType};
 use conveyor_model::Result;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::types::type_name;
-use serde::{Deserialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::altered;
 use crate::catalog::Table;
 use crate::changes::pattern::ColumnPattern;
 use crate::changes::snapshot::key_of;
 use crate::connection::Connection;
+use crate::layout::{Attribute, Layout, Partition, Phase};
 use crate::rows::Untyped;
 use crate::sql::any_of;
 
@@ -24,6 +26,7 @@ const FIRST_USER_OID: u32 = 16384;
 
 const TYPES: &str = "
     SELECT t.oid::int8, nspname AS schema, typname AS name,
+        ARRAY(SELECT oid::int8 FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder) AS labels,
         CASE WHEN typtype = 'b' AND typcategory = 'A' THEN NULL
             WHEN extname IS NOT NULL THEN json_build_object('extension', extname)
             WHEN typtype = 'e' THEN json_build_object('enum',
@@ -49,17 +52,40 @@ pub(in crate::changes) struct Described {
     pub(in crate::changes) has_labels: bool,
     /// The number of attributes of each composite type that it uses, by object id.
     pub(super) attributes: Vec<(u32, usize)>,
-    /// The definition as JSON. All batches share it.
+    /// For each column of an enum: its index, whether it is an array, and the labels.
+    enums: Vec<(usize, bool, BTreeSet<String>)>,
+    /// The definition and the layout as JSON. All batches share it.
     definition: Buffer,
+    partitions: Vec<Partition>,
 }
 
-#[derive(Deserialize)]
-struct Declared {
-    oid: u32,
-    number: i16,
-    sql: String,
-    expression: Option<String>,
-    dimensions: u32,
+impl Described {
+    pub(super) fn digest(&self) -> u64 {
+        fnv1a(self.text(Some(Phase::Altered)).as_slice())
+    }
+
+    /// Whether a row has only current enum labels. Arrays with quotes or bounds are not examined.
+    pub(in crate::changes) fn knows_labels<'a>(&self, value: impl Fn(usize) -> Option<&'a str>) -> bool {
+        self.enums.iter().all(|(column, is_array, labels)| match value(*column) {
+            Some(text) if !is_array => labels.contains(text),
+            Some(text) if !text.contains(['"', '[']) => {
+                text.split(['{', ',', '}']).all(|item| matches!(item, "" | "NULL") || labels.contains(item))
+            }
+            _ => true,
+        })
+    }
+
+    /// The value of `_definition`.
+    fn text(&self, phase: Option<Phase>) -> Buffer {
+        let Some(phase) = phase else { return self.definition.clone() };
+        let mut further = serde_json::json!({"phase": phase});
+        if matches!(phase, Phase::First | Phase::Begin | Phase::Altered) {
+            further["partitions"] = serde_json::json!(self.partitions);
+        }
+        // Joins the two objects.
+        let (definition, further) = (self.definition.as_slice(), further.to_string());
+        Buffer::from_vec([&definition[..definition.len() - 1], b",", &further.as_bytes()[1..]].concat())
+    }
 }
 
 #[derive(Deserialize)]
@@ -69,7 +95,9 @@ struct FoundType {
     name: String,
     /// `None` for a type that comes with another, such as an array.
     kind: Option<TypeKind>,
+    /// The first is the element of an array.
     needs: Vec<u32>,
+    labels: Vec<u32>,
 }
 
 /// Describes tables, by object id. The number of queries does not depend on how many they are.
@@ -77,62 +105,79 @@ pub(super) async fn describe(
     connection: &Connection,
     tables: &[Table],
     strings: &[ColumnPattern],
+    origin: u32,
 ) -> Result<BTreeMap<u32, Described>> {
     // Without a search path, the server writes each name with its schema.
     connection.run("BEGIN; SET LOCAL search_path = ''").await?;
-    let query = format!(
-        "SELECT attrelid::int8 AS oid, attnum AS number, format_type(atttypid, atttypmod) AS sql, attndims AS dimensions,
-            (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE attgenerated <> '' AND adrelid = attrelid AND adnum = attnum) AS expression
-        FROM pg_attribute WHERE attnum > 0 AND NOT attisdropped AND attrelid = {}",
-        any_of(tables.iter().map(|table| table.oid))
-    );
-    let declared = connection.records::<Declared>(&query).await?;
-    let mut declared: BTreeMap<_, _> = declared.into_iter().map(|of| ((of.oid, of.number), of)).collect();
+    let mut layouts = Layout::read(connection, tables.iter().map(|table| table.oid).collect()).await?;
     let types = user_types(connection, tables).await?;
     connection.run("COMMIT").await?;
     let describe = |table: &Table| {
-        let (schema, name, key) =
-            (table.name.schema.clone(), table.name.name.clone(), key_of(table).to_vec());
-        let (mut definition, mut seen) =
-            (Definition { schema, name, key, ..Definition::default() }, BTreeSet::new());
-        // The expression of a generated column may need columns that a publication leaves out.
-        let columns: Vec<_> = if table.published.columns.is_some() {
-            table.replicated().collect()
-        } else {
-            table.columns.iter().collect()
-        };
-        for (position, column) in columns.into_iter().enumerate() {
-            let Declared { sql, expression, dimensions, .. } =
-                declared.remove(&(table.oid, column.number)).ok_or_else(altered)?;
-            let name = column.name.clone();
-            let is_text = dimensions > 1 || strings.iter().any(|pattern| pattern.matches(&table.name, &name));
-            let kind = type_name(&if is_text { DataType::Utf8View } else { column.base.arrow() });
-            match expression {
-                Some(expression) => definition.generated.push(Generated { name, sql, expression, position }),
-                None => definition.columns.push(Column { name, sql, kind, not_null: column.not_null }),
-            }
-            add_type(column.declared.oid, &types, &mut seen, &mut definition.types);
-        }
-        let has_labels =
-            definition.types.iter().any(|of| matches!(of.kind, TypeKind::Enum(_) | TypeKind::Composite(_)));
-        let attributes = seen.iter().filter_map(|oid| match &types[oid].kind {
-            Some(TypeKind::Composite(members)) => Some((*oid, members.len())),
-            _ => None,
-        });
-        let attributes = attributes.collect();
-        let text = serde_json::to_vec(&definition).expect("a definition is plain data");
-        Ok((
-            table.oid,
-            Described {
-                oid: table.oid,
-                name: definition.qualified(),
-                has_labels,
-                attributes,
-                definition: Buffer::from_vec(text),
-            },
-        ))
+        let layout = Layout { origin, ..layouts.remove(&table.oid).ok_or_else(altered)? };
+        Ok((table.oid, describe_one(table, layout, &types, strings)?))
     };
     tables.iter().map(describe).collect()
+}
+
+fn describe_one(
+    table: &Table,
+    mut layout: Layout,
+    types: &BTreeMap<u32, FoundType>,
+    strings: &[ColumnPattern],
+) -> Result<Described> {
+    #[derive(Serialize)]
+    struct Whole<'a> {
+        #[serde(flatten)]
+        definition: &'a Definition,
+        layout: &'a Layout,
+    }
+    let (schema, name, key) = (table.name.schema.clone(), table.name.name.clone(), key_of(table).to_vec());
+    let (mut definition, mut seen) =
+        (Definition { schema, name, key, ..Definition::default() }, BTreeSet::new());
+    // The expression of a generated column may need columns that a publication leaves out.
+    let columns: Vec<_> = if table.published.columns.is_some() {
+        table.replicated().collect()
+    } else {
+        table.columns.iter().collect()
+    };
+    layout.columns.retain(|of| columns.iter().any(|column| column.number == of.number));
+    for (position, column) in columns.into_iter().enumerate() {
+        let Attribute { sql, expression, dimensions, .. } =
+            layout.column(&column.name).cloned().ok_or_else(altered)?;
+        let name = column.name.clone();
+        let is_text = dimensions > 1 || strings.iter().any(|pattern| pattern.matches(&table.name, &name));
+        let kind = type_name(&if is_text { DataType::Utf8View } else { column.base.arrow() });
+        match expression {
+            Some(expression) => definition.generated.push(Generated { name, sql, expression, position }),
+            None => definition.columns.push(Column { name, sql, kind, not_null: column.not_null }),
+        }
+        add_type(column.declared.oid, types, &mut seen, &mut definition.types, &mut layout.labels);
+    }
+    let has_labels =
+        definition.types.iter().any(|of| matches!(of.kind, TypeKind::Enum(_) | TypeKind::Composite(_)));
+    let attributes = seen.iter().filter_map(|oid| match &types[oid].kind {
+        Some(TypeKind::Composite(members)) => Some((*oid, members.len())),
+        _ => None,
+    });
+    let attributes = attributes.collect();
+    let text = serde_json::to_vec(&Whole { definition: &definition, layout: &layout })
+        .expect("a definition is plain data");
+    let enums = table.replicated().enumerate().filter_map(|(at, column)| {
+        let element = types.get(&column.declared.oid).and_then(|of| types.get(of.needs.first()?));
+        let Some(TypeKind::Enum(labels)) = &element.or(types.get(&column.base.oid))?.kind else {
+            return None;
+        };
+        Some((at, element.is_some(), labels.iter().cloned().collect()))
+    });
+    Ok(Described {
+        oid: table.oid,
+        name: definition.qualified(),
+        has_labels,
+        attributes,
+        enums: enums.collect(),
+        definition: Buffer::from_vec(text),
+        partitions: layout.partitions,
+    })
 }
 
 /// The user-defined types that the tables depend on, with a query for each level of nesting.
@@ -153,13 +198,22 @@ async fn user_types(connection: &Connection, tables: &[Table]) -> Result<BTreeMa
     }
 }
 
-fn add_type(oid: u32, types: &BTreeMap<u32, FoundType>, seen: &mut BTreeSet<u32>, all: &mut Vec<UserType>) {
+fn add_type(
+    oid: u32,
+    types: &BTreeMap<u32, FoundType>,
+    seen: &mut BTreeSet<u32>,
+    all: &mut Vec<UserType>,
+    labels: &mut Vec<u32>,
+) {
     let Some(FoundType { schema, name, kind, needs, .. }) = types.get(&oid).filter(|_| seen.insert(oid))
     else {
         return;
     };
     for needed in needs {
-        add_type(*needed, types, seen, all);
+        add_type(*needed, types, seen, all, labels);
+    }
+    if matches!(kind, Some(TypeKind::Enum(_))) {
+        labels.extend(&types[&oid].labels);
     }
     all.extend(kind.clone().map(|kind| UserType { schema: schema.clone(), name: name.clone(), kind }));
 }
@@ -168,8 +222,8 @@ fn add_type(oid: u32, types: &BTreeMap<u32, FoundType>, seen: &mut BTreeSet<u32>
 pub(in crate::changes) struct Packer {
     rows: StringViewBuilder,
     definitions: StringViewBuilder,
-    /// The buffer of each table in `definitions`.
-    blocks: BTreeMap<u32, u32>,
+    /// The buffer of each table and phase in `definitions`, and its length.
+    blocks: BTreeMap<(u32, Option<Phase>), (u32, u32)>,
     text: Vec<u8>,
     packed: Untyped,
 }
@@ -189,18 +243,17 @@ impl Packer {
     pub(in crate::changes) fn push<'a>(
         &mut self,
         table: &Described,
+        phase: Option<Phase>,
         values: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) {
         self.text.clear();
         serde_json::Serializer::new(&mut self.text).collect_map(values).expect("strings are valid JSON");
         self.rows.append_value(simdutf8::basic::from_utf8(&self.text).expect("JSON is UTF-8"));
-        let block = *self
-            .blocks
-            .entry(table.oid)
-            .or_insert_with(|| self.definitions.append_block(table.definition.clone()));
-        self.definitions
-            .try_append_view(block, 0, table.definition.len() as u32)
-            .expect("the view is a whole block of JSON");
+        let (block, length) = *self.blocks.entry((table.oid, phase)).or_insert_with(|| {
+            let text = table.text(phase);
+            (self.definitions.append_block(text.clone()), text.len() as u32)
+        });
+        self.definitions.try_append_view(block, 0, length).expect("the view is a whole block of JSON");
         self.packed.rows += 1;
         self.packed.bytes += self.text.len();
     }

@@ -39,8 +39,10 @@ pub(super) struct Listed {
     pub(super) oid: u32,
     schema: String,
     name: String,
-    /// Changes whenever a column, a unique index or the replica identity does.
-    stamp: String,
+    /// Changes whenever a column, a default, a check, a unique index or the replica identity does.
+    pub(super) stamp: String,
+    /// It and its partitions.
+    pub(super) tree: BTreeSet<u32>,
     /// The highest column number so far, including dropped columns.
     pub(super) width: usize,
     /// The columns that existing rows got a value in when they were added.
@@ -60,8 +62,9 @@ impl Listed {
         let reserved = list(ADDED.iter().filter(|(name, _)| *name != EXTRA).map(|(name, _)| literal(name)));
         let columns = "FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0";
         let query = format!(
-            "SELECT c.oid::int8, nspname AS schema, relname AS name, relnatts AS width, relpersistence = 'p' AS logged,
+            "SELECT c.oid::int8, nspname AS schema, relname AS name, relnatts AS width, relpersistence = 'p' AS logged, tree::int8[],
                 md5(concat(relreplident, ARRAY(SELECT xmin {columns} ORDER BY attnum),
+                    ARRAY(SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype IN ('c', 'x') ORDER BY 1),
                     ARRAY(SELECT xmin FROM pg_index WHERE indrelid = c.oid AND indisunique ORDER BY indexrelid))) AS stamp,
                 ARRAY(SELECT DISTINCT own.attnum FROM pg_attribute own JOIN pg_attribute part USING (attname)
                     WHERE own.attrelid = c.oid AND part.attrelid = ANY (tree) AND part.atthasmissing ORDER BY 1) AS filled,
@@ -186,7 +189,7 @@ impl Listing {
 /// Why tables are looked up, which decides what happens to one that cannot be read.
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::changes) enum Purpose {
-    /// It is an error.
+    /// It is an error. Each run of a job counts as one, because its success means that all tables are read.
     FirstStart,
     /// It is left out with a warning, so that one new table does not stop the others.
     Resume,

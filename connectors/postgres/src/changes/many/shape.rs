@@ -62,8 +62,11 @@ impl Shape {
         columns: &[Attribute],
         key: Option<&[usize]>,
     ) -> bool {
+        // In order, because columns may have had each other's names.
+        let mut known = self.columns.iter();
         let is_known = |Attribute { name, kind }: &Attribute| {
-            [false, true].into_iter().any(|generated| self.columns.contains(&hash(name, *kind, generated)))
+            let hashes = [false, true].map(|generated| hash(name, *kind, generated));
+            known.any(|known| hashes.contains(known))
         };
         let sent: BTreeSet<_> = key.unwrap_or_default().iter().map(|at| &columns[*at].name).collect();
         let current: BTreeSet<_> = table.key().iter().collect();
@@ -100,10 +103,7 @@ impl Followed {
     /// Discards the copied part. The next snapshot starts with a truncation.
     pub(in crate::changes) fn copy_again(&mut self, table: &Table, why: &str) {
         if self.copied != Copied::Nothing {
-            tracing::warn!(
-                "the table `{}` is copied again, starting with a truncate, because {why}",
-                table.name
-            );
+            tracing::warn!("the table `{}` is copied again, because {why}", table.name);
             (self.copied, self.again) = (Copied::Nothing, true);
         }
     }

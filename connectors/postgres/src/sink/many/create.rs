@@ -1,54 +1,130 @@
-//! Creates the schemas, types, tables and columns that a definition needs. All of it runs within a transaction.
+//! Creates the schemas, types and tables that a definition needs. All of it runs within a transaction.
 
-use conveyor_connector_sdk::tables::{Definition, Generated, TypeKind, UserType};
+use std::collections::BTreeMap;
+
+use conveyor_connector_sdk::tables::{Definition, TypeKind, UserType};
 use conveyor_model::{Error, Kind, Result};
 use serde::Deserialize;
 
-use super::{misfit, naming, source};
+use super::piece::Original;
+use super::record::{Record, Records};
+use super::{alter, misfit, naming, partitions, source};
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
+use crate::layout::Attribute;
 use crate::sink::Settings;
-use crate::sql::{TableName, list, literal, names, quoted};
+use crate::sql::{list, literal, names, quoted};
 
-/// Records which table copies this one and, with `create`, adds what the destination lacks.
-pub(super) async fn missing(
-    connection: &Connection,
-    settings: &Settings,
-    definition: &Definition,
-) -> Result<()> {
+/// Records which table copies this one and, with `create`, creates it and its types. Nothing that earlier rows need
+/// is changed, so this may run ahead of their commit.
+pub(super) async fn missing(connection: &Connection, settings: &Settings, original: &Original) -> Result<()> {
+    let (definition, records) = (&original.definition, Records::new(connection, settings, original)?);
     check(definition)?;
-    let name = naming::destination(settings, &source(definition))?;
-    naming::record(connection, settings, &source(definition), &name).await?;
+    let name = &records.table;
+    naming::record(connection, settings, &source(definition), name).await?;
     if !settings.create {
         return Ok(());
     }
-    let table = Table::find(connection, &name).await?;
-    let is_new = |column: &str| table.as_ref().is_none_or(|table| table.column(column).is_none());
-    let added: Vec<_> = definition.columns.iter().filter(|column| is_new(&column.name)).collect();
-    let is_ours = table.is_none() || connection.is(&naming::was_created(settings, &name)).await?;
-    for kind in &definition.types {
-        user_type(connection, kind, is_ours || !added.is_empty()).await?;
+    if original.starts_snapshot() && !original.layout.partition {
+        partitions::free_name(connection, settings, name).await?;
     }
-    let types = checked_types(added.iter().map(|column| &column.sql));
-    let columns: Vec<_> =
-        added.iter().map(|column| format!("{} {}", quoted(&column.name), column.sql)).collect();
-    if table.is_none() {
-        schema(connection, &name.schema).await?;
-        new_table(connection, &name, definition, &types, &columns).await?;
-        return naming::record_creation(connection, settings, &name).await;
+    let exists = connection.is(&name.exists()).await?;
+    if !definition.types.is_empty() {
+        types(connection, settings, original, &records).await?;
     }
-    if !columns.is_empty() {
-        required(connection, &types, &format!("ALTER TABLE {} ADD {}", name.sql(), columns.join(", ADD ")))
-            .await?;
-        tracing::info!("added to {name}: {}", list(&columns));
+    if exists {
+        return Ok(());
     }
-    for column in definition.generated.iter().filter(|column| is_ours && is_new(&column.name)) {
-        if let Some(declared) = generated(&name, column) {
-            optional(
+    schema(connection, &name.schema).await?;
+    let columns = &original.layout.columns;
+    let key = definition.key.first().map(|_| format!("PRIMARY KEY ({})", names(&definition.key)));
+    let create =
+        format!("CREATE TABLE {} ({})", name.sql(), list(columns.iter().map(declaration).chain(key)));
+    let types = checked_types(columns.iter().map(|column| &column.sql));
+    required(connection, &types, &create).await.map_err(|error| alter::stop(name, error))?;
+    naming::record_creation(connection, settings, name).await?;
+    if !original.has_layout() {
+        return Ok(());
+    }
+    alter::complete(connection, settings, (original, name)).await?;
+    records.write(&Record { definition: original.text.clone(), ..Record::default() }).await
+}
+
+/// A column in SQL, without its default and constraints.
+pub(super) fn declaration(Attribute { name, sql, expression, .. }: &Attribute) -> String {
+    let generated = expression.as_ref().map(|sql| format!(" GENERATED ALWAYS AS ({sql}) STORED"));
+    format!("{} {sql}{}", quoted(name), generated.unwrap_or_default())
+}
+
+/// Creates the types that a table needs, and adds the labels that no rename will provide.
+async fn types(
+    connection: &Connection,
+    settings: &Settings,
+    now: &Original,
+    records: &Records<'_>,
+) -> Result<()> {
+    let table = Table::find(connection, &records.table).await?;
+    let before = records.read().await?.original().filter(|_| table.is_some());
+    // A table of the user's may have other types than the source's.
+    let is_needed = table
+        .is_none_or(|table| now.layout.columns.iter().any(|of| table.column(&of.name).is_none()))
+        || now.is_rebuilt()
+        || before.as_ref().is_some_and(|before| before.definition.columns != now.definition.columns)
+        || connection.is(&naming::was_created(settings, &records.table)).await?;
+    for (at, of) in now.definition.types.iter().enumerate() {
+        match (&of.kind, Found::read(connection, of).await?) {
+            (TypeKind::Enum(labels), Some(found)) => {
+                let (renames, mut place) = (found.renames(before.as_ref(), now, at), String::new());
+                for label in labels.iter().rev() {
+                    let present = renames.iter().find(|(_, new)| new == label).map_or(label, |(old, _)| old);
+                    if !found.labels.contains_key(present) {
+                        let add = format!("ALTER TYPE {} ADD VALUE {}{place}", type_name(of), literal(label));
+                        required(connection, "", &add).await?;
+                    }
+                    place = format!(" BEFORE {}", literal(present));
+                }
+            }
+            (_, None) if is_needed => user_type(connection, of).await?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Renames labels, and adds and drops the attributes of composite types.
+pub(super) async fn alter_types(
+    connection: &Connection,
+    before: Option<&Original>,
+    now: &Original,
+) -> Result<()> {
+    for (at, of) in now.definition.types.iter().enumerate() {
+        let Some(found) = Found::read(connection, of).await? else { continue };
+        let alter = format!("ALTER TYPE {}", type_name(of));
+        for (old, new) in found.renames(before, now, at) {
+            required(connection, "", &format!("{alter} RENAME VALUE {} TO {}", literal(&old), literal(&new)))
+                .await?;
+        }
+        let TypeKind::Composite(members) = &of.kind else { continue };
+        let mut attributes = found.attributes;
+        let old = before
+            .and_then(|before| before.definition.types.iter().find(|old| type_name(old) == type_name(of)));
+        // Values list attributes by position, so a renamed one still fits.
+        if let Some(UserType { kind: TypeKind::Composite(old), .. }) = old
+            && !old.iter().map(|(_, kind)| kind).eq(members.iter().map(|(_, kind)| kind))
+        {
+            for (name, _) in old {
+                if attributes.contains(name) && members.iter().all(|(now, _)| now != name) {
+                    required(connection, "", &format!("{alter} DROP ATTRIBUTE {}", quoted(name))).await?;
+                    attributes.retain(|other| other != name);
+                }
+            }
+        }
+        for (name, kind) in members.iter().skip(attributes.len()) {
+            required(
                 connection,
-                &checked_types([&column.sql]),
-                &format!("ALTER TABLE {} ADD {declared}", name.sql()),
+                &checked_types([kind]),
+                &format!("{alter} ADD ATTRIBUTE {} {kind}", quoted(name)),
             )
             .await?;
         }
@@ -56,38 +132,43 @@ pub(super) async fn missing(
     Ok(())
 }
 
-/// Only the key is `NOT NULL`, so that rows still fit after the source has dropped a column.
-async fn new_table(
-    connection: &Connection,
-    name: &TableName,
-    definition: &Definition,
-    types: &str,
-    columns: &[String],
-) -> Result<()> {
-    let key = definition.key.first().map(|_| format!("PRIMARY KEY ({})", names(&definition.key)));
-    let create =
-        |columns: &[String]| format!("CREATE TABLE {} ({})", name.sql(), list(columns.iter().chain(&key)));
-    let mut all = columns.to_vec();
-    for column in &definition.generated {
-        if let Some(declared) = generated(name, column) {
-            all.insert(column.position.min(all.len()), declared);
-        }
-    }
-    // An expression may use a function that only the source has.
-    let all_types =
-        format!("{types}; {}", checked_types(definition.generated.iter().map(|column| &column.sql)));
-    if all.len() > columns.len() && optional(connection, &all_types, &create(&all)).await? {
-        return Ok(());
-    }
-    required(connection, types, &create(columns)).await
+fn type_name(of: &UserType) -> String {
+    format!("{}.{}", quoted(&of.schema), quoted(&of.name))
 }
 
-fn generated(table: &TableName, Generated { name, sql, expression, .. }: &Generated) -> Option<String> {
-    if !is_contained(sql) || !is_contained(expression) {
-        tracing::warn!("the generated column `{name}` of {table} is left out: add it as `{expression}`");
-        return None;
+/// A type of the destination.
+#[derive(Deserialize)]
+struct Found {
+    /// With their object ids.
+    labels: BTreeMap<String, u32>,
+    attributes: Vec<String>,
+}
+
+impl Found {
+    async fn read(connection: &Connection, of: &UserType) -> Result<Option<Self>> {
+        let query = format!(
+            "SELECT (SELECT coalesce(json_object_agg(enumlabel, oid::int8), '{{}}') FROM pg_enum WHERE enumtypid = t.oid) AS labels,
+                ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0 AND NOT attisdropped) AS attributes
+            FROM pg_type t JOIN pg_namespace n ON n.oid = typnamespace WHERE nspname = {} AND typname = {}",
+            literal(&of.schema),
+            literal(&of.name)
+        );
+        Ok(connection.records(&query).await?.pop())
     }
-    Some(format!("{} {sql} GENERATED ALWAYS AS ({expression}) STORED", quoted(name)))
+
+    /// The old and the new text of the labels to rename, for the type with this index in `now`.
+    fn renames(&self, before: Option<&Original>, now: &Original, index: usize) -> Vec<(String, String)> {
+        let (before, mut now) = (before.map(Original::labels).unwrap_or_default(), now.labels());
+        now.retain(|(_, at, _)| *at == index);
+        let renames =
+            now.iter().filter(|(.., new)| !self.labels.contains_key(*new)).filter_map(|(oid, _, new)| {
+                let (.., old) = before.iter().find(|(other, ..)| other == oid)?;
+                // Within one database, the type is the source's own.
+                let is_free = self.labels.get(*old)? != oid && now.iter().all(|(.., text)| text != old);
+                is_free.then(|| ((*old).clone(), (*new).clone()))
+            });
+        renames.collect()
+    }
 }
 
 /// Creates a schema if it is missing. Only then is the permission required.
@@ -98,63 +179,21 @@ pub(in crate::sink) async fn schema(connection: &Connection, name: &str) -> Resu
     required(connection, "", &format!("CREATE SCHEMA {}", quoted(name))).await
 }
 
-/// Adds the labels or attributes that a type lacks, and creates a missing type if it `is_needed`.
-async fn user_type(connection: &Connection, of: &UserType, is_needed: bool) -> Result<()> {
-    #[derive(Deserialize)]
-    struct Found {
-        labels: Vec<String>,
-        attributes: Vec<String>,
-    }
-    let name = format!("{}.{}", quoted(&of.schema), quoted(&of.name));
-    let query = format!(
-        "SELECT ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = t.oid) AS labels,
-            ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0 AND NOT attisdropped) AS attributes
-        FROM pg_type t JOIN pg_namespace n ON n.oid = typnamespace WHERE nspname = {} AND typname = {}",
-        literal(&of.schema),
-        literal(&of.name)
-    );
-    let found: Option<Found> = connection.records(&query).await?.pop();
-    let create = match (&of.kind, found) {
-        (TypeKind::Enum(labels), Some(found)) => {
-            for (at, label) in labels.iter().enumerate().rev() {
-                if !found.labels.contains(label) {
-                    let place = labels
-                        .get(at + 1)
-                        .map(|next| format!(" BEFORE {}", literal(next)))
-                        .unwrap_or_default();
-                    required(
-                        connection,
-                        "",
-                        &format!("ALTER TYPE {name} ADD VALUE {}{place}", literal(label)),
-                    )
-                    .await?;
-                }
-            }
-            return Ok(());
-        }
-        (TypeKind::Composite(members), Some(Found { attributes, .. })) => {
-            // Values list attributes by position, so a renamed one still fits.
-            for (member, kind) in
-                members.iter().skip(attributes.len()).filter(|(name, _)| !attributes.contains(name))
-            {
-                let add = format!("ALTER TYPE {name} ADD ATTRIBUTE {} {kind}", quoted(member));
-                required(connection, &checked_types([kind]), &add).await?;
-            }
-            return Ok(());
-        }
-        (_, found) if found.is_some() || !is_needed => return Ok(()),
-        (TypeKind::Enum(labels), _) => {
+async fn user_type(connection: &Connection, of: &UserType) -> Result<()> {
+    let name = type_name(of);
+    let create = match &of.kind {
+        TypeKind::Enum(labels) => {
             format!("TYPE {name} AS ENUM ({})", list(labels.iter().map(|label| literal(label))))
         }
-        (TypeKind::Domain(base), _) => format!("DOMAIN {name} AS {base}"),
-        (TypeKind::Range(base), _) => format!("TYPE {name} AS RANGE (subtype = {base})"),
-        (TypeKind::Composite(members), _) => {
+        TypeKind::Domain(base) => format!("DOMAIN {name} AS {base}"),
+        TypeKind::Range(base) => format!("TYPE {name} AS RANGE (subtype = {base})"),
+        TypeKind::Composite(members) => {
             format!(
                 "TYPE {name} AS ({})",
                 list(members.iter().map(|(name, kind)| format!("{} {kind}", quoted(name))))
             )
         }
-        (TypeKind::Extension(extension), _) => {
+        TypeKind::Extension(extension) => {
             format!("EXTENSION {} SCHEMA {}", quoted(extension), quoted(&of.schema))
         }
     };
@@ -173,14 +212,16 @@ fn members(of: &UserType) -> Vec<&String> {
 
 /// A definition is data, and may have come through a topic or a file.
 fn check(definition: &Definition) -> Result<()> {
-    let Definition { columns, key, types, .. } = definition;
-    let mut types = columns.iter().map(|column| &column.sql).chain(types.iter().flat_map(members));
+    let Definition { columns, key, types, generated, .. } = definition;
+    let generated = generated.iter().flat_map(|column| [&column.sql, &column.expression]);
+    let mut types =
+        columns.iter().map(|column| &column.sql).chain(types.iter().flat_map(members)).chain(generated);
     let fault = if columns.is_empty() {
         "it has no columns".to_owned()
     } else if let Some(name) = key.iter().find(|name| columns.iter().all(|column| column.name != **name)) {
         format!("its rows lack the key column `{name}`")
     } else if let Some(kind) = types.find(|kind| !is_contained(kind)) {
-        format!("`{kind}` is not a type")
+        format!("`{kind}` is not a type or an expression")
     } else {
         return Ok(());
     };
@@ -192,7 +233,7 @@ fn check(definition: &Definition) -> Result<()> {
 
 /// Whether a piece of SQL cannot affect the text around it: its quotes and parentheses are closed, and it has
 /// no comment and no further statement.
-fn is_contained(sql: &str) -> bool {
+pub(super) fn is_contained(sql: &str) -> bool {
     let (mut quote, mut depth, mut before) = (None, 0, ' ');
     for letter in sql.chars() {
         match (quote, before, letter) {
@@ -216,7 +257,7 @@ pub(super) fn checked_types<'a>(types: impl IntoIterator<Item = &'a String>) -> 
 }
 
 /// Runs a statement after the [`checked_types`]. If the server refuses it, the transaction stays usable.
-async fn required(connection: &Connection, types: &str, statement: &str) -> Result<()> {
+pub(super) async fn required(connection: &Connection, types: &str, statement: &str) -> Result<()> {
     connection.run("SAVEPOINT define").await?;
     let Err(fault) = connection.run(&format!("{types}; {statement}; RELEASE define")).await else {
         return Ok(());
@@ -230,16 +271,14 @@ async fn required(connection: &Connection, types: &str, statement: &str) -> Resu
         return Err(error.help(format!("grant it, or run this as a user who has it: `{statement}`")));
     }
     let why = error.cause_text().unwrap_or_default();
-    Err(misfit(format!(
-        "PostgreSQL refuses `{statement:.1000}`: {why}; make this change in the destination yourself"
-    )))
+    Err(misfit(format!("PostgreSQL refuses `{statement:.1000}`: {why}")))
 }
 
 /// Like [`required`], but a refusal is a warning. Returns whether it succeeded.
 pub(super) async fn optional(connection: &Connection, types: &str, statement: &str) -> Result<bool> {
     match required(connection, types, statement).await {
         Err(error) if error.kind() == Kind::BadInput => {
-            tracing::warn!(%error, "a table's columns or key differ from the source's");
+            tracing::warn!(%error, "a table's definition differs from the source's");
             Ok(false)
         }
         other => other.map(|()| true),

@@ -1,20 +1,20 @@
 //! The table that copies one table of the source, checked against the source's definition.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use conveyor_connector_sdk::tables::{self, Definition};
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
 
-use super::create::{checked_types, optional};
+use super::piece::Original;
 use super::{misfit, naming, source};
 use crate::catalog::{Column, Table};
 use crate::codes;
 use crate::connection::Connection;
+use crate::layout::{Attribute, ConstraintKind, Layout};
 use crate::sink::target::{Rules, Target, same};
 use crate::sink::{Settings, WriteMode};
-use crate::sql::{list, names, quoted};
+use crate::sql::quoted;
 use crate::types::{Builtin, Type};
 
 /// Names that the sink's statements use next to those of the table's columns.
@@ -26,20 +26,19 @@ const FACTS: &str = "
         FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) needed) AS writable,
     (SELECT coalesce(json_object_agg(attname, format_type(atttypid, atttypmod)), '{}') FROM pg_attribute
         WHERE attrelid = c.oid AND attnum > 0) AS types,
-    (SELECT conname FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p') AS primary_key
+    row_security_active(c.oid) OR current_setting('server_encoding') NOT IN ('UTF8', 'SQL_ASCII')
+        OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled IN ('A', 'R')) AS unpredictable
     FROM pg_class c";
 
 #[derive(Deserialize)]
 struct Facts {
-    /// By the sink.
-    created: bool,
     rewrites: bool,
     user: String,
     writable: bool,
     /// The declared type of each column, without its schema if that is on the search path.
     types: BTreeMap<String, String>,
-    /// The name of the constraint.
-    primary_key: Option<String>,
+    /// A policy, a trigger or the encoding may reject any row.
+    unpredictable: bool,
 }
 
 impl Facts {
@@ -52,11 +51,21 @@ impl Facts {
     }
 }
 
-/// A table that has all columns of a definition.
+/// Why a table may reject rows that the source has accepted.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Doubt {
+    None,
+    /// For their own values.
+    Values,
+    /// Also because of earlier rows.
+    Conflicts,
+}
+
+/// A table that the user may write.
 pub(super) struct Destination {
-    pub(super) definition: Arc<Definition>,
-    pub(super) target: Target,
+    table: Table,
     facts: Facts,
+    pooled: bool,
 }
 
 impl Destination {
@@ -64,15 +73,11 @@ impl Destination {
     pub(super) async fn open(
         connection: &Connection,
         settings: &Settings,
-        definition: &Arc<Definition>,
+        definition: &Definition,
     ) -> Result<Self> {
         let name = naming::destination(settings, &source(definition))?;
         let table = Table::get(connection, &name).await?;
-        let query = format!(
-            "SELECT {} AS created, {FACTS} WHERE oid = {}",
-            naming::was_created(settings, &name),
-            table.oid
-        );
+        let query = format!("SELECT {FACTS} WHERE oid = {}", table.oid);
         let facts: Option<Facts> = connection.records(&query).await?.pop();
         let facts = facts.ok_or_else(|| misfit(format!("the table `{name}` was dropped")))?;
         if !facts.writable {
@@ -83,9 +88,23 @@ impl Destination {
                     "run `GRANT USAGE ON SCHEMA {schema} TO {user}; GRANT SELECT, INSERT, UPDATE, DELETE ON {sql} TO {user}`"
                 )));
         }
+        if let Some(column) =
+            definition.columns.iter().find(|column| RESERVED.contains(&column.name.as_str()))
+        {
+            return Err(misfit(format!(
+                "the name of the column `{}` of `{name}` is reserved: rename it in the source",
+                column.name
+            )));
+        }
+        Ok(Self { table, facts, pooled: connection.pooled })
+    }
+
+    /// How rows are written. The table must have all their columns.
+    pub(super) fn target(&self, definition: &Definition) -> Result<Target> {
+        let Self { table, facts, pooled } = self;
         let columns =
-            definition.columns.iter().enumerate().map(|(at, of)| Ok((at, written(&table, &facts, of)?)));
-        let target = Target {
+            definition.columns.iter().enumerate().map(|(at, of)| Ok((at, written(table, facts, of)?)));
+        Ok(Target {
             columns: columns.collect::<Result<_>>()?,
             key: definition.key.clone(),
             mode: WriteMode::Changes,
@@ -93,50 +112,57 @@ impl Destination {
             missing: None,
             rules: Rules { rewrites: facts.rewrites, ..Rules::default() },
             existed: true,
-            pooled: connection.pooled,
-            table,
-        };
-        Ok(Self { definition: definition.clone(), target, facts })
+            pooled: *pooled,
+            table: table.clone(),
+        })
     }
 
-    /// Gives a table that the sink has created the source's current types and key. Unless it is empty, a type
-    /// only gets longer: the source copies a table again after any other change of a type.
-    pub(super) async fn follow(&mut self, connection: &Connection, settings: &Settings) -> Result<()> {
-        if !self.facts.created || !settings.create {
-            return Ok(());
+    /// Compares the table with the source's, within a transaction. It was last adapted to `before`.
+    pub(super) async fn doubt(
+        &self,
+        connection: &Connection,
+        before: Option<&Original>,
+        now: &Original,
+    ) -> Result<Doubt> {
+        // A dry run would have to repeat the whole rebuild. Until that is published, a rejected row fails its commit.
+        if before.is_some_and(|before| awaits_rebuild(before, now)) {
+            return Ok(Doubt::None);
         }
-        let (definition, table, mut changes) = (self.definition.clone(), &self.target.table, Vec::new());
-        // Not only after a truncate: a table may have been created for a snapshot that was never committed.
-        let is_empty = definition.columns.iter().any(|column| self.facts.other_type(column).is_some())
-            && connection.is(&format!("NOT EXISTS (SELECT FROM {})", table.only())).await?;
-        for column in &definition.columns {
-            if self.facts.other_type(column).is_some_and(|ours| is_empty || is_longer(&column.sql, ours)) {
-                let (name, kind) = (quoted(&column.name), &column.sql);
-                let using = if is_empty { format!(" USING {name}::text::{kind}") } else { String::new() };
-                changes.push(format!("ALTER {name} TYPE {kind}{using}"));
-            }
-        }
-        let primary = table.indexes.iter().find(|index| index.primary);
-        let (old, new) =
-            (primary.and_then(|index| index.key.as_deref()).unwrap_or_default(), &definition.key);
-        if !same(old, new) {
-            changes.extend(
-                self.facts.primary_key.iter().map(|name| format!("DROP CONSTRAINT {}", quoted(name))),
-            );
-            changes.extend(old.iter().map(|name| format!("ALTER {} DROP NOT NULL", quoted(name))));
-            changes.extend(new.first().map(|_| format!("ADD PRIMARY KEY ({})", names(new))));
-        }
-        if changes.is_empty() {
-            return Ok(());
-        }
-        let types = checked_types(definition.columns.iter().map(|column| &column.sql));
-        if optional(connection, &types, &format!("ALTER TABLE {} {}", table.name.sql(), list(changes)))
-            .await?
-        {
-            *self = Self::open(connection, settings, &definition).await?;
-        }
-        Ok(())
+        let (ours, theirs) = (Layout::of(connection, self.table.oid).await?, &now.layout);
+        let primary =
+            self.table.indexes.iter().find(|index| index.primary).and_then(|index| index.key.as_ref());
+        let is_key = primary.is_some_and(|of| same(of, &now.definition.key));
+        let others = || ours.constraints.iter().filter(|of| !is_key || of.kind != ConstraintKind::Primary);
+        let is_stricter = |ours: &Attribute| match theirs.column(&ours.name) {
+            Some(of) => of.sql != ours.sql || ours.not_null && !of.not_null && of.expression.is_none(),
+            None => ours.not_null && ours.default.is_none() || ours.expression.is_some(),
+        };
+        let may_reject = self.facts.unpredictable
+            || ours.partitioned && !theirs.partitioned
+            || ours.columns.iter().any(is_stricter)
+            || others().any(|of| !theirs.enforces(of));
+        // Unpublished rows also bring partitions, and the first record of a table.
+        let depends = ours.partitioned
+            || before.is_none()
+            || others().any(|of| !matches!(of.kind, ConstraintKind::Check | ConstraintKind::NotValid));
+        Ok(match (may_reject, depends) {
+            (false, _) => Doubt::None,
+            (true, false) => Doubt::Values,
+            (true, true) => Doubt::Conflicts,
+        })
     }
+}
+
+/// Whether a table has changed in a way that only an emptied copy can follow.
+fn awaits_rebuild(before: &Original, now: &Original) -> bool {
+    let has_changed = |old: &Attribute| {
+        let mut related =
+            now.layout.columns.iter().filter(|of| of.number == old.number || of.name == old.name);
+        related.any(|of| of.name != old.name || of.sql != old.sql && !is_longer(&of.sql, &old.sql))
+    };
+    before.layout.oid != now.layout.oid
+        || before.definition.key != now.definition.key
+        || before.layout.columns.iter().any(has_changed)
 }
 
 /// The column that takes the values of a source's column.
@@ -144,9 +170,6 @@ fn written(table: &Table, facts: &Facts, of: &tables::Column) -> Result<Column> 
     let (name, place) = (&of.name, &table.name);
     match table.column(name).cloned() {
         None => Err(misfit(format!("the table `{place}` lacks the column `{name} {}`", of.sql))),
-        Some(_) if RESERVED.contains(&name.as_str()) => Err(misfit(format!(
-            "the name of the column `{name}` of `{place}` is reserved: rename it in the source"
-        ))),
         Some(column) if column.generated => Err(misfit(format!(
             "the column `{name}` of `{place}` is generated, unlike in the source: alter it with `DROP EXPRESSION`"
         ))),
@@ -157,7 +180,7 @@ fn written(table: &Table, facts: &Facts, of: &tables::Column) -> Result<Column> 
 }
 
 /// Whether a type differs from another only by a higher limit, or by having none.
-fn is_longer(new: &str, old: &str) -> bool {
+pub(super) fn is_longer(new: &str, old: &str) -> bool {
     fn parts(kind: &str) -> Option<(&str, u32, &str)> {
         let (name, rest) = kind.split_once('(')?;
         let (length, rest) = rest.split_at(rest.find([',', ')'])?);

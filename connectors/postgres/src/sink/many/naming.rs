@@ -69,7 +69,7 @@ pub(super) async fn record(
     )))
 }
 
-/// Records that the sink has created a table, and may therefore alter it.
+/// Records that the sink has created a table.
 pub(super) async fn record_creation(
     connection: &Connection,
     settings: &Settings,

@@ -1,37 +1,52 @@
-//! The subtask of a sink for many tables: prepares each table when its definition first arrives, and stages rows.
+//! The subtask of a sink for many tables: creates missing tables, finds the rows that a table rejects, and stages the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::Gathered;
-use conveyor_connector_sdk::tables::{self, Definition, Part};
+use conveyor_connector_sdk::tables::CHANGE;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Batch, Epoch, Result};
+use conveyor_model::{Batch, Epoch, Error, Result};
 
-use super::destination::Destination;
-use super::{check_rights, create, or_misfit, replica, source};
+use super::commit::{Commit, load};
+use super::destination::{Destination, Doubt};
+use super::piece::{self, Original, Piece};
+use super::record::Records;
+use super::{alter, check_rights, create, is_replay, or_misfit, replica, source, texts};
+use crate::codes;
 use crate::connection::Connection;
+use crate::rows::broken;
 use crate::server::Outage;
 use crate::sink::Settings;
 use crate::sink::ledger::Ledger;
-use crate::sink::writer::without;
 use crate::sql::TableName;
 
-/// The rows of a table that cannot be prepared become dead letters.
+/// An epoch is requested after this many dry runs that repeat the unpublished rows.
+const REPEATS: usize = 4;
+
+/// The rows of a table that cannot be created become dead letters.
 pub(in crate::sink) struct Writer {
     settings: Settings,
+    context: SinkContext,
     ledger: Ledger,
     is_replica: bool,
     /// Dropped after any failure, which rolls back its transaction.
     connection: Option<Connection>,
-    /// The last definition of each source table, and why it cannot be written in this epoch.
-    known: BTreeMap<TableName, (Arc<Definition>, Option<RowError>)>,
+    /// The last definition of each source table.
+    known: BTreeMap<TableName, Original>,
+    /// For this epoch: what the rows of each table need, or why they cannot be written.
+    doubts: BTreeMap<TableName, Result<Doubt, RowError>>,
     outage: Outage,
+    staging: Arc<dyn Staging>,
     gathered: Gathered,
+    /// Parts not known to be published, with the epoch that prepared them.
+    parts: VecDeque<(Option<Epoch>, StagedRef)>,
 }
 
 impl Writer {
@@ -49,50 +64,163 @@ impl Writer {
         connection.run("COMMIT").await?;
         Ok(Self {
             connection: Some(connection),
+            context: context.clone(),
             known: BTreeMap::new(),
+            doubts: BTreeMap::new(),
             outage: Outage::default(),
-            gathered: Gathered::new(staging),
+            gathered: Gathered::new(staging.clone()),
+            parts: VecDeque::new(),
             settings,
+            staging,
             ledger,
             is_replica,
         })
     }
 
-    /// Each table has its own transaction: locks are limited, and a new label of an enum is usable only after a commit.
-    async fn prepare_table(&mut self, definition: &Arc<Definition>) -> Result<()> {
+    /// The rejected rows, and each `create` of a table that cannot be written.
+    async fn check(&mut self, pieces: &[Piece], rows: &RecordBatch) -> Result<(Refused, Vec<usize>)> {
         let connection = match self.connection.take().filter(|connection| !connection.is_closed()) {
             Some(connection) => connection,
             None => self.settings.connect().await?,
         };
-        self.ledger.begin(&connection).await?;
-        create::missing(&connection, &self.settings, definition).await?;
-        let destination = Destination::open(&connection, &self.settings, definition).await?;
-        if !self.is_replica {
-            replica::check(&connection, &destination.target.table.name).await?;
+        if self.doubts.is_empty() {
+            self.note_published(self.ledger.read(&connection).await?.epoch);
         }
-        connection.run("COMMIT").await?;
+        let (mut refused, mut markers) = (Refused::new(), Vec::new());
+        let (mut writable, mut doubts) = (Vec::new(), BTreeMap::new());
+        for piece in pieces {
+            let table = source(&piece.original.definition);
+            match self.doubt(&connection, piece).await? {
+                Ok(doubt) => {
+                    if doubt != Doubt::None && piece.marker.is_none() && !piece.original.is_rebuilt() {
+                        doubts.insert(table.clone(), doubt);
+                    }
+                    writable.push((table, piece));
+                }
+                Err(why) if piece.original.is_rebuilt() => {
+                    return Err(alter::stop(&table, super::misfit(why.message)));
+                }
+                Err(why) => {
+                    refused.extend(piece.part.indices.iter().map(|row| (*row, why.clone())));
+                    markers.extend(piece.marker);
+                }
+            }
+        }
+        if !doubts.is_empty() {
+            // Without the unpublished rows, a rebuild would be incomplete.
+            writable.retain(|(table, piece)| {
+                doubts
+                    .get(table)
+                    .is_some_and(|doubt| *doubt == Doubt::Conflicts || !piece.original.is_rebuilt())
+            });
+            doubts.retain(|_, doubt| *doubt == Doubt::Conflicts);
+            let pieces: Vec<_> = writable.into_iter().map(|(_, piece)| piece).collect();
+            refused.extend(self.dry_run(&connection, &pieces, rows, &doubts.into_keys().collect()).await?);
+        }
         self.connection = Some(connection);
+        Ok((refused, markers))
+    }
+
+    /// Does what the commit will do, after the unpublished rows of the `repeated` tables, and rolls it back.
+    async fn dry_run(
+        &mut self,
+        connection: &Connection,
+        pieces: &[&Piece],
+        rows: &RecordBatch,
+        repeated: &BTreeSet<TableName>,
+    ) -> Result<Refused> {
+        if !repeated.is_empty() {
+            self.stage().await?;
+        }
+        self.note_published(self.ledger.begin(connection).await?.epoch);
+        let mut commit = Commit::new(connection, &self.settings, &self.context, Epoch(0)).await?;
+        for (_, part) in &self.parts {
+            if !repeated.is_empty()
+                && let Some(rows) = load(&*self.staging, part).await?
+            {
+                commit.repeat(&rows, repeated).await?;
+            }
+        }
+        let mut refused = Refused::new();
+        for piece in pieces {
+            refused.extend(commit.take(piece, rows).await?);
+        }
+        connection.run("ROLLBACK").await?;
+        Ok(refused)
+    }
+
+    /// Examines a table once in each epoch, and whenever its definition changes.
+    async fn doubt(&mut self, connection: &Connection, piece: &Piece) -> Result<Result<Doubt, RowError>> {
+        let (original, table) = (&piece.original, source(&piece.original.definition));
+        let is_known =
+            self.known.get(&table).is_some_and(|known| known.is_like(original)) && piece.marker.is_none();
+        if let Some(doubt) = self.doubts.get(&table).filter(|_| is_known) {
+            return Ok(doubt.clone());
+        }
+        if is_known {
+            // Without the lock, so that rows can be staged while the previous epoch is written.
+            connection.run("BEGIN").await?;
+            let examined = self.examine(connection, original).await;
+            connection.run("ROLLBACK").await?;
+            if let Ok(doubt) = examined {
+                self.doubts.insert(table, Ok(doubt));
+                return Ok(Ok(doubt));
+            }
+        }
+        // Each table has its own transaction: locks are limited, and a new label of an enum is usable only after a commit.
+        self.ledger.begin(connection).await?;
+        let doubt = or_misfit(self.create(connection, piece).await)?;
+        connection.run(if doubt.is_ok() { "COMMIT" } else { "ROLLBACK" }).await?;
+        if let Err(why) = &doubt {
+            tracing::warn!("the changes of {table} cannot be written: {}", why.message);
+        }
+        self.known.insert(table.clone(), original.clone());
+        self.doubts.insert(table, doubt.clone());
+        Ok(doubt)
+    }
+
+    async fn create(&self, connection: &Connection, Piece { original, part, .. }: &Piece) -> Result<Doubt> {
+        let records = Records::new(connection, &self.settings, original)?;
+        let name = &records.table;
+        let gets_all_rows = original.starts_snapshot()
+            || original.is_rebuilt()
+            || original.phase.is_none()
+                && texts(&part.rows, CHANGE)?.iter().next().is_none_or(|first| first == Some("truncate"));
+        if !gets_all_rows && !connection.is(&name.exists()).await? && records.read().await?.filled.is_some() {
+            let message = format!(
+                "`{name}` was dropped or renamed in the destination, and would lack its earlier rows"
+            );
+            return Err(Error::bad_input(codes::POSTGRES_REBUILD, message).help(
+                "restore it, or list it in the source's `exclude`. It is copied again when you remove it from there after a run",
+            ));
+        }
+        create::missing(connection, &self.settings, original).await?;
+        if !self.is_replica {
+            replica::check(connection, name).await?;
+        }
+        self.examine(connection, original).await
+    }
+
+    async fn examine(&self, connection: &Connection, original: &Original) -> Result<Doubt> {
+        let destination = Destination::open(connection, &self.settings, &original.definition).await?;
+        if !self.settings.create {
+            destination.target(&original.definition)?;
+        }
+        if is_replay(&self.context) {
+            return Ok(Doubt::Conflicts);
+        }
+        let before = Records::new(connection, &self.settings, original)?.read().await?.original();
+        destination.doubt(connection, before.as_ref(), original).await
+    }
+
+    async fn stage(&mut self) -> Result<()> {
+        let parts = self.gathered.finish().await?;
+        self.parts.extend(parts.into_iter().map(|part| (None, part)));
         Ok(())
     }
 
-    /// Why the rows of a table cannot be written, if so.
-    async fn misfit(&mut self, definition: Arc<Definition>) -> Result<Option<RowError>> {
-        let table = source(&definition);
-        if let Some((_, misfit)) = self.known.get(&table).filter(|(known, _)| *known == definition) {
-            return Ok(misfit.clone());
-        }
-        let misfit = loop {
-            match or_misfit(self.prepare_table(&definition).await) {
-                Ok(prepared) => break prepared.err(),
-                Err(error) => tokio::time::sleep(self.outage.pause(&self.settings.server, error)?).await,
-            }
-        };
-        self.outage.end(&self.settings.server);
-        if let Some(why) = &misfit {
-            tracing::warn!("the changes of {table} become dead letters: {}", why.message);
-        }
-        self.known.insert(table, (definition, misfit.clone()));
-        Ok(misfit)
+    fn note_published(&mut self, newest: Option<Epoch>) {
+        self.parts.retain(|(epoch, _)| epoch.is_none() || *epoch > newest);
     }
 }
 
@@ -103,24 +231,43 @@ impl Sink for Writer {
     }
 
     async fn write(&mut self, batch: Batch) -> Result<Refused> {
-        let (parts, mut refused) = tables::split_texts(batch.rows())?;
-        for Part { definition, indices, .. } in parts {
-            if let Some(why) = self.misfit(definition).await? {
-                refused.extend(indices.into_iter().map(|row| (row, why.clone())));
+        let (pieces, mut refused) = piece::split(batch.rows(), is_replay(&self.context))?;
+        let (rejected, markers) = loop {
+            match self.check(&pieces, batch.rows()).await {
+                Ok(checked) => break checked,
+                Err(error) => tokio::time::sleep(self.outage.pause(&self.settings.server, error)?).await,
             }
-        }
+        };
+        self.outage.end(&self.settings.server);
+        refused.extend(rejected);
         refused.sort_by_key(|(row, _)| *row);
-        self.gathered.push(without(batch.rows(), &refused)?).await?;
+        let mut kept = vec![true; batch.num_rows()];
+        refused.iter().map(|(row, _)| row).chain(&markers).for_each(|row| kept[*row] = false);
+        self.gathered
+            .push(filter_record_batch(batch.rows(), &BooleanArray::from(kept)).map_err(broken)?)
+            .await?;
         Ok(refused)
     }
 
-    async fn prepare(&mut self, _epoch: Epoch) -> Result<Vec<StagedRef>> {
-        self.known.retain(|_, (_, misfit)| misfit.is_none());
-        self.gathered.finish().await
+    async fn prepare(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>> {
+        self.stage().await?;
+        for (table, _) in std::mem::take(&mut self.doubts).iter().filter(|(_, doubt)| doubt.is_err()) {
+            self.known.remove(table);
+        }
+        let mut staged = Vec::new();
+        for (prepared, part) in self.parts.iter_mut().filter(|(prepared, _)| prepared.is_none()) {
+            *prepared = Some(epoch);
+            staged.push(part.clone());
+        }
+        Ok(staged)
     }
 
     fn bytes(&self) -> u64 {
         self.gathered.bytes()
+    }
+
+    fn wants_epoch(&mut self) -> bool {
+        self.parts.iter().filter(|(epoch, _)| epoch.is_none()).count() >= REPEATS
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {

@@ -1,0 +1,86 @@
+//! Detects statements that change a table's rows without sending changes, by their traces in the catalog.
+
+use std::collections::BTreeMap;
+
+use conveyor_model::Result;
+use serde::{Deserialize, Serialize};
+
+use super::Session;
+use crate::catalog::Table;
+use crate::sql::any_of;
+
+/// The versions of the enum labels and composite types that the table `c` uses, at any depth.
+const TYPES: &str = "
+    WITH RECURSIVE used (type) AS (
+        SELECT atttypid FROM pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384
+        UNION SELECT needed FROM used, LATERAL (SELECT * FROM pg_type WHERE oid = type OFFSET 0) t,
+            unnest(ARRAY[typelem, typbasetype] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid)) needed
+        WHERE needed >= 16384)
+    SELECT coalesce(json_object_agg(id, version), '{}') FROM used, LATERAL (
+        SELECT oid, xmin::text::int8 FROM pg_enum WHERE enumtypid = type
+        UNION ALL SELECT oid, hashtext(ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = typrelid AND NOT attisdropped ORDER BY 1)::text)
+        FROM pg_type WHERE oid = type AND typtype = 'c' OFFSET 0) versions (id, version)";
+
+/// Those traces of one table, as a position records them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    /// Its file, which a rewrite or a truncation replaces. `None` after a truncation that the stream has delivered.
+    pub(super) file: Option<u32>,
+    /// By column number: the transaction that last altered it, and a hash of its type.
+    pub(super) columns: BTreeMap<i16, (u32, i32)>,
+    /// The result of [`TYPES`], by object id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    types: BTreeMap<u32, i64>,
+    /// The server's count of its updates and deletes, if those cannot be published.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unsent: Option<u64>,
+}
+
+impl Fingerprint {
+    /// Those of all tables, by object id.
+    pub(super) async fn read(session: &Session<'_>) -> Result<BTreeMap<u32, Self>> {
+        #[derive(Deserialize)]
+        struct Found {
+            oid: u32,
+            fingerprint: Fingerprint,
+        }
+        // Such a table may be copied often, which readers of the copy must not notice.
+        let many =
+            session.many.as_ref().filter(|_| session.has_phases && session.settings.publication.is_none());
+        let keyless =
+            session.tables.iter().filter(|table| many.is_some_and(|many| !many.has_identity(table)));
+        let query = format!(
+            "SELECT c.oid::int8, json_build_object('file', relfilenode::int8, 'types', ({TYPES}),
+                'columns', (SELECT coalesce(json_object_agg(attnum, ARRAY[xmin::text::int8, hashtext(atttypid || ' ' || atttypmod)]), '{{}}')
+                    FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
+                'unsent', (SELECT sum(pg_stat_get_tuples_updated(part) + pg_stat_get_tuples_deleted(part))
+                    FROM (SELECT c.oid UNION SELECT relid::oid FROM pg_partition_tree(c.oid) WHERE relkind = 'p') tree (part)
+                    WHERE c.oid = {})) AS fingerprint
+            FROM pg_class c WHERE c.oid = {}",
+            any_of(keyless.map(|table| table.oid)),
+            any_of(session.tables.iter().map(|table| table.oid))
+        );
+        let found: Vec<Found> = session.connection.records(&query).await?;
+        Ok(found.into_iter().map(|found| (found.oid, found.fingerprint)).collect())
+    }
+
+    /// Why the rows that were delivered may differ from the table's. With merged columns, new columns and types are
+    /// left to `schemaChanges`.
+    pub(super) fn difference(&self, now: &Self, table: &Table, is_merged: bool) -> Option<String> {
+        if self.types.iter().any(|(oid, before)| now.types.get(oid).is_some_and(|now| now != before)) {
+            return Some(
+                "a label of one of its enums was renamed, or a composite type was altered".to_owned(),
+            );
+        }
+        if self.unsent.zip(now.unsent).is_some_and(|(before, now)| before != now) {
+            return Some("it has no replica identity, and rows were updated or deleted".to_owned());
+        }
+        // `VACUUM FULL` changes only the file, and a new default only the column.
+        self.file.filter(|_| self.file != now.file)?;
+        let column = table.replicated().find(|column| {
+            let (before, now) = (self.columns.get(&column.number), now.columns.get(&column.number));
+            before != now && (!is_merged || before.map(|of| of.1) == now.map(|of| of.1))
+        })?;
+        Some(format!("it was rewritten, and its column `{}` was altered", column.name))
+    }
+}

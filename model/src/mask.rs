@@ -1,10 +1,12 @@
 //! A `mask` step that reaches into structs and lists.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef};
 use serde::{Deserialize, Serialize};
 
+use crate::plan::{Node, NodeInput, Plan};
 use crate::secret::SecretRef;
 use crate::step::{MaskColumn, MaskMethod, Op};
 
@@ -89,4 +91,27 @@ pub fn masked_type(method: &MaskMethod, from: &DataType) -> DataType {
         MaskMethod::Redact { .. } if !from.is_string() => from.clone(),
         _ => DataType::Utf8View,
     }
+}
+
+/// Whether one of a node's steps is a `mask`.
+pub fn has_mask(node: &Node) -> bool {
+    node.steps.iter().any(|step| step.op.keyword() == "mask")
+}
+
+/// The names of the edges that may carry values which a `mask` hides: those that lead to one, and branches that bypass it.
+pub fn unmasked_edges(plan: &Plan) -> BTreeSet<String> {
+    let (mut before, mut bypassing) = (BTreeSet::new(), BTreeSet::new());
+    for node in plan.nodes.iter().rev() {
+        if has_mask(node) || plan.outputs(node.id).any(|edge| before.contains(&edge.to)) {
+            before.insert(node.id);
+        }
+    }
+    for node in plan.nodes.iter().filter(|node| !has_mask(node)) {
+        let feeds_mask = matches!(node.input, NodeInput::Source(_)) && before.contains(&node.id);
+        if feeds_mask || plan.inputs(node.id).any(|edge| bypassing.contains(&edge.from)) {
+            bypassing.insert(node.id);
+        }
+    }
+    let edges = plan.edges.iter().filter(|edge| before.contains(&edge.to) || bypassing.contains(&edge.from));
+    edges.map(|edge| edge.name.clone()).collect()
 }

@@ -134,7 +134,7 @@ pub(crate) struct Located<T> {
 }
 
 /// Masks the credentials of URLs in a line, and what may be a key in HTTP URLs, preserving its width.
-fn masked(line: &str) -> String {
+pub fn masked(line: &str) -> String {
     let mut shown = String::with_capacity(line.len());
     let mut rest = line;
     while let Some((before, after)) = rest.split_once("://") {

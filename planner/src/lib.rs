@@ -43,7 +43,7 @@ mod yaml;
 
 pub use accesses::Access;
 pub use compile::{Catalog, Compiled, Options, compile, compile_with};
-pub use diagnostic::{Diagnostic, Severity};
+pub use diagnostic::{Diagnostic, Severity, masked as mask_urls};
 pub use diff::{Action, FieldChange, ObjectChange, ObjectKind, PlanDiff, StateChange, StateVerdict, diff};
 pub use documents::ManifestText;
 pub use edits::edits;

@@ -4,6 +4,7 @@
 mod call;
 mod limits;
 mod operation;
+mod order;
 mod schema;
 mod shortcuts;
 mod types;
@@ -12,10 +13,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_graphql::dynamic::Schema;
-use async_graphql::parser::types::OperationType;
+use async_graphql::parser::types::{ExecutableDocument, OperationDefinition, OperationType};
 use async_graphql::{Pos, ServerError, Variables};
 use axum::extract::State;
-use axum::http::header::ACCEPT;
+use axum::http::header::{ACCEPT, ALLOW};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Redirect, Response};
@@ -30,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use self::call::{Caller, error_of};
 use self::limits::Budget;
 use crate::codes;
-use crate::rest::{CREDENTIALS, EVENT_STREAM, JsonBody, Problem};
+use crate::rest::{CREDENTIALS, EVENT_STREAM, JsonBody, Problem, QueryParams};
 
 /// Time between two results of a subscription.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -41,7 +42,7 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(schema::build);
 /// `/graphql`. `rest` must authorize each request itself.
 pub(crate) fn routes(rest: Router) -> Router {
     let server = Server { rest, running: Arc::new(Semaphore::new(limits::MAX_RUNNING)) };
-    Router::new().route("/graphql", get(Redirect::to("./#/graphql")).post(post)).with_state(server)
+    Router::new().route("/graphql", get(get_query).post(post)).with_state(server)
 }
 
 #[derive(Clone)]
@@ -60,6 +61,16 @@ struct Body {
     variables: Variables,
 }
 
+/// The same in the query string.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Parameters {
+    query: Option<String>,
+    operation_name: Option<String>,
+    /// JSON.
+    variables: Option<String>,
+}
+
 /// A request. A subscription executes it once for each result, which checks the credentials again.
 struct Job {
     server: Server,
@@ -72,6 +83,27 @@ struct Job {
 struct Outcome {
     response: async_graphql::Response,
     is_subscription: bool,
+}
+
+/// Answers a query or a subscription. Without one, it leads to the dashboard's page.
+async fn get_query(
+    server: State<Server>,
+    headers: HeaderMap,
+    QueryParams(given): QueryParams<Parameters>,
+) -> Result<Response, Problem> {
+    let Some(query) = given.query else { return Ok(Redirect::to("./#/graphql").into_response()) };
+    let variables =
+        serde_json::from_str(given.variables.as_deref().filter(|text| !text.is_empty()).unwrap_or("{}"))
+            .map_err(|e| {
+                Problem::bad_request(codes::QUERY_INVALID, format!("`variables` is not a JSON object: {e}"))
+            })?;
+    let body = Body { query, operation_name: given.operation_name, variables };
+    if body.parse().is_ok_and(|all| body.operation(&all).is_some_and(|it| it.ty == OperationType::Mutation)) {
+        let problem =
+            Problem::new(StatusCode::METHOD_NOT_ALLOWED, codes::METHOD_NOT_ALLOWED, "a mutation needs POST");
+        return Ok(([(ALLOW, "POST")], problem).into_response());
+    }
+    Ok(post(server, headers, JsonBody(body)).await)
 }
 
 async fn post(State(server): State<Server>, headers: HeaderMap, JsonBody(body): JsonBody<Body>) -> Response {
@@ -127,7 +159,9 @@ impl Job {
     }
 
     async fn execute(&self) -> Result<Outcome, Box<ServerError>> {
-        let (request, is_subscription) = self.body.parse()?;
+        let document = self.body.parse()?;
+        let operation = self.body.operation(&document);
+        let is_subscription = operation.is_some_and(|it| it.ty == OperationType::Subscription);
         if is_subscription && !self.accepts_events {
             let why = "the results of a subscription are server-sent events";
             let problem = Problem::new(StatusCode::NOT_ACCEPTABLE, codes::GRAPHQL_SUBSCRIPTION, why);
@@ -135,28 +169,33 @@ impl Job {
         }
         let budget = Arc::new(Budget::default());
         let caller = Caller::new(self.server.rest.clone(), self.credentials.clone(), budget.clone());
+        let mut request =
+            async_graphql::Request::new(&self.body.query).variables(self.body.variables.clone());
+        request.operation_name = self.body.operation_name.clone().filter(|name| !name.is_empty());
+        request.set_parsed_query(document.clone());
         let mut results = SCHEMA.execute_stream(request.data(caller));
-        let response = budget.limit(results.next()).await.map_err(request_error)?;
-        Ok(Outcome { response: response.unwrap_or_default(), is_subscription })
+        let mut response = budget.limit(results.next()).await.map_err(request_error)?.unwrap_or_default();
+        if let Some(operation) = operation {
+            order::as_selected(&mut response.data, &[&operation.selection_set.node], &document);
+        }
+        Ok(Outcome { response, is_subscription })
     }
 }
 
 impl Body {
-    /// The request, if it is within the limits, and whether it is a subscription.
-    fn parse(&self) -> Result<(async_graphql::Request, bool), Box<ServerError>> {
+    /// The document, if it is within the limits.
+    fn parse(&self) -> Result<ExecutableDocument, Box<ServerError>> {
         limits::check_text(&self.query, &self.variables).map_err(request_error)?;
         let document = async_graphql::parser::parse_query(&self.query).map_err(ServerError::from)?;
         limits::check_document(&document).map_err(request_error)?;
-        let mut request = async_graphql::Request::new(&self.query).variables(self.variables.clone());
-        request.operation_name = self.operation_name.clone().filter(|name| !name.is_empty());
-        let wanted = request.operation_name.as_deref();
-        let operation = document
-            .operations
-            .iter()
-            .find(|(name, _)| wanted.is_none() || name.map(|n| n.as_str()) == wanted);
-        let is_subscription = operation.is_some_and(|(_, it)| it.node.ty == OperationType::Subscription);
-        request.set_parsed_query(document);
-        Ok((request, is_subscription))
+        Ok(document)
+    }
+
+    /// The operation to execute.
+    fn operation<'a>(&self, document: &'a ExecutableDocument) -> Option<&'a OperationDefinition> {
+        let wanted = self.operation_name.as_deref().filter(|name| !name.is_empty());
+        let mut all = document.operations.iter();
+        all.find(|(name, _)| wanted.is_none() || name.map(|n| n.as_str()) == wanted).map(|(_, it)| &it.node)
     }
 }
 

@@ -11,7 +11,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use conveyor_api::activity::{Figures, LinkActivity, Sample, StageActivity};
+use conveyor_api::activity::{Backlog, Figures, LinkActivity, Sample, StageActivity};
 use conveyor_model::plan::Plan;
 use conveyor_proto::v1;
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,9 @@ const WINDOW: usize = 3;
 const HISTORY: usize = 150;
 /// Samples in a list of pipelines: one minute.
 const RECENT: usize = 30;
+
+/// Samples over which a backlog must grow for the pipeline to count as falling behind: half a minute.
+const GROWING: usize = 15;
 
 /// The newest report of each member, by sidecar.
 pub(crate) type Reports = BTreeMap<String, v1::MemberMetrics>;
@@ -53,6 +56,8 @@ pub(crate) struct Monitor {
     /// The reports of the last [`WINDOW`] samples, oldest first.
     window: VecDeque<Reports>,
     history: VecDeque<Sample>,
+    /// The backlog of the last [`GROWING`] samples, oldest first.
+    backlogs: VecDeque<Backlog>,
     newest: Measured,
 }
 
@@ -74,6 +79,12 @@ impl Monitor {
                     [Some(0.0); 3];
             }
         }
+        push(&mut self.backlogs, self.newest.figures.backlog.unwrap_or_default(), GROWING);
+        if let Some(bottleneck) = &mut self.newest.figures.bottleneck
+            && is_growing(&self.backlogs)
+        {
+            bottleneck.reason.push_str("; the backlog keeps growing [falling-behind]");
+        }
         let Figures { rows_in_per_second, rows_out_per_second, errors_per_second, latency_seconds, .. } =
             self.newest.figures;
         let sample =
@@ -92,6 +103,16 @@ impl Monitor {
             Measured { figures, ..Measured::default() }
         }
     }
+}
+
+/// Whether the lowest backlog has risen from each third of the samples to the next. One burst does not do that.
+fn is_growing(backlogs: &VecDeque<Backlog>) -> bool {
+    let grows = |unit: fn(&Backlog) -> Option<u64>| {
+        let sizes: Vec<u64> = backlogs.iter().filter_map(unit).collect();
+        sizes.len() == GROWING
+            && sizes.chunks(GROWING / 3).map(|third| third.iter().min()).is_sorted_by(|a, b| a < b)
+    };
+    grows(|b| b.records) || grows(|b| b.bytes) || grows(|b| b.files)
 }
 
 fn push<T>(ring: &mut VecDeque<T>, item: T, capacity: usize) {

@@ -84,6 +84,7 @@ impl Host {
                 format!("the plan belongs to the pipeline {}", plan.pipeline),
             ));
         }
+        self.exchange.taps().protect(&plan);
         let mut tasks = BTreeSet::new();
         let mut peers = BTreeMap::new();
         for placed in deploy.tasks {

@@ -663,7 +663,7 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Samples the rows that pass a link in the next two seconds. A fused link, or one that carries dead letters, requires the
+         * Samples the rows that pass a link in the next two seconds. A fused link, or one with dead letters or unmasked values, requires the
          *     dead-letter permission.
          */
         get: operations["tapPipeline"];

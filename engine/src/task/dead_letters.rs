@@ -7,6 +7,8 @@ use arrow::datatypes::SchemaRef;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use conveyor_model::dead_letter::{DeadLetters, DeadRows, Rejected, RowError};
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::mask::has_mask;
+use conveyor_model::plan::Plan;
 use conveyor_model::progress::Report;
 use conveyor_model::{Batch, Epoch, Error, Frame, Result};
 
@@ -74,11 +76,11 @@ impl DeadLetterOutput {
         let Failed { rows, errors } = failed;
         let Some(first) = errors.first() else { return Ok(0) };
         if !self.shared.plan.dlq.enabled {
-            return Err(refuse(step, first, &show(&rows), &rows.origin().get(0)));
+            return Err(refuse(&self.shared.plan, step, first, &show(&rows), &rows.origin().get(0)));
         }
         let event_times = self.event_times(&rows);
         self.count(errors.iter());
-        let sample = format!("{}: {}", first.code, first.message);
+        let sample = without_values(first);
         self.watch(step, records(rows.origin()), &sample);
         self.put(step, DeadRows::Typed { rows, errors }, event_times).await
     }
@@ -91,10 +93,10 @@ impl DeadLetterOutput {
         let Some(first) = rejected.first() else { return Ok(0) };
         if !self.shared.plan.dlq.enabled {
             let text = String::from_utf8_lossy(&first.bytes);
-            return Err(refuse(step, &first.error, &shorten(&text), &first.row));
+            return Err(refuse(&self.shared.plan, step, &first.error, &shorten(&text), &first.row));
         }
         self.count(rejected.iter().map(|r| &r.error));
-        let sample = format!("{}: {}", first.error.code, first.error.message);
+        let sample = without_values(&first.error);
         self.watch(step, rejected.iter().map(|r| record(&r.row)), &sample);
         self.put(step, DeadRows::Raw(rejected), None).await
     }
@@ -171,12 +173,28 @@ impl DeadLetterOutput {
     }
 }
 
-fn refuse(step: &StepInfo, error: &RowError, shown: &str, row: &conveyor_model::RowRef) -> Error {
-    let mut message = format!("a row failed and dead letters are off: {} ({})", error.message, error.code);
-    if let Some(column) = &error.column {
-        message.push_str(&format!(", column {column}"));
+/// An error without its message, which may quote the row. More users may read reasons and logs than dead letters.
+fn without_values(error: &RowError) -> String {
+    match &error.column {
+        Some(column) => format!("{} in column {column}", error.code),
+        None => error.code.to_string(),
     }
-    message.push_str(&format!("; the row: {shown}"));
+}
+
+fn refuse(
+    plan: &Plan,
+    step: &StepInfo,
+    error: &RowError,
+    shown: &str,
+    row: &conveyor_model::RowRef,
+) -> Error {
+    let details = if plan.nodes.iter().any(has_mask) {
+        format!("{}; its values are not shown, because the pipeline has a `mask`", without_values(error))
+    } else {
+        let column = error.column.as_ref().map(|column| format!(", column {column}")).unwrap_or_default();
+        format!("{} ({}){column}; the row: {shown}", error.message, error.code)
+    };
+    let message = format!("a row failed and dead letters are off: {details}");
     Error::bad_input(codes::ROW_FAILED, message)
         .at(&step.name)
         .in_split(&row.split)

@@ -1,6 +1,6 @@
 //! Taps: edges that can be watched, and their viewers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -8,6 +8,8 @@ use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use conveyor_model::credit::cost;
 use conveyor_model::edge::Watchers;
+use conveyor_model::mask::unmasked_edges;
+use conveyor_model::plan::{DEAD_LETTERS, Plan};
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -25,6 +27,7 @@ type Key = (PipelineId, String);
 #[derive(Default)]
 pub struct Taps {
     edges: Mutex<BTreeMap<Key, Weak<EdgeTap>>>,
+    unmasked: Mutex<BTreeMap<PipelineId, BTreeSet<String>>>,
 }
 
 impl Taps {
@@ -50,6 +53,22 @@ impl Taps {
         });
         edges.insert(key, Arc::downgrade(&tap));
         tap
+    }
+
+    /// Requires the dead-letter permission for a plan's edges with unmasked values. Call it before the plan starts.
+    pub fn protect(&self, plan: &Plan) {
+        let (edges, mut all) = (unmasked_edges(plan), self.unmasked.lock());
+        if edges.is_empty() {
+            all.remove(&plan.pipeline);
+        } else {
+            all.insert(plan.pipeline.clone(), edges);
+        }
+    }
+
+    /// Whether watching an edge needs the dead-letter permission.
+    pub(crate) fn is_protected(&self, pipeline: &PipelineId, edge: &str) -> bool {
+        edge.ends_with(DEAD_LETTERS)
+            || self.unmasked.lock().get(pipeline).is_some_and(|all| all.contains(edge))
     }
 
     /// The edge of that name.

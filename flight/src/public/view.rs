@@ -6,7 +6,6 @@ use arrow_array::{RecordBatch, RecordBatchOptions};
 use arrow_flight::{FlightData, FlightDescriptor};
 use arrow_schema::{Schema, SchemaRef};
 use bytes::Bytes;
-use conveyor_model::plan::DEAD_LETTERS;
 use conveyor_model::types::without_views;
 use conveyor_model::{Error, Kind, Result};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -34,7 +33,7 @@ pub trait Filters: Send + Sync {
     fn compile(&self, schema: &SchemaRef, predicate: &str) -> Result<Filter>;
 }
 
-/// A request extension that decides whether the caller may watch an edge that carries dead letters. Without it, all may.
+/// A request extension that decides whether the caller may watch an edge with dead letters or unmasked values. Without it, all may.
 #[derive(Clone)]
 pub struct DeadLetterCheck(pub Arc<dyn Fn() -> Result<(), Status> + Send + Sync>);
 
@@ -64,8 +63,10 @@ pub(crate) async fn view(
     if ticket.len() <= MOST_TICKET
         && let Ok(ask) = serde_json::from_slice::<Ask>(&ticket)
     {
-        allowed.check(&pipeline_of(&ask.pipeline))?;
-        if let Some(DeadLetterCheck(check)) = check.filter(|_| ask.edge.ends_with(DEAD_LETTERS)) {
+        let pipeline = pipeline_of(&ask.pipeline);
+        allowed.check(&pipeline)?;
+        if let Some(DeadLetterCheck(check)) = check.filter(|_| public.taps.is_protected(&pipeline, &ask.edge))
+        {
             check()?;
         }
     }

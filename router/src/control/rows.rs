@@ -2,6 +2,7 @@
 
 use conveyor_api::row_request::{RowOperation, RowRequest};
 use conveyor_model::log::{Phase, PipelineState};
+use conveyor_model::mask::unmasked_edges;
 use conveyor_model::plan::{DEAD_LETTERS, Plan};
 use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result};
 
@@ -35,7 +36,7 @@ impl Control {
         }
     }
 
-    /// Whether a link's rows need the dead-letter permission: it carries dead letters, or is fused and so may precede `mask`.
+    /// Whether a link's rows need the dead-letter permission: it carries dead letters or unmasked values, or is fused.
     ///
     /// # Errors
     /// `unknown-pipeline` or `unknown-link`.
@@ -49,7 +50,8 @@ impl Control {
             .in_pipeline(id)
             .help("the pipeline's `graph` lists the ids of its links"));
         }
-        Ok(link.ends_with(DEAD_LETTERS) || plan.edges.iter().all(|edge| edge.name != link))
+        let is_fused = plan.edges.iter().all(|edge| edge.name != link);
+        Ok(is_fused || link.ends_with(DEAD_LETTERS) || unmasked_edges(&plan).contains(link))
     }
 }
 

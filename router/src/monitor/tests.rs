@@ -104,3 +104,14 @@ fn the_bottleneck_is_where_backpressure_ends() {
     assert!(found([0.1, 0.4, 0.0, 0.2], [0.9, 0.6], None).unwrap().starts_with("3:"));
     assert_eq!(found([0.9, 0.0, 0.0, 0.0], [0.0, 0.0], Some("out")).unwrap(), "3: it waits: no answer");
 }
+
+#[test]
+fn only_a_backlog_that_keeps_growing_is_falling_behind() {
+    let grows = |size: fn(u64) -> u64| {
+        is_growing(
+            &(0..GROWING as u64).map(|n| Backlog { bytes: Some(size(n)), ..Backlog::default() }).collect(),
+        )
+    };
+    assert!(grows(|n| n * 10 + n % 2 * 30));
+    assert!(!grows(|_| 500) && !grows(|n| 500 - n) && !grows(|n| if n < 7 { 0 } else { 500 - n }));
+}

@@ -20,10 +20,11 @@ const CSRF_TOKEN: HeaderName = HeaderName::from_static("x-csrf-token");
 pub(crate) const CREDENTIALS: [HeaderName; 3] = [AUTHORIZATION, COOKIE, CSRF_TOKEN];
 
 /// Requests that need no token: health probes, API documentation and the dashboard's files.
-fn is_public(method: &Method, path: &str) -> bool {
+fn is_public(method: &Method, uri: &Uri) -> bool {
+    let path = uri.path();
     matches!(path, "/healthz" | "/readyz")
         || swagger::has(path)
-        || (is_read(method) && (path == "/graphql" || assets::has(path)))
+        || (is_read(method) && ((path == "/graphql" && uri.query().is_none()) || assets::has(path)))
 }
 
 fn is_read(method: &Method) -> bool {
@@ -70,7 +71,7 @@ pub(super) async fn check(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    if is_public(request.method(), request.uri().path()) {
+    if is_public(request.method(), request.uri()) {
         return Ok(next.run(request).await);
     }
     let (mut request, body) = request.into_parts();

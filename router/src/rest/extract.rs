@@ -94,7 +94,7 @@ impl<S: Send + Sync> FromRequestParts<S> for RouterPath {
 }
 
 /// The query parameters, rejecting unknown ones.
-pub(super) struct QueryParams<T>(pub(super) T);
+pub(crate) struct QueryParams<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = Problem;

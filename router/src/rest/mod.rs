@@ -14,6 +14,7 @@ mod events;
 mod extract;
 mod feeds;
 mod logs;
+mod masked;
 mod metrics;
 pub mod objects;
 mod page;
@@ -51,7 +52,7 @@ use crate::control::Control;
 
 pub(crate) use access::CREDENTIALS;
 pub use conveyor_api::views::{self, Page};
-pub(crate) use extract::JsonBody;
+pub(crate) use extract::{JsonBody, QueryParams};
 pub(crate) use probes::export_metrics;
 pub use problem::{PROBLEM_JSON, Problem};
 pub use proxy::PathPrefix;
@@ -132,7 +133,7 @@ pub fn document() -> utoipa::openapi::OpenApi {
 /// All routes, for [`conveyor_net::serve_http`].
 pub fn router(control: Control, guard: Guard) -> axum::Router {
     let access = from_fn_with_state(session::Sessions::new(control.clone(), guard), access::check);
-    let api = routes_and_document().0.with_state(control);
+    let api = routes_and_document().0.route_layer(from_fn(masked::for_viewers)).with_state(control);
     let for_graphql = api.clone().fallback(not_found).layer(DefaultBodyLimit::max(MAX_REST_BODY));
     let for_graphql = for_graphql.layer(access.clone()).layer(from_fn(timeout_and_headers));
     let compression = CompressionLayer::new().quality(CompressionLevel::Fastest);

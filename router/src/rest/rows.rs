@@ -175,7 +175,7 @@ async fn purge(
     Ok(json(control.rows(&id, RowOperation::Purge { filter, dry_run }).await?))
 }
 
-/// Samples the rows that pass a link in the next two seconds. A fused link, or one that carries dead letters, requires the
+/// Samples the rows that pass a link in the next two seconds. A fused link, or one with dead letters or unmasked values, requires the
 /// dead-letter permission.
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/tap", tag = "repair",
     operation_id = "tapPipeline", params(PipelinePath, TapQuery), security(("bearer" = [])),

@@ -134,3 +134,15 @@ async fn a_subscription_follows_the_status_until_its_token_is_revoked() {
     assert!(next().await.unwrap().starts_with("event: complete\n"));
     assert_eq!(next().await, None);
 }
+
+#[tokio::test]
+async fn fields_keep_their_order_and_queries_work_with_get() {
+    let rest = Rest::new().await;
+    let query = r#"{ a: pipelines { name } ...F c: __typename } fragment F on Query { b: pipeline(name: "?") { name } }"#;
+    let answer = rest.graphql(VIEWER, query).await;
+    assert_eq!(Vec::from_iter(answer["data"].as_object().unwrap().keys()), ["a", "b", "c"]);
+    let path = "/graphql?query=%7B__typename%7D";
+    assert_eq!(rest.ask("GET", path, &[VIEWER], "").await.1, json!({"data": {"__typename": "Query"}}));
+    assert_eq!(rest.ask("GET", path, &[], "").await.0, 401);
+    assert_eq!(rest.ask("GET", &path.replace('=', "=mutation"), &[OPERATOR], "").await.0, 405);
+}

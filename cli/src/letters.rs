@@ -1,19 +1,21 @@
 //! Finds the places of the dead letters that the arguments of `dlq` select.
 
-pub mod lines;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use conveyor_control::letters::History;
+use conveyor_control::node::DataDirectory as _;
+use conveyor_model::connector::Registry;
+use conveyor_model::plan::Plan;
 use conveyor_model::{Epoch, Error, Kind, Life, PipelineId, Result};
-use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::Era;
+use conveyor_store::{DeadLetterReader, Store};
 use parking_lot::Mutex;
 
 pub use conveyor_control::letters::{
     ClusterStorage, ClusterStorage as Lies, Condition, Place, Standings, all_eras, filtered, life_name,
-    of_pipeline,
+    lines, of_pipeline,
 };
 
 use crate::args::{ClusterArgs, DataDir, DlqArgs, Lives, NAMESPACE, pipeline_id};
@@ -73,6 +75,15 @@ pub fn cluster_of(cluster: &ClusterArgs, data: &DataDir) -> Result<Option<Target
 /// # Errors
 /// If the data directory or the pipeline is unknown.
 pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
+    places_with(args, passed, &conveyor_connectors::registry()).await
+}
+
+/// Like [`places`], for pipelines with the sources of `registry`.
+pub(crate) async fn places_with(
+    args: &DlqArgs,
+    passed: &PassedOver,
+    registry: &Registry,
+) -> Result<Vec<Place>> {
     let (namespace, lives) = (args.namespace.clone(), args.life.clone().unwrap_or(Lives::All));
     let of = namespace.as_deref().unwrap_or(NAMESPACE);
     let wanted = args.pipeline.as_ref().map(|name| pipeline_id(name, of));
@@ -87,7 +98,7 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
         return Ok(vec![Place { pipeline: wanted, namespace, lives, reader, own: None }]);
     }
     if let Some(target) = cluster_of(&args.cluster, &args.data)? {
-        return of_cluster(&Client::new(&target)?, wanted, (namespace, &lives), passed).await;
+        return of_cluster(&Client::new(&target)?, wanted, (args, &lives), passed, registry).await;
     }
     let unknown = || {
         Error::bad_input(codes::NO_DATA_DIR, "there is no data directory with a log")
@@ -97,8 +108,8 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
     let mut places = Vec::new();
     for (id, state, plan) in Node::plans(&args.data).await?.ok_or_else(unknown)? {
         if wanted.as_ref().is_none_or(|w| *w == id) {
-            let location = match plan {
-                Ok(plan) => Node::dlq_place(&args.data, &plan)?,
+            let location = match &plan {
+                Ok(plan) => Node::dlq_place(&args.data, plan)?,
                 Err(e) => {
                     let usual = Node::usual_dlq_place(&args.data)?;
                     talk(format_args!(
@@ -107,9 +118,14 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
                     usual
                 }
             };
-            let reader = passed.watch(DeadLetterReader::open_existing(&location)?);
-            let own = Some(Era::own(&Life::from(&state), state.forgotten.unwrap_or(Epoch(0))));
-            let (namespace, lives) = (namespace.clone(), lives.clone());
+            let mut reader = passed.watch(DeadLetterReader::open_existing(&location)?);
+            let own = Era::own(&Life::from(&state), state.forgotten.unwrap_or(Epoch(0)));
+            if let Ok(plan) = &plan {
+                let place = args.data.store_place()?;
+                let store = Store::open_existing(&place)?;
+                reader = History::new(&store, &place, registry).extend(reader, plan, &own).await?;
+            }
+            let (namespace, lives, own) = (namespace.clone(), lives.clone(), Some(own));
             places.push(Place { pipeline: Some(id), namespace, lives, reader, own });
         }
     }
@@ -126,8 +142,9 @@ pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
 async fn of_cluster(
     client: &Client,
     wanted: Option<PipelineId>,
-    (namespace, lives): (Option<String>, &Lives),
+    (args, lives): (&DlqArgs, &Lives),
     passed: &PassedOver,
+    registry: &Registry,
 ) -> Result<Vec<Place>> {
     let only = wanted.is_some();
     let ids = match wanted {
@@ -145,8 +162,31 @@ async fn of_cluster(
         };
         storage.check_dead_letters()?;
         let reader = passed.watch(DeadLetterReader::open_existing(storage.place()?)?);
-        let (namespace, lives, own) = (namespace.clone(), lives.clone(), Some(storage.own()));
+        // The user may have access to `dlq.path` alone.
+        let reader = with_history(reader.clone(), &storage, &args.data, registry).await.unwrap_or_else(|e| {
+            talk(format_args!(
+                "warning: {id}: dead letters from before a reset or an edit of `dlq.path` may be missing: {e}"
+            ));
+            reader
+        });
+        let (namespace, lives, own) = (args.namespace.clone(), lives.clone(), Some(storage.own()));
         places.push(Place { pipeline: Some(id), namespace, lives, reader, own });
     }
     Ok(places)
+}
+
+async fn with_history(
+    reader: DeadLetterReader,
+    storage: &ClusterStorage,
+    data: &DataDir,
+    registry: &Registry,
+) -> Result<DeadLetterReader> {
+    let plan: Plan = serde_json::from_value(storage.plan.clone())
+        .map_err(|e| Error::runtime(codes::ANSWER_STRANGE, "the cluster's plan cannot be read").because(e))?;
+    let place = DataDir { store: Some(storage.store.clone()), ..data.clone() }.store_place()?;
+    let store = Store::open_existing(&place)?;
+    History::new(&store, &place, registry)
+        .of_cluster(Some(storage))
+        .extend(reader, &plan, &storage.own())
+        .await
 }

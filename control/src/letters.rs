@@ -2,6 +2,8 @@
 
 mod condition;
 mod count;
+mod history;
+pub mod lines;
 mod purge;
 pub mod readable;
 mod sql;
@@ -23,6 +25,7 @@ use crate::codes;
 
 pub use self::condition::Condition;
 pub use self::count::{Count, count};
+pub use self::history::History;
 pub use self::purge::Purge;
 pub use self::sql::query;
 pub(crate) use self::sql::run_query;
@@ -87,6 +90,12 @@ pub fn of_pipeline(id: &PipelineId, pipeline: &PipelineId) -> bool {
 pub struct Standings(Vec<(PipelineId, Standing)>);
 
 impl Standings {
+    /// As [`Standing::statuses`], for one of the files that these were made from.
+    pub(crate) fn statuses(&self, file: &DeadLetterFile, letters: &RecordBatch) -> Result<Vec<&'static str>> {
+        let found = self.0.iter().find(|(id, _)| of_pipeline(&file.pipeline, id));
+        found.expect("each file's pipeline has a standing").1.statuses(file, letters)
+    }
+
     /// For each dead letter in a file, whether it awaits replay.
     ///
     /// # Errors

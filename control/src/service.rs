@@ -1,6 +1,7 @@
 //! Answers the routers' requests for rows, on threads of its own and within limits: dead letters, replays and taps.
 
 mod lease;
+mod list;
 mod read;
 mod repair;
 mod table;
@@ -183,7 +184,7 @@ async fn look(components: &RowComponents, request: &RowRequest) -> Result<Vec<u8
     Ok(match &request.operation {
         RowOperation::Groups => json(read::groups(&places().await?).await?),
         RowOperation::List { filter, all, limit } => {
-            json(read::newest(&places().await?, filter, *all, *limit).await?)
+            json(list::newest(&places().await?, filter, *all, *limit).await?)
         }
         RowOperation::Query(sql) => json(read::query(places().await?, sql).await?),
         RowOperation::Replay { body, .. } => json(repair::check_replay(components, request, body).await?),

@@ -326,6 +326,8 @@ impl Builder<'_> {
         chain.measure(steps, &self.metrics.meters(id)[before..]);
         let state = self.components.state.as_ref();
         let runs = self.restored.give(&mut chain, (id.subtask, node.parallelism), state).await?;
+        crate::replayed::merge(&mut chain, state, &self.plan().pipeline, |step| !self.restored.has(step))
+            .await?;
         Ok((chain, runs))
     }
 

@@ -24,6 +24,7 @@ pub mod operators;
 pub mod partition;
 mod publish;
 mod remote;
+mod replayed;
 mod restore;
 mod run;
 mod runtime;

@@ -160,6 +160,19 @@ pub trait Operator: Send {
         Ok(())
     }
 
+    /// The number of replays whose state it has merged, which it checkpoints; `None` if it merges none.
+    fn merged_replays(&mut self) -> Option<&mut u64> {
+        None
+    }
+
+    /// Merges a part of the state that the same step has saved in a replay of dead letters. Must be idempotent.
+    ///
+    /// # Errors
+    /// If the state cannot be stored.
+    fn merge_replay(&mut self, _part: &[u8]) -> Result<()> {
+        Ok(())
+    }
+
     /// Marks the restored state as clean: its parts stay in use, so only later changes need saving.
     fn mark_clean(&mut self) {
         #[allow(deprecated, reason = "operators may implement either name")]

@@ -190,6 +190,11 @@ impl StartState {
         Ok(())
     }
 
+    /// Whether there is state for a step.
+    pub(crate) fn has(&self, step: &str) -> bool {
+        self.states.get(step).is_some_and(|saved| !saved.is_empty())
+    }
+
     /// Progress of all splits of a source node.
     pub(crate) fn positions(&self, node: &str) -> Positions {
         self.positions.get(node).cloned().unwrap_or_default()
@@ -227,6 +232,9 @@ impl StartState {
             if let Some(own) = own {
                 operator.mark_clean();
                 runs.insert(step.id.to_string(), own.runs());
+            } else if all.iter().all(|seed| seed.of == 0) {
+                // A replay saves only what it adds, for the pipeline to merge. It reads no rows after a restart.
+                operator.mark_clean();
             }
             operator.on_restored().map_err(|e| e.at(&step.name))?;
         }

@@ -1,10 +1,15 @@
 //! Storage of operator state as objects.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{Incarnation, PipelineId, Result, TaskId};
+
+/// The objects with the state that a replay of dead letters has added, by step id.
+pub type ReplayState = BTreeMap<String, Vec<StateRef>>;
 
 /// Reference to an uploaded snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,4 +60,12 @@ pub trait StateStore: Send + Sync {
     /// # Errors
     /// `Corrupt` if they differ.
     async fn get(&self, reference: &StateRef) -> Result<Bytes>;
+
+    /// What a finished replay has added to a pipeline's state. Replays are numbered from 0, without gaps.
+    ///
+    /// # Errors
+    /// If the store is unavailable, or the record is damaged.
+    async fn replay_state(&self, _pipeline: &PipelineId, _number: u64) -> Result<Option<ReplayState>> {
+        Ok(None)
+    }
 }

@@ -5,6 +5,8 @@
 //! pipelines/<namespace>/<name>/starts/<incarnation>.json
 //! pipelines/<namespace>/<name>/sites/<incarnation>/<member>.json
 //! pipelines/<namespace>/<name>/repairs/<number>.json
+//! pipelines/<namespace>/<name>/replayed/<number>.json
+//! pipelines/<namespace>/<name>/failures/<epoch>-<sha256>-<writer>
 //! pipelines/<namespace>/<name>/plans/<sha256>.json
 //! pipelines/<namespace>/<name>/versions/<version>-<time>.json
 //! pipelines/<namespace>/<name>/manifests/<epoch>-<incarnation>.json
@@ -175,6 +177,26 @@ pub(crate) fn repair(id: &PipelineId, number: u64) -> String {
 pub(crate) fn repair_number(key: &str) -> Option<u64> {
     let (_, name) = key.rsplit_once("/repairs/")?;
     name.strip_suffix(".json").filter(|digits| digits.len() == 20)?.parse().ok()
+}
+
+/// The record of the state that a replay has added.
+pub(crate) fn replay_state(id: &PipelineId, number: u64) -> String {
+    format!("{}/replayed/{number:020}.json", pipeline(id))
+}
+
+/// Folder of the markers of plans under which rows have failed.
+pub(crate) fn failures(id: &PipelineId) -> String {
+    format!("{}/failures/", pipeline(id))
+}
+
+/// The marker of a plan of `writer`, which is the pipeline or one of its replays, after the reset at `since`.
+pub(crate) fn failure(id: &PipelineId, since: Epoch, sha256: &str, writer: &str) -> String {
+    format!("{}{:020}-{sha256}-{}", failures(id), since.0, part(writer))
+}
+
+pub(crate) fn parse_failure(key: &str) -> Option<(Epoch, &str, String)> {
+    let mut parts = key.rsplit('/').next()?.splitn(3, '-');
+    Some((Epoch(parts.next()?.parse().ok()?), parts.next()?, decode(parts.next()?)))
 }
 
 /// A plan, named by the hash of its bytes.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::Plan;
-use conveyor_model::state::{StateRef, StateStore};
+use conveyor_model::state::{ReplayState, StateRef, StateStore};
 use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result, TaskId, nested};
 use conveyor_objects::Place;
 use serde::de::DeserializeOwned;
@@ -218,6 +218,7 @@ impl Store {
 #[async_trait]
 impl Manifests for Store {
     async fn write(&self, manifest: &Manifest) -> Result<ManifestRef> {
+        self.mark_failures(manifest).await.map_err(|e| e.in_pipeline(&manifest.pipeline))?;
         let bytes = to_json("manifest", manifest)?;
         let sha256 = sha256(&bytes);
         let key = paths::manifest(&manifest.pipeline, manifest.epoch, manifest.incarnation);
@@ -245,6 +246,7 @@ impl Manifests for Store {
     }
 
     async fn hold(&self, pipeline: &PipelineId, by: &Holder) -> Result<Holder> {
+        self.mark_earlier_failures(pipeline).await.map_err(|e| e.in_pipeline(pipeline))?;
         holder::hold(self, pipeline, by).await.map_err(|e| e.in_pipeline(pipeline))
     }
 
@@ -279,6 +281,10 @@ impl StateStore for Store {
         rows: Bytes,
     ) -> Result<StateRef> {
         self.upload(pipeline, (incarnation, task, step), crc32(&rows), rows).await
+    }
+
+    async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {
+        self.read_replay_state(pipeline, number).await
     }
 
     async fn get(&self, reference: &StateRef) -> Result<Bytes> {

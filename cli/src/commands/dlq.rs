@@ -15,7 +15,7 @@ use futures::StreamExt;
 use crate::args::{DlqArgs, DlqCommand, Format, Global};
 use crate::codes;
 use crate::letters::lines::Lines;
-use crate::letters::{PassedOver, places};
+use crate::letters::{PassedOver, places_with};
 use crate::manifests::Failure;
 use crate::output::{self, Rows, talk};
 use crate::replay::LetterChoice;
@@ -30,10 +30,12 @@ const QUERY_MEMORY: usize = 256 << 20;
 /// Runs a `dlq` subcommand.
 pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registry) -> Result<(), Failure> {
     match command {
-        DlqCommand::Ls(args) => Ok(ls::run(&args).await?),
-        DlqCommand::Show { dlq, filter, all, limit } => Ok(show(&dlq, filter.as_deref(), all, limit).await?),
-        DlqCommand::Query { sql, dlq } => Ok(query(&dlq, &sql).await?),
-        DlqCommand::Purge { dlq, filter, yes } => Ok(purge(&dlq, filter.as_deref(), yes).await?),
+        DlqCommand::Ls(args) => Ok(ls::run(&args, registry).await?),
+        DlqCommand::Show { dlq, filter, all, limit } => {
+            Ok(show(&dlq, registry, filter.as_deref(), all, limit).await?)
+        }
+        DlqCommand::Query { sql, dlq } => Ok(query(&dlq, registry, &sql).await?),
+        DlqCommand::Purge { dlq, filter, yes } => Ok(purge(&dlq, registry, filter.as_deref(), yes).await?),
         DlqCommand::Replay { files, data, cluster, life, filter, from, apart, dry_run } => {
             let corrections = from.as_deref().map(Corrections::read).transpose()?;
             let wanted =
@@ -43,7 +45,13 @@ pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registr
     }
 }
 
-async fn show(args: &DlqArgs, filter: Option<&str>, all: bool, limit: Option<usize>) -> Result<()> {
+async fn show(
+    args: &DlqArgs,
+    registry: &Registry,
+    filter: Option<&str>,
+    all: bool,
+    limit: Option<usize>,
+) -> Result<()> {
     let condition = Condition::new(filter)?;
     let most = limit.unwrap_or(if args.output == Format::Text { DEFAULT_LIMIT } else { usize::MAX });
     let (mut shown, mut lines, passed) = (Rows::new(args.output), Lines::default(), PassedOver::default());
@@ -53,7 +61,8 @@ async fn show(args: &DlqArgs, filter: Option<&str>, all: bool, limit: Option<usi
         }
         _ => shown.write(&picked),
     };
-    let more = letters::select(&places(args, &passed).await?, &condition, all, most, print).await?;
+    let more =
+        letters::select(&places_with(args, &passed, registry).await?, &condition, all, most, print).await?;
     if args.output != Format::Text {
         shown.finish(RecordBatch::new_empty(schema::schema()))?;
     }
@@ -118,9 +127,10 @@ fn strip_header_lines(mut raw: &[u8]) -> &[u8] {
     raw
 }
 
-async fn query(args: &DlqArgs, sql: &str) -> Result<()> {
+async fn query(args: &DlqArgs, registry: &Registry, sql: &str) -> Result<()> {
     let passed = PassedOver::default();
-    let (found, mut batches) = letters::query(places(args, &passed).await?, sql, QUERY_MEMORY).await?;
+    let (found, mut batches) =
+        letters::query(places_with(args, &passed, registry).await?, sql, QUERY_MEMORY).await?;
     let mut shown = Rows::new(args.output);
     while let Some(batch) = batches.next().await.transpose()? {
         shown.write(&batch)?;
@@ -129,10 +139,10 @@ async fn query(args: &DlqArgs, sql: &str) -> Result<()> {
     passed.end()
 }
 
-async fn purge(args: &DlqArgs, filter: Option<&str>, yes: bool) -> Result<()> {
+async fn purge(args: &DlqArgs, registry: &Registry, filter: Option<&str>, yes: bool) -> Result<()> {
     let condition = Condition::new(filter)?;
     let passed = PassedOver::default();
-    let places = places(args, &passed).await?;
+    let places = places_with(args, &passed, registry).await?;
     let purge = Purge::find(&places, &condition).await?;
     let found = purge.rows;
     if found == 0 {

@@ -41,8 +41,11 @@ impl<'a> Purge<'a> {
     pub async fn run(&self) -> Result<()> {
         for (place, file) in &self.files {
             // Read once more, so that only one file is in memory at a time.
-            let (_, keep) = partition(place, file, self.condition).await?;
-            place.reader.purge_except(file, &keep).await?;
+            let (gone, keep) = partition(place, file, self.condition).await?;
+            // A file that was damaged meanwhile has no rows to keep either.
+            if gone > 0 {
+                place.reader.purge_except(file, &keep).await?;
+            }
         }
         Ok(())
     }

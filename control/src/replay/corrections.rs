@@ -7,9 +7,12 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringViewArray};
 use arrow::datatypes::DataType;
+use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
-use conveyor_store::dlq::schema::{ATTEMPTS, OPERATOR_ID, POSITION, RAW, ROW_INDEX, ROW_JSON, SOURCE, SPLIT};
-use conveyor_store::dlq::{LetterId, LetterKey, retype};
+use conveyor_store::dlq::schema::{
+    ATTEMPTS, CODE, OPERATOR_ID, POSITION, RAW, ROW_INDEX, ROW_JSON, SOURCE, SPLIT,
+};
+use conveyor_store::dlq::{LetterId, LetterKey, inexact_column, quote_long_numbers, retype};
 use serde_json::Value;
 
 use crate::codes;
@@ -49,7 +52,7 @@ impl Corrections {
         };
         let text = std::fs::read_to_string(path)
             .map_err(|e| wrong("the corrected dead letters cannot be read".to_owned()).because(e))?;
-        let letters: Vec<Value> = serde_json::Deserializer::from_str(&text)
+        let letters: Vec<Value> = serde_json::Deserializer::from_str(&quote_long_numbers(&text))
             .into_iter::<Value>()
             .collect::<Result<Vec<_>, _>>()
             .map_err(|e| {
@@ -155,30 +158,46 @@ impl Corrections {
         let fixed = RecordBatch::try_new(schema.clone(), columns.collect()).map_err(|e| {
             Error::runtime(codes::CORRECTION_UNFIT, "corrected dead letters cannot be stored").because(e)
         })?;
+        // One by one, so that the error can name the row that does not fit.
         for row in 0..fixed.num_rows() {
-            // One by one, so that the error can name the row that does not fit.
-            let number = corrected(row).map_or(0, |c| c.number);
-            let unfit = |what: String| Error::bad_input(codes::CORRECTION_UNFIT, what).in_split(&self.place);
-            let is_blank = |all: &BinaryArray| all.is_valid(row) && all.value(row).trim_ascii().is_empty();
-            if is_blank(&records) && !is_blank(raw) {
+            let before = raw.is_valid(row).then(|| raw.value(row));
+            self.check(&fixed.slice(row, 1), before, corrected(row).map_or(0, |c| c.number))?;
+        }
+        Ok(fixed)
+    }
+
+    /// Checks that one corrected dead letter would be replayed as it is written. `before` is its original record.
+    fn check(&self, letter: &RecordBatch, before: Option<&[u8]>, number: usize) -> Result<()> {
+        let unfit = |what: String| Error::bad_input(codes::CORRECTION_UNFIT, what).in_split(&self.place);
+        if let Some(before) = before {
+            let record = letter[RAW].as_binary::<i32>().value(0);
+            if record.trim_ascii().is_empty() && !before.trim_ascii().is_empty() {
                 return Err(unfit(format!("the corrected record of dead letter {number} is empty"))
                     .help("to discard a dead letter, purge it"));
             }
-            let read = retype(&fixed.slice(row, 1)).map_err(|e| {
-                unfit(format!("the row of dead letter {number} no longer matches the types of its columns"))
-                    .because(e.cause_text().unwrap_or_else(|| e.message().to_owned()))
-                    .help("give one JSON object; `row_schema` gives the type of each column")
-            })?;
-            let Some(read) = read else { continue };
-            let object = serde_json::from_str(typed.value(row)).unwrap_or_default();
-            if let Some(name) = unknown_key(&object, &DataType::Struct(read.schema().fields().clone())) {
-                return Err(unfit(format!(
-                    "the row of dead letter {number} has no column `{name}`, so that value would be lost"
-                ))
-                .help("`row_schema` lists its columns"));
+            if record == before && letter[CODE].as_string_view().value(0) == codes::RECORD_TOO_LONG {
+                return Err(unfit(format!("dead letter {number} has only the beginning of its record"))
+                    .help("set `raw` to the whole record, or leave this dead letter out"));
             }
         }
-        Ok(fixed)
+        let read = retype(letter).map_err(|e| {
+            unfit(format!("the row of dead letter {number} no longer matches the types of its columns"))
+                .because(e.cause_text().unwrap_or_else(|| e.message().to_owned()))
+                .help("give one JSON object; `row_schema` gives the type of each column")
+        })?;
+        let Some(read) = read else { return Ok(()) };
+        let text = letter[ROW_JSON].as_string_view().value(0);
+        let object = serde_json::from_str(text).unwrap_or_default();
+        if let Some(name) = unknown_key(&object, &DataType::Struct(read.schema().fields().clone())) {
+            return Err(unfit(format!(
+                "the row of dead letter {number} has no column `{name}`, so that value would be lost"
+            ))
+            .help("`row_schema` lists its columns"));
+        }
+        let Some(name) = inexact_column(text, &read)? else { return Ok(()) };
+        let kind = type_name(read[name.as_str()].data_type());
+        Err(unfit(format!("the value of `{name}` in dead letter {number} does not fit its type, {kind}"))
+            .help("give a value that the type holds exactly"))
     }
 }
 

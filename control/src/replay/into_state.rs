@@ -6,7 +6,8 @@ use conveyor_engine::carries_dead_letters;
 use conveyor_model::Error;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeOutput, Plan};
-use conveyor_model::step::Step;
+use conveyor_model::step::{Op, Step};
+use conveyor_model::windows::{Aggregate, Emit, Top};
 
 use crate::codes;
 
@@ -15,18 +16,24 @@ pub(super) fn refusal(replay: &Plan, operator: &str, apart: bool, registry: &Reg
     let steps = || replay.nodes.iter().flat_map(|node| &node.steps);
     let step = steps().find(|step| step.is_join()).or_else(|| steps().find(|step| step.folds_rows()))?;
     let otherwise = "correct the input and read it again with `--reset`, or purge these dead letters";
-    let (step, help) = match keyed_sink(replay, registry) {
+    let (step, help) = match (keyed_sink(replay, registry), steps().find(|step| emits_updates(step))) {
         _ if step.is_join() => {
             (step, format!("`--apart` cannot pass a join, which needs its other input: {otherwise}"))
         }
-        Some((step, sink)) => (
+        (Some((step, sink)), _) => (
             step,
             format!(
                 "with `--apart` their results would replace complete ones in the sink `{sink}`, which has keys: {otherwise}"
             ),
         ),
-        None if apart => return None,
-        None => (
+        (_, Some(step)) => (
+            step,
+            format!(
+                "with `--apart` their results would replace complete ones, because of `emit: updates`: {otherwise}"
+            ),
+        ),
+        _ if apart => return None,
+        _ => (
             step,
             format!(
                 "`--apart` groups them among themselves, and writes further rows for the same keys and windows; or {otherwise}"
@@ -39,6 +46,14 @@ pub(super) fn refusal(replay: &Plan, operator: &str, apart: bool, registry: &Reg
         step.name
     );
     Some(Error::bad_input(codes::REPLAY_INTO_STATE, why).help(help))
+}
+
+/// Whether each result of a step replaces the earlier one of its key.
+fn emits_updates(step: &Step) -> bool {
+    let Op::Extension(extension) = &step.op else { return false };
+    let aggregate = extension.settings::<Aggregate>().map(|step| step.grouping);
+    let grouping = aggregate.or_else(|_| extension.settings::<Top>().map(|step| step.grouping));
+    grouping.is_ok_and(|grouping| grouping.emit == Emit::Updates)
 }
 
 /// A step that groups rows, and a sink with keys that gets its results.

@@ -1,15 +1,15 @@
 //! Selects the dead letters of a replay and finds where they re-enter; `work` runs the job that replays them.
 
 mod seed;
+mod select;
 mod work;
 
-use std::collections::btree_map::Entry as Place;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
-use arrow::datatypes::{Int64Type, SchemaRef};
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
 use conveyor_api::Client;
 use conveyor_engine::{Metrics, Summary};
 use conveyor_model::connector::Registry;
@@ -18,16 +18,15 @@ use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
-use conveyor_store::dlq::{DeadLetterFile, Era, LetterKey, retype, schema};
+use conveyor_store::dlq::{DeadLetterFile, Era, LetterKey, retype};
 use futures::future::BoxFuture;
 
 use super::corrections::Corrections;
 use super::into_state;
 use super::letters_file::Writer;
 use super::plan::{Entry, derive};
-use super::source::origins;
 use crate::codes;
-use crate::letters::{Condition, Lives, all_eras, filtered, of_pipeline};
+use crate::letters::{ClusterStorage, Condition, History, Lives, all_eras};
 use crate::node::Node;
 
 /// A replay of one pipeline's dead letters: each goes through the failed step again and into the same sinks, at most once.
@@ -42,7 +41,7 @@ pub struct Replay<'a> {
     pub registry: &'a Registry,
     /// Where stateful steps get their state from.
     pub checkpoint: Checkpoint<'a>,
-    /// The pipeline's own dead letters. Those from before a reset have since failed again, or been output.
+    /// The pipeline's own dead letters since its last reset.
     pub own: Vec<Era>,
 }
 
@@ -155,11 +154,15 @@ impl Replay<'_> {
     /// # Errors
     /// If dead letters do not fit the plan or another replay has them, or the job fails. A rerun recovers.
     pub async fn run(&self, condition: &Condition, wanted: &LetterChoice<'_>) -> Result<()> {
-        let reader = DeadLetterReader::open_existing(self.node.letters_place(self.plan)?)?;
+        let reader = self.reader(self.plan).await?;
         // A replay that cannot be ended is reported last, and does not block the others.
         let mut stuck = if wanted.dry_run { None } else { self.recover_interrupted(&reader).await? };
         let mut found = 0;
-        for era in self.eras(&reader, wanted.life).await? {
+        let mut eras = reader.kept_eras();
+        eras.retain(|era| wanted.life.is_none_or(|lives| lives.mean(&era.life)));
+        eras.sort_by_key(|era| era.since);
+        eras.extend(self.eras(&reader, wanted.life).await?);
+        for era in eras {
             for ((operator, raw), group) in self.select(&reader, &era, condition, wanted).await? {
                 let rows = group.rows;
                 found += rows;
@@ -233,70 +236,16 @@ impl Replay<'_> {
         Ok(meant)
     }
 
-    /// An era's dead letters that match the condition and have failed since their last replay, by step.
-    async fn select(
-        &self,
-        reader: &DeadLetterReader,
-        era: &Era,
-        condition: &Condition,
-        wanted: &LetterChoice<'_>,
-    ) -> Result<Groups> {
-        let of = &self.plan.pipeline;
-        // In this order, a replay that ends concurrently appears in one of the two.
-        let claimed = reader.claimed(of, "", era).await?;
-        let replayed = reader.replayed(of, era).await?;
-        let limit = i64::from(self.plan.dlq.max_retries);
-        let (mut groups, mut taken, mut spent, mut results) = (Groups::new(), BTreeSet::new(), 0, 0);
-        let mut files = reader.files(None).await?;
-        files.retain(|file| of_pipeline(&file.pipeline, of));
-        if files.iter().any(|f| f.pipeline == *of && f.life == era.life && f.epoch <= era.since) {
-            self.observer.notice(format_args!(
-                "{of}: dead letters from before the last reset are skipped, because their rows have been read \
-                 again since"
-            ));
-        }
-        files.retain(|file| replayed.is_about(file, of, era));
-        for file in files {
-            for batch in reader.read(&file).await? {
-                let attempts =
-                    batch.column_by_name(schema::ATTEMPTS).and_then(|c| c.as_primitive_opt::<Int64Type>());
-                let Some(attempts) = attempts else {
-                    return Err(Error::runtime(codes::DEAD_LETTER_COLUMN, "dead letters without `attempts`")
-                        .in_split(&file.key));
-                };
-                let ids = LetterKey::of(&batch)?;
-                let mut open = |row: usize| -> Result<bool> {
-                    let tried = attempts.value(row);
-                    if !wanted.names(&ids[row]) || !replayed.is_open(&ids[row], tried)? {
-                        return Ok(false);
-                    }
-                    // A corrected dead letter is retried regardless of the limit.
-                    if tried > limit && wanted.corrections.is_none() {
-                        spent += 1;
-                        return Ok(false);
-                    }
-                    let by = claimed.by(&ids[row])?;
-                    taken.extend(by);
-                    Ok(by.is_none_or(|by| self.would_finish(by, wanted)))
-                };
-                let picks = condition.mask_in_time(&batch)?;
-                let mask =
-                    picks.values().iter().enumerate().map(|(row, picked)| Ok(Some(picked && open(row)?)));
-                let mask = mask.collect::<Result<BooleanArray>>()?;
-                let picked = self.without_results(&file.operator, filtered(&batch, &mask)?)?;
-                results += mask.true_count() - picked.num_rows();
-                if picked.num_rows() > 0 {
-                    let raw = picked.column_by_name(schema::ROW_JSON).is_none_or(|c| c.is_null(0));
-                    let group = match groups.entry((file.operator.clone(), raw)) {
-                        Place::Occupied(known) => known.into_mut(),
-                        Place::Vacant(new) => new.insert(self.group(&file.operator, raw, era, wanted)?),
-                    };
-                    group.add(&wanted.corrected(picked)?)?;
-                }
-            }
-        }
-        self.report_skipped(spent, results, &taken, wanted);
-        Ok(groups)
+    /// All of the pipeline's dead letters, starting from the location of `plan`.
+    async fn reader(&self, plan: &Plan) -> Result<DeadLetterReader> {
+        let cluster = match &self.checkpoint {
+            Checkpoint::Latest(client) => Some(ClusterStorage::of(client, &self.plan.pipeline).await?),
+            Checkpoint::Fixed(_) => None,
+        };
+        let current = Plan { dlq: plan.dlq.clone(), ..self.plan.clone() };
+        let reader = DeadLetterReader::open_existing(self.node.letters_place(plan)?)?;
+        let history = History::new(&self.node.store, &self.node.place, self.registry);
+        history.of_cluster(cluster.as_ref()).extend(reader, &current, &self.own).await
     }
 
     /// An empty group for the dead letters of a step.
@@ -312,48 +261,6 @@ impl Replay<'_> {
     /// The plan of a replay, for checks.
     fn plan_from(&self, entry: &Entry) -> Result<Plan> {
         derive(self.plan, entry, self.plan.pipeline.clone(), String::new(), self.registry)
-    }
-
-    /// Leaves out the letters that are results of the step that failed them, such as sums that do not fit.
-    fn without_results(&self, operator: &str, letters: RecordBatch) -> Result<RecordBatch> {
-        let mut steps = self.plan.nodes.iter().flat_map(|node| &node.steps);
-        let Some(step) = steps.find(|step| step.id == operator && step.folds_rows()) else {
-            return Ok(letters);
-        };
-        let is_input = origins(&letters)?
-            .into_iter()
-            .map(|row| Some(row.source.split(REPLAY).next() != Some(&step.name)));
-        filtered(&letters, &is_input.collect())
-    }
-
-    /// Reports dead letters not replayed: `spent` failed too often, `results` are no input, others are `taken` by these replays.
-    fn report_skipped(&self, spent: u64, results: usize, taken: &BTreeSet<&str>, wanted: &LetterChoice<'_>) {
-        let (of, limit) = (&self.plan.pipeline, self.plan.dlq.max_retries);
-        if spent > 0 {
-            let with = if self.node.served.is_some() { "corrections" } else { "--from" };
-            self.observer.notice(format_args!(
-                "{of}: {spent} dead letters are skipped, because they have failed more than `dlq.maxRetries` \
-                 ({limit}) times: correct them and replay them with `{with}`, or raise the limit"
-            ));
-        }
-        if results > 0 {
-            self.observer.notice(format_args!(
-                "{of}: {results} dead letters are skipped, because they are results of their step and not its input"
-            ));
-        }
-        for replay in taken {
-            let what = if self.would_finish(replay, wanted) {
-                "are counted, but those that it has committed will not re-enter".to_owned()
-            } else {
-                format!("are skipped; if it was interrupted, {}", how_to_finish(replay))
-            };
-            self.observer.notice(format_args!("{of}: the dead letters claimed by {replay} {what}"));
-        }
-    }
-
-    /// Whether this is the dry run of a replay that would first finish the one of this name.
-    fn would_finish(&self, replay: &str, wanted: &LetterChoice<'_>) -> bool {
-        wanted.dry_run && self.node.served.is_some() && is_served(replay)
     }
 
     /// Rejects a server's replay into output that the pipeline has yet to assemble, which could replace the replayed rows.

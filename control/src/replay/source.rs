@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
-use arrow::datatypes::{Int64Type, SchemaRef};
+use arrow::datatypes::{Field, Int64Type, SchemaRef};
 use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
@@ -221,20 +221,7 @@ impl Letters {
         for field in self.schema.fields() {
             let column = match was.column_by_name(field.name()) {
                 Some(column) if column.data_type() == field.data_type() => column.clone(),
-                Some(column) => {
-                    let cast = conveyor_expr::cast(column, field.data_type(), field.name());
-                    if let Some((row, error)) = cast.failures.first() {
-                        let why = format!(
-                            "a dead letter's column `{}` no longer fits: {}",
-                            field.name(),
-                            error.message
-                        );
-                        return Err(Error::bad_input(codes::REPLAY_TYPE, why)
-                            .in_split(&rows[*row].split)
-                            .at_position(rows[*row].position));
-                    }
-                    cast.values
-                }
+                Some(column) => cast_exactly(column, field, rows)?,
                 None => {
                     let why = format!("the dead letters do not have the column `{}`", field.name());
                     return Err(Error::bad_input(codes::REPLAY_COLUMNS, why).in_split(&self.file));
@@ -277,6 +264,27 @@ impl Letters {
         let picked = UInt32Array::from(picked);
         Ok((Batch::new(batch, origin(rows).take(picked.values())), rejected))
     }
+}
+
+/// Converts a column whose type has changed since its rows failed. `CAST` alone would cut off fractions and times of day.
+fn cast_exactly(column: &ArrayRef, field: &Field, rows: &[RowRef]) -> Result<ArrayRef> {
+    let (name, from, to) = (field.name(), column.data_type(), field.data_type());
+    let cast = conveyor_expr::cast(column, to, name);
+    let mut unfit = cast.failures.first().map(|(row, error)| (*row, error.message.to_string()));
+    if unfit.is_none() && from.is_primitive() && to.is_primitive() && !to.is_floating() {
+        let back = conveyor_expr::cast(&cast.values, from, name).values;
+        let changed =
+            (0..column.len()).find(|&row| back.slice(row, 1).to_data() != column.slice(row, 1).to_data());
+        unfit = changed.map(|row| (row, "its new type would change the value".to_owned()));
+    }
+    let Some((row, why)) = unfit else { return Ok(cast.values) };
+    Err(Error::bad_input(
+        codes::REPLAY_TYPE,
+        format!("a dead letter's column `{name}` no longer fits: {why}"),
+    )
+    .in_split(&rows[row].split)
+    .at_position(rows[row].position)
+    .help("correct that value, or leave the row out with a condition"))
 }
 
 /// The origins of the dead letters' rows.

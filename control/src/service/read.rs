@@ -1,24 +1,19 @@
-//! The operations that only read: groups, the newest dead letters, SQL, taps.
+//! The operations that only read: groups, SQL, taps.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use arrow::array::{AsArray, RecordBatch};
-use arrow::datatypes::TimestampMicrosecondType;
 use conveyor_api::row_request::{MAX_ROWS, RowRequest};
-use conveyor_api::rows::{DeadLetterFilter, DeadLetterGroup, DeadLetterGroups, Rows};
+use conveyor_api::rows::{DeadLetterGroup, DeadLetterGroups, Rows};
 use conveyor_model::{Error, Kind, Life, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
-use conveyor_store::dlq::{Era, schema};
+use conveyor_store::dlq::Era;
 use futures::TryStreamExt as _;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::RowComponents;
-use super::table::{self, MAX_BYTES, Table};
+use super::table::Table;
 use crate::codes;
-use crate::letters::{self, Condition, Count, Lives, Place, filtered};
+use crate::letters::{self, Count, History, Lives, Place};
 
 /// Memory for the sorts and groups of a query.
 const QUERY_BYTES: usize = 128 << 20;
@@ -30,10 +25,17 @@ pub(super) fn own_eras(request: &RowRequest) -> Vec<Era> {
     Era::own(&Life { id: request.life.clone(), began: request.life_began }, request.forgotten)
 }
 
+/// A reader of all locations of the pipeline's dead letters.
+pub(super) async fn reader(components: &RowComponents, request: &RowRequest) -> Result<DeadLetterReader> {
+    let RowComponents { store, place, registry, .. } = components;
+    let plan = store.get_plan(&request.plan).await?;
+    let reader = DeadLetterReader::open_existing(conveyor_store::dlq::place(place, &plan)?)?;
+    History::new(store, place, registry).extend(reader, &plan, &own_eras(request)).await
+}
+
 /// The pipeline's dead letters, without those of a namesake in another log.
 pub(super) async fn places(components: &RowComponents, request: &RowRequest) -> Result<Vec<Place>> {
-    let plan = components.store.get_plan(&request.plan).await?;
-    let reader = DeadLetterReader::open_existing(conveyor_store::dlq::place(&components.place, &plan)?)?;
+    let reader = reader(components, request).await?;
     let own = own_eras(request);
     let place = |era: &Era| Place {
         pipeline: Some(request.pipeline.clone()),
@@ -59,78 +61,6 @@ pub(super) async fn groups(places: &[Place]) -> Result<DeadLetterGroups> {
         }
     };
     Ok(DeadLetterGroups { items: letters::count(places).await?.into_iter().map(group).collect() })
-}
-
-/// The dead letters that failed last: the open ones, or `all`.
-pub(super) async fn newest(
-    places: &[Place],
-    filter: &DeadLetterFilter,
-    all: bool,
-    limit: usize,
-) -> Result<Rows> {
-    let condition = Condition::of_request(filter)?;
-    let mut newest = Newest { limit, ..Newest::default() };
-    for place in places {
-        let mut files = place.files().await?;
-        let standing = if all { None } else { Some(place.standing(&files).await?) };
-        files.sort_by_key(|file| Reverse(file.epoch));
-        // For each writer and step, an epoch with a row that is too old. Earlier epochs need not be read.
-        let mut too_old = BTreeMap::new();
-        for file in &files {
-            let series = (&file.pipeline, &file.operator);
-            if too_old.get(&series).is_some_and(|epoch| file.epoch < *epoch) {
-                continue;
-            }
-            for mut batch in place.reader.read(file).await?.into_iter().rev() {
-                if let Some(standing) = &standing {
-                    batch = filtered(&batch, &standing.open(file, &batch)?)?;
-                }
-                if !newest.add(&condition.pick(&batch)?) {
-                    too_old.insert(series, file.epoch);
-                }
-            }
-        }
-    }
-    Ok(Rows {
-        columns: table::columns(&schema::schema()),
-        truncated: newest.rows.len() < newest.seen,
-        rows: newest.rows.into_values().map(|(values, _)| values).collect(),
-    })
-}
-
-/// The newest of the dead letters seen so far that fit into an answer.
-#[derive(Default)]
-struct Newest {
-    limit: usize,
-    /// Values and their bytes, by the time of failure and then the order of arrival.
-    rows: BTreeMap<(Reverse<i64>, usize), (Vec<Value>, usize)>,
-    bytes: usize,
-    seen: usize,
-    /// The time of the newest row that was displaced.
-    floor_us: Option<i64>,
-}
-
-impl Newest {
-    /// Returns false if any of these dead letters was too old.
-    fn add(&mut self, letters: &RecordBatch) -> bool {
-        let times = letters[schema::FAILED_AT].as_primitive::<TimestampMicrosecondType>().values();
-        for (index, &at_us) in times.iter().enumerate().rev() {
-            self.seen += 1;
-            if Some(at_us) > self.floor_us
-                && let Some((values, bytes)) = table::row(letters, index)
-            {
-                self.rows.insert((Reverse(at_us), self.seen), (values, bytes));
-                self.bytes += bytes;
-            }
-            while (self.rows.len() > self.limit || self.bytes > MAX_BYTES)
-                && let Some(((Reverse(oldest_us), _), (_, bytes))) = self.rows.pop_last()
-            {
-                self.floor_us = Some(oldest_us);
-                self.bytes -= bytes;
-            }
-        }
-        times.iter().all(|at_us| Some(*at_us) > self.floor_us)
-    }
 }
 
 pub(super) async fn query(places: Vec<Place>, sql: &str) -> Result<Rows> {

@@ -12,7 +12,6 @@ use conveyor_engine::{Metrics, Summary, carries_dead_letters};
 use conveyor_model::log::Log as _;
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::{Error, PipelineId, Result};
-use conveyor_store::DeadLetterReader;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -20,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use super::lease::{self, FAILED, FINISHED, Lease, RENEW_EVERY, RUNNING};
-use super::read::{own_eras, places};
+use super::read::{own_eras, places, reader};
 use super::{Reply, RowComponents, json};
 use crate::codes;
 use crate::letters::{Condition, Place, Purge};
@@ -203,8 +202,7 @@ impl<'a> Job<'a> {
 
     /// Releases claims that a fenced process wrote after its job had been rolled back.
     async fn withdraw_stray_claims(&self, lease: &Lease) -> Result<()> {
-        let place = conveyor_store::dlq::place(&self.components.place, &self.plan)?;
-        let (reader, of) = (DeadLetterReader::open_existing(place)?, &self.request.pipeline);
+        let (reader, of) = (reader(self.components, self.request).await?, &self.request.pipeline);
         let claims = reader.claims(of).await?;
         // This proves that no later holder wrote any of them.
         lease.renew(None).await?;

@@ -60,7 +60,7 @@ pub(super) fn row(batch: &RecordBatch, index: usize) -> Option<(Vec<Value>, usiz
 }
 
 /// One value, whose minimum size is taken from `room`; `None` if that does not suffice.
-fn value(array: &dyn Array, at: usize, room: &mut usize) -> Option<Value> {
+pub(super) fn value(array: &dyn Array, at: usize, room: &mut usize) -> Option<Value> {
     *room = room.checked_sub(1)?;
     let mut list =
         |items: &dyn Array| (0..items.len()).map(|item| value(items, item, room)).collect::<Option<Value>>();

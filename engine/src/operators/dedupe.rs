@@ -36,6 +36,8 @@ const WATERMARK: &str = "watermark";
 const DRAINED: &str = "drained";
 /// Snapshot metadata: the earliest event time of a row that passed. Releases up to 0.2.0 did not write it.
 const EARLIEST: &str = "earliest";
+/// Snapshot metadata: the number of replays whose keys were merged, unless it is 0.
+const REPLAYS: &str = "replays";
 /// Last column of the snapshot: event time of the row that passed, in microseconds.
 const PASSED: &str = "passed_us";
 /// Keys in one batch of a snapshot.
@@ -63,6 +65,8 @@ pub(super) struct Dedupe {
     watermark: i64,
     /// The earliest time of any row that passed. No key has expired while that one is remembered.
     earliest: i64,
+    /// The number of replays whose keys were merged.
+    replays: u64,
     /// The watermark at the start of the current sweep, and the number of shards swept.
     swept: (i64, usize),
     subtask: u32,
@@ -158,6 +162,7 @@ impl Dedupe {
             drained: None,
             watermark: i64::MIN,
             earliest: i64::MAX,
+            replays: 0,
             swept: (i64::MIN, 0),
             subtask: context.subtask,
             parallelism: context.parallelism,
@@ -278,8 +283,8 @@ impl Dedupe {
         Ok(())
     }
 
-    /// Loads this subtask's keys from a part, unless a newer part had them. Returns the part's watermark.
-    fn load_part(&mut self, bytes: &[u8]) -> Result<Option<i64>> {
+    /// Loads this subtask's keys from a part, unless a newer part had them. Returns the part's metadata.
+    fn load_part(&mut self, bytes: &[u8]) -> Result<HashMap<String, String>> {
         let part = self.parts.read(bytes)?;
         part.each(|key, value| {
             if self.owns(key) && self.seen.load(key, value)? {
@@ -287,11 +292,12 @@ impl Dedupe {
             }
             Ok(())
         })?;
-        Ok(self.load_facts(&part.facts))
+        self.load_facts(&part.facts);
+        Ok(part.facts)
     }
 
-    /// Loads the metadata and returns the watermark.
-    fn load_facts(&mut self, facts: &HashMap<String, String>) -> Option<i64> {
+    /// Loads the metadata that all parts contribute to.
+    fn load_facts(&mut self, facts: &HashMap<String, String>) {
         let earliest = facts.get(EARLIEST).and_then(|time| time.parse().ok());
         self.earliest = self.earliest.min(earliest.unwrap_or(i64::MIN));
         if let Some((keys, newest)) = facts.get(DRAINED).and_then(|fact| fact.split_once(' '))
@@ -300,13 +306,17 @@ impl Dedupe {
             self.drained =
                 Some(self.drained.map_or((keys, newest), |known| (known.0.max(keys), known.1.max(newest))));
         }
-        facts.get(WATERMARK).and_then(|w| w.parse().ok())
     }
 
     fn facts(&self) -> HashMap<String, String> {
         let drained = self.drained.map(|(keys, newest)| (DRAINED.to_owned(), format!("{keys} {newest}")));
         let times = [(WATERMARK, self.watermark), (EARLIEST, self.earliest)];
-        drained.into_iter().chain(times.map(|(name, time)| (name.to_owned(), time.to_string()))).collect()
+        let replays = (self.replays > 0).then(|| (REPLAYS.to_owned(), self.replays.to_string()));
+        drained
+            .into_iter()
+            .chain(replays)
+            .chain(times.map(|(name, time)| (name.to_owned(), time.to_string())))
+            .collect()
     }
 }
 
@@ -396,19 +406,23 @@ impl Operator for Dedupe {
 
     fn restore(&mut self, snapshots: &[Bytes]) -> Result<()> {
         let mut watermark: Option<i64> = None;
+        let mut replays = Vec::<u64>::new();
         for bytes in snapshots {
-            let at = if is_part(bytes) {
+            let facts = if is_part(bytes) {
                 self.load_part(bytes).map_err(|e| e.at(&self.name))?
             } else {
                 let snapshot = Snapshot::read(bytes, FORM, &self.saved).map_err(|e| e.at(&self.name))?;
                 for rows in &snapshot.rows {
                     self.load(rows)?;
                 }
-                self.load_facts(&snapshot.facts)
+                self.load_facts(&snapshot.facts);
+                snapshot.facts
             };
-            let at = at.unwrap_or(i64::MIN);
+            replays.push(facts.get(REPLAYS).and_then(|n| n.parse().ok()).unwrap_or(0));
+            let at: i64 = facts.get(WATERMARK).and_then(|w| w.parse().ok()).unwrap_or(i64::MIN);
             watermark = Some(watermark.map_or(at, |w| w.min(at)));
         }
+        self.replays = replays.into_iter().min().unwrap_or(0);
         self.watermark = watermark.unwrap_or(i64::MIN);
         self.swept = (self.watermark, 0);
         Ok(())
@@ -416,6 +430,27 @@ impl Operator for Dedupe {
 
     fn restore_part(&mut self, part: &[u8]) -> Result<()> {
         self.load_part(part).map(drop).map_err(|e| e.at(&self.name))
+    }
+
+    fn merged_replays(&mut self) -> Option<&mut u64> {
+        Some(&mut self.replays)
+    }
+
+    fn merge_replay(&mut self, part: &[u8]) -> Result<()> {
+        // The store has checked these bytes, so they fail only if the replay's step had other key columns.
+        let Ok(part) = self.parts.read(part) else { return Ok(()) };
+        part.each(|key, added| {
+            let Some(added) = added.filter(|_| self.owns(key)) else { return Ok(()) };
+            let mut times = self.seen.get(key)?.map(|known| known.into_owned()).unwrap_or_default();
+            for time in times_of(added) {
+                if times_of(&times).all(|known| known != time) {
+                    times.extend_from_slice(&time.to_le_bytes());
+                    self.count += 1;
+                    self.earliest = self.earliest.min(time);
+                }
+            }
+            self.seen.put(key, &times)
+        })
     }
 
     fn mark_clean(&mut self) {

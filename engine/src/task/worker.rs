@@ -11,7 +11,7 @@ use std::time::Duration;
 use conveyor_model::plan::Port;
 use conveyor_model::progress::Progress;
 use conveyor_model::source::RecordChange;
-use conveyor_model::{Batch, Epoch, Frame, Result, RowCounters, TaskId, Watermark, planted};
+use conveyor_model::{Batch, Epoch, Frame, Kind, Result, RowCounters, TaskId, Watermark, planted};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -62,6 +62,8 @@ pub(crate) struct Worker {
     ended: bool,
     /// The newest epoch whose barrier this task has passed.
     passed: Epoch,
+    /// The value of `passed` when it last looked for finished replays.
+    merged: Option<Epoch>,
     refusals: Refusals,
     /// Restored state runs, until the uploader takes them.
     runs: BTreeMap<String, Vec<Run>>,
@@ -117,6 +119,7 @@ impl Worker {
             held_mark: None,
             ended: false,
             passed: Epoch(0),
+            merged: None,
             refusals: Refusals::default(),
             runs,
             records: None,
@@ -245,6 +248,15 @@ impl Worker {
     }
 
     async fn process(&mut self, port: Port, batch: Batch) -> Result<()> {
+        if self.merged.replace(self.passed) != Some(self.passed) {
+            let (store, pipeline) = (self.shared.state.as_ref(), &self.shared.plan.pipeline);
+            match crate::replayed::merge(&mut self.chain, store, pipeline, |_| false).await {
+                Err(error) if error.kind() == Kind::Unavailable => {
+                    tracing::debug!(%error, "finished replays are looked for in the next epoch");
+                }
+                merged => merged?,
+            }
+        }
         self.chain.push(port, batch);
         self.work().await
     }

@@ -127,7 +127,9 @@ impl DeadLetterReader {
                 // Compact files of similar size, so that each row is rewritten only a few times. A day's
                 // remaining files are compacted once the day is over.
                 let size = Some(file.date.as_str()) == today.as_deref() && parts >= AT_ONCE;
-                let key = (folder_of(&file.key).to_owned(), file.life.clone(), file.epoch > since, size);
+                // There may have been earlier resets too, and each ends an incarnation.
+                let era = (file.epoch <= since).then_some(file.incarnation);
+                let key = (folder_of(&file.key).to_owned(), file.life.clone(), era, size);
                 groups.entry(key).or_default().push(file);
             }
         }
@@ -286,15 +288,16 @@ impl DeadLetterReader {
         Ok(files)
     }
 
-    /// Whether all of a compaction's inputs and its output still exist.
+    /// Whether all of a compaction's inputs still exist, and its output is intact.
     async fn can_compact(&self, intent: &Intent) -> Result<bool> {
         let purged = self.being_purged().await?;
-        for key in intent.remove.iter().chain([&intent.staged]) {
+        for key in &intent.remove {
             if purged.contains(key) || self.objects.size(key).await?.is_none() {
                 return Ok(false);
             }
         }
-        Ok(true)
+        let staged = self.objects.get(&intent.staged).await?;
+        Ok(staged.is_some_and(|bytes| file::verify(&intent.staged, &bytes).is_ok()))
     }
 
     /// Writes a new change marker, which makes concurrent listings start over.

@@ -1,6 +1,6 @@
 //! Groups a pipeline's dead letters into eras.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::{Epoch, Incarnation, Life, PipelineId, Result};
 
@@ -41,6 +41,35 @@ impl Era {
 }
 
 impl DeadLetterReader {
+    /// Keeps dead letters of an era open after the reset that ended it at the epoch `until`: those from `sources`.
+    ///
+    /// # Errors
+    /// If the store is unavailable.
+    pub async fn keep_open(
+        &mut self,
+        pipeline: &PipelineId,
+        era: Era,
+        until: Epoch,
+        sources: BTreeSet<String>,
+    ) -> Result<()> {
+        let files = self.files(Some(pipeline)).await?;
+        // A reset also ends the incarnation.
+        let last = files.iter().filter(|f| era.holds(f) && f.epoch <= until).map(|f| f.incarnation.0).max();
+        self.kept.push((Era { before: Incarnation(last.map_or(0, |last| last + 1)), ..era }, sources));
+        Ok(())
+    }
+
+    /// The eras that are kept open.
+    pub fn kept_eras(&self) -> Vec<Era> {
+        self.kept.iter().map(|(era, _)| era.clone()).collect()
+    }
+
+    /// If an era is kept open, the sources to which that applies.
+    pub fn kept_sources(&self, era: &Era) -> Option<&BTreeSet<String>> {
+        let found = self.kept.iter().find(|(kept, _)| kept.life == era.life && kept.since == era.since);
+        found.map(|(_, sources)| sources)
+    }
+
     /// All eras of a pipeline's dead letters. Resets are known only from replay records, so an era may
     /// include dead letters from before a reset that no replay followed.
     ///

@@ -23,6 +23,11 @@ use super::schema::{
 };
 use crate::codes;
 
+/// Precedes a file's CRC-32, which covers all its other bytes. Both stand before the footer, where Parquet readers do not look.
+const CHECKSUM: &[u8] = b"conveyor-crc32:";
+/// The metadata key of files that have a checksum, so that a damaged one is not taken for one of an earlier release.
+const CHECKSUM_KEY: &str = "conveyor.dead-letters.checksum";
+
 /// Encodes rows as one Parquet file, tagged with the pipeline's life id (empty for none).
 pub(crate) fn encode(batches: &[RecordBatch], schema: SchemaRef, life: &str) -> Result<Bytes> {
     let mut encoder = Encoder::new(schema, life)?;
@@ -54,8 +59,44 @@ impl Encoder {
     }
 
     pub(crate) fn finish(self) -> Result<Bytes> {
-        Ok(self.0.into_inner().map_err(unwritable)?.into())
+        let bytes = self.0.into_inner().map_err(unwritable)?;
+        let (body, footer) = split_footer(&bytes).expect("the writer has added a footer");
+        Ok([body, CHECKSUM, &checksum(body, footer), footer].concat().into())
     }
+}
+
+/// Checks that a file has not changed. Of a file from a release without checksums, only the footer is checked.
+pub(crate) fn verify(place: &str, bytes: &Bytes) -> Result<()> {
+    let matches = split_footer(bytes).and_then(|(body, footer)| {
+        let (body, sum) = body.split_last_chunk::<4>()?;
+        Some(checksum(body.strip_suffix(CHECKSUM)?, footer) == *sum)
+    });
+    let is_intact = match matches {
+        Some(matches) => matches,
+        None => metadata(place, bytes, CHECKSUM_KEY)?.is_none(),
+    };
+    if is_intact { Ok(()) } else { Err(damaged(place, "does not match its checksum")) }
+}
+
+/// A Parquet file ends with its metadata, the length of that, and `PAR1`.
+fn split_footer(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (rest, length) = bytes.strip_suffix(b"PAR1")?.split_last_chunk::<4>()?;
+    Some(bytes.split_at(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?))
+}
+
+fn checksum(body: &[u8], footer: &[u8]) -> [u8; 4] {
+    let mut sum = crc32fast::Hasher::new();
+    sum.update(body);
+    sum.update(footer);
+    sum.finalize().to_le_bytes()
+}
+
+/// A value of a file's key-value metadata.
+fn metadata(place: &str, bytes: &Bytes, key: &str) -> Result<Option<String>> {
+    let known = ArrowReaderMetadata::load(bytes, ArrowReaderOptions::new())
+        .map_err(|e| damaged(place, "cannot be read").because(e))?;
+    let pairs = known.metadata().file_metadata().key_value_metadata();
+    Ok(pairs.and_then(|pairs| pairs.iter().find(|pair| pair.key == key)?.value.clone()))
 }
 
 fn unwritable(error: ParquetError) -> Error {
@@ -64,6 +105,7 @@ fn unwritable(error: ParquetError) -> Error {
 
 fn options(life: &str, mut pairs: Vec<KeyValue>) -> ArrowWriterOptions {
     pairs.push(KeyValue::new(FORMAT_KEY.to_owned(), FORMAT.to_owned()));
+    pairs.push(KeyValue::new(CHECKSUM_KEY.to_owned(), "crc32".to_owned()));
     if !life.is_empty() {
         pairs.push(KeyValue::new(LIFE_KEY.to_owned(), life.to_owned()));
     }
@@ -93,11 +135,8 @@ pub(crate) fn decode_whole(place: &str, bytes: Bytes, file: &DeadLetterFile) -> 
 
 /// The original files of a compacted file; empty for others.
 pub(crate) fn parts(place: &str, bytes: &Bytes) -> Result<Vec<OriginalFile>> {
-    let unreadable = |e: ParquetError| damaged(place, "cannot be read").because(e);
-    let known = ArrowReaderMetadata::load(bytes, ArrowReaderOptions::new()).map_err(unreadable)?;
-    let pairs = known.metadata().file_metadata().key_value_metadata();
-    let said = pairs.and_then(|p| p.iter().find(|kv| kv.key == PARTS_KEY)?.value.as_deref());
-    match said.map(serde_json::from_str) {
+    verify(place, bytes)?;
+    match metadata(place, bytes, PARTS_KEY)?.as_deref().map(serde_json::from_str) {
         None => Ok(Vec::new()),
         Some(parts) => {
             parts.map_err(|e| damaged(place, "has a list of files that cannot be read").because(e))
@@ -144,10 +183,9 @@ pub(crate) fn batches(
     only: Option<&[&str]>,
 ) -> Result<impl Iterator<Item = Result<RecordBatch>>> {
     let unreadable = |e: ParquetError| damaged(place, "cannot be read").because(e);
-    let known = ArrowReaderMetadata::load(&bytes, ArrowReaderOptions::new()).map_err(unreadable)?;
-    let pairs = known.metadata().file_metadata().key_value_metadata();
-    let format =
-        pairs.and_then(|p| p.iter().find(|kv| kv.key == FORMAT_KEY)).and_then(|kv| kv.value.as_deref());
+    verify(place, &bytes)?;
+    let format = metadata(place, &bytes, FORMAT_KEY)?;
+    let format = format.as_deref();
     if format != Some(FORMAT) {
         let why = format!("has the unknown format version {}", format.unwrap_or("none"));
         return Err(
@@ -168,4 +206,5 @@ pub(crate) fn batches(
 fn damaged(place: &str, why: &str) -> Error {
     Error::new(Kind::Corrupt, codes::DEAD_LETTERS_DAMAGED, format!("a dead-letter file {why}"))
         .in_split(place)
+        .help("restore it from a backup, or move it out of the folder to continue without it")
 }

@@ -5,11 +5,13 @@
 
 mod compact;
 mod era;
+mod exact;
 mod file;
 mod group;
 mod id;
 mod json;
 mod json_types;
+mod moved;
 mod numbers;
 mod purge;
 mod reader;
@@ -20,6 +22,7 @@ mod tally;
 mod writer;
 
 pub use era::Era;
+pub use exact::{inexact_column, quote_long_numbers};
 pub use id::{LetterId, LetterKey};
 pub use json::retype;
 pub use numbers::LetterNumbers;

@@ -43,7 +43,19 @@ impl DeadLetterReader {
         self.replace_with(file, keep).await
     }
 
+    /// Purges a file where it is. If several locations have a copy, the first keeps the remaining rows.
     async fn replace_with(&self, file: &DeadLetterFile, keep: Option<&[RecordBatch]>) -> Result<()> {
+        let (locations, mut found) = (self.locations(), false);
+        for location in &locations {
+            if locations.len() == 1 || location.objects.size(&file.key).await?.is_some() {
+                location.replace_here(file, keep.filter(|_| !found)).await?;
+                found = true;
+            }
+        }
+        if found { Ok(()) } else { Err(self.gone(file)) }
+    }
+
+    async fn replace_here(&self, file: &DeadLetterFile, keep: Option<&[RecordBatch]>) -> Result<()> {
         let random = uuid::Uuid::new_v4().simple().to_string();
         let objects = self.objects.as_ref();
         let intent = Intent {
@@ -112,10 +124,13 @@ impl DeadLetterReader {
     /// Every step is idempotent.
     async fn apply_purge(&self, key: &str, intent: &Intent) -> Result<()> {
         let objects = self.objects.as_ref();
-        if objects.size(&intent.staged).await?.is_some()
-            && objects.rename(&intent.staged, &intent.publish).await? == Created::Exists
-        {
-            objects.delete(&intent.staged).await?;
+        if let Some(kept) = objects.get(&intent.staged).await? {
+            if let Err(error) = file::verify(&format!("{}/{}", objects.location(), intent.staged), &kept) {
+                return Err(error.help(format!("delete {}/{key} and purge again", objects.location())));
+            }
+            if objects.rename(&intent.staged, &intent.publish).await? == Created::Exists {
+                objects.delete(&intent.staged).await?;
+            }
         }
         self.remove(&intent.remove).await?;
         self.mark_change().await?;

@@ -1,6 +1,6 @@
 //! The reading side: lists published files, counts, streams their rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::array::{AsArray, RecordBatch};
@@ -10,6 +10,7 @@ use conveyor_objects::Place;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
+use super::era::Era;
 use super::file;
 use super::schema::{CODE, FAILED_AT, OPERATOR_NAME};
 use super::store::in_order;
@@ -96,7 +97,11 @@ pub type Unread = Arc<dyn Fn(&Error) + Send + Sync>;
 #[derive(Clone)]
 pub struct DeadLetterReader {
     pub(crate) objects: Arc<dyn Objects>,
-    unread: Option<Unread>,
+    pub(super) unread: Option<Unread>,
+    /// The current location, then earlier ones. `objects` is their union.
+    pub(super) locations: Vec<Arc<dyn Objects>>,
+    /// Eras that a reset has ended, each with the sources whose rows were not read again.
+    pub(super) kept: Vec<(Era, BTreeSet<String>)>,
 }
 
 impl DeadLetterReader {
@@ -117,7 +122,7 @@ impl DeadLetterReader {
     }
 
     pub(crate) fn with_objects(objects: Arc<dyn Objects>) -> Self {
-        Self { objects, unread: None }
+        Self { locations: vec![objects.clone()], objects, unread: None, kept: Vec::new() }
     }
 
     /// Skips damaged files, so that they do not hide the others, and reports them to `unread`.
@@ -144,7 +149,12 @@ impl DeadLetterReader {
     /// # Errors
     /// If the store is unavailable.
     pub async fn files(&self, pipeline: Option<&PipelineId>) -> Result<Vec<DeadLetterFile>> {
-        self.files_below(&pipeline.map(paths::dlq_pipeline).unwrap_or_default()).await
+        let prefix = pipeline.map(paths::dlq_pipeline).unwrap_or_default();
+        if self.locations.len() == 1 {
+            self.files_below(&prefix).await
+        } else {
+            self.files_of_all(&prefix).await
+        }
     }
 
     pub(super) async fn files_below(&self, prefix: &str) -> Result<Vec<DeadLetterFile>> {

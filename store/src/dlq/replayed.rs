@@ -199,7 +199,8 @@ impl DeadLetterReader {
         // One that is gone since it was listed has been withdrawn.
         let Some(bytes) = self.objects.get(key).await? else { return Ok(()) };
         let name = format!("{}/{key}", self.objects.location());
-        for batch in file::batches(&name, bytes, id::schema(), None)? {
+        let help = "restore it from a backup: without this record, the dead letters of that replay would be replayed again";
+        for batch in file::batches(&name, bytes, id::schema(), None).map_err(|e| e.help(help))? {
             LetterKey::of(&batch?)?.into_iter().try_for_each(&mut take)?;
         }
         Ok(())

@@ -135,7 +135,7 @@ impl DeadLetterQueue for DeadLetterStore {
 }
 
 async fn publish(objects: &dyn Objects, epoch: Epoch, file: &StagedRef) -> Result<()> {
-    if objects.size(&file.staged).await?.is_none() {
+    let Some(bytes) = objects.get(&file.staged).await? else {
         let published = objects.size(&file.publish).await?.is_some();
         // A user purged it after an earlier publish.
         if published
@@ -145,7 +145,13 @@ async fn publish(objects: &dyn Objects, epoch: Epoch, file: &StagedRef) -> Resul
             return Ok(());
         }
         return Err(lost(objects, epoch, file, "is gone"));
-    }
+    };
+    super::file::verify(&format!("{}/{}", objects.location(), file.staged), &bytes).map_err(|e| {
+        let (rows, location, name) = (file.rows, objects.location(), &file.publish);
+        e.help(format!(
+            "restore it from a backup; or, to continue without its {rows} dead letters, move it to {location}/{name}"
+        ))
+    })?;
     match objects.rename(&file.staged, &file.publish).await? {
         Created::New => Ok(()),
         // A crash came between the two halves of an earlier rename.

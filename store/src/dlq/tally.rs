@@ -1,10 +1,9 @@
 //! The replay status of a pipeline's dead letters. Each row counts once, by its most recent dead letter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
-use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::{PipelineId, Result};
 
 use super::era::Era;
@@ -34,7 +33,16 @@ const ONLY: &[&str] =
 #[derive(Debug)]
 pub struct Standing {
     pipeline: PipelineId,
-    replayed: Vec<(Era, Replayed)>,
+    eras: Vec<History>,
+}
+
+/// What has happened to the dead letters of one era.
+#[derive(Debug)]
+struct History {
+    era: Era,
+    replayed: Replayed,
+    /// If a reset has ended the era, the sources whose rows were not read again.
+    kept: Option<BTreeSet<String>>,
     /// The attempt counts of rows that failed again in a replay.
     again: LetterNumbers,
 }
@@ -46,22 +54,43 @@ enum Status {
     Replayed,
     /// The same row has a newer dead letter.
     Older,
-    /// It predates a reset.
+    /// Its row was read again after a reset.
     Past,
 }
 
 impl Standing {
-    fn of(&self, file: &DeadLetterFile) -> impl Fn(&LetterKey, i64) -> Result<Status> {
-        let era = self.replayed.iter().find(|(era, replayed)| replayed.is_about(file, &self.pipeline, era));
-        move |id, tried| {
-            Ok(match era {
-                // Dead letters from before a reset count as different rows.
-                None => Status::Past,
-                Some(_) if i64::from(self.again.get(id)?) > tried => Status::Older,
-                Some((_, replayed)) if replayed.is_open(id, tried)? => Status::Open,
-                Some(_) => Status::Replayed,
+    fn of(&self, file: &DeadLetterFile, letters: &RecordBatch) -> Result<Vec<Status>> {
+        let ids = LetterKey::of(letters)?;
+        let Some(History { replayed, kept, again, .. }) =
+            self.eras.iter().find(|one| one.replayed.is_about(file, &self.pipeline, &one.era))
+        else {
+            return Ok(vec![Status::Past; ids.len()]);
+        };
+        let (sources, tried) =
+            (letters[SOURCE].as_string_view(), letters[ATTEMPTS].as_primitive::<Int64Type>());
+        let status = |(row, id): (usize, &LetterKey)| {
+            Ok(match tried.value(row) {
+                _ if kept.as_ref().is_some_and(|kept| !kept.contains(sources.value(row))) => Status::Past,
+                tried if i64::from(again.get(id)?) > tried => Status::Older,
+                tried if replayed.is_open(id, tried)? => Status::Open,
+                _ => Status::Replayed,
             })
-        }
+        };
+        ids.iter().enumerate().map(status).collect()
+    }
+
+    /// The status of each dead letter of a file: `open`, `replayed`, `failed-again` or `read-again`.
+    ///
+    /// # Errors
+    /// If an identity column is missing.
+    pub fn statuses(&self, file: &DeadLetterFile, letters: &RecordBatch) -> Result<Vec<&'static str>> {
+        let name = |status| match status {
+            Status::Open => "open",
+            Status::Replayed => "replayed",
+            Status::Older => "failed-again",
+            Status::Past => "read-again",
+        };
+        Ok(self.of(file, letters)?.into_iter().map(name).collect())
     }
 
     /// For each dead letter of a file, whether it awaits replay.
@@ -69,12 +98,7 @@ impl Standing {
     /// # Errors
     /// If an identity column is missing.
     pub fn open(&self, file: &DeadLetterFile, letters: &RecordBatch) -> Result<BooleanArray> {
-        let (stand, tried) = (self.of(file), letters[ATTEMPTS].as_primitive::<Int64Type>());
-        let ids = LetterKey::of(letters)?;
-        ids.iter()
-            .zip(tried.values())
-            .map(|(id, tried)| Ok(Some(stand(id, *tried)? == Status::Open)))
-            .collect()
+        Ok(self.of(file, letters)?.into_iter().map(|status| Some(status == Status::Open)).collect())
     }
 }
 
@@ -90,23 +114,30 @@ impl DeadLetterReader {
         eras: &[Era],
     ) -> Result<Standing> {
         let mut known = Vec::new();
-        for era in eras {
-            known.push((era.clone(), self.replayed(pipeline, era).await?));
-        }
-        let mut again = LetterNumbers::default();
-        for file in files.iter().filter(|file| file.pipeline.name.contains(REPLAY)) {
-            for batch in self.columns(file, Some(ONLY)).await? {
-                let tried = batch[ATTEMPTS].as_primitive::<Int64Type>();
-                for (row, id) in LetterKey::of(&batch)?.into_iter().enumerate() {
-                    again.raise(id, |_| u32::try_from(tried.value(row)).unwrap_or(0))?;
+        for era in [self.kept_eras().as_slice(), eras].concat() {
+            let (replayed, mut again) = (self.replayed(pipeline, &era).await?, LetterNumbers::default());
+            for file in files {
+                if replayed.replays.contains(&file.pipeline.name) {
+                    self.add_attempts(file, &mut again).await?;
                 }
             }
+            known.push(History { kept: self.kept_sources(&era).cloned(), era, replayed, again });
         }
-        Ok(Standing { pipeline: pipeline.clone(), replayed: known, again })
+        Ok(Standing { pipeline: pipeline.clone(), eras: known })
     }
 
-    /// Counts the dead letters in some files of a pipeline and of its replays. Those from before a reset are
-    /// neither open nor replayed.
+    async fn add_attempts(&self, file: &DeadLetterFile, attempts: &mut LetterNumbers) -> Result<()> {
+        for batch in self.columns(file, Some(ONLY)).await? {
+            let tried = batch[ATTEMPTS].as_primitive::<Int64Type>();
+            for (row, id) in LetterKey::of(&batch)?.into_iter().enumerate() {
+                attempts.raise(id, |_| u32::try_from(tried.value(row)).unwrap_or(0))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the dead letters in some files of a pipeline and of its replays. Those whose rows were read
+    /// again after a reset are neither open nor replayed.
     ///
     /// # Errors
     /// As [`DeadLetterReader::standing`].
@@ -135,9 +166,8 @@ fn count(
 ) -> Result<()> {
     let (names, codes) = (batch[OPERATOR_NAME].as_string_view(), batch[CODE].as_string_view());
     let times = batch[FAILED_AT].as_primitive::<TimestampMicrosecondType>();
-    let (stand, tried) = (standing.of(file), batch[ATTEMPTS].as_primitive::<Int64Type>());
-    for (row, id) in LetterKey::of(batch)?.into_iter().enumerate() {
-        let (stand, at) = (stand(&id, tried.value(row))?, times.value(row));
+    for (row, stand) in standing.of(file, batch)?.into_iter().enumerate() {
+        let at = times.value(row);
         if stand == Status::Older {
             continue;
         }

@@ -205,3 +205,34 @@ async fn several_joins_and_readers_at_once_agree() {
     }
     assert_eq!(letters(&store.reader()).await, expected(1..=200));
 }
+
+async fn overwrite(store: &DeadLetterStore, key: &str, bytes: &[u8], flipped: usize) {
+    let mut bytes = bytes.to_vec();
+    bytes[flipped] ^= 1;
+    store.objects.delete(key).await.expect("deleted");
+    store.objects.create(key, bytes.into()).await.expect("written");
+}
+
+#[tokio::test]
+async fn a_changed_byte_is_never_read_compacted_or_published() {
+    let store = DeadLetterStore::with_objects(memory(), clock());
+    let (staged, reader) = (publish(&store, 1..=34).await, store.reader());
+    let file = reader.files(None).await.expect("listed").remove(0);
+    let bytes = store.objects.get(&file.key).await.expect("read").expect("published");
+    for at in (0..bytes.len()).rev() {
+        overwrite(&store, &file.key, &bytes, at).await;
+        assert_eq!(reader.read(&file).await.expect_err("damaged").code(), "dead-letters-damaged", "{at}");
+    }
+    store.join(&pipeline(), Epoch(0), Epoch(34), &staged[33]).await.expect("the others are compacted");
+    assert_eq!(reader.files(None).await.expect("listed").len(), 4);
+    assert_eq!(reader.summary(None).await.expect_err("still there").code(), "dead-letters-damaged");
+
+    let first = &staged[0][0];
+    store.objects.rename(&first.publish, &first.staged).await.expect("staged again");
+    assert_eq!(
+        store.publish(Epoch(1), &staged[0]).await.expect_err("damaged").code(),
+        "dead-letters-damaged"
+    );
+    store.objects.rename(&first.staged, &first.publish).await.expect("moved as advised");
+    store.publish(Epoch(1), &staged[0]).await.expect("the pipeline continues");
+}

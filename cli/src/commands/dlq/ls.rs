@@ -1,17 +1,18 @@
 //! `dlq ls`: how many rows have failed, and how many of them still wait for a replay.
 
 use conveyor_control::letters::{Count, count};
+use conveyor_model::connector::Registry;
 use conveyor_model::{Result, Watermark};
 use serde_json::json;
 
 use crate::args::{DlqArgs, Format};
-use crate::letters::{PassedOver, places};
+use crate::letters::{PassedOver, places_with};
 use crate::output::{self, or_dash, talk};
 
 /// Lists the dead letters of all locations.
-pub(super) async fn run(args: &DlqArgs) -> Result<()> {
+pub(super) async fn run(args: &DlqArgs, registry: &Registry) -> Result<()> {
     let passed = PassedOver::default();
-    let all = count(&places(args, &passed).await?).await?;
+    let all = count(&places_with(args, &passed, registry).await?).await?;
     if let Some(path) = args.path.as_ref().filter(|_| all.is_empty()) {
         talk(format_args!("there are no such dead letters at {path}"));
     }

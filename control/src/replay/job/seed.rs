@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use conveyor_model::state::{StateRef, StateStore};
+use conveyor_model::state::{ReplayState, StateRef, StateStore};
 use conveyor_model::{Error, Incarnation, PipelineId, Result, TaskId};
 
 use crate::codes;
@@ -80,6 +80,10 @@ impl StateStore for Seed {
         rows: Bytes,
     ) -> Result<StateRef> {
         self.store.put_rows(pipeline, incarnation, task, step, rows).await
+    }
+
+    async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {
+        self.store.replay_state(pipeline, number).await
     }
 
     async fn get(&self, reference: &StateRef) -> Result<Bytes> {

@@ -15,7 +15,7 @@ use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::log::{Command, Committed, Outcome};
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::{NodeInput, Plan};
-use conveyor_model::state::StateRef;
+use conveyor_model::state::{ReplayState, StateRef};
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{Era, LetterKey, schema};
@@ -102,7 +102,7 @@ impl Replay<'_> {
             (reader.clone(), letters_file::era(&letters_file::open(&path)?))
         };
         let now = self.own.iter().find(|own| own.life == era.life);
-        if now.is_some_and(|now| now.since != era.since) {
+        if now.is_some_and(|now| now.since != era.since) && reader.kept_sources(&era).is_none() {
             self.observer.notice(format_args!(
                 "{id}: dropped a replay that was interrupted before the pipeline was reset: its rows have been \
                  read again since"
@@ -124,8 +124,7 @@ impl Replay<'_> {
     /// The location and era of a replay's claim. The pipeline's `dlq.path` may have been edited since.
     async fn find_claim(&self, id: &PipelineId) -> Result<Option<(DeadLetterReader, Era)>> {
         let (_, plan) = self.node.current(id).await?;
-        let reader =
-            DeadLetterReader::open_existing(self.node.letters_place(plan.as_ref().unwrap_or(self.plan))?)?;
+        let reader = self.reader(plan.as_ref().unwrap_or(self.plan)).await?;
         let claims = reader.claims(&self.plan.pipeline).await?;
         Ok(claims.into_iter().find(|(name, _)| *name == id.name).map(|(_, era)| (reader, era)))
     }
@@ -153,7 +152,7 @@ impl Replay<'_> {
         let mut registry = self.registry.clone();
         registry.sources.insert(CONNECTOR, Arc::new(DeadLetterSource::new(self.registry.clone())));
         let mut components = self.node.components_of_replay(&plan, registry, tried, &era.life)?;
-        // A replay that has committed has the keys in its own state.
+        // A replay that has committed reads no more rows.
         if state.committed.is_none() {
             self.seed(&plan, &mut components).await?;
         }
@@ -180,6 +179,7 @@ impl Replay<'_> {
             return Err(Error::runtime(codes::REPLAY_UNFINISHED, "the replay stopped before it finished")
                 .help("run it again to resume it"));
         }
+        self.share_keys(&plan).await?;
         match claimed {
             Some(letters) => reader.record_claimed(&self.plan.pipeline, &id.name, era, letters).await?,
             None => reader.record_replayed(&self.plan.pipeline, &id.name, era, self.letters(id)?).await?,
@@ -195,7 +195,7 @@ impl Replay<'_> {
     }
 
     /// The dead letters are in the data directory, which may have moved.
-    fn relocate_letters(&self, plan: &mut Plan) -> Result<()> {
+    pub(super) fn relocate_letters(&self, plan: &mut Plan) -> Result<()> {
         let file = self.file(&plan.pipeline).display().to_string();
         for node in &mut plan.nodes {
             if let NodeInput::Source(source) = &mut node.input
@@ -233,6 +233,20 @@ impl Replay<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Gives the pipeline and later replays the keys that a finished replay's `dedupe` steps have let through.
+    async fn share_keys(&self, replay: &Plan) -> Result<()> {
+        // Partial results of `--apart` must not keep the pipeline's own from passing.
+        let steps = replay.nodes.iter().flat_map(|node| &node.steps).take_while(|step| !step.folds_rows());
+        let steps: Vec<String> =
+            steps.filter(|step| step.op.properties().seeds_replay).map(|step| step.id.clone()).collect();
+        let committed = self.node.log.read(&replay.pipeline).await?.and_then(|state| state.committed);
+        let Some(committed) = committed.filter(|_| !steps.is_empty()) else { return Ok(()) };
+        let epoch = self.node.store.read(&replay.pipeline, &committed.manifest).await?;
+        let state: ReplayState =
+            steps.iter().map(|step| (step.clone(), state_of(&epoch, std::slice::from_ref(step)))).collect();
+        self.node.store.add_replay_state(&self.plan.pipeline, state).await
     }
 
     /// A recent committed epoch of a pipeline that may be running.

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom};
+use std::path::Path;
 
 use percent_encoding::percent_decode_str;
 
@@ -10,7 +11,7 @@ use percent_encoding::percent_decode_str;
 const NO_TEXT: [&str; 9] =
     [".parquet", ".arrow", ".feather", ".ipc", ".avro", ".gz", ".zst", ".arrows", ".pq"];
 /// Bytes that are read at a time.
-const PIECE: usize = 1 << 20;
+const PIECE: usize = 1 << 16;
 
 /// For each file scanned so far, the offset reached and its line count.
 #[derive(Debug, Default)]
@@ -21,7 +22,7 @@ impl Lines {
     pub fn of(&mut self, split: &str, position: u64, raw: Option<&[u8]>) -> Option<u64> {
         let url = split.split_once('#').map_or(split, |(url, _)| url);
         let path = percent_decode_str(url.strip_prefix("file://")?).decode_utf8().ok()?;
-        if NO_TEXT.iter().any(|ending| path.ends_with(ending)) {
+        if NO_TEXT.iter().any(|ending| path.ends_with(ending)) || !Path::new(&*path).is_file() {
             return None;
         }
         let mut file = BufReader::with_capacity(PIECE, File::open(&*path).ok()?);

@@ -1,0 +1,129 @@
+//! What a pipeline's store knows about its dead letters: the plans under which rows failed, and the state of replays.
+
+use bytes::Bytes;
+use conveyor_model::dead_letter::REPLAY;
+use conveyor_model::manifest::{Manifest, ManifestRef};
+use conveyor_model::state::ReplayState;
+use conveyor_model::{Epoch, Kind, PipelineId, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::objects::Created;
+use crate::{Store, paths, store};
+
+/// Format version of a [`Replayed`].
+const FORMAT: u32 = 1;
+
+/// A plan under which rows have failed. It tells where their dead letters are, and what their sources were.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct FailedUnder {
+    /// The pipeline, or one of its replays.
+    pub writer: PipelineId,
+    /// The plan.
+    pub plan: ManifestRef,
+    /// The last epoch before the reset that preceded it, or 0.
+    pub since: Epoch,
+    /// The location of the object that records this.
+    pub marker: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Replayed {
+    format: u32,
+    state: ReplayState,
+}
+
+impl Store {
+    /// The plans under which rows of a pipeline or its replays have failed, ordered by `since`.
+    ///
+    /// # Errors
+    /// If the store is unavailable.
+    pub async fn failed_under(&self, id: &PipelineId) -> Result<Vec<FailedUnder>> {
+        let mut keys = self.markers(id).await?;
+        keys.extend(self.missing_marker(id, &keys).await?);
+        let parse = |key: &String| {
+            let (since, sha256, writer) = paths::parse_failure(key)?;
+            let writer = PipelineId::new(&id.namespace, writer);
+            let plan = ManifestRef { key: paths::plan(&writer, sha256), sha256: sha256.to_owned() };
+            Some(FailedUnder { writer, plan, since, marker: format!("{}/{key}", self.objects.location()) })
+        };
+        Ok(keys.iter().filter_map(parse).collect())
+    }
+
+    /// Records the state that a replay has added, for the pipeline and later replays to merge.
+    ///
+    /// # Errors
+    /// If the store is unavailable. Recording it twice does no harm.
+    pub async fn add_replay_state(&self, id: &PipelineId, state: ReplayState) -> Result<()> {
+        let bytes = store::to_json("state of a replay", &Replayed { format: FORMAT, state })?;
+        let mut number = 0;
+        loop {
+            let key = paths::replay_state(id, number);
+            if self.objects.size(&key).await?.is_none()
+                && self.objects.create(&key, bytes.clone()).await? == Created::New
+            {
+                return Ok(());
+            }
+            number += 1;
+        }
+    }
+
+    pub(crate) async fn read_replay_state(
+        &self,
+        id: &PipelineId,
+        number: u64,
+    ) -> Result<Option<ReplayState>> {
+        let key = paths::replay_state(&owner(id), number);
+        let Some(bytes) = self.objects.get(&key).await? else { return Ok(None) };
+        Ok(Some(self.parse::<Replayed>("state of a replay", &key, &bytes, FORMAT)?.state))
+    }
+
+    /// Marks the plan of an epoch that has dead letters, before it commits.
+    pub(crate) async fn mark_failures(&self, epoch: &Manifest) -> Result<()> {
+        let has_letters = epoch.tasks.iter().any(|task| !task.ack.dead_letters.is_empty());
+        self.mark(marker(epoch).filter(|_| has_letters)).await
+    }
+
+    /// Marks the plan of an earlier release, before a start replaces its epochs.
+    pub(crate) async fn mark_earlier_failures(&self, id: &PipelineId) -> Result<()> {
+        self.mark(self.missing_marker(id, &self.markers(id).await?).await?).await
+    }
+
+    async fn mark(&self, key: Option<String>) -> Result<()> {
+        if let Some(key) = key
+            && self.objects.size(&key).await?.is_none()
+        {
+            self.objects.create(&key, Bytes::new()).await?;
+        }
+        Ok(())
+    }
+
+    async fn markers(&self, id: &PipelineId) -> Result<Vec<String>> {
+        Ok(self.objects.list(&paths::failures(id)).await?.into_iter().map(|(key, _)| key).collect())
+    }
+
+    /// Earlier releases wrote no markers. The totals of their newest epoch show whether rows have failed.
+    async fn missing_marker(&self, id: &PipelineId, markers: &[String]) -> Result<Option<String>> {
+        if markers.iter().filter_map(|key| paths::parse_failure(key)).any(|(.., writer)| writer == id.name) {
+            return Ok(None);
+        }
+        match self.newest(id).await {
+            Ok(Some((_, epoch))) if epoch.totals.values().any(|rows| rows.dead_letters > 0) => {
+                Ok(marker(&epoch))
+            }
+            Err(error) if error.kind() == Kind::Unavailable => Err(error),
+            // A start reports a damaged epoch if it needs it.
+            _ => Ok(None),
+        }
+    }
+}
+
+fn marker(epoch: &Manifest) -> Option<String> {
+    let (id, since) = (&epoch.pipeline, epoch.forgotten.unwrap_or_default());
+    Some(paths::failure(&owner(id), since, &epoch.plan.as_ref()?.sha256, &id.name))
+}
+
+/// The pipeline itself, or that of a replay.
+fn owner(id: &PipelineId) -> PipelineId {
+    PipelineId::new(&id.namespace, id.name.split_once(REPLAY).map_or(id.name.as_str(), |(name, _)| name))
+}
